@@ -246,8 +246,7 @@ impl Controller<'_> {
             }
             let view = context.swim.member(id);
             let view = view.filter(|view| view.instance == instance && view.boot_epoch >= epoch);
-            // A node that has just registered was not checked yet, and becomes active as soon as gossip knows it.
-            let judgement = judged.get(&id).copied().unwrap_or(Judgement::Answers);
+            let judgement = judged.get(&id).copied().unwrap_or(unchecked(node.status));
             (id, liveness(evidence(view.as_ref(), grace_over), judgement))
         });
         let mut seen: BTreeMap<NodeId, Liveness> = seen.collect();
@@ -256,6 +255,16 @@ impl Controller<'_> {
             seen.insert(THIS_PROCESS, Liveness::Alive);
         }
         seen
+    }
+}
+
+/// Judgement of a node that was not checked: gossip decides, except that it gets time to learn of a new node.
+const fn unchecked(status: NodeStatus) -> Judgement {
+    match status {
+        NodeStatus::Joining => Judgement::Answers,
+        NodeStatus::Active | NodeStatus::Draining | NodeStatus::Down | NodeStatus::Removed => {
+            Judgement::Unreachable
+        }
     }
 }
 

@@ -212,12 +212,13 @@ impl FailureDetector {
             return None;
         }
         let timing = self.timing;
-        let mut nodes = self.nodes.iter_mut();
-        let (node, observed) = nodes.find(|(_, observed)| {
+        let due = self.nodes.iter_mut().filter(|(_, observed)| {
             !observed.is_checking
                 && !observed.is_heard(now, timing)
                 && observed.next_check.is_none_or(|next| next <= now)
-        })?;
+        });
+        // First checks come first, so that many lost nodes cannot hide the loss of another one.
+        let (node, observed) = due.min_by_key(|(_, observed)| observed.next_check)?;
         observed.is_checking = true;
         let has_lost_the_lead = observed.heard.is_none() && self.predecessor == Some(*node);
         Some(Check {

@@ -35,7 +35,7 @@ pub(crate) async fn run(raft: &LocalRaft, judged: &watch::Sender<Judgements>) {
             now = tokio::select! {
                 biased;
                 changed = changed => changed,
-                () = detect(raft, judged, FailureDetector::new(timing, predecessor), &timing) => now,
+                () = detect(raft, judged, FailureDetector::new(timing, predecessor.take()), &timing) => now,
             };
             judged.send_replace(Judgements::new());
         } else {

@@ -428,6 +428,13 @@ impl StatusSource {
             .is_some_and(|age| age >= self.failover_time)
     }
 
+    /// Returns whether [`Self::leadership`] may change with the next metrics: this node leads without a quorum, or
+    /// `metrics` do not show its role yet.
+    pub(super) fn depends_on_metrics(&self, metrics: &RaftMetrics) -> bool {
+        let leads = self.leader.borrow().now.role == Role::Leader;
+        leads != (metrics.state == ServerState::Leader) || self.is_superseded(metrics)
+    }
+
     /// Records the time when a quorum last confirmed a leader, or the reason why it is unknown.
     pub(crate) fn learn_quorum(&self, found: Result<Instant, String>) {
         self.quorum.send_if_modified(|quorum| {

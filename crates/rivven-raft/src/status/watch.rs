@@ -58,12 +58,13 @@ impl RaftWatch {
     /// Cancel safety: a dropped future loses nothing.
     pub async fn changed(&mut self) -> RaftStatus {
         loop {
+            // Must precede the status: a time limit that passes between the two would otherwise wake nobody.
+            let steady_for = self.source.steady_for(&self.metrics.borrow_watched());
             let status = self.source.status();
             if status != self.last {
                 self.last = status.clone();
                 return status;
             }
-            let steady_for = self.source.steady_for(&self.metrics.borrow_watched());
             // The senders of `life` and `snapshots` live as long as this borrow and the node.
             let core_ended = tokio::select! {
                 biased;
@@ -96,18 +97,24 @@ impl RaftWatch {
         let source = &self.source;
         let (mut leader, mut life) = (source.watch_leader(), source.life.subscribe());
         loop {
+            // A leader without a quorum loses its role after some time, and regains it in the same term when the quorum
+            // returns. Only the metrics show that. Both are read first, so that a change in between wakes the loop.
+            let mut metrics = source.metrics();
+            let (steady_for, is_unsettled) = {
+                let metrics = metrics.borrow_and_update();
+                (source.steady_for(&metrics), source.depends_on_metrics(&metrics))
+            };
             let now = source.leadership();
             if now != seen {
                 return now;
             }
-            // A leader without a quorum loses its role after some time.
-            let steady_for = source.steady_for(&source.metrics().borrow_watched());
             // The senders live as long as this borrow.
             tokio::select! {
                 biased;
                 _ = life.changed() => {}
                 _ = leader.changed() => {}
                 () = sleep(steady_for.unwrap_or_default()), if steady_for.is_some() => {}
+                Ok(()) = metrics.changed(), if is_unsettled => {}
             }
         }
     }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Fabric, MemberChange, MemberOptions};
-use tokio::time::{Instant, sleep};
+use rivven_raft::{Fabric, MemberChange, MemberOptions, Role};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::common::*;
 
@@ -16,7 +16,7 @@ async fn until(node: &Node, none: bool) -> Duration {
     let mut watch = node.watch();
     let told = async { while watch.changed().await.no_quorum.is_some() != none {} };
     if node.status().no_quorum.is_some() != none {
-        tokio::time::timeout(WAIT, told).await.unwrap();
+        timeout(WAIT, told).await.unwrap();
     }
     begin.elapsed()
 }
@@ -90,5 +90,32 @@ async fn a_change_of_the_membership_waits_out_a_short_cut() {
         let leading = node(&nodes, leader);
         let (changed, ()) = tokio::join!(leading.change_membership(change, options), heals);
         assert!(changed.is_ok(), "asked {after} ms after the cut: {changed:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_of_the_leadership_sees_the_quorum_return_in_the_same_term() {
+    for outage_ms in [400, 4_000] {
+        let fabric = Fabric::new();
+        let nodes = group(&fabric, 5).await;
+        let leader = agreed_leader(&nodes).await;
+        let watch = node(&nodes, leader).watch();
+        let before = watch.leadership();
+        for id in 1..=5 {
+            isolate(&fabric, id, &[1, 2, 3, 4, 5]);
+        }
+        let lost = timeout(WAIT, watch.leadership_changed(before)).await.unwrap();
+        assert_eq!((lost.role, lost.leader), (Role::Follower, None));
+        let heals = async {
+            sleep(Duration::from_millis(outage_ms)).await;
+            // Followers that reach only the leader cannot win an election.
+            for follower in 1..=5 {
+                fabric.network().heal_link(leader, follower);
+                fabric.network().heal_link(follower, leader);
+            }
+        };
+        let limit = Duration::from_millis(outage_ms + 1_000);
+        let (back, ()) = tokio::join!(timeout(limit, watch.leadership_changed(lost)), heals);
+        assert_eq!(back, Ok(before), "after {outage_ms} ms");
     }
 }
