@@ -26,25 +26,15 @@ pub(crate) fn build_with(root: &Path, name: &str, profile: Option<&str>, more: &
         .status()
         .context("cannot run cargo; is it in PATH?")?;
     ensure!(status.success(), "{name} does not build");
-    let metadata = MetadataCommand::new()
-        .manifest_path(root.join("Cargo.toml"))
-        .no_deps()
-        .exec()
-        .context("cannot ask cargo where it builds")?;
     let folder = if profile == "dev" { "debug" } else { profile };
     let file = format!("{name}{}", std::env::consts::EXE_SUFFIX);
-    Ok(metadata.target_directory.join(folder).join(file).into())
+    Ok(target_directory(root)?.join(folder).join(file))
 }
 
 /// Builds the program `name` of an earlier commit, and returns its path. Its source and builds are kept in the target
 /// directory.
 pub(crate) fn build_commit(root: &Path, commit: &str, name: &str) -> Result<PathBuf> {
-    let metadata = MetadataCommand::new()
-        .manifest_path(root.join("Cargo.toml"))
-        .no_deps()
-        .exec()
-        .context("cannot ask cargo where it builds")?;
-    let source: PathBuf = metadata.target_directory.join("releases").join(commit).into();
+    let source = target_directory(root)?.join("releases").join(commit);
     if !source.join("Cargo.toml").exists() {
         println!("building {name} of commit {commit}");
         let git = |arguments: &[&str], paths: &[&Path]| {
@@ -75,6 +65,23 @@ pub(crate) fn build_commit(root: &Path, commit: &str, name: &str) -> Result<Path
     ensure!(status.success(), "{name} of commit {commit} does not build");
     let file = format!("{name}{}", std::env::consts::EXE_SUFFIX);
     Ok(source.join("target").join("debug").join(file))
+}
+
+/// Directory in which cargo builds the workspace at `root`.
+pub(crate) fn target_directory(root: &Path) -> Result<PathBuf> {
+    let metadata = MetadataCommand::new()
+        .manifest_path(root.join("Cargo.toml"))
+        .no_deps()
+        .exec()
+        .context("cannot ask cargo where it builds")?;
+    Ok(metadata.target_directory.into())
+}
+
+/// Finds a program as a shell does.
+pub(crate) fn in_path(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    let mut candidates = std::env::split_paths(&path).map(|dir| dir.join(program));
+    candidates.find(|candidate| candidate.is_file())
 }
 
 /// Whether the toolchain can build for `target`.

@@ -8,9 +8,9 @@ use super::{context::Context, hosts::Host};
 
 /// Host with the `rivven-node` program and a client certificate.
 pub(super) struct Shell {
-    host: Arc<Host>,
+    pub(super) host: Arc<Host>,
     binary: PathBuf,
-    tls_dir: PathBuf,
+    pub(super) tls_dir: PathBuf,
 }
 
 impl Shell {

@@ -41,9 +41,12 @@ pub(super) struct Context<'a> {
     network: Option<Network>,
     /// Program of this release. The harness may start with that of an earlier one.
     pub(super) binary: PathBuf,
+    /// Directory of the workspace.
+    pub(super) root: &'a Path,
     pub(super) rounds: u32,
     pub(super) facts: &'a mut Facts,
-    duration: u64,
+    /// Value of `--duration`.
+    pub(super) duration: Option<Duration>,
     random: u64,
 }
 
@@ -51,7 +54,7 @@ impl<'a> Context<'a> {
     /// Creates the state. `network` connects the machines of `harness`; `None` if they use loopback.
     pub(super) fn new(
         (harness, network): (Harness, Option<Network>),
-        binary: &Path,
+        (root, binary): (&'a Path, &Path),
         args: &Args,
         seed: u64,
         facts: &'a mut Facts,
@@ -60,9 +63,10 @@ impl<'a> Context<'a> {
             harness,
             network,
             binary: binary.to_owned(),
+            root,
             rounds: args.rounds,
             facts,
-            duration: args.duration,
+            duration: args.duration.map(Duration::from_secs),
             random: seed,
         }
     }
@@ -148,9 +152,19 @@ impl<'a> Context<'a> {
 
     /// Lets the load run for the configured time, and checks that it has written enough.
     pub(super) async fn traffic(&self, load: &Load) -> anyhow::Result<()> {
-        tokio::time::sleep(Duration::from_secs(self.duration)).await;
-        load.wait_acknowledged(TRAFFIC_FLOOR_PER_SECOND * self.duration, STEP_LIMIT)
+        let duration = self.duration.unwrap_or(Duration::from_secs(1));
+        tokio::time::sleep(duration).await;
+        load.wait_acknowledged(TRAFFIC_FLOOR_PER_SECOND * duration.as_secs(), STEP_LIMIT)
             .await
+    }
+
+    /// Cuts the power of all hosts at the same time, and starts their nodes again.
+    pub(super) fn power_cut(&mut self) -> anyhow::Result<()> {
+        self.harness.kill_all()?;
+        for id in self.harness.ids() {
+            self.host(id)?.disk.lose_unsynced()?;
+        }
+        self.harness.start_all()
     }
 
     /// Restarts a node, whether or not it still runs. Returns the length of its log before the restart.

@@ -15,12 +15,8 @@ pub(super) async fn power_cut(context: &mut Context<'_>) -> anyhow::Result<()> {
     let ids = context.harness.ids();
     for _ in 0..context.rounds {
         context.traffic(&load).await?;
-        context.harness.kill_all()?;
-        for id in &ids {
-            context.host(*id)?.disk.lose_unsynced()?;
-        }
+        context.power_cut()?;
         let restarted = Instant::now();
-        context.harness.start_all()?;
         context.harness.wait_ready(&ids, STEP_LIMIT).await?;
         context.facts.time("ready again", restarted.elapsed());
         writes_go_on(&load).await?;

@@ -101,7 +101,7 @@ async fn replace_disk(context: &mut Context<'_>, load: &Load) -> anyhow::Result<
 }
 
 /// Requests a change from another node.
-async fn change(context: &Context<'_>, node: NodeId, action: MemberAction) -> anyhow::Result<()> {
+pub(super) async fn change(context: &Context<'_>, node: NodeId, action: MemberAction) -> anyhow::Result<()> {
     let others = context.harness.running();
     let asked = others.into_iter().find(|other| *other != node).unwrap_or(node);
     let ask = MemberAsk {

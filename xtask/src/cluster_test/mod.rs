@@ -13,6 +13,7 @@ mod hosts;
 mod idle_strangers;
 mod kill_leader;
 mod members;
+mod nemesis;
 mod pods;
 mod restart;
 mod scenario;
@@ -45,7 +46,7 @@ use crate::program;
 /// Selection and settings of the scenarios.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios to run. Default: all except upgrades, which build an earlier release.
+    /// Scenarios to run. Default: all except upgrades, `nemesis` and `beside-etcd`, which need further programs.
     #[arg(value_name = "NAME")]
     names: Vec<Scenario>,
     /// List the scenarios with their descriptions.
@@ -61,9 +62,10 @@ pub(crate) struct Args {
     /// each number of partitions. A multiple of four lets `fail-over` measure all cases.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Duration of the load before a fault is injected, in seconds.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    duration: u64,
+    /// Duration of the load before a fault is injected, in seconds; default 1. For `nemesis`, the duration of the
+    /// whole run; default 60.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    duration: Option<u64>,
     /// Write one JSON line per scenario to this file.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -99,8 +101,7 @@ pub(crate) fn main(root: &Path, args: &Args) -> anyhow::Result<bool> {
     let seed = args.seed.unwrap_or_else(|| RandomState::new().hash_one(0));
     let scenarios = if args.names.is_empty() {
         let all = Scenario::value_variants().iter().copied();
-        all.filter(|scenario| scenario.earlier_release().is_none())
-            .collect()
+        all.filter(|scenario| scenario.runs_by_default()).collect()
     } else {
         args.names.clone()
     };
@@ -134,7 +135,7 @@ pub(crate) fn main(root: &Path, args: &Args) -> anyhow::Result<bool> {
                 None => passed += 1,
                 Some(_) => failed += 1,
             }
-            report.print();
+            report.print(args);
             if let Some(file) = &mut json {
                 writeln!(file, "{}", report.to_json())?;
             }
@@ -199,7 +200,7 @@ async fn run(
     let (failure, logs) = match prepared {
         Err(error) => (Some(error), String::new()),
         Ok((harness, network)) => {
-            let mut context = Context::new((harness, network), binary, args, seed, &mut facts);
+            let mut context = Context::new((harness, network), (root, binary), args, seed, &mut facts);
             let failure = scenario.run(&mut context).await.err();
             let logs = failure.as_ref().map(|_| context.harness.log_tails());
             let kept = if args.keep { context.keep() } else { Ok(()) };
@@ -226,7 +227,7 @@ fn prepare(capability: Capability, options: HarnessOptions) -> anyhow::Result<(H
 }
 
 impl Report {
-    fn print(&self) {
+    fn print(&self, args: &Args) {
         let (name, seconds, facts) = (self.scenario.name(), self.seconds, self.facts.to_text());
         match &self.failure {
             None => say(format_args!("ok    {name:<17} {seconds:>5.1} s  {facts}")),
@@ -235,7 +236,10 @@ impl Report {
                     "FAIL  {name:<17} {seconds:>5.1} s  {error:#}; measured before: {facts}"
                 ));
                 eprint!("{}", self.logs);
-                eprintln!("again: cargo xtask cluster-test {name} --seed {}", self.seed);
+                let (nodes, seed) = (args.nodes, self.seed);
+                let duration = args.duration.map(|seconds| format!(" --duration {seconds}"));
+                let duration = duration.unwrap_or_default();
+                eprintln!("again: cargo xtask cluster-test {name} --nodes {nodes} --seed {seed}{duration}");
             }
         }
     }

@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 use super::{
     addresses, client, clocks, context::Context, cuts, disks, fail_over, foreign_nodes, hosts::Capability,
-    idle_strangers, kill_leader, members, pods, restart, smoke, upgrade,
+    idle_strangers, kill_leader, members, nemesis, pods, restart, smoke, upgrade,
 };
 
 /// Scenario: a fault, and the properties that must hold despite it.
@@ -60,6 +60,10 @@ pub(super) enum Scenario {
     FullDisk,
     /// the Kubernetes manifests start pods, which are scaled, restarted one by one, and given a new volume
     Pods,
+    /// random faults of nodes, disks and links stay in place: the cluster serves, its verdict is true, all is linearizable
+    Nemesis,
+    /// fixed faults, with etcd on the same hosts: prints how long each stops keys and partitions, and the verdict
+    BesideEtcd,
     /// nodes of the previous release restart one by one with this one, and back, under load: no write fails
     Upgrade,
     /// all nodes of commit 44a43d7 stop and start with this release: no acknowledged write is lost
@@ -78,7 +82,12 @@ impl Scenario {
         help.map_or_else(String::new, ToString::to_string)
     }
 
-    /// Commit of the release with which the scenario starts. Runs only if it is named, because it builds that release.
+    /// Returns `false` if the scenario runs only when it is named, because it builds or needs further programs.
+    pub(super) const fn runs_by_default(self) -> bool {
+        self.earlier_release().is_none() && !matches!(self, Self::Nemesis | Self::BesideEtcd)
+    }
+
+    /// Commit of the release with which the scenario starts.
     pub(super) const fn earlier_release(self) -> Option<&'static str> {
         match self {
             Self::Upgrade => Some(upgrade::PREVIOUS_RELEASE),
@@ -93,7 +102,10 @@ impl Scenario {
             FailedDisk, IdleStrangers, KillLeader, Members, Pods, PowerCut, RestartAll, RollingRestart,
             Smoke, Stranger, Suspended, Upgrade, UpgradeFromWire0,
         };
-        if matches!(self, PowerCut | FailedDisk | Pods) {
+        if matches!(
+            self,
+            PowerCut | FailedDisk | Pods | Self::Nemesis | Self::BesideEtcd
+        ) {
             Capability::Disks
         } else if matches!(
             self,
@@ -141,6 +153,8 @@ impl Scenario {
             Self::FailedDisk => disks::failed(context).await,
             Self::FullDisk => disks::full(context).await,
             Self::Pods => pods::run(context).await,
+            Self::Nemesis => nemesis::random::run(context).await,
+            Self::BesideEtcd => nemesis::comparison::run(context).await,
             Self::Upgrade => upgrade::rolling(context).await,
             Self::UpgradeFromWire0 => upgrade::from_wire_version_0(context).await,
         }

@@ -7,9 +7,8 @@ use super::{
     restart,
 };
 
-/// Commit of the release before this one. Until there is one with version 1 of the wire protocol: the first commit that
-/// has it.
-pub(super) const PREVIOUS_RELEASE: &str = "5ef096442209706471d9cd15fae5551c51b1b0fb";
+/// Commit of the release before this one.
+pub(super) const PREVIOUS_RELEASE: &str = "210dbfa058a364ae4944e527a56e7db9892891c1";
 
 /// Commit whose nodes only speak version 0 of the wire protocol.
 pub(super) const WIRE_VERSION_0: &str = "44a43d79c6ae599b443a4cb315e4cec815597410";

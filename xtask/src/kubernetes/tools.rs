@@ -7,7 +7,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use cargo_metadata::MetadataCommand;
+
+use crate::program;
 
 /// Packages from conda-forge. They depend on the kubelet, runc and the network plugins.
 const PACKAGES: [&str; 6] = [
@@ -24,12 +25,7 @@ const DEBIAN_PACKAGE: &str = "containerd";
 
 /// Installs the programs, unless they are there. Returns their directory.
 pub(super) fn install(root: &Path) -> Result<PathBuf> {
-    let metadata = MetadataCommand::new()
-        .manifest_path(root.join("Cargo.toml"))
-        .no_deps()
-        .exec()
-        .context("cannot ask cargo where it builds")?;
-    let dir = metadata.target_directory.join("kubernetes").into_std_path_buf();
+    let dir = program::target_directory(root)?.join("kubernetes");
     let complete = dir.join("complete");
     if complete.exists() {
         return Ok(dir);

@@ -22,6 +22,7 @@ use crate::bench::{
     process::Process,
     tcp,
 };
+use crate::program::in_path;
 
 /// Time limit for the election of a leader after a start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -234,13 +235,6 @@ async fn ask(member: SocketAddr, question: &str) -> Result<String> {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
     Ok(answer)
-}
-
-/// Finds a program as a shell does.
-pub(super) fn in_path(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    let mut candidates = std::env::split_paths(&path).map(|dir| dir.join(program));
-    candidates.find(|candidate| candidate.is_file())
 }
 
 /// Ports on loopback for a system of three members, each with `N`. They are free at this moment, and are unlikely to be

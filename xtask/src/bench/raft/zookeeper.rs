@@ -15,9 +15,10 @@ use tokio::time::sleep;
 
 use super::{
     KEYS, VALUE_BYTES,
-    reference::{Reference, System, free_ports, in_path},
+    reference::{Reference, System, free_ports},
 };
 use crate::bench::{process::Process, tcp};
+use crate::program::in_path;
 
 /// Request types.
 const CREATE: i32 = 1;

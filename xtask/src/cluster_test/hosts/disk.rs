@@ -1,10 +1,12 @@
-//! Data disk of a host: a file system in memory that can fill up. With root privileges it can also lose power and
-//! fail.
+//! Data disk of a host: a file system in memory that can fill up. With root privileges it can also lose power, hang
+//! and fail.
 
 use std::{
     fs::{self, File},
-    io::{self, Write as _},
+    io::{self, Read as _, Write as _},
+    os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
+    process::{Child, Stdio},
 };
 
 use anyhow::Context as _;
@@ -15,10 +17,10 @@ use super::{
 };
 
 /// Size of a disk. Only written data uses memory.
-const SIZE_MB: u64 = 192;
+const SIZE_MB: u64 = 512;
 /// Size of the memory that stores the disk's blocks. It is larger than the disk, so that the file system fills up
 /// first.
-const MEDIUM_MB: u64 = 224;
+const MEDIUM_MB: u64 = 544;
 /// Sizes of the writes that fill a file system: large ones first, then single blocks.
 const CHUNKS: [usize; 2] = [1 << 20, 4 << 10];
 
@@ -28,6 +30,17 @@ pub(crate) struct Disk {
     mounted: PathBuf,
     /// File system in memory with the disk's blocks; `None` if the disk itself is a file system in memory.
     medium: Option<PathBuf>,
+}
+
+/// Disk on which every write blocks, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct HungDisk(Child);
+
+impl Drop for HungDisk {
+    fn drop(&mut self) {
+        // Waiting closes the standard input.
+        let _ = self.0.wait();
+    }
 }
 
 impl Disk {
@@ -68,7 +81,7 @@ impl Disk {
     }
 
     /// Mount point of the disk.
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.mounted
     }
 
@@ -78,6 +91,19 @@ impl Disk {
         run(command("mount -o remount,abort").arg(&self.mounted))?;
         run(command("umount").arg(&self.mounted))?;
         self.mount()
+    }
+
+    /// Freezes the file system.
+    pub(crate) fn hang(&self) -> anyhow::Result<HungDisk> {
+        // A process that writes to a frozen file system cannot be killed. So a shell thaws it when its standard input
+        // is closed, however this process ends. It has a process group of its own, which Ctrl-C does not reach.
+        let script = r#"fsfreeze --freeze "$0" && { echo; read -r _; fsfreeze --unfreeze "$0"; }"#;
+        let mut shell = command("sh -c");
+        shell.arg(script).arg(&self.mounted).process_group(0);
+        let mut hung = HungDisk(shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
+        let mut frozen = hung.0.stdout.take().context("the shell has no output")?;
+        frozen.read_exact(&mut [0]).context("fsfreeze has failed")?;
+        Ok(hung)
     }
 
     /// Makes syncs fail. The kernel then makes the file system read-only.

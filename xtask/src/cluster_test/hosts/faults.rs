@@ -21,6 +21,13 @@ impl Network {
         self.switch(&format!("ip link set {} up", host.port())).map(drop)
     }
 
+    /// Stops the switch until `end` completes.
+    pub(crate) async fn outage(&self, end: impl Future<Output = ()>) -> anyhow::Result<()> {
+        self.switch("ip link set bridge down")?;
+        end.await;
+        self.switch("ip link set bridge up").map(drop)
+    }
+
     /// Drops all packets from `from` to `to`. The other direction still works.
     pub(crate) fn cut(&self, from: &Host, to: &Host) -> anyhow::Result<()> {
         for address in to.addresses() {
@@ -52,6 +59,12 @@ impl Network {
             self.0.switch.run(command(&filter).arg(&program))?;
         }
         Ok(())
+    }
+
+    /// Ends [`Self::lose`].
+    pub(crate) fn stop_losing(&self, host: &Host) -> anyhow::Result<()> {
+        self.switch(&format!("tc qdisc del dev {} clsact", host.port()))
+            .map(drop)
     }
 
     /// Drops packets from and to `host` that are longer than `bytes`, without an error message, like a badly

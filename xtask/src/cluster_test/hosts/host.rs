@@ -121,6 +121,11 @@ impl Host {
         self.namespaces.run(command)
     }
 
+    /// Runs `work` on a new thread of the host. Sockets and threads that it creates stay on the host.
+    pub(crate) fn inside<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+        self.namespaces.inside(work)
+    }
+
     /// Network namespace of the host, as an argument of `ip link`.
     pub(super) fn network(&self) -> String {
         self.namespaces.network_path()

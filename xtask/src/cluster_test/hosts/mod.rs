@@ -7,6 +7,7 @@ mod container;
 mod disk;
 mod faults;
 mod host;
+mod links;
 mod names;
 mod namespaces;
 mod system;
@@ -26,7 +27,12 @@ use rivven_node::harness::{Machine, Machines};
 use tempfile::TempDir;
 
 use self::namespaces::{Namespaces, command, run};
-pub(crate) use self::{container::Container, host::Host};
+pub(crate) use self::{
+    container::Container,
+    disk::HungDisk,
+    host::Host,
+    links::{DelayLine, require_link_programs},
+};
 
 /// Last byte of the first host's addresses.
 const FIRST: u8 = 11;

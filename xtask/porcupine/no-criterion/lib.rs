@@ -1,0 +1,1 @@
+//! Empty replacement of criterion, which porcupine-rs depends on without using it.

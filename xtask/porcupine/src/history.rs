@@ -1,0 +1,38 @@
+//! Histories of operations on a pair of keys. The nemesis writes them and the checker reads them, both with this file.
+
+use serde::{Deserialize, Serialize};
+
+/// Value of a key. Every write has a value of its own; 0 stands for a key that does not exist.
+pub(crate) type Value = u64;
+
+/// Operation on a pair of keys, with its answer.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Operation {
+    /// Write of key 0 or 1.
+    Put { key: usize, value: Value },
+    /// Linearizable read of key 0 or 1.
+    Get { key: usize, found: Value },
+    /// Transaction that writes `value` to both keys if key 0 is `expected`, and else reads both.
+    Txn {
+        expected: Value,
+        value: Value,
+        answer: TxnAnswer,
+    },
+}
+
+/// Answer to [`Operation::Txn`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum TxnAnswer {
+    Written,
+    Found([Value; 2]),
+    Unknown,
+}
+
+/// Operation with its times, in microseconds since the start of the run.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) called_us: i64,
+    /// `None` if the outcome is unknown: the operation may take effect at any later time, or never.
+    pub(crate) answered_us: Option<i64>,
+    pub(crate) operation: Operation,
+}

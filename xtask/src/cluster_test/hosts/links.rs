@@ -1,0 +1,143 @@
+//! Faults of the link between a host and the switch: delay, reordering, little bandwidth, and a firewall that rejects.
+
+use std::{
+    process::{Child, Stdio},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use rivven_node::harness::until;
+
+use super::{Host, Network, namespaces::command};
+use crate::program::in_path;
+
+/// Programs that these faults need, with their Debian packages.
+const PROGRAMS: [(&str, &str); 3] = [
+    ("nft", "nftables"),
+    ("vde_switch", "vde-switch"),
+    ("wirefilter", "vde-wirefilter"),
+];
+
+/// Time limit for the programs of a delay line to open their interfaces.
+const START_LIMIT: Duration = Duration::from_secs(10);
+
+/// Fails with the packages to install if a program for faults of links is missing.
+pub(crate) fn require_link_programs() -> anyhow::Result<()> {
+    let missing = PROGRAMS.iter().filter(|(program, _)| in_path(program).is_none());
+    let packages: Vec<&str> = missing.map(|(_, package)| *package).collect();
+    anyhow::ensure!(
+        packages.is_empty(),
+        "programs that disturb links are missing; on Debian: apt-get install {}",
+        packages.join(" ")
+    );
+    Ok(())
+}
+
+/// Delay between a host and the switch, in each direction, until it is dropped.
+///
+/// Many kernels lack `netem`, so packets pass through VDE's `wirefilter`: from the host's port over a bridge of its own
+/// and a tap interface into that program, and over a second tap interface to the switch.
+#[derive(Debug)]
+pub(crate) struct DelayLine {
+    network: Network,
+    host: Arc<Host>,
+    /// Each program ends when its standard input is closed, also if this process is killed.
+    programs: Vec<Child>,
+}
+
+impl Network {
+    /// Delays every packet from and to `host` by `delay_ms`, plus or minus `jitter_ms` at random, which reorders them.
+    pub(crate) async fn delay_line(
+        &self,
+        host: Arc<Host>,
+        delay_ms: u32,
+        jitter_ms: u32,
+    ) -> anyhow::Result<DelayLine> {
+        let port = host.port().to_owned();
+        let socket = host.home().join("delay-line").display().to_string();
+        let mut line = DelayLine {
+            network: self.clone(),
+            host,
+            programs: Vec::new(),
+        };
+        self.switch(&format!("ip link add {port}br up type bridge"))?;
+        for (tap, bridge) in [("in", format!("{port}br")), ("out", "bridge".into())] {
+            self.switch(&format!("ip tuntap add {port}{tap} mode tap"))?;
+            self.switch(&format!("ip link set {port}{tap} master {bridge} up"))?;
+        }
+        let hub = format!("vde_switch --hub --tap {port}in --sock {socket}");
+        line.start(&hub, "in").await?;
+        let delay = match jitter_ms {
+            0 => delay_ms.to_string(),
+            _ => format!("{delay_ms}+{jitter_ms} --nofifo"),
+        };
+        let filter = format!("wirefilter -v {socket}:tap://{port}out -d {delay}");
+        line.start(&filter, "out").await?;
+        self.switch(&format!("ip link set {port} master {port}br"))?;
+        Ok(line)
+    }
+
+    /// Limits each direction between `host` and the switch to `kbit` per second, with a queue of 100 ms.
+    pub(crate) fn throttle(&self, host: &Host, kbit: u32) -> anyhow::Result<()> {
+        let limit = format!("root tbf rate {kbit}kbit burst 16k latency 100ms");
+        self.switch(&format!("tc qdisc add dev {} {limit}", host.port()))?;
+        host.run(&format!("tc qdisc add dev eth0 {limit}")).map(drop)
+    }
+
+    /// Ends [`Self::throttle`].
+    pub(crate) fn unthrottle(&self, host: &Host) -> anyhow::Result<()> {
+        self.switch(&format!("tc qdisc del dev {} root", host.port()))?;
+        host.run("tc qdisc del dev eth0 root").map(drop)
+    }
+}
+
+impl Host {
+    /// Answers every packet from another host with "port unreachable", as if no process listened.
+    pub(crate) fn reject_all(&self) -> anyhow::Result<()> {
+        let rules = "table inet fault { chain input { type filter hook input priority 0; \
+                     iifname eth0 meta l4proto { tcp, udp } reject; }; }";
+        self.output(command("nft").arg(rules)).map(drop)
+    }
+
+    /// Ends [`Self::reject_all`].
+    pub(crate) fn accept_all(&self) -> anyhow::Result<()> {
+        self.run("nft delete table inet fault").map(drop)
+    }
+}
+
+impl DelayLine {
+    /// Starts a program on the switch, and waits until it has opened the tap interface with the suffix `tap`.
+    async fn start(&mut self, line: &str, tap: &str) -> anyhow::Result<()> {
+        let mut program = command(line);
+        program
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        let started = self.network.0.switch.inside(|| program.spawn());
+        self.programs
+            .push(started.with_context(|| format!("cannot run `{line}`"))?);
+        let show = format!("ip link show {}{tap}", self.host.port());
+        until(&format!("`{line}` has started"), START_LIMIT, || async {
+            let link = self.network.switch(&show).map_err(|error| error.to_string())?;
+            link.contains("LOWER_UP").then_some(()).ok_or(link)
+        })
+        .await
+    }
+}
+
+impl Drop for DelayLine {
+    fn drop(&mut self) {
+        // Interfaces that remain end with the namespace of the switch.
+        let port = self.host.port();
+        let _ = self.network.switch(&format!("ip link set {port} master bridge"));
+        for program in &mut self.programs {
+            let _ = program.kill();
+            let _ = program.wait();
+        }
+        for suffix in ["in", "out", "br"] {
+            let _ = self.network.switch(&format!("ip link del {port}{suffix}"));
+        }
+        let _ = std::fs::remove_dir_all(self.host.home().join("delay-line"));
+    }
+}

@@ -1,0 +1,204 @@
+//! Faults that stay in place until they are healed.
+
+use std::{fs, path::PathBuf};
+
+use anyhow::Context as _;
+use rivven_cluster::NodeId;
+use rivven_node::client::MemberAction;
+
+use crate::cluster_test::{
+    context::Context,
+    hosts::{DelayLine, HungDisk},
+    members,
+};
+
+/// Size of the page that [`Damage::ZeroedPage`] overwrites.
+const PAGE: usize = 4096;
+
+/// Fault of one node, or of its links.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// SIGKILL.
+    Killed,
+    /// SIGSTOP.
+    Suspended,
+    /// Every write to the disk blocks.
+    HungDisk,
+    /// The host loses power, and starts again with one damaged file. The number selects file and position.
+    Damaged(Damage, u64),
+    /// The node starts again with an empty disk. Healing replaces the member.
+    LostDisk,
+    /// Packets to the nodes `to` and from the nodes `from` are dropped.
+    Cut { to: Vec<NodeId>, from: Vec<NodeId> },
+    /// A firewall rejects all packets to the node.
+    Rejected,
+    /// Each direction has a delay, and a jitter that reorders packets.
+    Delayed { delay_ms: u32, jitter_ms: u32 },
+    /// Each direction has this bandwidth.
+    Thin { kbit: u32 },
+    /// Each direction loses packets.
+    Lossy { percent: u32 },
+}
+
+/// Damage of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Damage {
+    FlippedBit,
+    ZeroedPage,
+    CutShort,
+    Deleted,
+}
+
+/// Fault that is in place.
+#[derive(Debug)]
+pub(super) struct Injected {
+    pub(super) node: NodeId,
+    pub(super) fault: Fault,
+    /// File that was damaged.
+    file: Option<PathBuf>,
+    hung_disk: Option<HungDisk>,
+    delay_line: Option<DelayLine>,
+}
+
+impl Fault {
+    /// Codes of the findings that name the cause correctly. Empty if the cluster may stay healthy, because the node
+    /// still serves or heals by itself.
+    pub(super) const fn causes(&self) -> &'static [&'static str] {
+        match self {
+            Self::Killed | Self::Suspended | Self::Cut { .. } | Self::Rejected => &["member-unreachable"],
+            Self::HungDisk => &["disk-hung"],
+            Self::LostDisk => &["instance-differs"],
+            Self::Damaged(..) | Self::Delayed { .. } | Self::Thin { .. } | Self::Lossy { .. } => &[],
+        }
+    }
+
+    /// Returns `true` if the node cannot store a record, whatever its lease.
+    pub(super) const fn prevents_writes(&self) -> bool {
+        matches!(self, Self::Killed | Self::Suspended | Self::HungDisk)
+    }
+
+    pub(super) async fn inject(self, context: &mut Context<'_>, node: NodeId) -> anyhow::Result<Injected> {
+        let (network, host) = (context.network()?.clone(), context.host(node)?);
+        let (mut file, mut hung_disk, mut delay_line) = (None, None, None);
+        match &self {
+            Self::Killed => drop(context.harness.node_mut(node)?.kill()?),
+            Self::Suspended => context.harness.node(node)?.pause()?,
+            Self::HungDisk => hung_disk = Some(host.disk.hang()?),
+            Self::Damaged(damage, chance) => {
+                let process = context.harness.node_mut(node)?;
+                process.kill()?;
+                host.disk.lose_unsynced()?;
+                file = Some(damage.apply(process.spec().data_dir.clone(), *chance)?);
+                process.start()?;
+            }
+            Self::LostDisk => {
+                context.harness.node_mut(node)?.kill()?;
+                context.harness.wipe(node)?;
+                context.harness.node_mut(node)?.start()?;
+            }
+            Self::Cut { to, from } => {
+                for (sender, receiver) in links(node, to, from) {
+                    network.cut(&*context.host(sender)?, &*context.host(receiver)?)?;
+                }
+            }
+            Self::Rejected => host.reject_all()?,
+            Self::Delayed { delay_ms, jitter_ms } => {
+                delay_line = Some(network.delay_line(host, *delay_ms, *jitter_ms).await?);
+            }
+            Self::Thin { kbit } => network.throttle(&host, *kbit)?,
+            Self::Lossy { percent } => network.lose(&host, *percent)?,
+        }
+        Ok(Injected {
+            node,
+            fault: self,
+            file,
+            hung_disk,
+            delay_line,
+        })
+    }
+}
+
+impl Injected {
+    /// Ends the fault, as an operator would.
+    pub(super) async fn heal(self, context: &mut Context<'_>) -> anyhow::Result<()> {
+        let node = self.node;
+        let (network, host) = (context.network()?.clone(), context.host(node)?);
+        match &self.fault {
+            Fault::Killed => context.harness.node_mut(node)?.start()?,
+            Fault::Suspended => context.harness.node(node)?.resume()?,
+            Fault::HungDisk => drop(self.hung_disk),
+            // One damaged file must heal without a command.
+            Fault::Damaged(..) => anyhow::ensure!(
+                context.harness.node_mut(node)?.is_running(),
+                "node {node} has ended because of {:?}",
+                self.file
+            ),
+            Fault::LostDisk => {
+                context.problem(node, "instance-differs").await?;
+                members::change(context, node, MemberAction::Replace).await?;
+            }
+            Fault::Cut { to, from } => {
+                for (sender, receiver) in links(node, to, from) {
+                    network.mend(&*context.host(sender)?, &*context.host(receiver)?)?;
+                }
+            }
+            Fault::Rejected => host.accept_all()?,
+            Fault::Delayed { .. } => drop(self.delay_line),
+            Fault::Thin { .. } => network.unthrottle(&host)?,
+            Fault::Lossy { .. } => network.stop_losing(&host)?,
+        }
+        Ok(())
+    }
+}
+
+/// Sender and receiver of each cut link of `node`.
+fn links(node: NodeId, to: &[NodeId], from: &[NodeId]) -> Vec<(NodeId, NodeId)> {
+    let outgoing = to.iter().map(|other| (node, *other));
+    outgoing.chain(from.iter().map(|other| (*other, node))).collect()
+}
+
+impl Damage {
+    /// Damages a file below `data_dir`, and returns its path. Half of all damages hit the log.
+    fn apply(self, data_dir: PathBuf, chance: u64) -> anyhow::Result<PathBuf> {
+        let chance = usize::try_from(chance)?;
+        let mut files = files_below(data_dir)?;
+        if chance % 2 == 0 {
+            files.retain(|file| file.file_stem().is_some_and(|stem| stem == "log"));
+        }
+        let file = files.get(chance / 2 % files.len().max(1));
+        let file = file.context("the data directory has no such file")?;
+        let mut bytes = fs::read(file)?;
+        // The journal is preallocated, so most of its bytes are unused.
+        let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
+        let at = (chance >> 16) % used;
+        match self {
+            Self::FlippedBit => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1),
+            Self::ZeroedPage => {
+                let page = bytes.iter_mut().skip(at / PAGE * PAGE).take(PAGE);
+                page.for_each(|byte| *byte = 0);
+            }
+            Self::CutShort => bytes.truncate(at),
+            Self::Deleted => {
+                fs::remove_file(file)?;
+                return Ok(file.clone());
+            }
+        }
+        fs::write(file, bytes)?;
+        Ok(file.clone())
+    }
+}
+
+/// Files with content below `dir`, sorted.
+fn files_below(dir: PathBuf) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            files.extend(files_below(path)?);
+        } else if path.metadata()?.len() > 0 {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
+}

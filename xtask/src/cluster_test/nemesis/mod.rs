@@ -1,0 +1,75 @@
+//! Scenarios with sick nodes, which check the cluster while the faults are in place.
+//!
+//! [`random`] injects seeded sequences of faults. [`comparison`] measures fixed faults, beside etcd.
+
+mod checker;
+pub(super) mod comparison;
+mod etcd;
+mod fault;
+#[path = "../../../porcupine/src/history.rs"]
+mod history;
+mod probes;
+pub(super) mod random;
+mod schedule;
+mod workload;
+
+use std::time::Duration;
+
+use rivven_cluster::{HealthState, NodeId};
+use rivven_node::harness::{Harness, until};
+
+use self::{fault::Injected, probes::Probes};
+use super::{context::Context, hosts};
+
+/// Time within which the cluster must be healthy again after all faults have ended.
+const HEALING_LIMIT: Duration = Duration::from_secs(60);
+
+/// Starts a cluster with the default timeouts, and creates its topic.
+async fn start(context: &mut Context<'_>, lease_reads: bool) -> anyhow::Result<()> {
+    hosts::require_link_programs()?;
+    for node in context.harness.ids() {
+        context.harness.configure(node, |config| {
+            config.raft.election_timeout_min_ms = None;
+            config.raft.election_timeout_max_ms = None;
+            config.gossip.protocol_period_ms = None;
+            config.gossip.suspect_timeout_ms = None;
+            config.raft.lease_reads = lease_reads;
+            Ok(())
+        })?;
+    }
+    context.formed().await?;
+    context.create_topic().await
+}
+
+/// Probes of a cluster in which the nodes of `sick` have faults.
+fn probes<'a>(harness: &'a Harness, sick: &[Injected]) -> Probes<'a> {
+    let (mut healthy, mut writable) = (harness.ids(), harness.ids());
+    for injected in sick {
+        healthy.retain(|node| *node != injected.node);
+        writable.retain(|node| *node != injected.node || !injected.fault.prevents_writes());
+    }
+    Probes {
+        harness,
+        healthy,
+        writable,
+    }
+}
+
+/// Waits until every node says that the cluster is healthy and survives the failure of any minority. Returns the leader.
+async fn healed(context: &Context<'_>) -> anyhow::Result<NodeId> {
+    let probes = probes(&context.harness, &[]);
+    let minority = (probes.healthy.len() as u64 - 1) / 2;
+    until("the cluster heals", HEALING_LIMIT, || async {
+        let mut leader = None;
+        for node in &probes.healthy {
+            let verdict = probes.verdict(*node).await?;
+            if verdict.state != HealthState::Healthy || verdict.tolerance.quorum < Some(minority) {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                return Err(format!("node {node} says {}", verdict.summary));
+            }
+            leader = verdict.leader;
+        }
+        leader.ok_or_else(|| "HEALTHY without a leader".to_owned())
+    })
+    .await
+}

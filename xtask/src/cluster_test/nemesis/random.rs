@@ -1,0 +1,263 @@
+//! Nemesis: rounds of random faults, with checks of progress and of the verdict during each.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use anyhow::{Context as _, anyhow};
+use bytes::Bytes;
+use rivven_cluster::{ClusterHealth, HealthState, MAX_VALUE_BYTES, NodeId, Profile};
+use rivven_node::harness::until;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{
+    checker::Checker,
+    fault::{Fault, Injected},
+    healed,
+    history::{Operation, Record, TxnAnswer},
+    probes,
+    probes::{Attempt, Probes, first_success},
+    schedule::{Event, Round, Schedule},
+    workload::Workload,
+};
+use crate::cluster_test::{
+    context::{Context, STEP_LIMIT},
+    say,
+};
+
+/// Duration of the scenario without `--duration`.
+const DEFAULT_DURATION: Duration = Duration::from_secs(60);
+/// Time within which keys are written and all partitions are served, on the default profile.
+const PROGRESS_LIMIT: Duration = Duration::from_secs(10);
+/// Age at which the verdict must name a fault, on the default profile.
+const NAMED_AFTER: Duration = Duration::from_secs(5);
+/// Additional time for the verdict, because all nodes share the cores of one machine.
+const VERDICT_MARGIN: Duration = Duration::from_secs(3);
+/// Factor of all these times while a node has the profile `wan`.
+const WAN_FACTOR: u32 = 3;
+/// Minimum number of answered operations per second. A fiftieth as many transactions must commit.
+const OPERATIONS_FLOOR: usize = 5;
+
+/// State that outlasts a round.
+#[derive(Debug, Default)]
+struct Nemesis {
+    /// Nodes with the profile `wan`.
+    wan: BTreeSet<NodeId>,
+    faults: usize,
+    named: usize,
+    further_failures: usize,
+}
+
+pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
+    let checker = Checker::build(context.root)?;
+    let lease_reads = context.choose(2) == 0;
+    super::start(context, lease_reads).await?;
+    let duration = context.duration.unwrap_or(DEFAULT_DURATION);
+    let mut schedule = Schedule::new(context.choose(u64::MAX), context.harness.ids());
+    let mut leader = healed(context).await?;
+    let workload = Workload::start(context).await?;
+    let (mut nemesis, began) = (Nemesis::default(), Instant::now());
+    while began.elapsed() < duration || nemesis.named == 0 {
+        let round = schedule.round(leader);
+        say(format_args!(
+            "{:>6} s  leader {leader}, {round}",
+            began.elapsed().as_secs()
+        ));
+        nemesis
+            .play(context, &round)
+            .await
+            .with_context(|| round.to_string())?;
+        leader = healed(context).await.with_context(|| format!("after {round}"))?;
+    }
+    context.facts.count("faults", nemesis.faults);
+    context.facts.count("named", nemesis.named);
+    context.facts.count("further failures", nemesis.further_failures);
+    let histories = workload.finish()?;
+    checker.check(&histories)?;
+    count_operations(context, &histories, began.elapsed())?;
+    context.harness.stop_all().await
+}
+
+impl Nemesis {
+    async fn play(&mut self, context: &mut Context<'_>, round: &Round) -> anyhow::Result<()> {
+        self.disturb(context, round.before).await?;
+        let (mut links, mut sick) = (Vec::new(), Vec::new());
+        let mut healthy = context.harness.ids();
+        healthy.retain(|node| round.sick.iter().all(|(sick, _)| sick != node));
+        for node in healthy {
+            for fault in &round.links {
+                links.push(fault.clone().inject(context, node).await?);
+            }
+        }
+        for (node, fault) in &round.sick {
+            sick.push(fault.clone().inject(context, *node).await?);
+        }
+        let injected = Instant::now();
+        self.faults += sick.len() + round.links.len();
+        self.progress(context, &sick).await?;
+        sleep_until(injected + self.scaled(NAMED_AFTER)).await;
+        let verdict = self.truth(context, &sick, round.victim).await?;
+        if round.large_value {
+            large_value(&probes(&context.harness, &sick)).await?;
+        }
+        // A fault may need seconds to stop the cluster.
+        self.progress(context, &sick).await?;
+        if verdict.tolerance.failures >= Some(1) {
+            self.further_failures += 1;
+            sick.push(Fault::Killed.inject(context, round.victim).await?);
+            let progress = self.progress(context, &sick).await;
+            progress
+                .with_context(|| format!("node {} was killed after `{}`", round.victim, verdict.summary))?;
+        }
+        // Changes of the membership come last, because they need the other nodes.
+        sick.sort_by_key(|sick| sick.fault == Fault::LostDisk);
+        for injected in links.into_iter().chain(sick) {
+            injected.heal(context).await?;
+        }
+        Ok(())
+    }
+
+    async fn disturb(&mut self, context: &mut Context<'_>, event: Event) -> anyhow::Result<()> {
+        match event {
+            Event::Nothing => return Ok(()),
+            Event::Outage { ms } => {
+                context
+                    .network()?
+                    .outage(sleep(Duration::from_millis(ms)))
+                    .await?
+            }
+            Event::PowerCut => context.power_cut()?,
+            Event::Profile(node, profile) => {
+                context.harness.configure(node, |config| {
+                    config.profile = profile;
+                    Ok(())
+                })?;
+                context.restart(node)?;
+                match profile {
+                    Profile::Wan => self.wan.insert(node),
+                    Profile::Lan | Profile::Local => self.wan.remove(&node),
+                };
+            }
+        }
+        self.faults += 1;
+        healed(context).await.map(drop)
+    }
+
+    fn scaled(&self, time: Duration) -> Duration {
+        time * if self.wan.is_empty() { 1 } else { WAN_FACTOR }
+    }
+
+    /// Checks that keys are written and all partitions are served.
+    async fn progress(&self, context: &mut Context<'_>, sick: &[Injected]) -> anyhow::Result<()> {
+        let (probes, limit) = (probes(&context.harness, sick), self.scaled(PROGRESS_LIMIT));
+        let (keys, partitions) = tokio::join!(
+            first_success(limit, || probes.key()),
+            first_success(limit, || probes.partitions())
+        );
+        let keys = keys.map_err(|error| anyhow!("keys are written: {error}"))?;
+        let partitions = partitions.map_err(|error| anyhow!("partitions are served: {error}"))?;
+        context.facts.time("keys", keys);
+        context.facts.time("partitions", partitions);
+        Ok(())
+    }
+
+    /// Checks that the verdict of the healthy node `asked` names every fault, and that HEALTHY is true. Returns it.
+    async fn truth(
+        &mut self,
+        context: &Context<'_>,
+        sick: &[Injected],
+        asked: NodeId,
+    ) -> anyhow::Result<ClusterHealth> {
+        let probes = probes(&context.harness, sick);
+        let verdict = until("the verdict names every fault", VERDICT_MARGIN, || async {
+            let verdict = probes.verdict(asked).await?;
+            for injected in sick {
+                names(&verdict, injected.node, &injected.fault)?;
+            }
+            Ok(verdict)
+        })
+        .await?;
+        self.named += sick.iter().filter(|sick| !sick.fault.causes().is_empty()).count();
+        if verdict.state == HealthState::Healthy {
+            let served = tokio::try_join!(probes.key(), probes.partitions());
+            served.map_err(|error| anyhow!("`{}`, but {error}", verdict.summary))?;
+        }
+        Ok(verdict)
+    }
+}
+
+/// Checks that `verdict` has a finding with the node and the cause of a fault that needs one.
+fn names(verdict: &ClusterHealth, node: NodeId, fault: &Fault) -> Attempt {
+    let causes = fault.causes();
+    let mut findings = verdict.findings.iter();
+    let named = findings.any(|finding| finding.nodes.contains(&node) && causes.contains(&&*finding.code));
+    if causes.is_empty() || named && verdict.state != HealthState::Healthy {
+        return Ok(());
+    }
+    let found = verdict
+        .findings
+        .iter()
+        .map(|finding| (&finding.code, &finding.nodes));
+    Err(format!(
+        "node {node} lacks one of {causes:?} in {:?}: {}",
+        found.collect::<Vec<_>>(),
+        verdict.summary
+    ))
+}
+
+/// Writes a value of the largest size through the healthy nodes, one after the other until one acknowledges it.
+async fn large_value(probes: &Probes<'_>) -> anyhow::Result<()> {
+    let value = Bytes::from(vec![b'x'; MAX_VALUE_BYTES]);
+    let mut last = Ok(());
+    for node in &probes.healthy {
+        let mut client = probes.harness.node(*node)?.client().with_timeout(STEP_LIMIT);
+        let path = format!("large?timeout_ms={}", STEP_LIMIT.as_millis());
+        last = client.put(&path, value.clone()).await.map(drop);
+        if last.is_ok() {
+            break;
+        }
+    }
+    last.context("a value of the largest size is written")
+}
+
+/// Records the operations of the workload, and fails if they are too few to show anything.
+fn count_operations(
+    context: &mut Context<'_>,
+    histories: &[Vec<Record>],
+    time: Duration,
+) -> anyhow::Result<()> {
+    let records = || histories.iter().flatten();
+    let floor = OPERATIONS_FLOOR * usize::try_from(time.as_secs())?;
+    let answered = records().filter(|record| record.answered_us.is_some()).count();
+    let committed = records().filter(|record| {
+        matches!(
+            record.operation,
+            Operation::Txn {
+                answer: TxnAnswer::Written,
+                ..
+            }
+        )
+    });
+    context.floor("linearizable operations", answered, floor)?;
+    context.floor("committed transactions", committed.count(), floor / 50)?;
+    context.facts.count("unknown", records().count() - answered);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn accepts(state: &str, code: &str, node: NodeId) -> bool {
+        let verdict = json!({ "state": state, "findings": [{ "code": code, "nodes": [node] }] });
+        names(&serde_json::from_value(verdict).unwrap(), 2, &Fault::HungDisk).is_ok()
+    }
+
+    #[test]
+    fn a_verdict_needs_the_right_state_cause_and_node() {
+        assert!(accepts("degraded", "disk-hung", 2));
+        assert!(!accepts("healthy", "disk-hung", 2));
+        assert!(!accepts("degraded", "node-down", 2));
+        assert!(!accepts("degraded", "disk-hung", 3));
+    }
+}

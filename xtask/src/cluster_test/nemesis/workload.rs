@@ -1,0 +1,266 @@
+//! Clients that write, read and run transactions during all faults, and record what they were told.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rivven_admin::CreateTokenBody;
+use rivven_cluster::{
+    Client, ClientConfig, Consistency, Kv, KvCompare, KvOp, KvOpResult, KvTxn, Outcome, WriteError,
+};
+use rivven_node::client::{AdminClient, ReadLevel};
+use tokio::time::{Instant, sleep};
+
+use super::history::{Operation, Record, TxnAnswer, Value};
+use crate::cluster_test::{client::Shell, context::Context};
+
+/// Number of operations on a pair of keys before the next pair is used. Short histories keep the search of the checker
+/// short, which is exponential in the operations of unknown outcome.
+const OPERATIONS_PER_PAIR: u64 = 48;
+/// Number of workers that use the remote client. Every node also has one that uses its HTTP API.
+const REMOTE_WORKERS: usize = 2;
+/// Pause of a worker between operations.
+const PAUSE: Duration = Duration::from_millis(40);
+/// Time limit of an operation.
+const LIMIT: Duration = Duration::from_secs(3);
+
+/// Running clients. They stop when this is dropped.
+#[derive(Debug)]
+pub(super) struct Workload {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<anyhow::Result<()>>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    began: Instant,
+    stopped: AtomicBool,
+    /// Number of the next operation, which is also the value that it writes.
+    next: AtomicU64,
+    histories: Mutex<BTreeMap<u64, Vec<Record>>>,
+}
+
+/// Way of a worker to the cluster.
+enum Access {
+    Http(Box<AdminClient>),
+    Remote(Kv),
+}
+
+impl Workload {
+    /// Starts the workers, on a host of their own.
+    pub(super) async fn start(context: &Context<'_>) -> anyhow::Result<Self> {
+        let shared = Arc::new(Shared {
+            began: Instant::now(),
+            stopped: AtomicBool::new(false),
+            next: AtomicU64::new(1),
+            histories: Mutex::default(),
+        });
+        let (shell, mut addresses, mut http) = (Shell::new(context)?, Vec::new(), Vec::new());
+        // A node with a new disk has a new token of its own; a named token stays valid.
+        let token = CreateTokenBody {
+            name: "workload".into(),
+            role: "client".into(),
+            ..CreateTokenBody::default()
+        };
+        let token = context
+            .harness
+            .node(1)?
+            .client()
+            .create_token(&token)
+            .await?
+            .token;
+        for node in context.harness.ids() {
+            addresses.push(format!("node-{node}:9093").parse()?);
+            let client = context.harness.node(node)?.client();
+            http.push(client.with_token(&token).with_timeout(LIMIT));
+        }
+        let config = ClientConfig::new(&shell.tls_dir, addresses);
+        let workers = Arc::clone(&shared);
+        let thread = thread::Builder::new().name("workload".into()).spawn(move || {
+            shell.host.inside(|| {
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()?;
+                Ok(runtime.block_on(workers.run(config, http)))
+            })?
+        });
+        let thread = Some(thread?);
+        Ok(Self { shared, thread })
+    }
+
+    /// Stops the workers, reads every key once more, and returns the history of each pair of keys. The cluster must
+    /// be healthy.
+    pub(super) fn finish(mut self) -> anyhow::Result<Vec<Vec<Record>>> {
+        self.shared.stopped.store(true, Relaxed);
+        let ended = self.thread.take().map(JoinHandle::join);
+        ended
+            .and_then(Result::ok)
+            .context("the workload has panicked")??;
+        Ok(self.shared.histories().values().cloned().collect())
+    }
+}
+
+impl Drop for Workload {
+    fn drop(&mut self) {
+        self.shared.stopped.store(true, Relaxed);
+    }
+}
+
+impl Shared {
+    async fn run(&self, config: ClientConfig, http: Vec<AdminClient>) -> anyhow::Result<()> {
+        let client = Client::connect(config).await?;
+        let remote = (0..REMOTE_WORKERS).map(|_| Access::Remote(client.kv().with_timeout(LIMIT)));
+        let http = http.into_iter().map(|client| Access::Http(Box::new(client)));
+        join_all(remote.chain(http).map(|access| self.work(access))).await;
+        // These reads find writes that were lost long after their pair was last used.
+        let pairs: Vec<u64> = self.histories().keys().copied().collect();
+        for (pair, key) in pairs.into_iter().flat_map(|pair| [(pair, 0), (pair, 1)]) {
+            let called_us = self.now_us();
+            let entry = client
+                .kv()
+                .get(&name(pair, key), Consistency::Linearizable)
+                .await?;
+            let found = parse(entry.map(|entry| entry.value));
+            self.record(pair, called_us, (Operation::Get { key, found }, true));
+        }
+        client.shutdown().await;
+        Ok(())
+    }
+
+    async fn work(&self, mut access: Access) {
+        while !self.stopped.load(Relaxed) {
+            let number = self.next.fetch_add(1, Relaxed);
+            let (pair, key) = (number / OPERATIONS_PER_PAIR, usize::from(number % 5 < 2));
+            let called_us = self.now_us();
+            let result = match (&mut access, number % 3) {
+                (access, 0) => access.put(pair, key, number).await,
+                (Access::Remote(kv), 1) => txn(kv, pair, self.last_seen(pair), number).await,
+                (access, _) => access.get(pair, key).await,
+            };
+            let answered = result.is_some_and(|(_, answered)| answered);
+            if let Some(result) = result {
+                self.record(pair, called_us, result);
+            }
+            // A node that refuses at once must not fill the histories with operations of unknown outcome.
+            sleep(if answered { PAUSE } else { 10 * PAUSE }).await;
+        }
+    }
+
+    /// Value of key 0 in the latest operation that had one. A transaction that expects it often succeeds.
+    fn last_seen(&self, pair: u64) -> Value {
+        let histories = self.histories();
+        let mut records = histories.get(&pair).into_iter().flatten().rev();
+        let seen = records.find_map(|record| match record.operation {
+            Operation::Put { key: 0, value } | Operation::Get { key: 0, found: value } => Some(value),
+            Operation::Put { .. } | Operation::Get { .. } | Operation::Txn { .. } => None,
+        });
+        seen.unwrap_or(0)
+    }
+
+    fn record(&self, pair: u64, called_us: i64, (operation, answered): (Operation, bool)) {
+        let record = Record {
+            called_us,
+            answered_us: answered.then(|| self.now_us()),
+            operation,
+        };
+        self.histories().entry(pair).or_default().push(record);
+    }
+
+    fn now_us(&self) -> i64 {
+        i64::try_from(self.began.elapsed().as_micros()).unwrap_or(i64::MAX)
+    }
+
+    fn histories(&self) -> MutexGuard<'_, BTreeMap<u64, Vec<Record>>> {
+        self.histories.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Operation, and whether its outcome is known. `None` if it certainly had no effect: a later read of its value is then
+/// a violation.
+type Done = Option<(Operation, bool)>;
+
+impl Access {
+    async fn put(&mut self, pair: u64, key: usize, value: Value) -> Done {
+        let (name, bytes) = (name(pair, key), Bytes::from(value.to_string()));
+        let unknown = match self {
+            Self::Http(client) => client
+                .put(&name, bytes)
+                .await
+                .err()
+                .map(|e| e.may_have_happened()),
+            Self::Remote(kv) => kv.put(name, bytes).await.err().as_ref().map(may_have_happened),
+        };
+        (unknown != Some(false)).then_some((Operation::Put { key, value }, unknown.is_none()))
+    }
+
+    async fn get(&mut self, pair: u64, key: usize) -> Done {
+        let name = name(pair, key);
+        let value = match self {
+            Self::Http(client) => {
+                let found = client.get(&name, ReadLevel::Linearizable).await;
+                found.ok()?.map(|found| found.value)
+            }
+            Self::Remote(kv) => {
+                let entry = kv.get(&name, Consistency::Lease).await;
+                entry.ok()?.map(|entry| entry.value)
+            }
+        };
+        let found = parse(value);
+        Some((Operation::Get { key, found }, true))
+    }
+}
+
+async fn txn(kv: &Kv, pair: u64, expected: Value, value: Value) -> Done {
+    let mut txn = KvTxn::new().when(match expected {
+        0 => KvCompare::absent(name(pair, 0)),
+        _ => KvCompare::value(name(pair, 0), expected.to_string()),
+    });
+    for key in [name(pair, 0), name(pair, 1)] {
+        txn = txn
+            .then(KvOp::put(&key, value.to_string()))
+            .otherwise(KvOp::get(key));
+    }
+    let answer = match kv.txn(txn).await {
+        Ok(committed) if committed.succeeded => TxnAnswer::Written,
+        Ok(committed) => TxnAnswer::Found([0, 1].map(|key| match committed.results.get(key) {
+            Some(KvOpResult::Range { entries, .. }) => {
+                parse(entries.first().map(|(_, entry)| entry.value.clone()))
+            }
+            _ => NEVER_WRITTEN,
+        })),
+        Err(error) if may_have_happened(&error) => TxnAnswer::Unknown,
+        Err(_) => return None,
+    };
+    let operation = Operation::Txn {
+        expected,
+        value,
+        answer,
+    };
+    Some((operation, !matches!(answer, TxnAnswer::Unknown)))
+}
+
+fn may_have_happened(error: &WriteError) -> bool {
+    error.outcome() == Outcome::Unknown
+}
+
+fn name(pair: u64, key: usize) -> String {
+    format!("nemesis/{pair}/{key}")
+}
+
+/// Stands for a malformed answer, which the checker then rejects.
+const NEVER_WRITTEN: Value = Value::MAX;
+
+fn parse(value: Option<Bytes>) -> Value {
+    value.map_or(0, |bytes| {
+        String::from_utf8_lossy(&bytes).parse().unwrap_or(NEVER_WRITTEN)
+    })
+}
