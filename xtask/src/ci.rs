@@ -24,6 +24,23 @@ const fn cargo(name: &'static str, command: &'static [&'static str]) -> Step {
     }
 }
 
+/// Command for the checker in `xtask/porcupine`, which is a workspace of its own.
+macro_rules! porcupine {
+    ($command:literal $(, $argument:literal)*) => {
+        cargo(
+            concat!("porcupine: ", $command),
+            &[$command, "--manifest-path", "xtask/porcupine/Cargo.toml", $($argument),*],
+        )
+    };
+}
+
+/// Run of the nemesis on hosts.
+macro_rules! nemesis {
+    ($name:literal $(, $argument:literal)*) => {
+        cargo($name, &["xtask", "cluster-test", "--require-hosts", "nemesis", $($argument),*])
+    };
+}
+
 /// Checks of every change. They take less than fifteen minutes on two cores with nothing built. The checks that find
 /// most faults per minute come first. All commands of the README are included word for word.
 const STEPS: &[Step] = &[
@@ -34,6 +51,17 @@ const STEPS: &[Step] = &[
     cargo("example: embed", &["run", "--example", "embed"]),
     cargo("example: counter", &["run", "--example", "counter"]),
     cargo("cluster-test", &["xtask", "cluster-test", "--require-hosts"]),
+    porcupine!("fmt", "--check"),
+    porcupine!("test", "--target-dir", "target/porcupine"),
+    porcupine!(
+        "clippy",
+        "--target-dir",
+        "target/porcupine",
+        "--",
+        "--deny",
+        "warnings"
+    ),
+    nemesis!("nemesis", "--nodes", "5", "--seed", "1"),
     cargo(
         "simulation",
         &["xtask", "sim", "--seeds", "0..4", "--seconds", "20"],
@@ -179,6 +207,12 @@ const LONG: &[Step] = &[
             "upgrade",
             "upgrade-from-wire0",
         ],
+    ),
+    nemesis!("nemesis: three nodes", "--nodes", "3", "--duration", "900"),
+    nemesis!("nemesis: five nodes", "--nodes", "5", "--duration", "900"),
+    cargo(
+        "beside etcd",
+        &["xtask", "cluster-test", "--require-hosts", "beside-etcd"],
     ),
     bench!("rpc"),
     bench!("raft"),
