@@ -1,5 +1,6 @@
 //! [`SimulatedFiles`]: a disk in memory whose syncs fail as they do on Linux.
 
+mod guard;
 mod state;
 
 use std::{
@@ -8,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -16,12 +17,15 @@ pub(crate) use self::state::Access;
 pub use self::state::DiskCounts;
 use self::state::State;
 
-/// First byte of the path of every simulated disk. Real paths cannot contain it, so code that bypasses this crate fails
+/// First byte of the path of a simulated disk. Real paths cannot contain it, so code that bypasses this crate fails
 /// at its first call.
 const MARK: u8 = 0;
 
 /// Mounted simulated disks.
 static MOUNTED: Mutex<Vec<(PathBuf, Weak<Mutex<State>>)>> = Mutex::new(Vec::new());
+
+/// Whether a disk was ever [mounted at a real path](SimulatedFiles::mount_at).
+static COVERS_REAL_PATHS: AtomicBool = AtomicBool::new(false);
 
 /// In-memory disk with files and directories, for crash tests.
 ///
@@ -56,7 +60,18 @@ impl SimulatedFiles {
     pub fn mount(seed: u64) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = PathBuf::from(format!("{}disk{number}", char::from(MARK)));
+        Self::add(format!("{}disk{number}", char::from(MARK)).into(), seed)
+    }
+
+    /// Creates an empty disk that covers the real directory `path` for the functions of this crate. `std::fs` still sees
+    /// the real directory.
+    #[must_use]
+    pub fn mount_at(path: PathBuf, seed: u64) -> Self {
+        COVERS_REAL_PATHS.store(true, Ordering::Relaxed);
+        Self::add(path, seed)
+    }
+
+    fn add(path: PathBuf, seed: u64) -> Self {
         let state = Arc::new(Mutex::new(State::new(&path, seed)));
         let mut mounted = lock(&MOUNTED);
         mounted.retain(|(_, disk)| disk.strong_count() > 0);
@@ -154,9 +169,13 @@ impl SimulatedFiles {
     }
 
     pub(crate) fn open(self, path: &Path, access: Access) -> io::Result<OpenFile> {
+        if matches!(access, Access::Update | Access::New) {
+            self.check_guard(path)?;
+        }
         let (file, process) = self.state().open(path, access)?;
         Ok(OpenFile {
             disk: self,
+            path: path.to_path_buf(),
             file,
             process,
             at: AtomicU64::new(0),
@@ -164,6 +183,7 @@ impl SimulatedFiles {
     }
 
     pub(crate) fn make_dir(&self, path: &Path) -> io::Result<()> {
+        self.check_guard(path)?;
         self.state().make_dir(path)
     }
 
@@ -180,14 +200,17 @@ impl SimulatedFiles {
     }
 
     pub(crate) fn remove(&self, path: &Path) -> io::Result<()> {
+        self.check_guard(path)?;
         self.state().remove(path)
     }
 
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.check_guard(to)?;
         self.state().rename(from, to)
     }
 
     pub(crate) fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.check_guard(dir)?;
         self.state().sync_dir(dir)
     }
 }
@@ -200,7 +223,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Whether `path` is on a simulated disk, mounted or not.
 #[must_use]
 pub fn is_simulated(path: &Path) -> bool {
+    let is_covered = || lock(&MOUNTED).iter().any(|(root, _)| path.starts_with(root));
     path.as_os_str().as_encoded_bytes().first() == Some(&MARK)
+        || COVERS_REAL_PATHS.load(Ordering::Relaxed) && is_covered()
 }
 
 /// Simulated disk that contains `path`; `None` for real paths.
@@ -221,6 +246,8 @@ pub(crate) fn disk_of(path: &Path) -> Option<io::Result<SimulatedFiles>> {
 #[derive(Debug)]
 pub(crate) struct OpenFile {
     disk: SimulatedFiles,
+    /// Path by which the file was opened.
+    path: PathBuf,
     file: u64,
     /// Number of the process that opened the file.
     process: u64,
@@ -239,6 +266,7 @@ impl OpenFile {
 
     /// As [`Self::state`], for a write or sync; an error if the power fails at this step.
     fn step(&self) -> io::Result<MutexGuard<'_, State>> {
+        self.disk.check_guard(&self.path)?;
         let mut state = self.state()?;
         if state.power_fails() {
             state.cut_power();

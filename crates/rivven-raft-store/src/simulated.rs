@@ -33,6 +33,7 @@ struct Inner {
     files: SimulatedFiles,
     state: Mutex<DiskState>,
     off: watch::Sender<bool>,
+    hung: watch::Sender<bool>,
 }
 
 /// Latency of commits on a [`SimulatedDisk`]. Default: none.
@@ -92,6 +93,7 @@ impl SimulatedDisk {
             files: SimulatedFiles::mount(seed),
             state: Mutex::new(state),
             off: watch::Sender::new(false),
+            hung: watch::Sender::new(false),
         }))
     }
 
@@ -105,6 +107,30 @@ impl SimulatedDisk {
     /// Sets the latency of later commits.
     pub fn set_pace(&self, pace: DiskPace) {
         self.state().pace = pace;
+    }
+
+    /// Makes every commit wait until [`Self::unhang`], as on a frozen volume. A power cut does not end that.
+    pub fn hang(&self) {
+        self.0.hung.send_replace(true);
+    }
+
+    /// Reverts [`Self::hang`].
+    pub fn unhang(&self) {
+        self.0.hung.send_replace(false);
+    }
+
+    /// Returns whether the disk [hangs](Self::hang).
+    #[must_use]
+    pub fn is_hung(&self) -> bool {
+        *self.0.hung.borrow()
+    }
+
+    /// Waits until the disk does not [hang](Self::hang).
+    pub async fn responds(&self) {
+        if self.is_hung() {
+            // Cannot fail: `self` owns the sender.
+            let _ = self.0.hung.subscribe().wait_for(|hung| !*hung).await;
+        }
     }
 
     /// Makes the disk ignore most syncs but report success, so that a power cut restores an older state of the whole

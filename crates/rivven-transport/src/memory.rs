@@ -127,6 +127,11 @@ impl MemoryNetwork {
         lock(&self.0).link_mut(from, to).profile = Some(profile);
     }
 
+    /// Reverts [`Self::link`]: the link has the default profile again.
+    pub fn reset_link(&self, from: NodeId, to: NodeId) {
+        lock(&self.0).link_mut(from, to).profile = None;
+    }
+
     /// Sets the profile of all links without their own profile.
     pub fn default_link(&self, profile: LinkProfile) {
         lock(&self.0).default_profile = profile;
@@ -141,6 +146,12 @@ impl MemoryNetwork {
         lock(&self.0).cut(from, to);
     }
 
+    /// Refuses the port probes of `from` as if the process of `to` had ended, until [`Self::heal`]. Other frames pass;
+    /// together with [`Self::cut`], this is a firewall that rejects packets.
+    pub fn refuse_probes(&self, from: NodeId, to: NodeId) {
+        lock(&self.0).link_mut(from, to).refuses_probes = true;
+    }
+
     /// Cuts both directions between every node of `left` and every node of `right`.
     pub fn partition(&self, left: &[NodeId], right: &[NodeId]) {
         let mut hub = lock(&self.0);
@@ -153,12 +164,12 @@ impl MemoryNetwork {
         }
     }
 
-    /// Ends the cut of one link.
+    /// Ends the cut of one link, and its refusal of probes.
     pub fn heal_link(&self, from: NodeId, to: NodeId) {
         lock(&self.0).heal_link(from, to);
     }
 
-    /// Ends every cut. Profiles stay.
+    /// Ends every cut and every refusal of probes. Profiles stay.
     pub fn heal(&self) {
         lock(&self.0).heal();
     }

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use super::guard::Guard;
 use crate::Pages;
 
 /// Mode in which a file is opened.
@@ -40,6 +41,7 @@ pub(super) struct State {
     pub(super) writes_left: Option<u64>,
     /// Remaining writes and syncs until the power fails.
     pub(super) steps_left: Option<u64>,
+    pub(super) guard: Option<Guard>,
     pub(super) counts: DiskCounts,
     chance: u64,
 }
@@ -114,6 +116,7 @@ impl State {
             full: false,
             writes_left: None,
             steps_left: None,
+            guard: None,
             counts: DiskCounts::default(),
             chance: seed,
         }

@@ -37,6 +37,7 @@ pub(super) async fn run<C: RaftTypeConfig>(
                     }
                 };
                 if is_idle {
+                    disk.responds().await;
                     writer.flush_committed();
                     disk.notice_power_cut();
                 }
@@ -51,6 +52,7 @@ pub(super) async fn run<C: RaftTypeConfig>(
         let (before, after) = disk.draw_waits();
         let waits = disk.commit_waits();
         sleep(before).await;
+        disk.responds().await;
         drop(waits);
         // Operations queued up to this moment share the sync.
         let written = writer.write(op, Some(&queue));

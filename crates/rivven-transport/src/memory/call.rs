@@ -343,9 +343,7 @@ impl Network for MemoryTransport {
     fn refused(&self, node: NodeId, patience: Duration) -> BoxFuture<'_, bool> {
         let refused = {
             let hub = lock(&self.network);
-            let (here, there) = (self.node(), node);
-            let reached = !hub.is_cut(here, there) && !hub.is_cut(there, here);
-            reached && !hub.endpoints.contains_key(&node)
+            hub.refuses_probe(self.node(), node, hub.endpoints.contains_key(&node))
         };
         async move {
             if !refused {

@@ -100,6 +100,15 @@ impl Hub {
         self.links.get(&(from, to)).is_some_and(|link| link.cut)
     }
 
+    /// Whether a port probe from `from` to `to` is refused: by a firewall, or by the host if the port is not open.
+    pub(super) fn refuses_probe(&self, from: NodeId, to: NodeId, is_open: bool) -> bool {
+        let by_firewall = self
+            .links
+            .get(&(from, to))
+            .is_some_and(|link| link.refuses_probes);
+        by_firewall || !is_open && !self.is_cut(from, to) && !self.is_cut(to, from)
+    }
+
     pub(super) fn is_denied(&self, one: NodeId, other: NodeId) -> bool {
         self.denied.contains(&(one, other)) || self.denied.contains(&(other, one))
     }
@@ -132,18 +141,18 @@ impl Hub {
     }
 
     pub(super) fn heal_link(&mut self, from: NodeId, to: NodeId) {
-        self.link_mut(from, to).cut = false;
+        let link = self.link_mut(from, to);
+        (link.cut, link.refuses_probes) = (false, false);
         if !self.is_cut(to, from) {
             self.silent.remove(&pair(from, to));
         }
     }
 
     pub(super) fn heal(&mut self) {
-        let cut: BTreeSet<_> = self.silent.keys().copied().collect();
-        for (one, other) in cut {
-            self.heal_link(one, other);
-            self.heal_link(other, one);
+        for link in self.links.values_mut() {
+            (link.cut, link.refuses_probes) = (false, false);
         }
+        self.silent.clear();
     }
 
     pub(super) fn dies_at(&self, one: NodeId, other: NodeId) -> Option<Instant> {

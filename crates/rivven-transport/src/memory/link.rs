@@ -26,7 +26,8 @@ pub struct LinkProfile {
     /// Probability that a frame may arrive after later frames of its class, by up to one more `delay +
     /// jitter`. All other frames arrive in the order sent.
     pub reorder: f64,
-    /// Bytes per second; `None` is unlimited. Frames are transmitted in the order sent.
+    /// Bytes per second; `None` is unlimited. Frames of a [`Class`] are transmitted in the order sent, and do not
+    /// wait for those of a less urgent class. Datagrams count as most urgent.
     pub bandwidth: Option<u64>,
 }
 
@@ -86,9 +87,11 @@ pub(super) enum SendResult {
 pub(super) struct Link {
     pub(super) profile: Option<LinkProfile>,
     pub(super) cut: bool,
+    /// Whether port probes are refused, whatever runs at the other end.
+    pub(super) refuses_probes: bool,
     chance: Seeded,
-    /// Time at which everything sent so far has been transmitted.
-    busy_until: Option<Instant>,
+    /// Time at which everything sent so far in each class, and in the more urgent ones, has been transmitted.
+    busy_until: [Option<Instant>; 4],
     /// Latest arrival in each class; later frames arrive no earlier.
     latest: [Option<Instant>; 4],
 }
@@ -98,8 +101,9 @@ impl Link {
         Self {
             profile: None,
             cut: false,
+            refuses_probes: false,
             chance: Seeded::of_link(seed, from, to),
-            busy_until: None,
+            busy_until: [None; 4],
             latest: [None; 4],
         }
     }
@@ -146,7 +150,7 @@ impl Link {
         }
     }
 
-    /// Time at which the frame has been transmitted, after everything sent before it.
+    /// Time at which the frame has been transmitted, after everything sent before it that is at least as urgent.
     fn transmit(&mut self, profile: &LinkProfile, frame: Frame, now: Instant) -> Instant {
         let Some(bandwidth) = profile.bandwidth else {
             return now;
@@ -154,8 +158,37 @@ impl Link {
         let bytes = u64::try_from(frame.len.saturating_add(FRAME_OVERHEAD)).unwrap_or(u64::MAX);
         let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(bandwidth.max(1));
         let took = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-        let left = self.busy_until.map_or(now, |busy| busy.max(now)) + took;
-        self.busy_until = Some(left);
-        left
+        let delayed = self.busy_until.get_mut(frame.class.index()..).unwrap_or_default();
+        for busy in delayed.iter_mut() {
+            *busy = Some(busy.map_or(now, |busy| busy.max(now)) + took);
+        }
+        delayed.first().copied().flatten().unwrap_or(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urgent_frames_pass_others_on_a_thin_link_and_use_its_bandwidth() {
+        let thin = LinkProfile {
+            bandwidth: Some(1_000),
+            ..LinkProfile::default()
+        };
+        let (mut link, now) = (Link::new(0, 1, 2), Instant::now());
+        let mut millis = |class, bytes: usize| {
+            let frame = Frame {
+                kind: Kind::Request,
+                class,
+                method: 0,
+                len: bytes - FRAME_OVERHEAD,
+            };
+            (link.transmit(&thin, frame, now) - now).as_millis()
+        };
+        assert_eq!(millis(Class::Raft, 5_000), 5_000);
+        assert_eq!(millis(Class::Control, 100), 100);
+        assert_eq!(millis(Class::Raft, 100), 5_200);
+        assert_eq!(millis(Class::Bulk, 100), 5_300);
     }
 }

@@ -83,13 +83,12 @@ impl MemorySocket {
         }
     }
 
-    /// Whether the host of `to` is reached and has no socket there, so that it refuses datagrams. `node` is the node
-    /// that had this address.
+    /// Whether datagrams to `to` are refused: its host is reached and has no socket there, or a firewall
+    /// [refuses probes](super::MemoryNetwork::refuse_probes). `node` is the node that had this address.
     #[must_use]
     pub fn is_refused(&self, to: SocketAddr, node: NodeId) -> bool {
         let hub = lock(&self.network);
-        let reached = !hub.is_cut(self.node, node) && !hub.is_cut(node, self.node);
-        reached && !hub.sockets.contains_key(&to)
+        hub.refuses_probe(self.node, node, hub.sockets.contains_key(&to))
     }
 
     /// Waits until a datagram has arrived.
@@ -180,6 +179,10 @@ mod tests {
                 .is_err()
         );
         assert!(!one.is_refused(addr(2), 2));
+        network.refuse_probes(1, 2);
+        assert!(one.is_refused(addr(2), 2) && !two.is_refused(addr(1), 1));
+        network.heal();
+        network.cut(1, 2);
         drop(two);
         assert!(!one.is_refused(addr(2), 2), "a cut link carries no refusal");
         network.heal();
