@@ -1,5 +1,7 @@
 //! The simulation of whole clusters, as a user runs it.
 
+#[path = "world/checks.rs"]
+mod checks;
 #[path = "../examples/simulate.rs"]
 mod simulate;
 

@@ -36,7 +36,9 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
     /// What to simulate: `cluster`, a whole cluster with the example broker on top and every kind of fault; `kills`,
-    /// the same with power cuts only; `raft`, consensus alone with random faults; `all`, every script for `raft`. An
+    /// the same with power cuts only; `sick`, the same with lasting faults of a minority, during which the cluster must
+    /// serve and tell the truth; `sick=HungDisk,Outage`, the same with these kinds only;
+    /// `sick-at-once`, those faults on any nodes; `raft`, consensus alone with random faults; `all`, every script for `raft`. An
     /// unknown name lists the scripts.
     #[arg(long, value_name = "NAME", default_value = "cluster")]
     scenario: String,
@@ -120,7 +122,7 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
     let jobs = args.jobs.unwrap_or_else(cores).max(1);
     println!(
         "{count} seeds of {} simulated seconds with {} nodes, {jobs} at a time; replay one with `cargo xtask \
-         sim --seeds N --seconds {} --nodes {} --trace FILE`",
+         sim --seeds N --seconds {} --nodes {} --scenario NAME --trace FILE`",
         args.seconds, args.nodes, args.seconds, args.nodes
     );
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -1,16 +1,17 @@
-//! Random faults.
+//! Kinds of faults, and their random sequence.
+
+mod lasting;
+mod passing;
 
 use std::time::Duration;
 
-use rivven_raft::DiskPace;
-use rivven_transport::LinkProfile;
-use rivven_types::NodeId;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
 
-use crate::{Chance, World, host::Machine, scene::panic_text, world::CALM};
+pub(crate) use self::{lasting::Sickness, passing::pass};
+use crate::{Chance, World, machine::Machine};
 
 /// Kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,17 +37,58 @@ pub enum Fault {
     Drain,
     /// A new machine joins the cluster, up to two in a world.
     Join,
+    /// Writes of the Raft log do not return.
+    HungDisk,
+    /// Syncs of a disk take from a fifth of a second to two seconds.
+    StalledDisk,
+    /// A machine loses its power, and starts again with a [damaged](crate::Damage) file. Only one machine is damaged until
+    /// the cluster has settled.
+    DamagedFile,
+    /// A random set of a machine's links is cut, each in one direction or both.
+    CutLinks,
+    /// A firewall refuses the port probes on some links of a machine, and in every second case all other packets too.
+    Reject,
+    /// The links of a machine have a round trip of 20 to 300 ms.
+    Delay,
+    /// The links of a machine reorder a third of the messages, by up to 40 ms.
+    Reorder,
+    /// The links of a machine carry 2 to 20 Mbit/s.
+    ThinLink,
+    /// All links between the machines are cut at once.
+    Outage,
+    /// A node starts again with another profile than the others.
+    OtherProfile,
+    /// A value of the maximum size is written.
+    LargeValue,
+}
+
+impl Fault {
+    /// Whether the fault concerns one machine, and can stay in place for any time.
+    pub(crate) const fn can_last(self) -> bool {
+        !matches!(
+            self,
+            Self::TornWrite
+                | Self::Blackout
+                | Self::Loss
+                | Self::Drain
+                | Self::Join
+                | Self::Outage
+                | Self::LargeValue
+        )
+    }
 }
 
 /// Faults to cause, and how often.
 #[derive(Clone, Debug)]
 pub struct Faults {
-    kinds: Vec<Fault>,
+    pub(crate) kinds: Vec<Fault>,
     pause: Duration,
+    pub(crate) floor: Option<u64>,
 }
 
 impl Faults {
-    /// Every kind of fault.
+    /// Every kind from [`Fault::PowerCut`] to [`Fault::Join`]. The list stays as it is, so that a test keeps its
+    /// meaning; [`Self::sick`] has the other kinds.
     #[must_use]
     pub fn everything() -> Self {
         Self::only([
@@ -63,13 +105,44 @@ impl Faults {
         ])
     }
 
+    /// Faults of machines and links that half work: every kind from [`Fault::HungDisk`] on, and power cuts, pauses and
+    /// cuts to combine them with.
+    #[must_use]
+    pub fn sick() -> Self {
+        Self::only([
+            Fault::HungDisk,
+            Fault::StalledDisk,
+            Fault::DamagedFile,
+            Fault::CutLinks,
+            Fault::CutLinks,
+            Fault::Reject,
+            Fault::Delay,
+            Fault::Reorder,
+            Fault::ThinLink,
+            Fault::Outage,
+            Fault::OtherProfile,
+            Fault::LargeValue,
+            Fault::PowerCut,
+            Fault::Pause,
+            Fault::Cut,
+            Fault::OneWayCut,
+        ])
+    }
+
     /// Faults of these kinds. A kind that is named twice is twice as frequent.
     #[must_use]
     pub fn only(kinds: impl IntoIterator<Item = Fault>) -> Self {
         Self {
             kinds: kinds.into_iter().collect(),
             pause: Duration::from_secs(2),
+            floor: None,
         }
+    }
+
+    /// Kinds of these faults.
+    #[must_use]
+    pub fn kinds(&self) -> &[Fault] {
+        &self.kinds
     }
 
     /// Sets the average time between the start of two faults. Default two seconds; a fault lasts up to four.
@@ -78,18 +151,26 @@ impl Faults {
         self.pause = pause;
         self
     }
+
+    /// Fails the run if fewer faults take place. Default: none for [`Trouble::during`], and one for each of the
+    /// [`Trouble::rounds`].
+    #[must_use]
+    pub const fn at_least(mut self, faults: u64) -> Self {
+        self.floor = Some(faults);
+        self
+    }
 }
 
 /// Faults of a world that have not begun. From [`World::faults`].
 #[derive(Debug)]
-#[must_use = "no fault happens before `during`"]
+#[must_use = "no fault happens before `during` or `rounds`"]
 pub struct Trouble {
-    world: World,
-    faults: Faults,
+    pub(crate) world: World,
+    pub(crate) faults: Faults,
 }
 
 impl World {
-    /// Faults to cause, see [`Trouble::during`].
+    /// Faults to cause, see [`Trouble::during`] and [`Trouble::rounds`].
     pub fn faults(&self, faults: Faults) -> Trouble {
         Trouble {
             world: self.clone(),
@@ -117,138 +198,47 @@ impl Trouble {
             }
         }
         sleep_until(until).await;
+        let mut caused = 0;
         while let Some(ended) = running.join_next().await {
-            if let Err(error) = ended {
-                world.violation(format_args!("a fault panicked: {}", panic_text(error)));
-            }
+            caused += u64::from(matches!(ended, Ok(true)));
         }
+        check_floor(&world, caused, faults.floor.unwrap_or(0));
         world.trace().event(format_args!("the faults end"));
         world.settle().await;
     }
 }
 
-/// Causes a fault of a random machine, and ends it.
-async fn cause(world: World, fault: Fault, mut chance: Chance) {
+/// Causes a fault of a random machine, and ends it. Returns whether it took place.
+async fn cause(world: World, fault: Fault, mut chance: Chance) -> bool {
     let machines = world.machines();
     let Some(machine) = chance.pick(&machines) else {
-        return;
+        return false;
     };
     let time = chance.millis(10, 4_000);
-    let others: Vec<_> = machines
-        .iter()
-        .map(Machine::id)
-        .filter(|id| *id != machine.id())
-        .collect();
-    world.trace().event(format_args!(
-        "fault {fault:?} of node {} for {time:?}",
-        machine.id()
-    ));
-    world.trace().count(&format!("{fault:?}"));
-    match fault {
-        Fault::PowerCut => restart(&world, std::slice::from_ref(machine), time).await,
-        Fault::TornWrite => {
-            machine.log().cut_power_after(1 + chance.below(20));
-            sleep(time).await;
-            restart(&world, std::slice::from_ref(machine), time).await;
-        }
-        Fault::Blackout => restart(&world, &machines, time).await,
-        Fault::Pause => {
-            machine.pause();
-            sleep(time).await;
-            machine.resume();
-        }
-        Fault::Cut => cut(&world, &others, machine.id(), (true, true), time).await,
-        Fault::OneWayCut => {
-            let sends = chance.percent(50);
-            cut(&world, &others, machine.id(), (sends, !sends), time).await;
-        }
-        Fault::Loss => {
-            let loss = LinkProfile {
-                delay: chance.millis(0, 20),
-                jitter: chance.millis(0, 30),
-                loss: 0.1,
-                reorder: 0.1,
-                ..CALM
-            };
-            world.network().default_link(loss);
-            sleep(time).await;
-            world.network().default_link(CALM);
-        }
-        Fault::SlowDisk => {
-            machine.log().set_pace(DiskPace {
-                sync: chance.millis(0, 100),
-                jitter: chance.millis(0, 100),
-            });
-            sleep(time).await;
-            machine.log().set_pace(crate::host::DISK_PACE);
-        }
-        Fault::Drain if chance.percent(50) => {
-            for drained in [true, false] {
-                drain(&machines, machine.id(), drained).await;
-                sleep(time).await;
-            }
-        }
-        Fault::Drain => empty(&machines, machine.id(), time).await,
-        Fault::Join => world.join().await,
+    if !fault.can_last() {
+        pass(&world, fault, machine, time, &mut chance).await;
+        return true;
     }
-}
-
-async fn restart(world: &World, machines: &[Machine], time: Duration) {
-    for machine in machines {
-        machine.kill().await;
-    }
+    let Some(sickness) = Sickness::begin(&world, fault, machine, &mut chance).await else {
+        return false;
+    };
     sleep(time).await;
-    for machine in machines {
-        // Waits for no other machine: a program may wait for its peers before it has started.
-        let machine = machine.clone();
-        world.tasks().spawn(async move { machine.boot().await });
-    }
+    sickness.end(&world).await;
+    true
 }
 
-/// Cuts what `node` sends to others, what it receives, or both.
-async fn cut(
-    world: &World,
-    others: &[NodeId],
-    node: NodeId,
-    (sends, receives): (bool, bool),
-    time: Duration,
-) {
-    for other in others {
-        if sends {
-            world.network().cut(node, *other);
-        }
-        if receives {
-            world.network().cut(*other, node);
-        }
-    }
-    sleep(time).await;
-    for other in others {
-        world.network().heal_link(node, *other);
-        world.network().heal_link(*other, node);
-    }
+/// Records the start of a fault.
+fn announce(world: &World, fault: Fault, machine: &Machine) {
+    let trace = world.trace();
+    trace.event(format_args!("fault {fault:?} of node {}", machine.id()));
+    trace.count(&format!("{fault:?}"));
 }
 
-/// Moves all leaders away from a node, or lets it lead again. Does nothing if no node accepts the command.
-async fn drain(machines: &[Machine], node: NodeId, drained: bool) {
-    for cluster in machines.iter().filter_map(Machine::cluster) {
-        let done = match drained {
-            true => cluster.drain(node, Duration::ZERO).await.map(drop),
-            false => cluster.resume(node).await,
-        };
-        if done.is_ok() {
-            break;
-        }
-    }
-}
-
-/// Takes all partitions from a node for some time. Does nothing if no node accepts the command.
-async fn empty(machines: &[Machine], node: NodeId, time: Duration) {
-    for weight in [Some(0), None] {
-        for cluster in machines.iter().filter_map(Machine::cluster) {
-            if cluster.partitions().set_weight(node, weight).await.is_ok() {
-                break;
-            }
-        }
-        sleep(time).await;
+/// Fails a run that had too few faults to mean anything.
+pub(crate) fn check_floor(world: &World, caused: u64, floor: u64) {
+    if caused < floor {
+        world.violation(format_args!(
+            "only {caused} faults took place, and the run needs {floor}; let it last longer, or give it more nodes"
+        ));
     }
 }

@@ -16,6 +16,12 @@ use crate::{
 /// Prefix of the keys.
 const PREFIX: &str = "rivven-sim/";
 
+/// Key of the values of the maximum size.
+pub(crate) const LARGE_KEY: &str = "rivven-sim/large";
+
+/// Key whose writes show that the cluster serves.
+pub(crate) const PROGRESS_KEY: &str = "rivven-sim/progress";
+
 /// Number of keys. Few, so that the clients compete for them.
 const KEYS: u64 = 3;
 

@@ -5,10 +5,10 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use rivven_cluster::{Cluster, Lead, PartitionMap, Start, TopicId};
+use rivven_cluster::{Cluster, Lead, Partition, PartitionMap, Start, TopicId, TopicName};
 use rivven_types::NodeId;
 
-use crate::{Trace, host::Machine};
+use crate::{Trace, machine::Machine};
 
 /// Topic and partition.
 type Key = (TopicId, u32);
@@ -26,6 +26,8 @@ struct Seen {
     generations: BTreeMap<NodeId, u64>,
     /// Leader of each epoch of a partition, on whichever node it was seen.
     leaders: BTreeMap<(Key, u64), Start>,
+    /// Highest epoch of each partition's record that any node has known.
+    records: BTreeMap<Key, u64>,
     /// Highest epoch under which a process was confirmed as leader.
     fences: BTreeMap<Key, u64>,
     /// Starts of nodes whose failure was reported.
@@ -83,6 +85,7 @@ impl Oracle {
         for topic in map.topics() {
             for (number, partition) in (0..).zip(topic.partitions()) {
                 let (key, epoch) = ((topic.id, number), partition.leader_epoch().0);
+                self.record_in_sync(&topic.name, key, partition);
                 let Some(leader) = partition.leader_start() else {
                     continue;
                 };
@@ -101,6 +104,18 @@ impl Oracle {
                 }
             }
         }
+    }
+
+    /// Records the in-sync replicas of a partition when they may have changed.
+    fn record_in_sync(&self, topic: &TopicName, key: Key, partition: Partition<'_>) {
+        let epoch = partition.partition_epoch().0;
+        if self.seen().records.get(&key) >= Some(&epoch) {
+            return;
+        }
+        self.seen().records.insert(key, epoch);
+        let (number, in_sync) = (key.1, partition.in_sync().collect::<Vec<_>>());
+        self.trace
+            .event(format_args!("{topic}/{number} is in sync on {in_sync:?}"));
     }
 
     /// At most one process is confirmed as the leader of a partition at any time, and its epoch is the highest.

@@ -1,23 +1,38 @@
 //! [`run`]: one process for each seed.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     env,
     io::{self, Write},
     ops::Range,
     panic::Location,
     process::{Command, Output, Stdio},
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock},
     thread,
     time::Duration,
 };
 
 use tokio::runtime::Builder;
 
-use crate::{Trace, World, entropy};
+use crate::{Trace, World, entropy, scene::lock};
 
-/// Variable with the seed and the place of the call of [`run`] that a process simulates.
+/// Variable with the seed and the [`Call`] that a process simulates.
 const CHILD: &str = "RIVVEN_SIM_CHILD";
+
+/// Start of the variables with the failures of earlier calls, followed by the number of the call.
+const FAILED: &str = "RIVVEN_SIM_FAILED_";
+
+/// Maximum length of such a failure in characters. Linux limits a variable to 128 KiB.
+const MAX_FAILURE: usize = 16_000;
+
+/// Line by which the process of a seed proves that it has run the scenario.
+const PASSED: &str = "the seed has passed";
+
+/// Start of the lines that the process of a seed addresses to the user, also if it passes.
+pub(crate) const NOTE: &str = "rivven-sim: ";
+
+/// Calls of [`run`] so far, by the name of the test: `None` for one that has passed, or its failure.
+static CALLS: Mutex<BTreeMap<Option<String>, Vec<Option<String>>>> = Mutex::new(BTreeMap::new());
 
 /// Variable with the only seed to run, set by the user to repeat a failure.
 const SEED: &str = "RIVVEN_SIM_SEED";
@@ -53,7 +68,8 @@ impl From<Range<u64>> for Seeds {
 /// are cores. A failure prints the seed and the last events. `RIVVEN_SIM_SEED=17 cargo test NAME` repeats one seed;
 /// with `RIVVEN_SIM_TRACE=FILE` it writes every event to a file.
 ///
-/// The program may also call this from `main`; it is then started again with the same arguments.
+/// The program may also call this from `main`; it is then started again with the same arguments. A test may call it
+/// several times, if it makes the same calls in the same order whenever it runs.
 ///
 /// # Panics
 /// A seed fails, or the binary lacks [`seeded_entropy!`](crate::seeded_entropy).
@@ -65,43 +81,64 @@ where
     Fut: Future<Output = ()> + Send + 'static,
 {
     let Seeds(seeds) = seeds.into();
-    let place = Location::caller().to_string();
-    if let Ok(child) = env::var(CHILD) {
-        let (seed, at) = child.split_once(' ').unwrap_or_default();
-        if at == place
+    let call = Call::next(Location::caller());
+    let failure = if let Ok(child) = env::var(CHILD) {
+        let (seed, wanted) = child.split_once(' ').unwrap_or_default();
+        if wanted == call.name()
             && let Ok(seed) = seed.parse()
         {
             end_with(seed, program);
         }
-        // Another call of `run` in the same test, before the one that this process simulates.
-        return;
-    }
-    let one = env::var(SEED).ok().and_then(|seed| seed.parse().ok());
-    let seeds = one.map_or(seeds, |seed: u64| Seeds::from(seed).0);
-    if let Some(failure) = run_all(seeds, &place) {
+        // An earlier call of the same test ends as it did in the parent process.
+        env::var(format!("{FAILED}{}", call.earlier.len())).ok()
+    } else {
+        let one = env::var(SEED).ok().and_then(|seed| seed.parse().ok());
+        run_all(one.map_or(seeds, |seed: u64| Seeds::from(seed).0), &call)
+    };
+    lock(&CALLS).entry(call.test).or_default().push(failure.clone());
+    if let Some(failure) = failure {
         panic!("{failure}");
     }
 }
 
+/// Call of [`run`], which the process of a seed must find again. Its place is not enough: a helper or a loop makes
+/// several calls from one place.
+struct Call {
+    test: Option<String>,
+    place: &'static Location<'static>,
+    /// Failures of the test's earlier calls.
+    earlier: Vec<Option<String>>,
+}
+
+impl Call {
+    fn next(place: &'static Location<'static>) -> Self {
+        let thread = thread::current();
+        let test = thread.name().filter(|name| *name != "main").map(str::to_owned);
+        let earlier = lock(&CALLS).get(&test).cloned().unwrap_or_default();
+        Self { test, place, earlier }
+    }
+
+    fn name(&self) -> String {
+        let test = self.test.as_deref().unwrap_or("main");
+        format!(
+            "call {} of `run` in `{test}`, at {}",
+            self.earlier.len() + 1,
+            self.place
+        )
+    }
+}
+
 /// Runs the seeds, and returns the description of the first failure.
-fn run_all(seeds: Range<u64>, place: &str) -> Option<String> {
+fn run_all(seeds: Range<u64>, call: &Call) -> Option<String> {
     let jobs = thread::available_parallelism().map_or(1, usize::from);
-    let test = thread::current()
-        .name()
-        .filter(|name| *name != "main")
-        .map(str::to_owned);
-    let left = Mutex::new((VecDeque::from_iter(seeds), None));
+    let (left, first) = (Mutex::new(VecDeque::from_iter(seeds)), OnceLock::new());
     let worker = || {
-        loop {
-            let next = {
-                let mut left = left.lock().unwrap_or_else(PoisonError::into_inner);
-                left.0.pop_front()
+        while first.get().is_none() {
+            let Some(seed) = lock(&left).pop_front() else {
+                return;
             };
-            let Some(seed) = next else { return };
-            if let Some(failure) = run_one(seed, place, test.as_deref()) {
-                let mut left = left.lock().unwrap_or_else(PoisonError::into_inner);
-                left.0.clear();
-                left.1.get_or_insert(failure);
+            if let Some(failure) = run_one(seed, call) {
+                first.get_or_init(|| failure);
             }
         }
     };
@@ -110,32 +147,40 @@ fn run_all(seeds: Range<u64>, place: &str) -> Option<String> {
             scope.spawn(worker);
         }
     });
-    left.into_inner().unwrap_or_else(PoisonError::into_inner).1
+    first.into_inner()
 }
 
 /// Runs `seed` in a process of its own. Returns the description of a failure.
-fn run_one(seed: u64, place: &str, test: Option<&str>) -> Option<String> {
-    let ended = start(seed, place, test);
-    let replay = format!(
-        "seed {seed} fails; repeat it with `{SEED}={seed} cargo test {}`",
-        test.unwrap_or_default()
-    );
-    match ended {
-        Ok(output) if output.status.success() => None,
+fn run_one(seed: u64, call: &Call) -> Option<String> {
+    let failure = match start(seed, call) {
         Ok(output) => {
             let text = String::from_utf8_lossy(&output.stdout);
             let errors = String::from_utf8_lossy(&output.stderr);
-            Some(format!("{replay}\n{text}{errors}"))
+            if !output.status.success() {
+                format!("{text}{errors}")
+            } else if text.contains(PASSED) {
+                let notes = errors.lines().filter(|line| line.starts_with(NOTE));
+                notes.for_each(|note| eprintln!("{note}"));
+                return None;
+            } else {
+                format!(
+                    "the process of the seed has ended without finishing {}; call `run` on the thread of the test or \
+                     of `main`, in the same order each time, and do not end the process",
+                    call.name()
+                )
+            }
         }
-        Err(error) => Some(format!(
-            "{replay}\nthe process of the seed cannot be started: {error}"
-        )),
-    }
+        Err(error) => format!("the process of the seed cannot be started: {error}"),
+    };
+    let test = call.test.as_deref().unwrap_or_default();
+    Some(format!(
+        "seed {seed} fails; repeat it with `{SEED}={seed} cargo test {test}`\n{failure}"
+    ))
 }
 
-fn start(seed: u64, place: &str, test: Option<&str>) -> io::Result<Output> {
+fn start(seed: u64, call: &Call) -> io::Result<Output> {
     let mut command = Command::new(env::current_exe()?);
-    match test {
+    match &call.test {
         Some(test) => command.args([
             test,
             "--exact",
@@ -145,8 +190,14 @@ fn start(seed: u64, place: &str, test: Option<&str>) -> io::Result<Output> {
         ]),
         None => command.args(env::args_os().skip(1)),
     };
+    for (number, failure) in call.earlier.iter().enumerate() {
+        if let Some(failure) = failure {
+            let text = failure.chars().filter(|letter| *letter != '\0').take(MAX_FAILURE);
+            command.env(format!("{FAILED}{number}"), text.collect::<String>());
+        }
+    }
     command
-        .env(CHILD, format!("{seed} {place}"))
+        .env(CHILD, format!("{seed} {}", call.name()))
         .stdin(Stdio::null())
         .output()
 }
@@ -167,7 +218,9 @@ where
     let code = match ended {
         Ok(trace) => {
             let violations = trace.violations();
-            if !violations.is_empty() {
+            if violations.is_empty() {
+                let _ = writeln!(out, "{PASSED}");
+            } else {
                 let events = trace.last_events(SHOWN_EVENTS);
                 let violations = violations.iter().map(|violation| format!("    {violation}"));
                 for line in events.into_iter().chain(violations) {
@@ -214,12 +267,15 @@ fn watch(seed: u64, running: &OnceLock<Trace>) {
 /// For programs that start a process for each seed by themselves; tests call [`run`].
 ///
 /// # Errors
-/// The program lacks [`seeded_entropy!`](crate::seeded_entropy), the simulation panicked, or there is no thread for it.
+/// The program lacks [`seeded_entropy!`](crate::seeded_entropy), the simulation panicked, or there is no thread or no
+/// temporary directory for it.
 pub fn simulate<F, Fut>(seed: u64, out: Option<Box<dyn Write + Send>>, program: F) -> io::Result<Trace>
 where
     F: FnOnce(World) -> Fut + Send + 'static,
     Fut: Future<Output = ()> + Send + 'static,
 {
+    let scratch = tempfile::Builder::new().prefix("rivven-sim-").tempdir()?;
+    let scratch_path = scratch.path().to_path_buf();
     entropy::take_over(seed);
     if !entropy::is_hooked() {
         let remedy = "write `rivven_sim::seeded_entropy!();` at the top level of this program";
@@ -234,7 +290,7 @@ where
             .start_paused(true)
             .build()?;
         Ok(runtime.block_on(async {
-            let world = World::new(seed, out);
+            let world = World::new(seed, out, scratch_path);
             let _ = running.set(world.trace().clone());
             world.play(program).await;
             world.trace().clone()

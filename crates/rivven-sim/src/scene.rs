@@ -4,13 +4,15 @@ use std::{
     fmt::Display,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
+use rivven_cluster::Profile;
 use rivven_disk::SimulatedFiles;
 use rivven_raft::MemoryNetwork;
 use rivven_types::NodeId;
 
-use crate::Trace;
+use crate::{Trace, panics::Panics};
 
 /// Seed, record and network of a world, and the certificates of its nodes. Clones share them.
 #[derive(Clone, Debug)]
@@ -20,16 +22,37 @@ pub(crate) struct Scene {
     pub(crate) network: MemoryNetwork,
     /// Disk with the certificates of all nodes. It has no faults.
     pub(crate) certificates: SimulatedFiles,
+    pub(crate) panics: Panics,
+    /// Real directory, which is deleted after the run.
+    pub(crate) scratch: PathBuf,
+    /// Task that runs the scenario.
+    pub(crate) scenario: Arc<OnceLock<tokio::task::Id>>,
+    /// Profile of the machines that have none of their own.
+    pub(crate) profile: Arc<Mutex<Profile>>,
 }
 
 impl Scene {
     pub(crate) fn violation(&self, what: impl Display) {
-        self.trace.violation(what.to_string());
+        let mut what = what.to_string();
+        // The error of the standard library for the path of a simulated disk.
+        if what.contains("unexpected NUL byte") {
+            what.push_str("; `std::fs` cannot reach a simulated disk: use `rivven_disk` below `Node::dir`");
+        }
+        self.trace.violation(what);
+    }
+
+    pub(crate) fn profile(&self) -> Profile {
+        *lock(&self.profile)
     }
 
     pub(crate) fn tls_dir(&self, node: NodeId) -> PathBuf {
         self.certificates.path().join(format!("certs/node-{node}"))
     }
+}
+
+/// Locks state that remains usable after a panic.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Text of a panic that ended a task.

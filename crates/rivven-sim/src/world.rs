@@ -3,23 +3,26 @@
 use std::{
     fmt::Display,
     io::Write,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
-use rivven_cluster::{Client, identity, simulation};
+use rivven_cluster::{Client, Profile, identity, simulation};
 use rivven_disk::SimulatedFiles;
 use rivven_raft::{MemoryNetwork, TaskGroup};
 use rivven_transport::{LinkProfile, LocalIdentity, Router, identity::Role};
-use rivven_types::{BootEpoch, ClusterId, InstanceId};
+use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 use tokio::time::{sleep, timeout};
 
 use crate::{
     Chance, Host, Node, Trace,
-    host::{Machine, Program},
     keys::Keys,
+    machine::{Machine, Program},
     oracle::Oracle,
-    scene::{Scene, panic_text, quic_addr},
+    panics::Panics,
+    process::NOTE,
+    scene::{Scene, lock, panic_text, quic_addr},
 };
 
 /// Maximum number of founders of a cluster.
@@ -32,7 +35,7 @@ const MAX_JOINERS: u64 = 2;
 const KEY_CLIENTS: u64 = 2;
 
 /// Time limit for the start of a cluster and for its recovery after the last fault, in simulated time.
-const READY_TIME: Duration = Duration::from_secs(60);
+pub(crate) const READY_TIME: Duration = Duration::from_secs(60);
 
 /// Delay and jitter of every link without faults.
 pub(crate) const CALM: LinkProfile = LinkProfile {
@@ -53,6 +56,8 @@ struct Inner {
     scene: Scene,
     cluster: Mutex<Option<ClusterId>>,
     machines: Mutex<Vec<Machine>>,
+    /// Machine with a file that a random fault has damaged since the cluster last settled.
+    damaged: Mutex<Option<NodeId>>,
     oracle: Oracle,
     keys: Keys,
     /// Tasks of the simulation itself.
@@ -60,13 +65,14 @@ struct Inner {
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, out: Option<Box<dyn Write + Send>>) -> Self {
+    pub(crate) fn new(seed: u64, out: Option<Box<dyn Write + Send>>, scratch: PathBuf) -> Self {
         let trace = Trace::new(out);
         let network = MemoryNetwork::seeded(seed);
         network.default_link(CALM);
         Self(Arc::new(Inner {
             cluster: Mutex::default(),
             machines: Mutex::default(),
+            damaged: Mutex::default(),
             keys: Keys::default(),
             tasks: TaskGroup::current(),
             oracle: Oracle::new(trace.clone()),
@@ -75,6 +81,10 @@ impl World {
                 trace,
                 network,
                 certificates: SimulatedFiles::mount(seed),
+                panics: Panics::record(),
+                scratch,
+                scenario: Arc::default(),
+                profile: Arc::new(Mutex::new(Profile::Local)),
             },
         }))
     }
@@ -86,25 +96,41 @@ impl World {
         Fut: Future<Output = ()> + Send + 'static,
     {
         let checks = self.0.tasks.spawn(self.clone().observe());
-        if let Err(error) = self.0.tasks.spawn(program(self.clone())).await {
-            self.violation(format!("the program panicked: {}", panic_text(error)));
+        let scenario = self.0.tasks.spawn(program(self.clone()));
+        self.0.scene.scenario.get_or_init(|| scenario.id());
+        if let Err(error) = scenario.await {
+            let message = panic_text(error);
+            self.0.scene.panics.forget(&message);
+            self.violation(format!("the program panicked: {message}"));
         }
         checks.abort();
-        if let Err(error) = checks.await
-            && error.is_panic()
-        {
-            self.violation(format!("a check panicked: {}", panic_text(error)));
-        }
+        self.report_panics();
         self.0.keys.check(self.trace());
+        self.explain_real_files();
         for machine in self.machines() {
             machine.end().await;
         }
+    }
+
+    fn report_panics(&self) {
+        for panic in self.0.scene.panics.take() {
+            self.violation(panic);
+        }
+    }
+
+    /// Tells the user about files of `std::fs`, which may be the cause of a failure.
+    fn explain_real_files(&self) {
+        let Some(files) = self.machines().iter().find_map(Machine::real_files) else {
+            return;
+        };
+        eprintln!("{NOTE}{files}");
     }
 
     /// Checks all nodes in short intervals of simulated time. Never returns.
     async fn observe(self) {
         loop {
             self.trace().look();
+            self.report_panics();
             for machine in self.machines() {
                 self.0.oracle.look(&machine);
             }
@@ -140,6 +166,17 @@ impl World {
     /// Fails the run, which goes on.
     pub fn violation(&self, what: impl Display) {
         self.0.scene.violation(what);
+    }
+
+    /// Lets the run pass despite panics whose message or source file contains `text`. Any other panic fails it, in
+    /// whichever task, and also if it is caught.
+    pub fn allow_panics(&self, text: &str) {
+        self.0.scene.panics.allow(text);
+    }
+
+    /// Sets the profile in [`Node::config`] for all later boots. Default: [`Profile::Local`].
+    pub fn set_profile(&self, profile: Profile) {
+        *lock(&self.0.scene.profile) = profile;
     }
 
     /// Starts a cluster of `count` nodes, at most nine, and waits until each is ready. `start` starts the program of a
@@ -269,10 +306,22 @@ impl World {
                 "the cluster has not settled after {READY_TIME:?}: {reason}"
             ));
         }
+        *lock(&self.0.damaged) = None;
     }
 
-    pub(crate) fn tasks(&self) -> &TaskGroup {
-        &self.0.tasks
+    /// Whether a file of `node` may be damaged: a cluster survives the damage of one machine at a time.
+    pub(crate) fn may_damage(&self, node: NodeId) -> bool {
+        *lock(&self.0.damaged).get_or_insert(node) == node
+    }
+
+    pub(crate) fn profile(&self) -> Profile {
+        self.0.scene.profile()
+    }
+
+    /// Boots a machine without waiting for it: a program may wait for its peers before it has started.
+    pub(crate) fn boot_soon(&self, machine: &Machine) {
+        let machine = machine.clone();
+        self.0.tasks.spawn(async move { machine.boot().await });
     }
 
     pub(crate) fn machines(&self) -> Vec<Machine> {
@@ -280,10 +329,10 @@ impl World {
     }
 
     fn lock_machines(&self) -> MutexGuard<'_, Vec<Machine>> {
-        self.0.machines.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.machines)
     }
 
     fn cluster_id(&self) -> MutexGuard<'_, Option<ClusterId>> {
-        self.0.cluster.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.cluster)
     }
 }

@@ -21,16 +21,26 @@ mod example {
 }
 
 use std::{
-    sync::{Arc, Mutex},
+    error::Error,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
 use example::broker::{Append, Broker};
-use rivven_cluster::{Cluster, StartError, TopicId, TopicSpec, transport::CallCtx};
+use rivven_cluster::{Client, Cluster, Profile, StartError, Topic, TopicId, TopicSpec, transport::CallCtx};
 use rivven_sim::{Fault, Faults, Host, Node, World};
 use tokio::time::sleep;
 
 type Program = (Cluster, Broker);
+
+/// Acknowledged records, with their partitions.
+type Acknowledged = Arc<Mutex<Vec<(u32, String)>>>;
+
+/// Simulated time that a round of [`serves_while_a_minority_is_sick`] takes, roughly.
+const ROUND_TIME: Duration = Duration::from_secs(20);
 
 async fn start(node: Node) -> Result<Program, StartError> {
     let broker = Broker::new(node.dir());
@@ -38,30 +48,63 @@ async fn start(node: Node) -> Result<Program, StartError> {
     Ok((cluster, broker))
 }
 
-/// Appends records until the world ends, and keeps those that were acknowledged.
-async fn write(world: World, topic: TopicId, writer: u64, acknowledged: Arc<Mutex<Vec<String>>>) {
+/// Starts a cluster with the topic `log`.
+async fn found(world: &World, nodes: u64, partitions: u32) -> TopicId {
+    let nodes = world.cluster(nodes, start).await;
+    let spec = TopicSpec::new(partitions)
+        .replication_factor(3)
+        .setting("min-in-sync-replicas", "2");
+    let partitions = nodes[0].cluster().unwrap().partitions();
+    partitions.create_topic("log", spec).await.unwrap()
+}
+
+/// Sends a record to the leader of a partition once, and keeps it if it is acknowledged.
+async fn append(
+    client: &Client,
+    key: (TopicId, u32),
+    record: String,
+    acknowledged: &Acknowledged,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let leader = client.leader_of("log", key.1).await?;
+    let ctx = CallCtx::timeout(Duration::from_secs(2));
+    client
+        .call::<Append>(leader.node, &(key, record.clone()), ctx)
+        .await?;
+    acknowledged.lock().unwrap().push((key.1, record));
+    Ok(())
+}
+
+/// Appends records until the world ends.
+async fn write(world: World, topic: TopicId, writer: u64, acknowledged: Acknowledged) {
     let client = world.client().await;
     for number in 0.. {
         let record = format!("{writer}: {number}");
-        if let Ok(leader) = client.leader_of("log", 0).await {
-            let request = ((topic, 0), record.clone());
-            let ctx = CallCtx::timeout(Duration::from_secs(2));
-            if client.call::<Append>(leader.node, &request, ctx).await.is_ok() {
-                acknowledged.lock().unwrap().push(record);
-                world.trace().count("acknowledged");
-            }
+        if append(&client, (topic, 0), record, &acknowledged).await.is_ok() {
+            world.trace().count("acknowledged");
         }
         sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// Records of the partition's leader.
-async fn read(nodes: &[Host<Program>]) -> Vec<String> {
-    let leader = nodes[0].cluster().unwrap().partitions().leader("log", 0).unwrap();
-    let topic = nodes[0].cluster().unwrap().partitions().topics()[0].id;
-    let host = nodes.iter().find(|host| host.id() == leader.node).unwrap();
-    let log = host.program().unwrap().1.logs.lock((topic, 0)).await;
-    log.unwrap().records.clone()
+/// Checks that the leaders of the partitions have every acknowledged record, and returns the number of these.
+async fn check_records(world: &World, topic: TopicId, acknowledged: &Acknowledged) -> usize {
+    let (nodes, acknowledged): (Vec<Host<Program>>, _) =
+        (world.hosts(), acknowledged.lock().unwrap().clone());
+    let partitions = nodes[0].cluster().unwrap().partitions();
+    for (partition, record) in &acknowledged {
+        let leader = partitions.leader("log", *partition).unwrap();
+        let host = nodes.iter().find(|host| host.id() == leader.node).unwrap();
+        let log = host.program().unwrap().1.logs.lock((topic, *partition)).await;
+        assert!(
+            log.unwrap().records.contains(record),
+            "record `{record}` was acknowledged and is lost"
+        );
+    }
+    let count = acknowledged.len();
+    world
+        .trace()
+        .event(format_args!("{count} records acknowledged, and found"));
+    count
 }
 
 /// Writes through the faults for this long, and checks that no acknowledged record is lost.
@@ -69,36 +112,51 @@ async fn read(nodes: &[Host<Program>]) -> Vec<String> {
 /// # Panics
 /// A record is lost, or too few were acknowledged.
 pub async fn no_acknowledged_record_is_lost(world: World, nodes: u64, time: Duration, faults: Faults) {
-    let nodes = world.cluster(nodes, start).await;
-    let partitions = nodes[0].cluster().unwrap().partitions();
-    let spec = TopicSpec::new(1)
-        .replication_factor(3)
-        .setting("min-in-sync-replicas", "2");
-    let topic = partitions.create_topic("log", spec).await.unwrap();
-    let acknowledged = Arc::default();
+    let (topic, acknowledged) = (found(&world, nodes, 1).await, Acknowledged::default());
     let writers: Vec<_> = (1..=3)
         .map(|writer| tokio::spawn(write(world.clone(), topic, writer, Arc::clone(&acknowledged))))
         .collect();
-    world.faults(faults).during(time).await;
+    world
+        .faults(faults.at_least(time.as_secs() / 4))
+        .during(time)
+        .await;
     writers.iter().for_each(tokio::task::JoinHandle::abort);
-    let (records, acknowledged) = (read(&world.hosts()).await, acknowledged.lock().unwrap().clone());
-    world.trace().event(format_args!(
-        "{} records acknowledged, {} found",
-        acknowledged.len(),
-        records.len()
-    ));
+    let count = check_records(&world, topic, &acknowledged).await;
     let expected = usize::try_from(time.as_secs() / 2).unwrap();
-    assert!(
-        acknowledged.len() > expected,
-        "only {} records acknowledged",
-        acknowledged.len()
-    );
-    for record in acknowledged {
-        assert!(
-            records.contains(&record),
-            "record `{record}` was acknowledged and is lost"
+    assert!(count > expected, "only {count} records acknowledged");
+}
+
+/// Checks progress and truth for about this long, on the default profile, and that no acknowledged record is lost.
+///
+/// # Panics
+/// A record is lost.
+pub async fn serves_while_a_minority_is_sick(world: World, nodes: u64, time: Duration, faults: Faults) {
+    world.set_profile(Profile::default());
+    let (topic, acknowledged) = (found(&world, nodes, 6).await, Acknowledged::default());
+    let (kept, numbers) = (Arc::clone(&acknowledged), AtomicU64::new(0));
+    let write = move |client: Client, topic: Topic, partition| {
+        let (kept, record) = (
+            Arc::clone(&kept),
+            numbers.fetch_add(1, Ordering::Relaxed).to_string(),
         );
+        async move { append(&client, (topic.id, partition), record, &kept).await }
+    };
+    let rounds = time.as_secs().div_ceil(ROUND_TIME.as_secs());
+    world.faults(faults).rounds(rounds, write).await;
+    if world.trace().violations().is_empty() {
+        check_records(&world, topic, &acknowledged).await;
     }
+}
+
+/// Faults of the kinds in a list such as `HungDisk,Outage`; `None` if one is unknown.
+#[must_use]
+pub fn named(list: &str) -> Option<Faults> {
+    let known = [Faults::everything().kinds(), Faults::sick().kinds()].concat();
+    let find = |name| known.iter().copied().find(|kind| format!("{kind:?}") == name);
+    list.split(',')
+        .map(find)
+        .collect::<Option<Vec<_>>>()
+        .map(Faults::only)
 }
 
 /// Power cuts only, one in each second on average.

@@ -10,16 +10,18 @@ use std::{
     fs::File,
     io::{LineWriter, Write},
     process::ExitCode,
-    sync::Mutex,
+    sync::{Mutex, OnceLock},
     time::Duration,
 };
 
-use rivven_sim::Faults;
+use rivven_sim::{Faults, World};
 use rivven_tests::sim::{
-    broker::{kills, no_acknowledged_record_is_lost},
+    broker::{kills, named, no_acknowledged_record_is_lost, serves_while_a_minority_is_sick},
     run::{Plan, Report, run},
     scenario,
 };
+use tokio::time::Instant;
+use tracing_subscriber::{EnvFilter, fmt::format::Writer};
 
 /// Messages of all panics, including caught ones.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -45,16 +47,28 @@ fn main() -> ExitCode {
         nodes,
         script: None,
     };
-    plan.script = match words.next().as_deref() {
-        Some("cluster") => return simulate_cluster(&plan, Faults::everything(), words.next()),
-        Some("kills") => return simulate_cluster(&plan, kills(), words.next()),
+    let time = Duration::from_secs(seconds);
+    let survives = |faults| move |world| no_acknowledged_record_is_lost(world, nodes, time, faults);
+    let serves = |faults| move |world| serves_while_a_minority_is_sick(world, nodes, time, faults);
+    let name = words.next();
+    if let Some(faults) = name
+        .as_deref()
+        .and_then(|name| named(name.strip_prefix("sick=")?))
+    {
+        return simulate_cluster(seed, serves(faults), words.next());
+    }
+    plan.script = match name.as_deref() {
+        Some("cluster") => return simulate_cluster(seed, survives(Faults::everything()), words.next()),
+        Some("kills") => return simulate_cluster(seed, survives(kills()), words.next()),
+        Some("sick") => return simulate_cluster(seed, serves(Faults::sick()), words.next()),
+        Some("sick-at-once") => return simulate_cluster(seed, survives(Faults::sick()), words.next()),
         None | Some("raft") => None,
         Some(name) => match scenario::named(name) {
             Some(script) => Some(script),
             None => {
                 let names: Vec<_> = scenario::SCRIPTS.iter().map(|script| script.name).collect();
                 eprintln!(
-                    "there is no scenario `{name}`; there are cluster, kills, raft, {}",
+                    "there is no scenario `{name}`; there are cluster, kills, sick, sick=FAULT,FAULT, sick-at-once, raft, {}",
                     names.join(", ")
                 );
                 return ExitCode::from(2);
@@ -72,9 +86,12 @@ fn main() -> ExitCode {
 }
 
 /// Simulates a whole cluster with the example broker on top.
-fn simulate_cluster(plan: &Plan, faults: Faults, trace: Option<String>) -> ExitCode {
-    let (seed, nodes, time) = (plan.seed, plan.nodes, Duration::from_secs(plan.seconds));
-    let program = move |world| no_acknowledged_record_is_lost(world, nodes, time, faults);
+fn simulate_cluster<F, Fut>(seed: u64, program: F, trace: Option<String>) -> ExitCode
+where
+    F: FnOnce(World) -> Fut + Send + 'static,
+    Fut: Future<Output = ()> + Send + 'static,
+{
+    show_logs();
     match open(trace).and_then(|out| rivven_sim::simulate(seed, out, program)) {
         Ok(trace) => {
             let (counts, violations) = (trace.counts(), trace.violations());
@@ -92,6 +109,25 @@ fn simulate_cluster(plan: &Plan, faults: Faults, trace: Option<String>) -> ExitC
             eprintln!("error: {error}");
             ExitCode::from(2)
         }
+    }
+}
+
+/// Writes the logs of the nodes to standard error, with simulated time, if `RUST_LOG` is set.
+fn show_logs() {
+    fn simulated_time(out: &mut Writer<'_>) -> std::fmt::Result {
+        static START: OnceLock<Instant> = OnceLock::new();
+        write!(
+            out,
+            "{:>10.3}",
+            START.get_or_init(Instant::now).elapsed().as_secs_f64()
+        )
+    }
+    if let Ok(filter) = EnvFilter::try_from_default_env() {
+        let timer: fn(&mut Writer<'_>) -> std::fmt::Result = simulated_time;
+        let logs = tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .with_timer(timer);
+        logs.with_ansi(false).with_writer(std::io::stderr).init();
     }
 }
 
