@@ -257,14 +257,7 @@ impl File {
         write_chunks(len, &read, &|at, bytes| copy.write_all_at(bytes, at))?;
         #[cfg(unix)]
         if let (Some(from), Some(to)) = (self.real(), copy.real()) {
-            let metadata = from.metadata()?;
-            let (user, group) = {
-                use std::os::unix::fs::MetadataExt as _;
-                (metadata.uid(), metadata.gid())
-            };
-            // Fails for all users but root. Root needs it, because the node may run as another user.
-            drop(std::os::unix::fs::fchown(to, Some(user), Some(group)));
-            to.set_permissions(metadata.permissions())?;
+            crate::access::copy_access(from, to)?;
         }
         copy.sync()?;
         Ok(copy)
