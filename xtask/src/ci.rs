@@ -67,6 +67,19 @@ const STEPS: &[Step] = &[
         &["xtask", "sim", "--seeds", "0..4", "--seconds", "20"],
     ),
     cargo(
+        "simulation: sick nodes",
+        &[
+            "xtask",
+            "sim",
+            "--seeds",
+            "0..4",
+            "--seconds",
+            "20",
+            "--scenario",
+            "sick",
+        ],
+    ),
+    cargo(
         "simulation: consensus",
         &[
             "xtask",
@@ -171,6 +184,44 @@ const LONG: &[Step] = &[
             "0..200",
             "--scenario",
             "kills",
+        ],
+    ),
+    cargo(
+        "simulation: sick nodes, 200",
+        &[
+            "xtask",
+            "sim",
+            "--release",
+            "--seeds",
+            "0..200",
+            "--scenario",
+            "sick",
+        ],
+    ),
+    cargo(
+        "simulation: sick nodes of five",
+        &[
+            "xtask",
+            "sim",
+            "--release",
+            "--seeds",
+            "0..50",
+            "--nodes",
+            "5",
+            "--scenario",
+            "sick",
+        ],
+    ),
+    cargo(
+        "simulation: sick at once",
+        &[
+            "xtask",
+            "sim",
+            "--release",
+            "--seeds",
+            "0..100",
+            "--scenario",
+            "sick-at-once",
         ],
     ),
     cargo(

@@ -88,6 +88,9 @@ const SEEDS_PER_KIND: u64 = 10;
 /// Scenario of consensus alone with random faults.
 const RAFT: &str = "raft";
 
+/// Scenario of a whole cluster whose faults stay in place.
+const SICK: &str = "sick";
+
 /// Kind of fault that only scripts cause: a node's disk is replaced with an empty one.
 const ONLY_IN_SCRIPTS: &str = "replacements";
 
@@ -216,7 +219,7 @@ impl Sweep<'_> {
 
     /// Kinds of faults and checks that were too rare in a run of `seeds` seeds.
     fn rare<'a>(&self, seeds: u64, counts: &'a Counts) -> Vec<&'a str> {
-        if self.script != RAFT || seeds < MIN_SWEEP || self.seconds < SWEEP_SECONDS {
+        if ![RAFT, SICK].contains(&self.script) || seeds < MIN_SWEEP || self.seconds < SWEEP_SECONDS {
             return Vec::new();
         }
         let rare = counts
@@ -299,6 +302,7 @@ mod tests {
         let seen = counts("noise\ncounts kills 30 pauses 9 terms 0 replacements 0\n");
         assert_eq!(seen.len(), 4);
         assert_eq!(sweep(RAFT).rare(100, &seen), ["pauses", "terms"]);
+        assert_eq!(sweep(SICK).rare(100, &seen), ["pauses", "terms"]);
         assert_eq!(sweep(RAFT).rare(90, &seen).len(), 0);
         assert_eq!(sweep("remove-leader").rare(100, &seen).len(), 0);
     }

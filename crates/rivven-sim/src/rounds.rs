@@ -23,6 +23,9 @@ use crate::{
 /// First stream of the random numbers of rounds.
 const ROUNDS: u64 = 2 << 32;
 
+/// Name of the count of kills that have tested a verdict. A cluster that never claims to survive one has none.
+const TOLERANCE_CHECKS: &str = "tolerance-checks";
+
 /// Maximum number of faults in a round.
 const MAX_FAULTS: u64 = 3;
 
@@ -38,7 +41,7 @@ impl Trouble {
     /// | Property | Check |
     /// |---|---|
     /// | progress | within 15 s a key is written, and so is each partition that had a healthy in-sync replica and has `min-in-sync-replicas` healthy ones; [`Fault::LargeValue`] has another 15 s |
-    /// | named | after 5 s, [`health`](rivven_cluster::Cluster::health) on each healthy node names every node that is down, paused, has a cut link or a hung disk, with that cause, and blames no healthy disk |
+    /// | named | after 5 s, [`health`](rivven_cluster::Cluster::health) on each healthy node names every node that is down, paused, is cut from a healthy node or has a hung disk, with that cause, and blames no healthy disk |
     /// | `HEALTHY` | if any node says so, a key and every partition are written within 3 s |
     /// | survives a failure | if a node says so, a random node is killed; within 15 s a key and every partition are written |
     /// | recovery | within 60 s after the faults end, the cluster is `HEALTHY` |
@@ -58,6 +61,10 @@ impl Trouble {
             caused: 0,
             world,
         };
+        let kinds = rounds.kinds.iter().map(|kind| format!("{kind:?}"));
+        for name in kinds.chain([TOLERANCE_CHECKS.to_owned()]) {
+            rounds.world.trace().list(name);
+        }
         rounds.recover().await;
         for _ in 0..count {
             if rounds.has_failed() {
@@ -209,13 +216,16 @@ impl Rounds {
         };
         self.record(claim);
         if situation.leaves_only_a_star(killed.id()) {
-            return self.world.trace().count("exempt-stars");
+            return self.world.trace().event(format_args!(
+                "node {} is spared: only a star would be left",
+                killed.id()
+            ));
         }
         killed.kill().await;
         sleep(NAMING_TIME).await;
         let targets = Target::all(&self.assignments());
         let late = self.writer.late(&targets, PROGRESS_TIME - NAMING_TIME).await;
-        self.world.trace().count("tolerance-checks");
+        self.world.trace().count(TOLERANCE_CHECKS);
         self.report(judge::survived(situation, claim, killed.id(), &late));
     }
 

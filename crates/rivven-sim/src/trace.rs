@@ -111,6 +111,11 @@ impl Trace {
         }
     }
 
+    /// Makes a name appear in the counts even if it is never counted, so that a sweep can miss it.
+    pub(crate) fn list(&self, name: String) {
+        self.record().counts.entry(name).or_default();
+    }
+
     /// Counts by name.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<String, u64> {

@@ -120,7 +120,12 @@ impl Situation {
     }
 
     fn causes(&self, node: NodeId) -> Vec<Cause> {
-        let is_cut = self.cut.iter().any(|(from, to)| [from, to].contains(&&node));
+        // A cut between two sick nodes may be hidden by a fault of the other one.
+        let mut links = self
+            .cut
+            .iter()
+            .flat_map(|(from, to)| [(*from, *to), (*to, *from)]);
+        let is_cut = links.any(|(here, there)| here == node && self.is_healthy(there));
         let causes = [
             (Cause::Down, self.down.contains(&node)),
             (Cause::Link, is_cut),
