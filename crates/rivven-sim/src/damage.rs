@@ -74,6 +74,16 @@ impl Damage {
     }
 }
 
+/// Writes the cache of all files in `dirs` to their disk, as the kernel does after a process was killed.
+pub(crate) fn write_back(dirs: &[PathBuf]) {
+    for dir in dirs {
+        for name in rivven_disk::names(dir).unwrap_or_default() {
+            // Fails for a directory, and if the power fails first.
+            drop(File::change(&dir.join(name)).and_then(|file| file.sync()));
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use rivven_disk::SimulatedFiles;

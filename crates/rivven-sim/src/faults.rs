@@ -41,8 +41,8 @@ pub enum Fault {
     HungDisk,
     /// Syncs of a disk take from a fifth of a second to two seconds.
     StalledDisk,
-    /// A machine loses its power, and starts again with a [damaged](crate::Damage) file. Only one machine is damaged until
-    /// the cluster has settled.
+    /// A node is killed, and starts again with a [damaged](crate::Damage) file. No second file is damaged until the
+    /// cluster has settled.
     DamagedFile,
     /// A random set of a machine's links is cut, each in one direction or both.
     CutLinks,

@@ -122,8 +122,11 @@ impl<T> Host<T> {
         self.0.heal_disk();
     }
 
-    /// Cuts the power, and damages a random file of the Raft log or a snapshot. The machine stays off until
-    /// [`Self::boot`]. Files of the program stay intact.
+    /// Turns the machine off until [`Self::boot`], and damages a random file of the node. Files of the program stay
+    /// intact.
+    ///
+    /// The node's unsynced writes reach the disk first, as after a kill. After [`Self::kill`] they are lost, and damage
+    /// to the newest log entries then cannot be told from an interrupted write.
     pub async fn damage(&self, damage: Damage) {
         self.0.damage(damage).await;
     }

@@ -19,7 +19,7 @@ use rivven_types::NodeId;
 use tokio::time::timeout;
 
 use crate::{
-    Chance, Damage, Node,
+    Chance, Damage, Node, damage,
     program_disk::ProgramDisk,
     scene::{Scene, gossip_addr, panic_text, quic_addr},
 };
@@ -212,7 +212,8 @@ impl Machine {
         let machine = simulation::Machine {
             network: scene.network.clone(),
             log: self.0.log.clone(),
-            tasks: tasks.clone(),
+            // A node that stops ends its own tasks, and not those of the program, which may have an error to report.
+            tasks: tasks.child(),
             seed: chance.bits(),
             clock_percent: u32::try_from(clock).unwrap_or(100),
         };
@@ -321,14 +322,17 @@ impl Machine {
         self.state().profile = profile;
     }
 
-    /// Cuts the power, and damages a random file of the Raft log or a snapshot.
+    /// Kills the process, and damages a random file of the node.
     pub(crate) async fn damage(&self, damage: Damage) {
+        let data = self.data_dir();
+        let dirs = [self.0.log.path().to_path_buf(), data.join("snapshots"), data];
+        // With everything on the disk, the power cut does no more than a kill.
+        damage::write_back(&dirs);
         self.kill().await;
         let (scene, id) = (&self.0.scene, self.0.id);
         // The store catches the panics that redb raises on damaged pages.
         scene.panics.allow("/redb-");
         let mut chance = Chance::new(scene.seed, id << 16 | self.state().boots << 32 | 5);
-        let dirs = [self.0.log.path().to_path_buf(), self.data_dir().join("snapshots")];
         match damage.apply(&dirs, &mut chance) {
             Ok(place) => scene
                 .trace

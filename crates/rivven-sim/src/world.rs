@@ -12,7 +12,7 @@ use rivven_cluster::{Client, Profile, identity, simulation};
 use rivven_disk::SimulatedFiles;
 use rivven_raft::{MemoryNetwork, TaskGroup};
 use rivven_transport::{LinkProfile, LocalIdentity, Router, identity::Role};
-use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
+use rivven_types::{BootEpoch, ClusterId, InstanceId};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -56,8 +56,8 @@ struct Inner {
     scene: Scene,
     cluster: Mutex<Option<ClusterId>>,
     machines: Mutex<Vec<Machine>>,
-    /// Machine with a file that a random fault has damaged since the cluster last settled.
-    damaged: Mutex<Option<NodeId>>,
+    /// Whether a random fault has damaged a file since the cluster last settled.
+    damaged: Mutex<bool>,
     oracle: Oracle,
     keys: Keys,
     /// Tasks of the simulation itself.
@@ -306,12 +306,12 @@ impl World {
                 "the cluster has not settled after {READY_TIME:?}: {reason}"
             ));
         }
-        *lock(&self.0.damaged) = None;
+        *lock(&self.0.damaged) = false;
     }
 
-    /// Whether a file of `node` may be damaged: a cluster survives the damage of one machine at a time.
-    pub(crate) fn may_damage(&self, node: NodeId) -> bool {
-        *lock(&self.0.damaged).get_or_insert(node) == node
+    /// Permits one damage until the cluster has settled, since it heals one file at a time.
+    pub(crate) fn may_damage(&self) -> bool {
+        !std::mem::replace(&mut lock(&self.0.damaged), true)
     }
 
     pub(crate) fn profile(&self) -> Profile {

@@ -66,7 +66,8 @@ async fn append(
     acknowledged: &Acknowledged,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let leader = client.leader_of("log", key.1).await?;
-    let ctx = CallCtx::timeout(Duration::from_secs(2));
+    // Longer than the broker waits for its silent replicas.
+    let ctx = CallCtx::timeout(Duration::from_secs(3));
     client
         .call::<Append>(leader.node, &(key, record.clone()), ctx)
         .await?;

@@ -203,6 +203,20 @@ fn files_of_the_standard_library_work_until_a_power_cut_which_explains_them() {
 }
 
 #[test]
+fn a_program_that_stops_its_node_and_fails_has_not_started() {
+    let start = |node: Node| async move {
+        Cluster::start(node.config()).await.unwrap().kill().await;
+        sleep(SECOND).await;
+        Err::<(), _>("no licence")
+    };
+    check_fails(&["node 1 does not start: no licence"], || {
+        run(0, move |world| async move {
+            drop(timeout(3 * SECOND, world.cluster(1, start)).await)
+        });
+    });
+}
+
+#[test]
 fn a_hung_disk_holds_writes_until_it_is_healed() {
     run(0, |world| async move {
         let node = plain(&world, 1).await.remove(0);

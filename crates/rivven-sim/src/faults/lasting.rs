@@ -33,7 +33,8 @@ impl Sickness {
         machine: &Machine,
         chance: &mut Chance,
     ) -> Option<Self> {
-        if fault == Fault::DamagedFile && (machine.log().is_empty() || !world.may_damage(machine.id())) {
+        let is_up = machine.cluster().is_some() && !machine.log().is_off();
+        if fault == Fault::DamagedFile && !(is_up && world.may_damage()) {
             return None;
         }
         announce(world, fault, machine);
