@@ -288,6 +288,7 @@ async fn connect(
         .router(router.clone())
         .provider(config.provider.clone())
         .renewable_for(config.renewable_for)
+        .tolerate_silence(Duration::from_millis(config.election_timeout_ms.start))
         .start()?;
     let gossip =
         gossip(config, local, (&transport, router), keyring).peers_file(data_dir.join("gossip.peers"));

@@ -25,8 +25,8 @@ use rivven_types::{NodeId, PeerAddr};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    AddressAnswer, CallCtx, CallError, LocalIdentity, MethodSpec, Network, Outcome, PeerIdentity, PeerStatus,
-    TaskGroup, TransferPipe, TransferSpec, Transport,
+    AddressAnswer, CallCtx, CallError, LinkEstimate, LocalIdentity, MethodSpec, Network, Outcome,
+    PeerIdentity, PeerStatus, TaskGroup, TransferPipe, TransferSpec, Transport,
     identity::{PresentedCertificate, Revocations},
     mutex::lock,
     seeded::Seeded,
@@ -367,6 +367,14 @@ impl Network for Faulty {
 
     fn status(&self, node: NodeId) -> PeerStatus {
         self.inner.status(node)
+    }
+
+    fn link(&self, node: NodeId) -> Option<LinkEstimate> {
+        let (mut link, pair) = (self.inner.link(node)?, (self.inner.local().node, node));
+        let state = self.layer.lock();
+        let profile = state.profiles.get(&pair).unwrap_or(&state.default_profile);
+        link.round_trip += profile.delay + profile.jitter / 2;
+        Some(link)
     }
 
     fn peer(&self, node: NodeId) -> Option<PeerIdentity> {

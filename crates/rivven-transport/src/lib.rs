@@ -45,7 +45,7 @@ pub use memory::{LinkProfile, MemoryNetwork, MemoryNetworkError, MemorySocket, M
 pub use method::{Class, Method, MethodSpec, max_body};
 pub use metrics::METRICS;
 pub use network::{AddressAnswer, MAX_PRESENTED, Network, PeerStatus, Transport};
-pub use peer::{LocalIdentity, PathStats, PeerIdentity};
+pub use peer::{LinkEstimate, LocalIdentity, PathStats, PeerIdentity};
 pub use quic::{
     BindError, QuicKeys, QuicKeysError, QuicTransport, QuicTransportBuilder, TlsClient, UdpBuffers,
 };
@@ -58,7 +58,7 @@ pub use stream::{
 pub use task::TaskGroup;
 pub use tls::{ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer};
 pub use trace::TraceContext;
-pub use udp::{bind_udp, connect_udp, plain_addr};
+pub use udp::{bind_udp, connect_udp, connect_udp_from, plain_addr};
 
 /// Cryptography provider, and randomness of the operating system for ids that must be unique.
 pub use rivven_crypto::{EntropyError, KeyKind, Provider, ProviderError, Sha256, random_bytes};

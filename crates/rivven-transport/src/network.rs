@@ -13,8 +13,8 @@ use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
 use crate::{
-    CallCtx, CallError, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats, PeerIdentity, Rejection,
-    TlsServer, TraceContext, TransferPipe, TransferSpec,
+    CallCtx, CallError, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
+    PeerIdentity, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
     identity::{PresentedCertificate, Revocations},
     metrics::{CallMetrics, CallSide},
     stream::TransferPermits,
@@ -92,6 +92,11 @@ pub trait Network: Send + Sync + 'static {
 
     /// Packets on the connection to `node`; `None` without a connection, or if the network does not count them.
     fn path(&self, _node: NodeId) -> Option<PathStats> {
+        None
+    }
+
+    /// Round trip and capacity of the link to `node`; `None` without a connection, or if the network does not measure.
+    fn link(&self, _node: NodeId) -> Option<LinkEstimate> {
         None
     }
 
@@ -279,6 +284,19 @@ impl Transport {
     #[must_use]
     pub fn path(&self, node: NodeId) -> Option<PathStats> {
         self.network.path(node)
+    }
+
+    /// See [`Network::link`].
+    #[must_use]
+    pub fn link(&self, node: NodeId) -> Option<LinkEstimate> {
+        self.network.link(node)
+    }
+
+    /// Time limit for a small call that `node` answers within `base`: [`LinkEstimate::patience`], or `base` if the
+    /// link is not measured.
+    #[must_use]
+    pub fn patience(&self, node: NodeId, base: Duration) -> Duration {
+        self.link(node).map_or(base, |link| link.patience(base))
     }
 
     /// See [`Network::peer`].

@@ -62,3 +62,33 @@ pub struct PathStats {
     /// Sent packets that were lost.
     pub lost_packets: u64,
 }
+
+/// Measured round trip and capacity of the link to a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LinkEstimate {
+    /// Smoothed round trip, with the queues on the path and without the time that the peer needs to answer.
+    pub round_trip: Duration,
+    /// Rate at which this node can send calls to the peer; `None` if it is unlimited or not measured.
+    pub bytes_per_second: Option<u64>,
+}
+
+impl LinkEstimate {
+    /// Round trips that a small call may take: its own, and two for the retransmission of a lost packet.
+    const ROUND_TRIPS: u32 = 3;
+
+    /// Creates an estimate.
+    #[must_use]
+    pub const fn new(round_trip: Duration, bytes_per_second: Option<u64>) -> Self {
+        Self {
+            round_trip,
+            bytes_per_second,
+        }
+    }
+
+    /// Time limit for a small call that the peer answers within `base`: three round trips longer.
+    #[must_use]
+    pub const fn patience(&self, base: Duration) -> Duration {
+        base.saturating_add(self.round_trip.saturating_mul(Self::ROUND_TRIPS))
+    }
+}

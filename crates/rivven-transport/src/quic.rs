@@ -24,6 +24,7 @@ mod call_stream;
 mod callers_runtime;
 mod class;
 mod config;
+mod congestion;
 mod connection_limits;
 mod control;
 mod control_message;
@@ -123,6 +124,7 @@ pub struct QuicTransportBuilder {
     provider: Provider,
     versions: hello::Versions,
     renewable_for: Duration,
+    silence: Duration,
     runtime: Option<Handle>,
     lookups: Lookups,
 }
@@ -216,6 +218,7 @@ impl QuicTransport {
             provider,
             versions: hello::VERSIONS,
             renewable_for: RENEWABLE_FOR,
+            silence: Duration::ZERO,
             runtime: None,
             lookups: Lookups::default(),
         }
@@ -260,6 +263,16 @@ impl QuicTransportBuilder {
     #[must_use]
     pub const fn renewable_for(mut self, renewable_for: Duration) -> Self {
         self.renewable_for = renewable_for;
+        self
+    }
+
+    /// Keeps a connection while its peer is silent for this long, plus four measured round trips.
+    ///
+    /// Default and minimum: 600 ms. Every connection ends after 4 s without a packet. With a longer time calls survive
+    /// short outages, and calls to a dead host fail later.
+    #[must_use]
+    pub const fn tolerate_silence(mut self, silence: Duration) -> Self {
+        self.silence = silence;
         self
     }
 
@@ -351,6 +364,7 @@ impl QuicTransportBuilder {
             closing: CancellationToken::new(),
             inbound: TaskTracker::new(),
             version_probes: Semaphore::new(limits::MAX_VERSION_PROBES),
+            silence: self.silence,
             versions: self.versions,
             refusals: Mutex::default(),
             peers: Mutex::new(BTreeMap::new()),

@@ -51,11 +51,26 @@ fn bind_with<S>(addr: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<S>) ->
 /// # Panics
 /// Outside a tokio runtime with I/O.
 pub async fn connect_udp(remote: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
-    let any: IpAddr = match remote {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = tokio::net::UdpSocket::bind((any, 0)).await?;
+    connect_udp_from((Ipv4Addr::UNSPECIFIED, 0).into(), remote).await
+}
+
+/// Like [`connect_udp`], from the IP address of `local`, so that routes and firewalls treat the packets like those of
+/// the socket that is bound there. The system chooses the address if that of `local` is unspecified or of another family.
+///
+/// # Errors
+/// Operating system error, for instance that there is no route.
+///
+/// # Panics
+/// Outside a tokio runtime with I/O.
+pub async fn connect_udp_from(local: SocketAddr, remote: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
+    let mut from = plain_addr(local);
+    match (from, remote) {
+        (SocketAddr::V6(_), SocketAddr::V4(_)) => from.set_ip(Ipv4Addr::UNSPECIFIED.into()),
+        (SocketAddr::V4(_), SocketAddr::V6(_)) => from.set_ip(Ipv6Addr::UNSPECIFIED.into()),
+        (SocketAddr::V4(_), SocketAddr::V4(_)) | (SocketAddr::V6(_), SocketAddr::V6(_)) => {}
+    }
+    from.set_port(0);
+    let socket = tokio::net::UdpSocket::bind(from).await?;
     socket.connect(remote).await?;
     Ok(socket)
 }
@@ -108,6 +123,21 @@ mod tests {
         for kind in [io::ErrorKind::AddrInUse, io::ErrorKind::PermissionDenied] {
             let failing = |_| Err::<(), _>(io::Error::from(kind));
             assert_eq!(bind_with(any, failing).unwrap_err().kind(), kind);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_connected_socket_sends_from_the_given_address_where_it_can() {
+        let remote = bind_udp("127.0.0.1:0".parse().unwrap()).unwrap();
+        let remote = remote.local_addr().unwrap();
+        for (local, expected) in [
+            ("127.0.0.7:9093", "127.0.0.7"),
+            ("0.0.0.0:9093", "127.0.0.1"),
+            ("[::]:9093", "127.0.0.1"),
+        ] {
+            let socket = connect_udp_from(local.parse().unwrap(), remote).await.unwrap();
+            assert_eq!(socket.local_addr().unwrap().ip().to_string(), expected, "{local}");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration, vec::Vec};
 
-use rivven_transport::{TaskGroup, connect_udp};
+use rivven_transport::{TaskGroup, connect_udp_from};
 use rivven_types::NodeId;
 use tokio::sync::Semaphore;
 use tracing::debug;
@@ -25,11 +25,12 @@ impl PortProbes {
         Self(Arc::new(Semaphore::new(MAX_PORT_PROBES)))
     }
 
-    /// Sends `datagram` to `to`. Reports [`Command::Refused`] if the port is closed.
+    /// Sends `datagram` from the host address of `local` to `to`. Reports [`Command::Refused`] if the port is closed.
     pub(super) fn send(
         &self,
         tasks: &TaskGroup,
         shared: &Arc<Shared>,
+        local: SocketAddr,
         (node, to): (NodeId, SocketAddr),
         datagram: Vec<u8>,
     ) {
@@ -38,7 +39,7 @@ impl PortProbes {
         };
         let shared = Arc::clone(shared);
         tasks.spawn(async move {
-            let refused = tokio::time::timeout(REFUSAL_TIMEOUT, wait_for_refusal(to, &datagram)).await;
+            let refused = tokio::time::timeout(REFUSAL_TIMEOUT, wait_for_refusal(local, to, &datagram)).await;
             if matches!(refused, Ok(Ok(()))) {
                 debug!(node, %to, "gossip port refuses datagrams");
                 shared.command(Command::Refused(node));
@@ -49,8 +50,8 @@ impl PortProbes {
 }
 
 /// Returns when the operating system reports that the port at `to` is closed; otherwise waits forever.
-async fn wait_for_refusal(to: SocketAddr, datagram: &[u8]) -> io::Result<()> {
-    let socket = connect_udp(to).await?;
+async fn wait_for_refusal(local: SocketAddr, to: SocketAddr, datagram: &[u8]) -> io::Result<()> {
+    let socket = connect_udp_from(local, to).await?;
     socket.send(datagram).await?;
     loop {
         // Received data is no proof of anything; only a refusal counts.
@@ -74,10 +75,12 @@ mod tests {
     async fn a_closed_port_refuses_and_an_open_one_does_not() {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let addr = socket.local_addr().unwrap();
-        let open = tokio::time::timeout(Duration::from_millis(100), wait_for_refusal(addr, b"knock")).await;
+        let open =
+            tokio::time::timeout(Duration::from_millis(100), wait_for_refusal(addr, addr, b"knock")).await;
         assert!(open.is_err(), "{open:?}");
         drop(socket);
-        let closed = tokio::time::timeout(Duration::from_secs(30), wait_for_refusal(addr, b"knock")).await;
+        let closed =
+            tokio::time::timeout(Duration::from_secs(30), wait_for_refusal(addr, addr, b"knock")).await;
         assert!(closed.unwrap().is_ok());
     }
 }

@@ -144,7 +144,13 @@ impl Runner {
                     && self.pack(&payload)
                 {
                     let datagram = self.payload.clone();
-                    self.port_probes.send(&tasks, &self.shared, (node, to), datagram);
+                    self.port_probes.send(
+                        &tasks,
+                        &self.shared,
+                        self.socket.local_addr(),
+                        (node, to),
+                        datagram,
+                    );
                 }
             }
             Transmit::Request { to, id } => match self.streams.as_ref().zip(self.tasks.as_ref()) {

@@ -25,8 +25,8 @@ use super::{
     transfer,
 };
 use crate::{
-    CallCtx, CallError, Caller, Class, LocalIdentity, MethodSpec, Network, PeerIdentity, PeerStatus,
-    TransferPipe, TransferSpec, call_limits::CallLimits, mutex::lock,
+    CallCtx, CallError, Caller, Class, LinkEstimate, LocalIdentity, MethodSpec, Network, PeerIdentity,
+    PeerStatus, TransferPipe, TransferSpec, call_limits::CallLimits, mutex::lock,
 };
 
 /// Handle of a node to its endpoint. The node leaves the network when it is dropped.
@@ -398,6 +398,13 @@ impl Network for MemoryTransport {
             Some(dies) if dies <= Instant::now() => PeerStatus::Down,
             Some(_) | None => PeerStatus::Up,
         }
+    }
+
+    fn link(&self, node: NodeId) -> Option<LinkEstimate> {
+        let hub = lock(&self.network);
+        let (out, back) = (hub.profile(self.node(), node), hub.profile(node, self.node()));
+        let round_trip = out.delay + back.delay + (out.jitter + back.jitter) / 2;
+        Some(LinkEstimate::new(round_trip, out.bandwidth))
     }
 
     fn peer(&self, node: NodeId) -> Option<PeerIdentity> {

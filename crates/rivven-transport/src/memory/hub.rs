@@ -96,6 +96,11 @@ impl Hub {
             .or_insert_with(|| Link::new(seed, from, to))
     }
 
+    pub(super) fn profile(&self, from: NodeId, to: NodeId) -> LinkProfile {
+        let own = self.links.get(&(from, to)).and_then(|link| link.profile);
+        own.unwrap_or(self.default_profile)
+    }
+
     pub(super) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.links.get(&(from, to)).is_some_and(|link| link.cut)
     }

@@ -11,10 +11,11 @@ use rustls::{
 };
 
 use super::{
+    congestion::ShortQueue,
     keys::QuicKeys,
     limits::{
-        BULK_RATE, CONNECTION_WINDOW, IDLE_TIMEOUT, INITIAL_RTT, KEEP_ALIVE, MAX_HANDSHAKES, MAX_STREAMS,
-        MIN_BULK_WINDOW, SEND_WINDOW, STREAM_WINDOW,
+        BULK_RATE, CONNECTION_WINDOW, IDLE_TIMEOUT, INITIAL_RTT, KEEP_ALIVE, LOSS_AFTER_ROUND_TRIPS,
+        MAX_HANDSHAKES, MAX_STREAMS, MIN_BULK_WINDOW, SEND_WINDOW, STREAM_WINDOW,
     },
     trust::{JOIN_ALPN, Trust},
 };
@@ -85,6 +86,9 @@ fn transport(streams: u32) -> TransportConfig {
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle_ms))))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .initial_rtt(INITIAL_RTT)
+        .congestion_controller_factory(Arc::new(ShortQueue))
+        .packet_threshold(u32::MAX)
+        .time_threshold(LOSS_AFTER_ROUND_TRIPS)
         .max_concurrent_bidi_streams(VarInt::from_u32(streams))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)

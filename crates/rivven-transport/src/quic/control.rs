@@ -3,7 +3,7 @@
 //! The dialling node pings while it uses the connection. The accepting node answers, and asks the dialling node to
 //! leave the connection when its certificate changes or it shuts down.
 
-use std::{future::pending, sync::Arc};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError};
 use rivven_types::NodeId;
@@ -17,9 +17,9 @@ use super::{
     control_message::{GoAway, LEN, Message},
     frame::FrameError,
     hello::close,
-    limits::{DRAIN_TIME, MAX_MISSED_PINGS, PING_INTERVAL},
+    limits::{DRAIN_TIME, PING_INTERVAL},
     outbound::{Leave, Outbound},
-    ping_check::{PingCheck, Verdict},
+    ping_check::{PingCheck, Verdict, tolerated_pings},
     shared::Shared,
 };
 use crate::identity::NodeIdentity;
@@ -32,11 +32,11 @@ pub(super) type Streams = (SendStream, RecvStream);
 
 /// Handles the control stream of an outbound connection until the connection ends.
 ///
-/// Closes the connection if the peer does not answer pings, or when it was replaced and its last call has ended.
+/// Closes the connection if the peer answers no ping for `silence` and some round trips, or when it was replaced and its last call has ended.
 /// Runs on the transport's own thread, so pings do not depend on the caller's runtime.
 pub(super) async fn control_outbound(
     outbound: &Outbound,
-    peer: NodeId,
+    (peer, silence): (NodeId, Duration),
     (mut send, recv): Streams,
     go_away: impl Fn(GoAway),
 ) {
@@ -63,7 +63,7 @@ pub(super) async fn control_outbound(
         biased;
         _ = connection.closed() => {}
         error = receive_messages(recv, receive) => violated(connection, peer, &error),
-        written = send_pings(outbound, peer, &mut send) => if let Err(error) = written {
+        written = send_pings(outbound, peer, silence, &mut send) => if let Err(error) = written {
             violated(connection, peer, &error.to_string());
         },
         () = replaced_too_long => {
@@ -74,7 +74,12 @@ pub(super) async fn control_outbound(
 }
 
 /// Sends pings until the connection is closed. Closes it when it was replaced and its last call has ended.
-async fn send_pings(outbound: &Outbound, peer: NodeId, send: &mut SendStream) -> Result<(), WriteError> {
+async fn send_pings(
+    outbound: &Outbound,
+    peer: NodeId,
+    silence: Duration,
+    send: &mut SendStream,
+) -> Result<(), WriteError> {
     let connection = &outbound.connection;
     let mut ticks = ping_ticks();
     let mut check = PingCheck::default();
@@ -94,17 +99,18 @@ async fn send_pings(outbound: &Outbound, peer: NodeId, send: &mut SendStream) ->
                 }
             },
             _ = ticks.tick() => {
-                let received = connection.stats().udp_rx.datagrams;
+                let stats = connection.stats();
+                let tolerated = tolerated_pings(silence, stats.path.rtt);
                 // The end of a peer that is shutting down is of interest too.
                 let waiting = done || outbound.is_waiting();
-                match check.tick(received, outbound.started_calls(), waiting) {
+                match check.tick(stats.udp_rx.datagrams, outbound.started_calls(), waiting, tolerated) {
                     Verdict::Unused => continue,
                     Verdict::Ping => {
                         number += 1;
                         Message::Ping(number)
                     }
                     Verdict::Dead => {
-                        warn!(peer, missed = MAX_MISSED_PINGS, "closing connection: the peer does not answer pings");
+                        warn!(peer, missed = tolerated, "closing connection: the peer does not answer pings");
                         outbound.fail("the peer fell silent: it answered no ping");
                         connection.close(VarInt::from_u32(close::SILENT), b"pings were not answered");
                         return Ok(());

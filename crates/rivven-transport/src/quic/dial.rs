@@ -112,7 +112,7 @@ async fn connect(
     }
     let outbound = Outbound::new(connection, streams, own);
     peer.route(purpose).replace(&outbound);
-    let running = run(outbound, Arc::clone(peer), purpose, dialled);
+    let running = run(outbound, Arc::clone(peer), purpose, dialled, shared.silence);
     shared.tasks.spawn(running);
     Ok(())
 }
@@ -153,7 +153,13 @@ async fn open_streams(
 }
 
 /// Monitors `outbound` until it ends. Then its calls fail, and its route becomes free.
-async fn run(outbound: Arc<Outbound>, peer: Arc<Peer>, purpose: Purpose, dialled: Dialled) {
+async fn run(
+    outbound: Arc<Outbound>,
+    peer: Arc<Peer>,
+    purpose: Purpose,
+    dialled: Dialled,
+    silence: Duration,
+) {
     let Dialled {
         identity: _,
         subject,
@@ -164,7 +170,7 @@ async fn run(outbound: Arc<Outbound>, peer: Arc<Peer>, purpose: Purpose, dialled
     let _counted = Connected::new(Dialler::Us, purpose.label());
     let _failing = FailOnDrop(&outbound);
     let route = peer.route(purpose);
-    control_outbound(&outbound, peer.node, control, |reason| {
+    control_outbound(&outbound, (peer.node, silence), control, |reason| {
         route.go_away(&outbound, reason)
     })
     .await;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::{
     greet::greet_until,
     hello::{Purpose, close},
-    limits::{DIAL_TIMEOUT, OWN_NAME_TIMEOUT},
+    limits::{ANSWER_TIMEOUT, DIAL_TIMEOUT, OWN_NAME_TIMEOUT},
     port_probe::is_port_closed,
     reach::{first_of, reach_until, resolve},
     route::DialError,
@@ -27,7 +27,7 @@ pub(super) async fn discover(
 ) -> Result<PeerIdentity, DialError> {
     let remotes = resolve(shared, addr, deadline).await?;
     let until = deadline.min(Instant::now() + DIAL_TIMEOUT);
-    first_of(remotes, until, |remote| ask(shared, remote, until)).await
+    first_of(remotes, until, |remote| ask(shared, remote, until, deadline)).await
 }
 
 /// Returns the identity of the node at every IP address of `addr`. Several addresses are returned
@@ -42,17 +42,24 @@ pub(super) async fn discover_all(
     let is_one = remotes.len() == 1;
     let asked = remotes.into_iter().map(|remote| async move {
         let at = if is_one { addr.clone() } else { remote.into() };
-        (at, ask(shared, remote, until).await)
+        (at, ask(shared, remote, until, deadline).await)
     });
     Ok(join_all(asked).await)
 }
 
-/// Returns the identity of the node at `remote`.
-async fn ask(shared: &Arc<Shared>, remote: SocketAddr, until: Instant) -> Result<PeerIdentity, DialError> {
+/// Returns the identity of the node at `remote`. The handshake must end by `until`, the hello by `deadline`.
+async fn ask(
+    shared: &Arc<Shared>,
+    remote: SocketAddr,
+    until: Instant,
+    deadline: Instant,
+) -> Result<PeerIdentity, DialError> {
     if is_own_host_name(shared.local_addr, remote) && is_port_closed(remote, OWN_NAME_TIMEOUT).await {
         return Ok(shared.local.as_peer());
     }
     let connection = reach_until(until, shared, remote, None).await?;
+    // The node has answered, so the hello has its own time: on a long path the handshake has taken most of `until`.
+    let until = deadline.min(Instant::now() + ANSWER_TIMEOUT);
     let dialled = greet_until(until, shared, &connection, Purpose::Discover).await?;
     connection.close(VarInt::from_u32(close::DONE), b"discovered");
     Ok(dialled.identity)

@@ -226,7 +226,7 @@ pub(super) fn unanswered(shared: &Shared, remote: SocketAddr) -> DialError {
     let hint = if local.is_loopback() && !remote.ip().is_loopback() {
         "; this node is bound to loopback, from where it reaches its own machine alone"
     } else {
-        ""
+        " (none runs there, or UDP is blocked)"
     };
     DialError::Unreachable(format!("no node answered at {remote}{hint}"))
 }

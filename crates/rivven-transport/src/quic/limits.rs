@@ -102,7 +102,7 @@ pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Interval between pings on a connection in use.
 pub(super) const PING_INTERVAL: Duration = Duration::from_millis(150);
 
-/// Number of pings without any packet from the peer after which a connection is closed. A dead peer is
+/// Smallest number of pings without any packet from the peer after which a connection is closed. A dead peer nearby is
 /// detected within `(MAX_MISSED_PINGS + 1) * PING_INTERVAL`, which is 600 ms.
 pub(super) const MAX_MISSED_PINGS: u32 = 3;
 
@@ -112,6 +112,10 @@ pub(super) const QUIET_AFTER: u32 = 40;
 
 /// Round-trip time assumed before the first measurement.
 pub(super) const INITIAL_RTT: Duration = Duration::from_millis(20);
+
+/// Round trips after which a packet counts as lost if a later one was acknowledged. The number of later packets is
+/// ignored, as in RACK (RFC 8985): a path that reorders would otherwise carry many packets twice.
+pub(super) const LOSS_AFTER_ROUND_TRIPS: f32 = 1.5;
 
 /// Maximum number of concurrent incoming handshakes.
 pub(super) const MAX_HANDSHAKES: usize = 256;

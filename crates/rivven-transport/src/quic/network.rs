@@ -29,8 +29,8 @@ use super::{
     transfer,
 };
 use crate::{
-    AddressAnswer, CallCtx, CallError, Caller, LocalIdentity, MethodSpec, Network, PathStats, PeerIdentity,
-    PeerStatus, TlsServer, TransferPipe, TransferSpec,
+    AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
+    PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
     identity::{PresentedCertificate, Revocations, Subject},
     mutex::lock,
 };
@@ -133,7 +133,11 @@ impl QuicNetwork {
         let dialling = self.shared.tasks.spawn(dialling(Arc::clone(&self.shared)));
         timeout_at(ctx.deadline, dialling)
             .await
-            .map_err(|_| unreachable(format!("no node answered at {addr} before the deadline")))?
+            .map_err(|_| {
+                unreachable(format!(
+                    "no node answered at {addr} in time (none runs there, or UDP is blocked)"
+                ))
+            })?
             .ok()
             .flatten()
             .ok_or_else(|| unreachable("this node is shut down".into()))?
@@ -274,6 +278,10 @@ impl Network for QuicNetwork {
         self.shared.peer(node)?.path()
     }
 
+    fn link(&self, node: NodeId) -> Option<LinkEstimate> {
+        self.shared.peer(node)?.link()
+    }
+
     fn peer(&self, node: NodeId) -> Option<PeerIdentity> {
         self.shared.peer(node)?.identity()
     }
@@ -323,7 +331,8 @@ impl Network for QuicNetwork {
             let Some(remote) = peer.remote() else {
                 return false;
             };
-            let asking = async move { peer.port.refuses(remote, patience).await };
+            let local = self.shared.local_addr;
+            let asking = async move { peer.port.refuses(local, remote, patience).await };
             let asking = self.shared.tasks.spawn(asking);
             asking.await.ok().flatten().unwrap_or(false)
         }

@@ -15,7 +15,9 @@ use super::{
     port_probe::PortProbe,
     route::Route,
 };
-use crate::{PathStats, PeerIdentity, PeerStatus, metrics::Dialler, mutex::lock, udp::plain_addr};
+use crate::{
+    LinkEstimate, PathStats, PeerIdentity, PeerStatus, metrics::Dialler, mutex::lock, udp::plain_addr,
+};
 
 /// Peer.
 pub(super) struct Peer {
@@ -133,6 +135,17 @@ impl Peer {
             sent_packets: path.sent_packets,
             lost_packets: path.lost_packets,
         })
+    }
+
+    /// Estimate of the connection that carries this node's calls. Without it, the round trip of any other.
+    pub(super) fn link(&self) -> Option<LinkEstimate> {
+        let Some(connection) = self.main.current() else {
+            let round_trip = lock(&self.known).open().last()?.1.rtt();
+            return Some(LinkEstimate::new(round_trip, None));
+        };
+        let path = connection.stats().path;
+        let rate = u128::from(path.cwnd) * 1_000_000 / path.rtt.as_micros().max(1);
+        Some(LinkEstimate::new(path.rtt, u64::try_from(rate).ok()))
     }
 
     pub(super) fn status(&self) -> PeerStatus {

@@ -7,7 +7,11 @@
 //! Hosts limit the rate of these reports; Linux sends six to one sender, then one per second, and packets of
 //! QUIC count too. So a report is cached for a while, and the socket is kept open for late reports.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
 
 use tokio::{
     net::UdpSocket,
@@ -16,7 +20,7 @@ use tokio::{
 };
 
 use super::limits::PORT_REPORT_TTL;
-use crate::udp::connect_udp;
+use crate::udp::connect_udp_from;
 
 /// Probe packet. Too short for a QUIC endpoint to answer or to keep state for.
 const PACKET: &[u8] = &[0];
@@ -37,19 +41,22 @@ struct LastProbe {
 
 impl PortProbe {
     /// Whether the host of `remote` reports a closed port within `patience`, or has reported one recently.
-    /// Silence does not count as closed.
-    pub(super) async fn refuses(&self, remote: SocketAddr, patience: Duration) -> bool {
+    /// Silence does not count as closed. `local` is the address of this node.
+    pub(super) async fn refuses(&self, local: SocketAddr, remote: SocketAddr, patience: Duration) -> bool {
         let mut last = self.0.lock().await;
         let is_recent = |last: &LastProbe| last.refused.is_none_or(|at| at.elapsed() < PORT_REPORT_TTL);
         if !last
             .as_ref()
             .is_some_and(|last| last.remote == remote && is_recent(last))
         {
-            *last = connect_udp(remote).await.ok().map(|socket| LastProbe {
-                remote,
-                socket,
-                refused: None,
-            });
+            *last = connect_udp_from(local, remote)
+                .await
+                .ok()
+                .map(|socket| LastProbe {
+                    remote,
+                    socket,
+                    refused: None,
+                });
         }
         let Some(last) = last.as_mut() else { return false };
         if last.refused.is_none() {
@@ -70,7 +77,8 @@ impl PortProbe {
 
 /// Whether the host of `remote` reports within `patience` that the port is closed.
 pub(super) async fn is_port_closed(remote: SocketAddr, patience: Duration) -> bool {
-    PortProbe::default().refuses(remote, patience).await
+    let any = (Ipv4Addr::UNSPECIFIED, 0).into();
+    PortProbe::default().refuses(any, remote, patience).await
 }
 
 async fn is_refused(socket: &UdpSocket, patience: Duration) -> bool {
@@ -85,8 +93,6 @@ async fn is_refused(socket: &UdpSocket, patience: Duration) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
-
     use super::*;
 
     #[tokio::test]
@@ -94,14 +100,14 @@ mod tests {
         let (probe, patience) = (PortProbe::default(), Duration::from_secs(5));
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let addr = socket.local_addr().unwrap();
-        assert!(!probe.refuses(addr, Duration::from_millis(50)).await);
+        assert!(!probe.refuses(addr, addr, Duration::from_millis(50)).await);
         drop(socket);
-        assert!(probe.refuses(addr, patience).await);
+        assert!(probe.refuses(addr, addr, patience).await);
         // The report remains valid for a while, even with an open port, until a connection clears it.
         let socket = UdpSocket::bind(addr).await.unwrap();
-        assert!(probe.refuses(addr, Duration::ZERO).await);
+        assert!(probe.refuses(addr, addr, Duration::ZERO).await);
         probe.forget();
-        assert!(!probe.refuses(addr, Duration::from_millis(50)).await);
+        assert!(!probe.refuses(addr, addr, Duration::from_millis(50)).await);
         drop(socket);
     }
 }

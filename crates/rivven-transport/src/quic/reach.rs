@@ -150,7 +150,7 @@ async fn reach(
 /// [`MAX_VERSION_PROBES`](super::limits::MAX_VERSION_PROBES): those are found by QUIC's retransmissions or the next attempt.
 async fn starts_listening_at(shared: &Shared, remote: SocketAddr, interval: Option<Duration>) {
     match (interval, shared.version_probes.try_acquire()) {
-        (Some(interval), Ok(_permit)) => starts_listening(remote, interval).await,
+        (Some(interval), Ok(_permit)) => starts_listening(shared.local_addr, remote, interval).await,
         _ => pending().await,
     }
 }

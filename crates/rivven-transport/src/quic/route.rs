@@ -130,6 +130,14 @@ impl Route {
         }
     }
 
+    /// Connection in use, if it is open.
+    pub(super) fn current(&self) -> Option<quinn::Connection> {
+        match &*self.link.borrow() {
+            Link::Up(up) => up.is_open().then(|| up.connection.clone()),
+            Link::Leaving(_) | Link::Idle | Link::Dialing(_) | Link::Failed(_) => None,
+        }
+    }
+
     /// Changes of the state, for the task that dials.
     pub(super) fn subscribe(&self) -> watch::Receiver<Link> {
         self.link.subscribe()

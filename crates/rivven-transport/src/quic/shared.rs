@@ -60,6 +60,8 @@ pub(super) struct Shared {
     pub(super) inbound: TaskTracker,
     /// Permits for concurrent version probes.
     pub(super) version_probes: Semaphore,
+    /// See [`QuicTransportBuilder::tolerate_silence`](super::QuicTransportBuilder::tolerate_silence).
+    pub(super) silence: std::time::Duration,
     pub(super) versions: Versions,
     pub(super) refusals: Mutex<RefusalLog>,
     pub(super) peers: Mutex<BTreeMap<NodeId, Arc<Peer>>>,

@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut};
 use rivven_crypto::random_bytes;
 use tokio::time::{Instant, timeout_at};
 
-use crate::udp::connect_udp;
+use crate::udp::connect_udp_from;
 
 /// Smallest datagram that is answered, in bytes (RFC 9000, section 14.1).
 const LEN: usize = 1_200;
@@ -63,20 +63,20 @@ impl Ids {
     }
 }
 
-/// Sends a probe every `interval`, and resolves when `remote` answers although it did not answer the first
+/// Sends a probe from the host address of `local` every `interval`, and resolves when `remote` answers although it did not answer the first
 /// one: it has started to listen. Never resolves otherwise.
 ///
 /// Cancel safe; the caller limits the time.
-pub(super) async fn starts_listening(remote: SocketAddr, interval: Duration) {
-    if probe(remote, interval).await.is_none() {
+pub(super) async fn starts_listening(local: SocketAddr, remote: SocketAddr, interval: Duration) {
+    if probe(local, remote, interval).await.is_none() {
         std::future::pending().await
     }
 }
 
 /// Sends probes until one after the first is answered. `None` if the first one was answered, or no socket can be
 /// created.
-async fn probe(remote: SocketAddr, interval: Duration) -> Option<()> {
-    let socket = connect_udp(remote).await.ok()?;
+async fn probe(local: SocketAddr, remote: SocketAddr, interval: Duration) -> Option<()> {
+    let socket = connect_udp_from(local, remote).await.ok()?;
     let ids = Ids(random_bytes().ok()?);
     let mut answer = [0; MAX_ANSWER];
     let mut next = Instant::now();

@@ -400,7 +400,7 @@ async fn a_port_is_free_as_soon_as_its_transport_is_shut_down() {
 async fn the_version_probe_reports_only_a_peer_that_starts_to_listen() {
     let ca = authority();
     let two = Restarting::new(&ca);
-    let waits = starts_listening(two.addr, limits::PROBE_INTERVAL);
+    let waits = starts_listening(two.addr, two.addr, limits::PROBE_INTERVAL);
     let coming = async {
         // The first probe gets no answer.
         two.wait_for_packet().await;
@@ -409,7 +409,7 @@ async fn the_version_probe_reports_only_a_peer_that_starts_to_listen() {
     let ((), running) = timeout(Duration::from_secs(10), async { tokio::join!(waits, coming) })
         .await
         .unwrap();
-    let again = starts_listening(running.local_addr().unwrap(), limits::PROBE_INTERVAL);
+    let again = starts_listening(two.addr, running.local_addr().unwrap(), limits::PROBE_INTERVAL);
     assert!(timeout(20 * limits::PROBE_INTERVAL, again).await.is_err());
 }
 
