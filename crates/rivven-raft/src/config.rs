@@ -97,6 +97,16 @@ impl Timing {
         Duration::from_millis(self.election_max_ms)
     }
 
+    /// Interval between heartbeats.
+    pub(crate) const fn heartbeat(&self) -> Duration {
+        Duration::from_millis(self.heartbeat_ms)
+    }
+
+    /// The core's own time limits for votes and for heartbeats.
+    pub(crate) const fn call_ttls(&self) -> [Duration; 2] {
+        [Duration::from_millis(self.election_min_ms), self.heartbeat()]
+    }
+
     /// Interval at which a follower checks that the leader's process runs: half a heartbeat interval.
     pub(crate) const fn leader_check_interval(&self) -> Duration {
         Duration::from_micros(self.heartbeat_ms.saturating_mul(500))

@@ -4,6 +4,7 @@
 pub(crate) mod adapter;
 pub(crate) mod elections;
 pub(crate) mod factory;
+pub(crate) mod give_way;
 pub(crate) mod hand_over;
 pub(crate) mod log_disk;
 pub(crate) mod network;

@@ -32,6 +32,7 @@ use tokio::sync::watch;
 use crate::{
     CommandObserver, Fabric, InitializeError, NoLeader, RaftStatus, RaftWatch, StartError, StateMachine,
     TransferError,
+    config::Timing,
     core::{
         CoreHandle, CoreSlot,
         factory::{CoreFactory, Disk},
@@ -42,7 +43,7 @@ use crate::{
     },
     node::{
         append_order::AppendOrder, client_load::ClientLoads, divergence::compare_replicas,
-        membership::Driver, read_index::ReadIndexBatchers, reply_cache::ReplyCache,
+        leader_exit::LeaderSigns, membership::Driver, read_index::ReadIndexBatchers, reply_cache::ReplyCache,
     },
     scope::NodeScope,
     state::{
@@ -112,6 +113,8 @@ pub(crate) struct Inner {
     pub(crate) source: Arc<StatusSource>,
     pub(crate) receive_slot: ReceiveSlot,
     pub(crate) append_order: AppendOrder,
+    pub(crate) timing: Timing,
+    pub(crate) leader_signs: LeaderSigns,
     pub(crate) driver: Arc<Driver>,
     /// Feature levels that this release and the application support.
     pub(crate) supported: Levels,
@@ -276,6 +279,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// Stops the node gracefully: the core finishes its writes, then all tasks end. Idempotent.
     ///
     /// After the shutdown of a leader the group has no leader for an election timeout; transfer leadership first.
+    /// With lease reads, a follower waits until the lease that it granted last has expired.
     pub async fn shutdown(&self) {
         self.inner().shutdown().await;
     }
@@ -309,6 +313,8 @@ impl Inner {
             source: Arc::clone(&source),
             receive_slot: ReceiveSlot::default(),
             append_order: AppendOrder::default(),
+            timing: factory.timing,
+            leader_signs: LeaderSigns::default(),
             driver: Driver::start(&factory, &slot, &source),
             supported: factory
                 .shared
@@ -454,6 +460,10 @@ impl Inner {
             self.source.stop(reason.into());
             if let Ok(raft) = raft {
                 raft.end().await;
+                // The next start may have a shorter lease, or none, and would not wait for the one granted last.
+                if let Some(vote_lease) = &self.vote_lease {
+                    tokio::time::sleep_until(self.leader_signs.heard() + vote_lease.duration()).await;
+                }
             }
             self.kill(reason).await;
         }

@@ -181,9 +181,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn votes_are_waited_for_longer_than_the_core_means_to() {
+    async fn votes_and_heartbeats_are_waited_for_longer_than_the_core_means_to() {
         let ttl = Duration::from_millis(60);
-        let scope = NodeScope::new(TaskGroup::current(), 7).with_vote_ttl(ttl);
+        let scope = NodeScope::new(TaskGroup::current(), 7).with_call_ttls([ttl, ttl / 3]);
         let waits = async |timeout| {
             let begun = tokio::time::Instant::now();
             let never = std::future::pending::<()>();
@@ -192,7 +192,12 @@ mod tests {
             waited.await.unwrap_err();
             begun.elapsed()
         };
-        for (timeout, waited) in [(ttl, VOTE_TIMEOUT), (ttl / 2, ttl / 2), (ttl * 2, ttl * 2)] {
+        for (timeout, waited) in [
+            (ttl, VOTE_TIMEOUT),
+            (ttl / 3, VOTE_TIMEOUT),
+            (ttl / 2, ttl / 2),
+            (ttl * 2, ttl * 2),
+        ] {
             let over = waits(timeout).await.checked_sub(waited).unwrap();
             assert!(over <= Duration::from_millis(2), "{timeout:?}: {over:?} too long");
         }

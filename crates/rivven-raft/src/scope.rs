@@ -28,8 +28,9 @@ pub(crate) struct NodeScope {
     group: TaskGroup,
     random: Arc<Mutex<Pcg64>>,
     clock_speed: ClockSpeed,
-    /// Vote timeout of the core. No other timeout has this duration, so it is recognised by it.
-    vote_ttl: Option<Duration>,
+    /// The core's time limits for votes and for heartbeats. They are recognised by their durations, which no other
+    /// timeout has.
+    call_ttls: Option<[Duration; 2]>,
     /// Subscriber of the tasks, if it is not that of the program.
     subscriber: Option<Dispatch>,
 }
@@ -46,7 +47,7 @@ impl NodeScope {
             group,
             random: Arc::new(Mutex::new(Pcg64::seed_from_u64(seed))),
             clock_speed: ClockSpeed::TRUE,
-            vote_ttl: None,
+            call_ttls: None,
             subscriber: None,
         }
     }
@@ -57,10 +58,10 @@ impl NodeScope {
         self
     }
 
-    /// Sets the core's vote timeout, which is replaced by [`VOTE_TIMEOUT`]. Voters with a stalled disk may need
-    /// longer to write their vote, and votes that arrive after the next election are ignored anyway.
-    pub(crate) const fn with_vote_ttl(mut self, ttl: Duration) -> Self {
-        self.vote_ttl = Some(ttl);
+    /// Sets the core's time limits for votes and for heartbeats, which are lifted: they suit neither a stalled disk nor a
+    /// long link. The calls have limits of their own.
+    pub(crate) const fn with_call_ttls(mut self, ttls: [Duration; 2]) -> Self {
+        self.call_ttls = Some(ttls);
         self
     }
 
@@ -72,8 +73,8 @@ impl NodeScope {
 
     /// Timeout to use instead of the core's `timeout`.
     pub(crate) fn timeout_for(&self, timeout: Duration) -> Duration {
-        if self.vote_ttl == Some(timeout) {
-            VOTE_TIMEOUT
+        if self.call_ttls.is_some_and(|ttls| ttls.contains(&timeout)) {
+            VOTE_TIMEOUT.max(timeout)
         } else {
             timeout
         }
@@ -89,7 +90,7 @@ impl NodeScope {
             group: self.group.child(),
             random: Arc::clone(&self.random),
             clock_speed: self.clock_speed,
-            vote_ttl: self.vote_ttl,
+            call_ttls: self.call_ttls,
             subscriber: self.subscriber.clone(),
         }
     }

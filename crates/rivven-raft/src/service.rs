@@ -32,9 +32,9 @@ use crate::{
         wire::{WireAnswer, WireAsk},
     },
     wire::{
-        AppendEntries, DigestUpTo, Heartbeat, Ping, ReadIndex, RequestPreVote, RequestVote, SupportedLevels,
-        TransferLeader, TransferTo, WireAppend, WireAppendResponse, WireReadIndexResponse, WireTransfer,
-        WireTransferResponse, WireTransferToResponse, WireVoteRequest, WireVoteResponse,
+        AppendEntries, DigestUpTo, Heartbeat, LeaseHeartbeat, Ping, ReadIndex, RequestPreVote, RequestVote,
+        SupportedLevels, TransferLeader, TransferTo, WireAppend, WireAppendResponse, WireReadIndexResponse,
+        WireTransfer, WireTransferResponse, WireTransferToResponse, WireVoteRequest, WireVoteResponse,
         client::{HeldReply, Members, ProposeMany, Query},
     },
 };
@@ -49,6 +49,7 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
     });
     route::<AppendEntries, _, _>(router, node, append_entries);
     route::<Heartbeat, _, _>(router, node, append_entries);
+    route::<LeaseHeartbeat, _, _>(router, node, lease_heartbeat);
     route::<TransferLeader, _, _>(router, node, transfer_leader);
     route::<ProposeMany, _, _>(router, node, client::propose_many);
     route::<HeldReply, _, _>(router, node, client::held_reply);
@@ -109,11 +110,14 @@ fn may_vote(node: &Inner) -> Result<(), Rejection> {
 async fn vote(
     node: Arc<Inner>,
     caller: Caller,
-    request: WireVoteRequest,
+    mut request: WireVoteRequest,
     pre_vote: bool,
 ) -> Result<WireVoteResponse, Rejection> {
     own_vote(&caller, request.vote)?;
     may_vote(&node)?;
+    // A granted lease ends early only at the word of the leader itself: the candidate may run without lease reads and
+    // act on a refused probe.
+    request.leadership_transfer &= node.vote_lease.is_none() || node.leader() == Ok(Some(node.node_id));
     let raft = node.raft().map_err(stopped)?;
     let asked = raft.call(move |raft| async move {
         match pre_vote {
@@ -132,6 +136,7 @@ async fn append_entries(
 ) -> Result<WireAppendResponse, Rejection> {
     own_vote(&caller, request.vote)?;
     let leader = request.vote;
+    node.leader_signs.hear();
     let request = AppendEntriesRequest::try_from(request).map_err(malformed)?;
     let raft = node.raft().map_err(stopped)?;
     let end = request.entries.last().map(|entry| entry.log_id.index);
@@ -159,6 +164,21 @@ async fn append_entries(
         node.source.heard_commit(committed);
     }
     Ok(response.into())
+}
+
+/// Answers a heartbeat, and names the lease that this node grants with it.
+async fn lease_heartbeat(
+    node: Arc<Inner>,
+    caller: Caller,
+    request: WireAppend,
+) -> Result<(WireAppendResponse, u32), Rejection> {
+    let lease_ms = node
+        .vote_lease
+        .as_ref()
+        .map_or(0, |vote_lease| vote_lease.millis());
+    let response = append_entries(node, caller, request).await?;
+    let follows = !matches!(response, WireAppendResponse::HigherVote(_));
+    Ok((response, if follows { lease_ms } else { 0 }))
 }
 
 async fn transfer_leader(

@@ -51,6 +51,9 @@ methods! {
     pub(crate) AppendEntries = 0x0102, "raft.append", Raft, MAX_APPEND_BYTES => MAX_SMALL_BYTES, WireAppend => WireAppendResponse;
     /// AppendEntries without entries. Separate, so that heartbeats do not wait behind large requests.
     pub(crate) Heartbeat = 0x0103, "raft.heartbeat", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireAppend => WireAppendResponse;
+    /// [`Heartbeat`] of a leader with lease reads. The answer adds the lease that the follower grants with it, in
+    /// milliseconds; 0 if it grants none.
+    pub(crate) LeaseHeartbeat = 0x0150, "raft.lease-heartbeat", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireAppend => (WireAppendResponse, u32);
     /// TimeoutNow (Raft dissertation, section 3.10).
     pub(crate) TransferLeader = 0x0107, "raft.transfer-leader", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireTransfer => WireTransferResponse;
     /// Index that a linearizable read must wait for (Raft dissertation, section 6.4).
@@ -113,7 +116,7 @@ impl From<WireVote> for Vote {
 pub(crate) struct WireVoteRequest {
     pub(crate) vote: WireVote,
     last_log_id: Option<WireLogId>,
-    leadership_transfer: bool,
+    pub(crate) leadership_transfer: bool,
 }
 
 impl From<VoteRequest<TypeConfig>> for WireVoteRequest {

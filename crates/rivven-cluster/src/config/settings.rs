@@ -252,8 +252,8 @@ pub struct RaftSection {
     /// Assumes that the clock rates of any two nodes differ by at most a tenth, and that clocks keep running while a
     /// process or its machine is paused: not true on machines that are suspended, or migrated while paused. If the
     /// assumption is broken, a lease read may miss writes. While enabled, the death of the Raft leader's process is
-    /// detected by the election timeout alone. Must be the same on every node: use lease reads only after all nodes run
-    /// with it, and stop before the first one runs without it.
+    /// detected by the election timeout alone. The leader relies only on voters that run with it, each for the
+    /// lease of its own election timeout; without a quorum of them it asks a quorum.
     pub lease_reads: bool,
     /// Time in ms after which feature levels that every member supports are finalised automatically. Default: only by
     /// hand. At most 2,592,000,000, 30 days.

@@ -148,7 +148,7 @@ impl Settings {
             let tasks = self.tasks.unwrap_or_else(TaskGroup::current);
             let scope = NodeScope::new(tasks, self.seed.unwrap_or_else(entropy))
                 .with_clock_speed(self.clock_speed)
-                .with_vote_ttl(Duration::from_millis(timing.election_min_ms))
+                .with_call_ttls(timing.call_ttls())
                 .with_subscriber(quiet::subscriber());
             let config = CoreConfig {
                 cluster_name: self.cluster_name,
@@ -165,10 +165,10 @@ impl Settings {
                 }
             };
             let lease = || Arc::new(VoteLease::new(timing.lease(), self.clock_speed));
-            let vote_lease = self.lease_reads.then(lease);
             let factory = CoreFactory {
                 node_id,
                 config: config.build()?,
+                timing,
                 peers: voters.clone(),
                 transport,
                 shared: Arc::new(shared),
@@ -177,12 +177,12 @@ impl Settings {
                 scope,
                 disk,
                 write_metrics: Arc::default(),
-                vote_lease,
+                vote_lease: self.lease_reads.then(lease),
                 policy: within_limits(self.policy, timing, durable),
                 snapshot_rate: Arc::new(SnapshotRate::new(self.max_snapshot_rate)),
             };
             let inner = Inner::start(factory, fabric).await?;
-            serve(&router, &inner, timing, self.auto_finalize);
+            serve(&router, &inner, self.auto_finalize);
             // From here on, dropping `owner` stops the node.
             let owner = Arc::new(Owner::new(Arc::clone(&inner)));
             if let Some(join) = self.joining {
@@ -217,7 +217,7 @@ fn announce(node: &Arc<Inner>, members: BTreeSet<NodeId>, join: JoinAs) {
 
 /// Registers the node's handlers and starts its background tasks. With lease reads the leader's process is not
 /// checked, because an early election would break the lease.
-fn serve(router: &Router, node: &Arc<Inner>, timing: Timing, auto_finalize: Option<Duration>) {
+fn serve(router: &Router, node: &Arc<Inner>, auto_finalize: Option<Duration>) {
     service::register(router, node);
     drop(node.scope.group().spawn(follow_quorum(Arc::downgrade(node))));
     if let Some(after) = auto_finalize {
@@ -225,7 +225,7 @@ fn serve(router: &Router, node: &Arc<Inner>, timing: Timing, auto_finalize: Opti
         drop(node.scope.group().spawn(finalize));
     }
     if node.vote_lease.is_none() {
-        let watch = watch_leader(Arc::downgrade(node), timing.leader_check_interval());
+        let watch = watch_leader(Arc::downgrade(node));
         drop(node.scope.group().spawn(watch));
     }
 }

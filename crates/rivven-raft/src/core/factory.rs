@@ -16,6 +16,7 @@ use crate::{
         Core, CoreHandle, END_GRACE,
         adapter::{AppliedPosition, FaultCell, StateMachineAdapter, decode_or_set_aside},
         elections::pace_elections,
+        give_way::{Silence, give_way},
         log_disk::LogDisk,
         network::PeerFactory,
         node_log::{NodeLog, Store},
@@ -35,8 +36,9 @@ use crate::{
     types::TypeConfig,
 };
 
-/// Maximum number of entries read for one request to a follower. Their total size is limited by the frame.
-const MAX_PAYLOAD_ENTRIES: u64 = 256;
+/// Maximum number of entries read for one request to a follower. Enough small ones to fill a long link; their total
+/// size is limited by the log's reader and by the link.
+const MAX_PAYLOAD_ENTRIES: u64 = 2_048;
 
 /// Delays between attempts to reach a peer. Short, so that a peer that returns is used soon; the transport itself
 /// backs off between connection attempts.
@@ -110,6 +112,7 @@ pub(crate) enum Disk {
 pub(crate) struct CoreFactory {
     pub(crate) node_id: NodeId,
     pub(crate) config: Arc<Config>,
+    pub(crate) timing: Timing,
     /// Nodes that may have a snapshot for this node.
     pub(crate) peers: BTreeSet<NodeId>,
     pub(crate) transport: Transport,
@@ -226,10 +229,14 @@ impl CoreFactory {
             at,
             fault: Arc::clone(&fault),
         };
+        let silence = Arc::<Silence>::default();
         let peers = PeerFactory {
             transport: self.transport.clone(),
             sender_check: Arc::clone(self.shared.sender_check()),
             snapshot_rate: Arc::clone(&self.snapshot_rate),
+            timing: self.timing,
+            silence: Arc::clone(&silence),
+            vote_lease: self.vote_lease.clone(),
         };
         if let Some(vote_lease) = &self.vote_lease {
             vote_lease.restart();
@@ -238,6 +245,8 @@ impl CoreFactory {
         let starting = Raft::new(self.node_id, Arc::clone(&self.config), peers, log, machine);
         let started = scope.run(starting).await;
         let raft = started.map_err(|fatal| not_started(monitor.as_ref(), &fatal))?;
+        let giving_way = give_way(raft.metrics(), self.transport.clone(), self.timing, silence);
+        drop(scope.group().spawn(giving_way));
         Ok(Core {
             raft: CoreHandle::new(raft, self.scope.clone()),
             group: scope.group().clone(),

@@ -1,5 +1,8 @@
 //! Connection of the consensus core to its peers through the transport.
 
+mod heartbeat;
+mod link;
+mod overlap;
 mod pipeline;
 
 use std::{future::Future, pin::pin, sync::Arc, time::Duration};
@@ -18,7 +21,9 @@ use openraft::{
         TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use rivven_transport::{CallCtx, CallError, Method, PeerStatus, TransferCtx, Transport};
+use rivven_transport::{
+    CallCtx, CallError, LinkEstimate, MAX_CALL_TIME, Method, PeerStatus, TransferCtx, Transport,
+};
 use rivven_types::NodeId;
 
 use metrics::Histogram;
@@ -26,21 +31,21 @@ use openraft_rt::AsyncRuntime;
 use tokio::time::Instant;
 
 use crate::{
-    core::{snapshot_rate::SnapshotRate, write_metrics::replicate_seconds},
+    config::Timing,
+    core::{
+        give_way::Silence, snapshot_rate::SnapshotRate, vote_lease::VoteLease,
+        write_metrics::replicate_seconds,
+    },
     runtime::NodeRuntime,
     scope::VOTE_TIMEOUT,
     state::{membership::SenderCheck, snapshot::SnapshotData},
     types::{LogId, Member, Snapshot, TypeConfig, Vote},
     wire::{
-        AppendEntries, Heartbeat, InstallSnapshot, RequestPreVote, RequestVote, SNAPSHOT_PIECE_BYTES,
+        AppendEntries, InstallSnapshot, MAX_APPEND_BYTES, RequestPreVote, RequestVote, SNAPSHOT_PIECE_BYTES,
         TransferLeader, WireAppendResponse, WireSnapshotOffer, WireSnapshotReceipt, WireTransfer,
         WireTransferResponse,
     },
 };
-
-/// Time limit for entries to become durable at a peer. Longer than the usual stall of a disk, because a repeated
-/// request would only queue behind the first. Liveness does not depend on it: heartbeats use a separate stream.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time without progress after which a snapshot transfer fails, for example because the peer's disk is slow.
 const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,6 +62,10 @@ pub(crate) struct PeerFactory {
     pub(crate) transport: Transport,
     pub(crate) sender_check: Arc<SenderCheck>,
     pub(crate) snapshot_rate: Arc<SnapshotRate>,
+    pub(crate) timing: Timing,
+    pub(crate) silence: Arc<Silence>,
+    /// `None` while lease reads are off.
+    pub(crate) vote_lease: Option<Arc<VoteLease>>,
 }
 
 /// Client of the core for one peer and one kind of calls.
@@ -64,6 +73,9 @@ pub(crate) struct Peer {
     transport: Transport,
     sender_check: Arc<SenderCheck>,
     snapshot_rate: Arc<SnapshotRate>,
+    timing: Timing,
+    silence: Arc<Silence>,
+    vote_lease: Option<Arc<VoteLease>>,
     to: NodeId,
     stream: CallStream,
     replicated: Histogram,
@@ -87,6 +99,9 @@ impl PeerFactory {
             transport: self.transport.clone(),
             sender_check: Arc::clone(&self.sender_check),
             snapshot_rate: Arc::clone(&self.snapshot_rate),
+            timing: self.timing,
+            silence: Arc::clone(&self.silence),
+            vote_lease: self.vote_lease.clone(),
             to,
             stream,
             replicated: replicate_seconds(to),
@@ -117,19 +132,31 @@ impl Peer {
         timeout: Duration,
         action: RPCTypes,
     ) -> RpcResult<M::Response> {
-        self.check_identity()
-            .map_err(|mismatch| RPCError::Unreachable(Unreachable::from_string(mismatch)))?;
+        let answer = self.exchange::<M>(request, Instant::now() + timeout).await;
+        answer.map_err(|error| self.rpc_error(&error, action, timeout))
+    }
+
+    /// Calls the peer, provided that it is the node that the membership names.
+    async fn exchange<M: Method>(
+        &self,
+        request: &M::Request,
+        deadline: Instant,
+    ) -> Result<M::Response, CallError> {
+        let mismatch = |cause| CallError::Unreachable { node: self.to, cause };
+        self.check_identity().map_err(mismatch)?;
         let response = self
             .transport
-            .call::<M>(self.to, request, CallCtx::timeout(timeout))
-            .await
-            .map_err(|error| self.rpc_error(&error, action, timeout))?;
+            .call::<M>(self.to, request, CallCtx::until(deadline))
+            .await?;
         self.sender_check.record_answer(self.to);
         // The peer may have restarted with another disk during the call. Its answer then comes from a node that has
         // lost its vote and its log, and must not count.
-        self.check_identity()
-            .map_err(|mismatch| RPCError::Unreachable(Unreachable::from_string(mismatch)))?;
+        self.check_identity().map_err(mismatch)?;
         Ok(response)
+    }
+
+    fn link(&self) -> Option<LinkEstimate> {
+        self.transport.link(self.to)
     }
 
     /// Checks that the peer presents the data directory that the membership binds it to.
@@ -164,7 +191,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         mut request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
-        let fitting = pipeline::fitting(&request.entries);
+        let fitting = pipeline::fitting(&request.entries, MAX_APPEND_BYTES);
         let cut: Option<LogId> = (fitting < request.entries.len())
             .then(|| {
                 request.entries.truncate(fitting);
@@ -187,9 +214,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let peer = &*self;
-        pipeline::stream_append(requests, move |request| {
-            peer.send_append(request, option.clone()).boxed()
-        })
+        let send = move |request| peer.send_append(request, option.clone()).boxed();
+        pipeline::stream_append(requests, send, || peer.link())
     }
 
     /// Requests a vote, with a longer timeout than the core's: see `elections`.
@@ -210,8 +236,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
+        // A grant counts for the next attempt too, so it is awaited for the handshake that a first call may need.
+        let timeout = self
+            .transport
+            .patience(self.to, option.hard_ttl().max(self.timing.lease()));
         let response = self
-            .call::<RequestPreVote>(&request.into(), option.soft_ttl(), RPCTypes::Vote)
+            .call::<RequestPreVote>(&request.into(), timeout, RPCTypes::Vote)
             .await?;
         Ok(response.into())
     }
@@ -240,7 +270,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             to: *request.to_node_id(),
             last_log_id: request.last_log_id().map(|id| (*id).into()),
         };
-        let timeout = option.soft_ttl();
+        let timeout = self.transport.patience(self.to, option.soft_ttl());
         let response = self
             .call::<TransferLeader>(&wire, timeout, RPCTypes::TransferLeader)
             .await?;
@@ -267,16 +297,17 @@ impl Peer {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
+        if self.silence.applies_to(&request.vote) {
+            return Err(Unreachable::from_string("this leader reaches no quorum and gives way").into());
+        }
         let starts_the_log = request.prev_log_id.is_none();
-        let action = RPCTypes::AppendEntries;
         let response = if matches!(self.stream, CallStream::Heartbeat) && request.entries.is_empty() {
-            self.call::<Heartbeat>(&request.into(), option.soft_ttl(), action)
-                .await?
+            self.heartbeat(&request.into(), option.soft_ttl()).await?
         } else {
-            let timeout = APPEND_TIMEOUT.max(option.soft_ttl());
             let (sent, entries) = (Instant::now(), request.entries.len());
+            // The pipeline drops a call that takes longer than its link explains.
             let response = self
-                .call::<AppendEntries>(&request.into(), timeout, action)
+                .call::<AppendEntries>(&request.into(), MAX_CALL_TIME, RPCTypes::AppendEntries)
                 .await?;
             if entries > 0 {
                 self.replicated.record(sent.elapsed());

@@ -1,17 +1,26 @@
 //! Vote lease: a voter that has confirmed a leader grants no vote to another node until the lease expires. Lease
-//! reads depend on it.
+//! reads depend on it. Each voter names the length of its own lease, because the nodes' settings may differ.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
+use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use crate::scope::ClockSpeed;
+use crate::{
+    scope::ClockSpeed,
+    types::{Membership, is_quorum},
+    wire::WireVote,
+};
 
 /// Tenths of a lease that a leader uses. The rest allows for differences between clocks.
 const SHARE: u32 = 9;
+
+/// Time after which a follower that does not name its lease is asked again.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
 
 /// Vote lease of a node with lease reads enabled. A core that has just started does not know which leases were
 /// granted before, so it assumes one that starts at that moment.
@@ -20,6 +29,17 @@ pub(crate) struct VoteLease {
     lease: Duration,
     clock_speed: ClockSpeed,
     active_until: Mutex<Instant>,
+    /// Latest answer of each follower to this node as its leader. Not larger than the membership has ever been.
+    grants: Mutex<BTreeMap<NodeId, Grant>>,
+}
+
+/// Lease that a follower has granted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Grant {
+    /// The leader with this vote may rely on it until then.
+    Until(WireVote, Instant),
+    /// The follower did not know the request then: it runs an earlier release, or was starting.
+    Unknown(Instant),
 }
 
 impl VoteLease {
@@ -29,12 +49,44 @@ impl VoteLease {
             lease,
             clock_speed,
             active_until: Mutex::new(Instant::now() + clock_speed.real_time(lease)),
+            grants: Mutex::default(),
         }
     }
 
-    /// Longest time since a quorum's confirmation for which the leader may answer lease reads.
-    pub(crate) fn max_confirmation_age(&self) -> Duration {
-        self.lease * SHARE / 10
+    /// Records that `voter` granted `lease` in answer to a heartbeat that `leader` had `sent` then.
+    pub(crate) fn record_grant(&self, voter: NodeId, leader: WireVote, sent: Instant, lease: Duration) {
+        let until = sent + self.clock_speed.real_time(lease * SHARE / 10);
+        self.grants().insert(voter, Grant::Until(leader, until));
+    }
+
+    /// Records that `voter` does not know the request for its lease.
+    pub(crate) fn record_unknown(&self, voter: NodeId) {
+        self.grants().insert(voter, Grant::Unknown(Instant::now()));
+    }
+
+    /// Returns whether `voter` is worth asking for its lease.
+    pub(crate) fn may_grant(&self, voter: NodeId) -> bool {
+        !matches!(self.grants().get(&voter), Some(Grant::Unknown(at)) if at.elapsed() < ASK_AGAIN)
+    }
+
+    /// Longest time since a quorum's confirmation for which `leader` may answer a lease read that has begun: the share
+    /// of its own lease while the leases of a quorum run, otherwise zero.
+    pub(crate) fn max_confirmation_age(&self, leader: WireVote, members: &Membership) -> Duration {
+        let (grants, now) = (self.grants(), Instant::now());
+        let is_bound = |voter| {
+            voter == leader.node
+                || matches!(grants.get(&voter), Some(Grant::Until(to, until)) if *to == leader && now < *until)
+        };
+        if is_quorum(members, is_bound) {
+            self.lease * SHARE / 10
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Length of the leases that this node grants, in milliseconds.
+    pub(crate) fn millis(&self) -> u32 {
+        u32::try_from(self.lease.as_millis()).unwrap_or(u32::MAX)
     }
 
     /// Real duration of a lease, with regard to the speed of this node's clock.
@@ -52,6 +104,10 @@ impl VoteLease {
     pub(crate) fn may_be_active(&self) -> bool {
         Instant::now() < *self.active_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    fn grants(&self) -> MutexGuard<'_, BTreeMap<NodeId, Grant>> {
+        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[cfg(test)]
@@ -59,9 +115,28 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn a_leader_relies_on_what_a_quorum_granted_to_it() {
+        let ms = Duration::from_millis;
+        let leases = VoteLease::new(ms(1_000), ClockSpeed::TRUE);
+        let members = [1, 2, 3].map(|id| (id, crate::types::Member::unbound(crate::fabric::fabric_addr(id))));
+        let members = Membership::new(vec![[1, 2, 3].into()], BTreeMap::from(members)).unwrap();
+        let leader = |term| WireVote::from(crate::types::vote(term, 1, true));
+        let age = |term| leases.max_confirmation_age(leader(term), &members);
+        leases.record_unknown(3);
+        assert!(leases.may_grant(2) && !leases.may_grant(3));
+        assert_eq!(age(5), ms(0));
+        leases.record_grant(2, leader(5), Instant::now(), ms(100));
+        tokio::time::sleep(ms(89)).await;
+        assert_eq!((age(5), age(6)), (ms(900), ms(0)));
+        tokio::time::sleep(ms(1)).await;
+        assert_eq!(age(5), ms(0));
+        tokio::time::sleep(ASK_AGAIN).await;
+        assert!(leases.may_grant(3));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_promise_binds_for_one_lease_after_each_start() {
         let vote_lease = VoteLease::new(Duration::from_millis(100), ClockSpeed::TRUE);
-        assert_eq!(vote_lease.max_confirmation_age(), Duration::from_millis(90));
         assert!(vote_lease.may_be_active());
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert!(!vote_lease.may_be_active());

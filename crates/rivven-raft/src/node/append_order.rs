@@ -15,6 +15,10 @@ use crate::wire::WireVote;
 /// for longer is on another connection or lost.
 const MAX_WAIT: Duration = Duration::from_millis(5);
 
+/// Longest wait once entries of the same leader have arrived. The previous request is then most likely being decoded,
+/// which takes a while if it is large, and a conflict would make the leader repeat all requests in flight.
+const MAX_WAIT_IN_STREAM: Duration = Duration::from_millis(50);
+
 /// Last entry that was handed to the core, and its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Passed {
@@ -40,11 +44,13 @@ impl AppendOrder {
             return;
         }
         let mut passed = self.0.subscribe();
+        let in_stream = passed.borrow().is_some_and(|passed| passed.leader == leader);
+        let wait = if in_stream { MAX_WAIT_IN_STREAM } else { MAX_WAIT };
         let preceded = passed.wait_for(|passed| {
             passed.is_some_and(|passed| passed.leader == leader && Some(passed.upto) >= prev)
         });
         // After the timeout the log decides whether the request fits.
-        drop(timeout(MAX_WAIT, preceded).await);
+        drop(timeout(wait, preceded).await);
     }
 
     /// Records that entries of `leader` up to `upto` were handed to the core, or are about to be.

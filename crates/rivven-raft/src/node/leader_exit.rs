@@ -1,14 +1,14 @@
 //! Detects the end of the leader's process before the election timeout.
 //!
-//! When a process is killed, its host still runs and refuses packets to the closed port. A voter that is refused,
-//! and hears from another voter that it is refused too, stands for election at once, as after a leadership transfer
-//! (Raft dissertation, section 3.10). This overrides the leases that the other voters still hold. The refusal is a
-//! hint and not a proof. A wrong hint costs one needless election, but no safety: a term still has at most one
-//! leader, and that leader has every acknowledged entry. It would break lease reads, so it is disabled while they
-//! are enabled.
+//! When a process is killed, its host still runs and refuses packets to the closed port. So does a firewall, so a
+//! refusal counts only if a heartbeat is overdue and the leader answers no call. If a quorum of the voters finds that,
+//! one of them stands for election at once, as after a leadership transfer (Raft dissertation, section 3.10). This
+//! overrides the leases that the other voters still hold. A wrong hint costs one needless election, but no safety: a
+//! term still has at most one leader, and that leader has every acknowledged entry. It would break lease reads, so a node
+//! that has them enabled takes no part.
 
 use std::{
-    sync::{Arc, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
@@ -17,15 +17,21 @@ use openraft::{async_runtime::watch::WatchReceiver, raft::TransferLeaderRequest}
 use rivven_transport::{CallCtx, Rejection, Router, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::node::{Inner, running};
+use crate::{
+    node::{Inner, quorum::QuorumAge, running},
+    types::is_quorum,
+};
 
 /// Time limit for the host to refuse. On one network it takes less than a millisecond; a later refusal would hardly
 /// be faster than the election timeout.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Time limit for another voter to confirm that it is refused too.
+/// Time that a leader whose host refuses gets to answer a call, without the round trips.
+const ANSWER_TIME: Duration = Duration::from_millis(10);
+
+/// Time limit for another voter to confirm that it is refused too, without the round trips and its wait for a heartbeat.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Minimum time between two elections that this node starts because of a hint, so that a host that refuses by
@@ -37,6 +43,43 @@ const MIN_ELECTION_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct ExitedLeader {
     node: NodeId,
     term: u64,
+}
+
+/// Signs that the leader's process runs.
+#[derive(Debug)]
+pub(crate) struct LeaderSigns(Mutex<Signs>);
+
+#[derive(Debug)]
+struct Signs {
+    /// Arrival of the last heartbeat or append; the start of this node before the first.
+    heard: Instant,
+    /// Leader that has answered although its host refuses. Further refusals say nothing about it.
+    behind_firewall: Option<ExitedLeader>,
+}
+
+impl Default for LeaderSigns {
+    fn default() -> Self {
+        Self(Mutex::new(Signs {
+            heard: Instant::now(),
+            behind_firewall: None,
+        }))
+    }
+}
+
+impl LeaderSigns {
+    /// Records the arrival of a heartbeat or append.
+    pub(crate) fn hear(&self) {
+        self.lock().heard = Instant::now();
+    }
+
+    /// Arrival of the last heartbeat or append.
+    pub(crate) fn heard(&self) -> Instant {
+        self.lock().heard
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Signs> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 methods! {
@@ -56,9 +99,40 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
 /// Answers a voter whose packets to the leader are refused: the last log index of this node if it follows the same
 /// leader and its packets are refused too.
 async fn confirm(node: &Inner, exited: ExitedLeader) -> Option<u64> {
-    leader(node).filter(|leader| *leader == exited)?;
-    let refused = node.transport.refused(exited.node, REFUSAL_TIMEOUT).await;
-    refused.then(|| last_index(node))
+    leader(node).filter(|leader| *leader == exited && node.vote_lease.is_none())?;
+    has_exited(node, exited).await.then(|| last_index(node))
+}
+
+/// Time after a heartbeat at which the next one is overdue. The core's timer adds up to a fifth of the interval.
+fn overdue_after(node: &Inner) -> Duration {
+    node.timing.heartbeat() * 5 / 4
+}
+
+/// Returns whether the leader's host refuses, the leader answers no call, and no heartbeat arrives when it is due.
+async fn has_exited(node: &Inner, leader: ExitedLeader) -> bool {
+    let (signs, transport) = (&node.leader_signs, &node.transport);
+    if signs.lock().behind_firewall == Some(leader) || !transport.refused(leader.node, REFUSAL_TIMEOUT).await
+    {
+        return false;
+    }
+    let heard = signs.heard();
+    let until =
+        (heard + overdue_after(node)).max(Instant::now() + transport.patience(leader.node, ANSWER_TIME));
+    let answer = transport
+        .call::<QuorumAge>(leader.node, &(), CallCtx::until(until))
+        .await;
+    if matches!(answer, Ok(Some(_))) {
+        tracing::warn!(
+            node_id = node.node_id,
+            leader = leader.node,
+            "the leader runs although its host refuses port probes, as a firewall does; its end will be noticed by the \
+             election timeout only"
+        );
+        signs.lock().behind_firewall = Some(leader);
+        return false;
+    }
+    sleep_until(until).await;
+    signs.heard() == heard
 }
 
 fn last_index(node: &Inner) -> u64 {
@@ -82,9 +156,12 @@ fn leader(node: &Inner) -> Option<ExitedLeader> {
     })
 }
 
-/// Checks the port of the leader's process while the node runs, and stands for election if another voter confirms a
-/// refusal.
-pub(crate) async fn watch_leader(node: Weak<Inner>, interval: Duration) {
+/// Checks the port of the leader's process while the node runs, and stands for election if a quorum confirms its
+/// end.
+pub(crate) async fn watch_leader(node: Weak<Inner>) {
+    let Some(interval) = node.upgrade().map(|node| node.timing.leader_check_interval()) else {
+        return;
+    };
     let mut next_election = Instant::now();
     loop {
         sleep(interval).await;
@@ -93,11 +170,13 @@ pub(crate) async fn watch_leader(node: Weak<Inner>, interval: Duration) {
         let Some(exited) = leader(&node).filter(|_| Instant::now() >= next_election) else {
             continue;
         };
-        if !node.transport.refused(exited.node, REFUSAL_TIMEOUT).await {
+        if !has_exited(&node, exited).await {
             continue;
         }
         let others = others_that_are_refused(&node, exited).await;
-        if others.is_empty() {
+        let confirms = |voter| voter == node.node_id || others.iter().any(|(_, other)| *other == voter);
+        let members = Arc::clone(&node.source.metrics().borrow_watched().membership_config);
+        if !is_quorum(members.membership(), confirms) {
             continue;
         }
         next_election = Instant::now() + MIN_ELECTION_INTERVAL;
@@ -128,7 +207,10 @@ async fn others_that_are_refused(node: &Inner, exited: ExitedLeader) -> Vec<(u64
         .into_iter()
         .filter(|voter| ![node.node_id, exited.node].contains(voter));
     let ask = |other| async move {
-        let ctx = CallCtx::timeout(CONFIRM_TIMEOUT);
+        let ctx = CallCtx::timeout(
+            node.transport
+                .patience(other, CONFIRM_TIMEOUT + overdue_after(node)),
+        );
         let answer = node.transport.call::<ConfirmExit>(other, &exited, ctx).await;
         Some((answer.ok()??, other))
     };

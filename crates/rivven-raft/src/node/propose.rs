@@ -118,12 +118,12 @@ impl Proposer for Inner {
 }
 
 impl Inner {
-    /// Completes when an answer of `leader` is no longer worth waiting for: [`SUPERSEDED_GRACE`] after its
-    /// replacement. A replaced leader may still answer, because it can lose leadership without losing its
+    /// Completes when an answer of `leader` is no longer worth waiting for: [`SUPERSEDED_GRACE`] and some round trips
+    /// after its replacement. A replaced leader may still answer, because it can lose leadership without losing its
     /// connection.
     pub(crate) async fn replaced(&self, leader: NodeId) {
         self.source.superseded(leader).await;
-        tokio::time::sleep(SUPERSEDED_GRACE).await;
+        tokio::time::sleep(self.transport.patience(leader, SUPERSEDED_GRACE)).await;
     }
 
     /// Proposes commands as the leader, and returns the response to each. Those that reach the log are adjacent there,

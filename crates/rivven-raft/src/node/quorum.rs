@@ -20,7 +20,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval after a failed request, so that the node serves requests soon after the quorum is back.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time limit for the leader's answer.
+/// Time limit for the leader's answer, without the round trips.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 methods! {
@@ -71,7 +71,8 @@ async fn ask(node: &Inner) -> Result<Instant, String> {
         let age = node.source.quorum_age();
         return ago(age.ok_or("this node does not lead any more")?);
     }
-    let ctx = CallCtx::timeout(ASK_TIMEOUT);
+    let timeout = node.transport.patience(leader, ASK_TIMEOUT);
+    let ctx = CallCtx::timeout(timeout);
     match node.transport.call::<QuorumAge>(leader, &(), ctx).await {
         Ok(Some(age)) => ago(Duration::from_millis(age)),
         Ok(None) => Err(format!(
@@ -79,7 +80,7 @@ async fn ask(node: &Inner) -> Result<Instant, String> {
         )),
         // A leader of an earlier release does not know the request; a read index proves its quorum instead.
         Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
-            let round = node.read_index(leader, Freshness::Round, asked + ASK_TIMEOUT);
+            let round = node.read_index(leader, Freshness::Round, Instant::now() + timeout);
             let proven = round.await.map(|_index| asked);
             proven.map_err(|_| format!("no quorum follows node {leader}, the last known leader"))
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::{
+    async_runtime::watch::WatchReceiver,
     errors::{LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,
 };
@@ -158,10 +159,16 @@ impl Inner {
         let raft = self.raft();
         let raft = raft.map_err(|down| ReadIndexFailure::Stopped(down.to_string()))?;
         let confirmed_within = match (how, &self.vote_lease) {
-            (Freshness::Lease, Some(vote_lease)) => vote_lease.max_confirmation_age(),
+            (Freshness::Lease, Some(vote_lease)) => {
+                let metrics = self.source.metrics();
+                let metrics = metrics.borrow_watched();
+                vote_lease.max_confirmation_age(metrics.vote.into(), metrics.membership_config.membership())
+            }
             (Freshness::Lease, None) | (Freshness::Round, _) => Duration::ZERO,
         };
-        let option = LinearizerOption::new(Some(confirmed_within), true);
+        // The round may have to wait for the heartbeat in flight, and each takes up to a lease.
+        let option =
+            LinearizerOption::new(Some(confirmed_within), true).with_wait_timeout(self.timing.lease() * 2);
         let asked = raft.call(move |raft| async move {
             let linearizer = raft.get_read_linearizer(option).await?;
             Ok(linearizer.read_log_id().index())

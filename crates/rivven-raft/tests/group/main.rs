@@ -40,6 +40,7 @@ mod founding;
 mod full_disk;
 mod leases;
 mod life;
+mod links;
 mod machine;
 mod membership;
 mod priorities;

@@ -2,7 +2,8 @@
 //!
 //! The follower syncs entries while further requests are in transit, so its disk and the network work in parallel.
 //! Requests are sent in order on one stream of the connection. A request that is still processed before its
-//! predecessor causes a conflict and is sent again.
+//! predecessor causes a conflict and is sent again. The size of a request follows the link. Only the oldest request has
+//! a deadline, which starts with the previous answer, so a pipeline that makes progress never times out.
 //!
 //! The core matches answers by log index: an answer up to an index counts for all requests up to that index. A
 //! commit notice (a request without entries) has the same index as the request before it, so the core takes the answer
@@ -24,12 +25,17 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult},
 };
 
-use tokio::time::{Instant, sleep_until};
+use rivven_transport::LinkEstimate;
+use tokio::time::{Instant, sleep_until, timeout};
 
+use super::{
+    link::{APPEND_TIMEOUT, SMALL_APPEND_BYTES, append_bytes, append_timeout},
+    overlap::trim,
+};
 use crate::{
     clock::NodeInstant,
     types::{LogEntry, TypeConfig},
-    wire::{ENTRY_OVERHEAD_BYTES, MAX_APPEND_BYTES},
+    wire::ENTRY_OVERHEAD_BYTES,
 };
 
 /// Maximum number of requests in flight to one follower. Each contains everything appended since the previous one, so a
@@ -41,18 +47,23 @@ const DEPTH: usize = 8;
 /// commit index itself.
 const COMMIT_HOLD: Duration = Duration::from_millis(2);
 
-type Append = AppendEntriesRequest<TypeConfig>;
+pub(super) type Append = AppendEntriesRequest<TypeConfig>;
 
-type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(super) type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// Number of `entries` that fit into one frame; at least one, since no entry is larger than a frame.
-pub(super) fn fitting(entries: &[LogEntry]) -> usize {
+/// Number of `entries` that fit into a request of `limit` bytes; at least one, since no entry is larger than a frame.
+pub(super) fn fitting(entries: &[LogEntry], limit: usize) -> usize {
     let mut bytes = ENTRY_OVERHEAD_BYTES;
     let fits = entries.iter().take_while(|entry| {
         bytes = bytes.saturating_add(entry_bytes(entry));
-        bytes <= MAX_APPEND_BYTES
+        bytes <= limit
     });
     fits.count().max(1)
+}
+
+/// Size of `entries` in a request.
+pub(super) fn bytes_of(entries: &[LogEntry]) -> usize {
+    entries.iter().map(entry_bytes).sum()
 }
 
 fn entry_bytes(entry: &LogEntry) -> usize {
@@ -65,15 +76,18 @@ fn entry_bytes(entry: &LogEntry) -> usize {
     body + ENTRY_OVERHEAD_BYTES
 }
 
-/// Sends requests as they arrive and returns their results in the same order, up to the first failure.
+/// Sends requests as they arrive and returns their results in the same order, up to the first failure. `link`
+/// returns the present estimate of the link.
 pub(super) fn stream_append<'s, S, F>(
-    requests: S,
+    mut requests: S,
     send: F,
+    link: impl Fn() -> Option<LinkEstimate> + Send + Sync + 's,
 ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
 where
     S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     F: Fn(Append) -> BoxFuture<'s, Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>>>
         + Send
+        + Sync
         + 's,
 {
     let send = move |request: Append| {
@@ -82,19 +96,43 @@ where
         let response = send(request);
         async move { Ok(response.await?.into_stream_result(prev, last)) }.boxed()
     };
-    let results: BoxStream<'s, Appended> = AppendPipeline::new(requests, send).results().boxed();
-    async move { Ok(results) }.boxed()
+    async move {
+        let Some(first) = requests.next().await else {
+            return Ok(stream::empty().boxed());
+        };
+        let ask = |request| {
+            let answer = timeout(append_timeout(link(), 0), send(request));
+            answer.map(|answer| answer.unwrap_or_else(|_| unanswered()))
+        };
+        Ok(match trim(first, ask).await {
+            Ok(first) => {
+                let requests = stream::iter([first]).chain(requests);
+                AppendPipeline::new(requests, send, link).results().boxed()
+            }
+            Err(failed) => stream::iter([failed]).boxed(),
+        })
+    }
+    .boxed()
+}
+
+fn unanswered() -> Appended {
+    Err(NetworkError::from_string("the follower did not answer in the time that its link needs").into())
 }
 
 /// Requests in flight to one follower, and their results.
-struct AppendPipeline<'s, R, F> {
+struct AppendPipeline<'s, R, F, L> {
     requests: Fuse<R>,
     send: F,
+    link: L,
     /// Requests to send as soon as the pipeline has capacity.
     ready: VecDeque<Append>,
     /// Commit notice, and the time until which it waits for entries.
     held: Option<(Append, Instant)>,
     in_flight: FuturesOrdered<BoxFuture<'s, Appended>>,
+    /// Size of each request in flight.
+    sizes: VecDeque<usize>,
+    /// Time since which the oldest request in flight is the next to be answered, and its time limit.
+    awaited: (Instant, Duration),
     /// Arrival of the oldest unanswered request up to the newest index.
     since: Instant,
     /// True once the first request has arrived.
@@ -105,18 +143,22 @@ struct AppendPipeline<'s, R, F> {
     failed: bool,
 }
 
-impl<'s, R, F> AppendPipeline<'s, R, F>
+impl<'s, R, F, L> AppendPipeline<'s, R, F, L>
 where
     R: Stream<Item = Append> + Unpin,
     F: FnMut(Append) -> BoxFuture<'s, Appended>,
+    L: Fn() -> Option<LinkEstimate>,
 {
-    fn new(requests: R, send: F) -> Self {
+    fn new(requests: R, send: F, link: L) -> Self {
         Self {
             requests: requests.fuse(),
             send,
+            link,
             ready: VecDeque::new(),
             held: None,
             in_flight: FuturesOrdered::new(),
+            sizes: VecDeque::new(),
+            awaited: (Instant::now(), APPEND_TIMEOUT),
             since: Instant::now(),
             begun: false,
             matched: false,
@@ -134,11 +176,7 @@ where
     async fn next(&mut self) -> Option<Appended> {
         while !self.failed {
             self.release_notice();
-            while self.in_flight.len() < DEPTH
-                && let Some(request) = self.ready.pop_front()
-            {
-                self.in_flight.push_back((self.send)(request));
-            }
+            self.send_ready();
             let room = self.in_flight.len() < DEPTH;
             let due = self.held.as_ref().map(|(_, until)| *until);
             let seen = self.is_unanswered().then_some(self.since);
@@ -150,6 +188,8 @@ where
                         return Some(self.map_conflict(answer));
                     }
                     self.matched = true;
+                    self.sizes.pop_front();
+                    self.awaited = (Instant::now(), APPEND_TIMEOUT);
                     return Some(answer);
                 }
                 request = Self::next_request(&mut self.requests, seen), if room && !self.requests.is_done() => {
@@ -158,10 +198,42 @@ where
                     }
                 }
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if room && due.is_some() => {}
+                () = sleep_until(self.awaited.0 + self.awaited.1), if !self.in_flight.is_empty() => {
+                    if !self.extend_time_limit() {
+                        self.failed = true;
+                        return Some(unanswered());
+                    }
+                }
                 else => return None,
             }
         }
         None
+    }
+
+    /// Sends ready requests while the pipeline has capacity, split to the size that the link has by then.
+    fn send_ready(&mut self) {
+        while self.in_flight.len() < DEPTH
+            && let Some(mut request) = self.ready.pop_front()
+        {
+            if bytes_of(&request.entries) > SMALL_APPEND_BYTES
+                && let Some(rest) = split(&mut request, append_bytes((self.link)()))
+            {
+                self.ready.push_front(rest);
+            }
+            if self.in_flight.is_empty() {
+                self.awaited = (Instant::now(), APPEND_TIMEOUT);
+            }
+            self.sizes.push_back(bytes_of(&request.entries));
+            self.in_flight.push_back((self.send)(request));
+        }
+    }
+
+    /// Gives the oldest request the time that the link needs for it, as measured by now. `false` if that has passed.
+    fn extend_time_limit(&mut self) -> bool {
+        let bytes = self.sizes.front().copied().unwrap_or(0);
+        let (since, limit) = &mut self.awaited;
+        *limit = append_timeout((self.link)(), bytes);
+        since.elapsed() < *limit
     }
 
     /// Turns the conflict of a request that overtook its predecessor into a network error, so that the core sends
@@ -202,7 +274,7 @@ where
             self.held = Some((request, until));
         } else {
             // The entries carry the newer commit index.
-            self.ready.extend(pieces(request));
+            self.ready.push_back(request);
         }
         self.begun = true;
     }
@@ -217,31 +289,15 @@ where
     }
 }
 
-/// Splits a request into several that fit into one frame each.
-fn pieces(request: Append) -> Vec<Append> {
-    if fitting(&request.entries) >= request.entries.len() {
-        return vec![request];
-    }
-    let AppendEntriesRequest {
-        vote,
-        mut prev_log_id,
-        leader_commit,
-        mut entries,
-    } = request;
-    let mut pieces = Vec::new();
-    while !entries.is_empty() {
-        let rest = entries.split_off(fitting(&entries).min(entries.len()));
-        let last = entries.last().map(|entry| entry.log_id);
-        pieces.push(AppendEntriesRequest {
-            vote,
-            prev_log_id,
-            leader_commit,
-            entries,
-        });
-        prev_log_id = last;
-        entries = rest;
-    }
-    pieces
+/// Cuts `request` to `limit` bytes, and returns a request with the entries behind them, if there are any.
+fn split(request: &mut Append, limit: usize) -> Option<Append> {
+    let fits = fitting(&request.entries, limit);
+    (fits < request.entries.len()).then(|| AppendEntriesRequest {
+        entries: request.entries.split_off(fits),
+        prev_log_id: request.entries.last().map(|entry| entry.log_id),
+        vote: request.vote,
+        leader_commit: request.leader_commit,
+    })
 }
 
 #[cfg(test)]

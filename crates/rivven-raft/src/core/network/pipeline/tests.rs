@@ -8,7 +8,10 @@ use openraft::{EntryPayload, Instant as _, errors::Unreachable};
 use tokio::time::sleep;
 
 use super::*;
-use crate::types::{LogCommand, LogEntry, log_id, vote};
+use crate::{
+    types::{LogCommand, LogEntry, log_id, vote},
+    wire::MAX_APPEND_BYTES,
+};
 
 /// Request with entries after `prev`.
 fn request(prev: u64, entries: usize, commit: u64) -> Append {
@@ -101,7 +104,7 @@ async fn run(steps: Vec<Step>) -> Trace {
     // The stream stays open, like that of the core.
     let requests =
         requests.chain(stream::once(sleep(Duration::from_secs(1))).filter_map(|()| async { None }));
-    let results = AppendPipeline::new(Box::pin(requests), send)
+    let results = AppendPipeline::new(Box::pin(requests), send, || None)
         .results()
         .map(|result| (now(), kind(&result)))
         .collect();
@@ -190,6 +193,51 @@ async fn no_more_than_the_depth_is_on_its_way() {
     assert_eq!(trace.results.len(), 20);
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_a_pipeline_without_progress_times_out() {
+    let answers = [900, 1_800, 2_700, 9_000];
+    let steps = (0..)
+        .zip(answers)
+        .map(|(number, at)| (0, request(number, 1, number), At(at)));
+    let trace = run(steps.collect()).await;
+    let results = [
+        (900, "success"),
+        (1_800, "success"),
+        (2_700, "success"),
+        (3_700, "error"),
+    ];
+    assert_eq!(trace.results, results);
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_that_the_follower_has_are_not_sent() {
+    // The request has the entries 11 to 110, of 10 kB each.
+    for (follower_has, expected) in [
+        (9, None),
+        (10, Some(100)),
+        (11, Some(99)),
+        (70, Some(40)),
+        (200, Some(0)),
+    ] {
+        let mut request = request(10, 100, 0);
+        for entry in &mut request.entries {
+            let body = Bytes::from(vec![0; 10_000]);
+            entry.payload = EntryPayload::Normal(LogCommand { namespace: 1, body });
+        }
+        let follower = |asked: Append| async move {
+            assert!(asked.entries.is_empty());
+            let prev = asked.prev_log_id.unwrap();
+            let has = (prev.index <= follower_has).then_some(Some(prev));
+            Ok(has.ok_or(StreamAppendError::Conflict(prev)))
+        };
+        let left = trim(request, follower).await.ok().map(|left| {
+            assert_eq!(left.prev_log_id.unwrap().index, follower_has.min(110));
+            left.entries.len()
+        });
+        assert_eq!(left, expected, "{follower_has}");
+    }
+}
+
 #[test]
 fn a_request_too_large_for_a_frame_becomes_several_that_follow_one_another() {
     let entry = |index| LogEntry {
@@ -206,7 +254,10 @@ fn a_request_too_large_for_a_frame_becomes_several_that_follow_one_another() {
             entries: (5..5 + count).map(entry).collect(),
             leader_commit: None,
         };
-        let pieces = pieces(request);
+        let mut pieces = vec![request];
+        while let Some(rest) = split(pieces.last_mut().unwrap(), MAX_APPEND_BYTES) {
+            pieces.push(rest);
+        }
         let lens: Vec<_> = pieces.iter().map(|piece| piece.entries.len()).collect();
         assert_eq!(lens, expected);
         let mut next = 5;
@@ -234,7 +285,7 @@ fn a_request_never_exceeds_its_frame() {
     };
     let check = |len: usize, count: u64, expected| {
         let entries: Vec<_> = (0..count).map(|index| entry(index, len)).collect();
-        let fits = fitting(&entries);
+        let fits = fitting(&entries, MAX_APPEND_BYTES);
         assert_eq!(fits, expected, "{count} of {len} bytes");
         let request = AppendEntriesRequest {
             vote: vote(u64::MAX, u64::MAX, true),

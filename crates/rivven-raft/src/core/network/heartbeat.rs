@@ -1,0 +1,64 @@
+//! Heartbeats to one follower, also where the round trip is longer than their interval.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use openraft::RPCTypes;
+use rivven_transport::CallError;
+use tokio::time::{Instant, sleep_until};
+
+use super::{Peer, RpcResult, link::heartbeat_timeout};
+use crate::wire::{Heartbeat, LeaseHeartbeat, WireAppend, WireAppendResponse};
+
+/// Maximum number of copies of a heartbeat in flight.
+const MAX_COPIES: u32 = 8;
+
+impl Peer {
+    /// Sends a heartbeat, and repeats it at the heartbeat interval until a copy is answered, so that the follower
+    /// hears of its leader equally often on every link. All copies leave after the time that the core has recorded.
+    pub(super) async fn heartbeat(
+        &self,
+        request: &WireAppend,
+        base: Duration,
+    ) -> RpcResult<WireAppendResponse> {
+        let timeout = heartbeat_timeout(self.link(), base, self.timing.lease());
+        let interval = self.timing.heartbeat().max(timeout / MAX_COPIES);
+        let (deadline, mut next) = (Instant::now() + timeout, Instant::now() + interval);
+        let mut copies = FuturesUnordered::new();
+        copies.push(self.send_heartbeat(request, deadline));
+        loop {
+            tokio::select! {
+                biased;
+                Some(answer) = copies.next() => {
+                    return answer.map_err(|error| self.rpc_error(&error, RPCTypes::AppendEntries, timeout));
+                }
+                () = sleep_until(next), if next < deadline => {
+                    next = Instant::now() + interval;
+                    copies.push(self.send_heartbeat(request, deadline));
+                }
+            }
+        }
+    }
+
+    /// Sends one copy. With lease reads, records the lease that the follower grants.
+    async fn send_heartbeat(
+        &self,
+        request: &WireAppend,
+        deadline: Instant,
+    ) -> Result<WireAppendResponse, CallError> {
+        let leases = self.vote_lease.as_ref();
+        if let Some(leases) = leases.filter(|leases| leases.may_grant(self.to)) {
+            let sent = Instant::now();
+            match self.exchange::<LeaseHeartbeat>(request, deadline).await {
+                Ok((response, lease_ms)) => {
+                    let lease = Duration::from_millis(lease_ms.into());
+                    leases.record_grant(self.to, request.vote, sent, lease);
+                    return Ok(response);
+                }
+                Err(error) if error.code() == "unknown-method" => leases.record_unknown(self.to),
+                Err(error) => return Err(error),
+            }
+        }
+        self.exchange::<Heartbeat>(request, deadline).await
+    }
+}
