@@ -124,6 +124,12 @@ pub(crate) struct CheckedConfig {
 }
 
 impl CheckedConfig {
+    /// Longest round trip between the Raft leader and its quorum, in ms. The leader accepts writes only while an answer is
+    /// younger than its lease, which is two fifths of the longest election timeout; a quarter of that is kept in reserve.
+    pub(crate) const fn max_round_trip_ms(&self) -> u64 {
+        self.election_timeout_ms.end * 3 / 10
+    }
+
     /// Whether this node may found a cluster of one; no peer then tells it the address it is seen at.
     pub(crate) fn founds_alone(&self) -> bool {
         match self.founding {

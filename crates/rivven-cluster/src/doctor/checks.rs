@@ -26,6 +26,7 @@ pub(super) fn of(answers: &Answers, now_s: u64) -> Vec<HealthFinding> {
         .collect();
     let measured = Measured(measured);
     let mut checks = unmeasured(answers);
+    checks.extend(measured.unreached());
     checks.extend(measured.disks());
     checks.extend(measured.round_trips());
     checks.extend(measured.packet_loss());
@@ -117,10 +118,25 @@ impl Measured<'_> {
         or_passed(slow.into_iter().flatten().collect(), "disk-sync", title)
     }
 
+    /// Peers that a node needs to found or join a cluster.
+    fn unreached(&self) -> Vec<HealthFinding> {
+        let faults = self.0.iter().flat_map(|(node, measured)| {
+            measured.unreached.iter().map(move |(addr, cause)| {
+                let title = format!("node {node} is in no cluster yet, and does not reach {addr}: {cause}");
+                fault("peers", HealthState::Degraded, &[*node], title)
+                    .message("Start the node there. If it runs, let UDP pass to this port in both directions: TCP is not enough.")
+                    .command("ss -lunp")
+                    .run_on(addr.clone())
+            })
+        });
+        faults.collect()
+    }
+
     fn round_trips(&self) -> Vec<HealthFinding> {
         let mut faults = Vec::new();
         let mut pairs = Vec::new();
         for (node, measured) in &self.0 {
+            let limit_ms = measured.max_round_trip_ms.unwrap_or(measured.disk.heartbeat_ms);
             for (peer, path) in &measured.peers {
                 let (median, max) = (millis(path.median_us), millis(path.max_us));
                 // Each pair is measured from both sides.
@@ -130,7 +146,7 @@ impl Measured<'_> {
                 let title = if path.unanswered > 0 {
                     let (unanswered, calls) = (path.unanswered, path.calls);
                     format!("node {peer} left {unanswered} of {calls} calls of node {node} unanswered")
-                } else if path.median_us / 1_000 > measured.disk.heartbeat_ms {
+                } else if path.median_us / 1_000 > limit_ms {
                     format!("a call from node {node} to node {peer} takes {median}, and up to {max}")
                 } else {
                     continue;
@@ -139,9 +155,8 @@ impl Measured<'_> {
                 faults.push(
                     fault
                         .message(format!(
-                            "Heartbeats are sent every {} ms. Repair the network between the two nodes, or set \
-                             `profile: wan` on all nodes if they are far apart.",
-                            measured.disk.heartbeat_ms
+                            "The election timeout allows round trips of up to {limit_ms} ms. Repair the network between the \
+                             two nodes, which must pass UDP, or set `profile: wan` on all nodes if they are far apart."
                         ))
                         .command("rivven-node config check FILE"),
                 );

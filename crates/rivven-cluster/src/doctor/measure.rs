@@ -35,10 +35,12 @@ const SYNC_TIME: Duration = Duration::from_secs(1);
 /// File for these writes. It is deleted afterwards.
 const SYNC_FILE: &str = "doctor.tmp";
 
-/// Number of calls to each node, the pause between them, and the time limit of one.
+/// Number of calls to each node, the pause between them, the time limit of one without the round trips, and the time
+/// after which no further one begins.
 const CALLS: u64 = 10;
 const CALL_PAUSE: Duration = Duration::from_millis(50);
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
+const CALL_TIME: Duration = Duration::from_secs(2);
 
 /// Maximum number of nodes that one node calls: those whose ids follow its own.
 const MAX_PEERS: usize = 16;
@@ -61,6 +63,10 @@ pub(super) const REQUEST: &str = "{}";
 pub(super) struct Measurements {
     pub(super) disk: DiskSyncs,
     pub(super) peers: BTreeMap<NodeId, PeerPath>,
+    /// Longest round trip that the election timeout allows; `None` from a release that needs it below the heartbeat interval.
+    pub(super) max_round_trip_ms: Option<u64>,
+    /// Addresses in `raft.peers` at which no node has answered a node that is no member yet, with the causes.
+    pub(super) unreached: BTreeMap<String, String>,
     /// Wanted size of the socket buffers, and the granted sizes for receiving and sending.
     pub(super) buffers: (u64, u64, u64),
     pub(super) certificate: CertificateReport,
@@ -150,7 +156,13 @@ impl Instruments {
         let (peers, names) = tokio::join!(join_all(peers), join_all(names));
         let buffers = UdpBuffers::measure().map(|sizes| (sizes.wanted, sizes.receive, sizes.send));
         let (wanted, receive, send) = buffers.unwrap_or_default();
+        let unreached = monitor
+            .unanswered()
+            .into_iter()
+            .filter(|_| monitor.raft.get().is_none());
         Ok(Measurements {
+            max_round_trip_ms: Some(config.max_round_trip_ms()),
+            unreached: unreached.map(|(addr, cause)| (addr.to_string(), cause)).collect(),
             disk: disk(config, syncs),
             peers: peers.into_iter().collect(),
             buffers: (wanted as u64, receive as u64, send as u64),
@@ -211,10 +223,15 @@ fn median_and_max(mut times: Vec<Duration>) -> (u64, u64) {
 /// Calls `node` several times.
 async fn path(transport: &Transport, node: NodeId) -> PeerPath {
     let (mut times, mut unanswered, mut ahead_ms) = (Vec::new(), 0, None);
+    let begun = Instant::now();
     for _ in 0..CALLS {
         let (start, asked) = (Instant::now(), clock::unix_ms());
         let answer = transport
-            .call::<Clock>(node, &(), CallCtx::timeout(CALL_TIMEOUT))
+            .call::<Clock>(
+                node,
+                &(),
+                CallCtx::timeout(transport.patience(node, CALL_TIMEOUT)),
+            )
             .await;
         let elapsed = start.elapsed();
         match answer {
@@ -230,7 +247,7 @@ async fn path(transport: &Transport, node: NodeId) -> PeerPath {
             Err(_) => unanswered += 1,
         }
         // A node that is down would only prolong the diagnosis.
-        if times.is_empty() && unanswered > 1 {
+        if (times.is_empty() && unanswered > 1) || begun.elapsed() >= CALL_TIME {
             break;
         }
         sleep(CALL_PAUSE).await;

@@ -31,6 +31,8 @@ fn healthy(node: NodeId) -> Measurements {
             failure: None,
         },
         peers: peers.map(|peer| (peer, path.clone())).collect(),
+        max_round_trip_ms: Some(90),
+        unreached: BTreeMap::new(),
         buffers: (4 << 20, 8 << 20, 8 << 20),
         certificate: CertificateReport {
             from_s: NOW_S - 65 * 86_400,
@@ -69,6 +71,18 @@ fn each_check_finds_its_fault() {
     check(
         |node| node.peers.get_mut(&1).unwrap().unanswered = 2,
         &["node 1 left 2 of 10 calls of node 3 unanswered"],
+    );
+    check(|node| node.peers.get_mut(&1).unwrap().median_us = 80_000, &[]);
+    check(
+        |node| {
+            let path = node.peers.get_mut(&1).unwrap();
+            (path.median_us, path.max_us) = (95_000, 99_000);
+        },
+        &["a call from node 3 to node 1 takes 95.0 ms, and up to 99.0 ms"],
+    );
+    check(
+        |node| node.unreached = [("10.0.0.1:9093".into(), "no answer".into())].into(),
+        &["node 3 is in no cluster yet, and does not reach 10.0.0.1:9093: no answer"],
     );
     check(
         |node| node.peers.get_mut(&1).unwrap().lost_packets = 500,
