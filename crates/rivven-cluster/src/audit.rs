@@ -33,7 +33,7 @@ use self::{
     writer::{Counters, Message, QUEUE, Writer},
 };
 use crate::{
-    clock,
+    ProblemKind, clock,
     config::{AuditConfig, AuditOutput, CheckedConfig},
     status::Problem,
     sync::lock,
@@ -206,7 +206,7 @@ impl AuditLog {
             (gap > 0).then(|| slow.to_owned())
         })?;
         let message = format!("{cause}; {gap} entries are lost since the last one that was written");
-        Some(Problem::new("audit-failed", message))
+        Some(Problem::new(ProblemKind::AuditFailed, message))
     }
 }
 

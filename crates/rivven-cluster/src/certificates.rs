@@ -8,7 +8,7 @@ use rivven_transport::{
 };
 
 use crate::{
-    StartError, clock,
+    ProblemKind, StartError, clock,
     config::{CheckedConfig, Renewal},
     status::Problem,
 };
@@ -100,6 +100,6 @@ pub(crate) fn problem(identity: &IdentityWatch, config: &CheckedConfig) -> Optio
             clock_says(),
             config.tls_dir.join("node.pem").display()
         );
-        Problem::new("certificate-expired", message)
+        Problem::new(ProblemKind::CertificateExpired, message)
     })
 }

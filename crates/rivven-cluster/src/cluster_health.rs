@@ -5,7 +5,6 @@ mod findings;
 mod group;
 mod judge;
 mod partitions;
-mod problems;
 mod report;
 mod survey;
 #[cfg(test)]
@@ -30,7 +29,7 @@ use crate::{Cluster, clock};
 impl Cluster {
     /// Health of the whole cluster: state, findings with the command that resolves each, and a row per node.
     ///
-    /// Asks all members at the same time, for at most a second, so any node can answer, also without a quorum, during an
+    /// Asks all members at the same time, for at most two seconds, so any node can answer, also without a quorum, during an
     /// election and before the cluster is founded. Members that do not answer have a row with the cause. Costs each
     /// member one small call.
     ///

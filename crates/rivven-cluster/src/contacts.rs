@@ -1,23 +1,30 @@
-//! [`Contacts`]: reachability of the other voters, and the difference of their clocks.
+//! [`Contacts`]: reachability of the other members, and the difference of their clocks.
 //!
 //! Gossip detects that a node is gone, and Raft that there is no quorum, but neither reports the cause: a name that
-//! does not resolve, another certificate authority, a wrong clock, a firewall. Calls between the voters do.
+//! does not resolve, another certificate authority, a wrong clock, a firewall. Calls between the members do.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_all};
 use rivven_raft::RaftStatus;
-use rivven_transport::{CallCtx, CallError, Router, Transport, methods};
+use rivven_transport::{CallCtx, CallError, Method, Router, Transport, methods};
 use rivven_types::NodeId;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::{clock, sync::lock};
 
 /// Timeout of a call.
 const ASK_TIMEOUT: Duration = Duration::from_millis(750);
 
-/// Number of consecutive failed calls after which a voter counts as silent. One fails with every restart.
-const SILENT_AFTER: u32 = 2;
+/// Interval at which a call without an answer is sent again.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Number of consecutive failed calls after which a member counts as silent. One fails with every restart, and two on a
+/// slow link that loses packets.
+const SILENT_AFTER: u32 = 3;
+
+/// Largest cluster in which all members call each other. In a larger one only the voters do.
+const MAX_CALLING_MEMBERS: usize = 16;
 
 methods! {
     /// Call that returns the receiver's clock, in milliseconds since the Unix epoch.
@@ -28,10 +35,10 @@ pub(crate) fn serve(router: &Router) {
     router.register::<Clock, _, _>(|_caller, ()| async { Ok(clock::unix_ms()) });
 }
 
-/// Latest state of a voter.
+/// Latest state of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Contact {
-    /// The voter answers. `ahead_ms` is how far this node's clock is ahead of the voter's; `None` for earlier releases.
+    /// The member answers. `ahead_ms` is how far this node's clock is ahead of the member's; `None` for earlier releases.
     Answers { ahead_ms: Option<i64> },
     /// The last `times` calls failed, the latest one with `cause`.
     Silent { times: u32, cause: String },
@@ -50,7 +57,7 @@ impl Contact {
         }
     }
 
-    /// Last error, if the voter counts as silent.
+    /// Last error, if the member counts as silent.
     fn silence(&self) -> Option<&str> {
         match self {
             Self::Silent { times, cause } if *times >= SILENT_AFTER => Some(cause),
@@ -59,10 +66,11 @@ impl Contact {
     }
 }
 
-/// State of the other voters, if this node is a voter.
+/// State of the members that this node calls.
 #[derive(Debug)]
 pub(crate) struct Contacts {
-    known: Mutex<BTreeMap<NodeId, Contact>>,
+    /// State of each member, and the time of its last answer, or of the first call if it has given none.
+    known: Mutex<BTreeMap<NodeId, (Contact, Instant)>>,
     /// Last known leader.
     leader: Mutex<Option<NodeId>>,
     since: Instant,
@@ -96,34 +104,54 @@ impl Contacts {
         *last
     }
 
-    /// Calls each of `voters` once. Returns `true` if all have answered.
-    pub(crate) async fn ask(&self, transport: &Transport, voters: impl Iterator<Item = NodeId>) -> bool {
-        let asking = voters.map(|voter| async move { (voter, ask(transport, voter).await) });
-        let answers = join_all(asking).await;
-        let mut known = lock(&self.known);
-        let after = answers.into_iter().map(|(voter, answer)| {
-            let contact = Contact::after(known.get(&voter), answer);
-            (voter, contact)
+    /// Calls each of the other members once. Returns `true` if all have answered.
+    pub(crate) async fn ask(&self, transport: &Transport, raft: &RaftStatus) -> bool {
+        let mut members = raft.voters.clone();
+        if raft.voters.len() + raft.learners.len() <= MAX_CALLING_MEMBERS {
+            members.extend(&raft.learners);
+        }
+        if !members.remove(&raft.node_id) {
+            members.clear();
+        }
+        lock(&self.known).retain(|node, _| members.contains(node));
+        let asking = members.into_iter().map(|node| async move {
+            let answer = ask(transport, node).await;
+            let answers = answer.is_ok();
+            let mut known = lock(&self.known);
+            let before = known.get(&node);
+            let heard = before
+                .filter(|_| !answers)
+                .map_or_else(Instant::now, |(_, heard)| *heard);
+            let contact = Contact::after(before.map(|(contact, _)| contact), answer);
+            known.insert(node, (contact, heard));
+            answers
         });
-        *known = after.collect();
-        known
-            .values()
-            .all(|contact| matches!(contact, Contact::Answers { .. }))
+        join_all(asking).await.into_iter().all(|answers| answers)
     }
 
-    /// Voters that do not answer, with their last errors.
+    /// Members that do not answer, with their last errors.
     pub(crate) fn silent(&self) -> BTreeMap<NodeId, String> {
         let known = lock(&self.known);
         let silent = known
             .iter()
-            .filter_map(|(node, contact)| Some((*node, contact.silence()?.to_owned())));
+            .filter_map(|(node, (contact, _))| Some((*node, contact.silence()?.to_owned())));
         silent.collect()
     }
 
-    /// Difference of this node's clock to that of each voter that answers, in milliseconds.
+    /// Milliseconds since the last answer of each member.
+    pub(crate) fn unheard_ms(&self) -> BTreeMap<NodeId, u64> {
+        let millis = |heard: &Instant| u64::try_from(heard.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let known = lock(&self.known);
+        known
+            .iter()
+            .map(|(node, (_, heard))| (*node, millis(heard)))
+            .collect()
+    }
+
+    /// Difference of this node's clock to that of each member that answers, in milliseconds.
     pub(crate) fn ahead_ms(&self) -> BTreeMap<NodeId, i64> {
         let known = lock(&self.known);
-        let ahead = known.iter().filter_map(|(node, contact)| match contact {
+        let ahead = known.iter().filter_map(|(node, (contact, _))| match contact {
             Contact::Answers { ahead_ms } => Some((*node, (*ahead_ms)?)),
             Contact::Silent { .. } => None,
         });
@@ -131,19 +159,46 @@ impl Contacts {
     }
 }
 
-/// Difference of the local clock to that of `voter`, or the reason why it does not answer.
-async fn ask(transport: &Transport, voter: NodeId) -> Result<Option<i64>, String> {
-    let ctx = CallCtx::timeout(ASK_TIMEOUT);
+/// Sends a call that changes nothing again and again until one ends, so that lost packets do not look like a fault.
+/// Returns its result and its duration.
+pub(crate) async fn call_repeatedly<M: Method>(
+    transport: &Transport,
+    node: NodeId,
+    request: &M::Request,
+    limit: Duration,
+) -> (Result<M::Response, CallError>, Duration) {
+    let mut at = Instant::now();
+    let deadline = at + limit;
+    let mut calls = Vec::new();
+    while calls.is_empty() || at < deadline {
+        calls.push(Box::pin(async move {
+            if Instant::now() < at {
+                sleep_until(at).await;
+            }
+            let sent = Instant::now();
+            let result = transport.call::<M>(node, request, CallCtx::until(deadline)).await;
+            (result, sent.elapsed())
+        }));
+        at += REPEAT_INTERVAL;
+    }
+    select_all(calls).await.0
+}
+
+/// Difference of the local clock to that of `member`, or the reason why it does not answer.
+async fn ask(transport: &Transport, member: NodeId) -> Result<Option<i64>, String> {
     let asked = clock::unix_ms();
-    match transport.call::<Clock>(voter, &(), ctx).await {
+    match call_repeatedly::<Clock>(transport, member, &(), ASK_TIMEOUT)
+        .await
+        .0
+    {
         Ok(theirs) => {
-            // The voter read its clock between the two local readings.
+            // The member read its clock between the two local readings.
             let ours = asked.midpoint(clock::unix_ms());
             Ok(Some(ours.cast_signed().saturating_sub(theirs.cast_signed())))
         }
-        // A refusal proves that the voter is alive: earlier releases do not know the call.
+        // A refusal proves that the member is alive: earlier releases do not know the call.
         Err(CallError::Rejected(_)) => Ok(None),
-        // Only the cause: the problem text already says that the voter is silent.
+        // Only the cause: the problem text already says that the member is silent.
         Err(CallError::Unreachable { cause, .. }) => Err(cause),
         Err(error) => Err(error.to_string()),
     }
@@ -154,14 +209,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_voter_is_silent_from_the_second_question_without_an_answer_until_the_next_answer() {
+    fn a_member_is_silent_from_the_third_question_without_an_answer_until_the_next_answer() {
         let mut contact = None;
         for (answer, silent) in [
             (Err("a"), None),
             (Ok(Some(3)), None),
             (Err("b"), None),
-            (Err("c"), Some("c")),
+            (Err("c"), None),
             (Err("d"), Some("d")),
+            (Err("e"), Some("e")),
             (Ok(None), None),
         ] {
             let after = Contact::after(contact.as_ref(), answer.map_err(str::to_owned));

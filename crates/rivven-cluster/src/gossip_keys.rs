@@ -19,10 +19,12 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep},
 };
 
-use crate::{RotateError, StartError, clock, context::Context, local_raft::LocalRaft, problems::Problems};
+use crate::{
+    ProblemKind, RotateError, StartError, clock, context::Context, local_raft::LocalRaft, problems::Problems,
+};
 
 /// Code of the problem that a live member does not acknowledge the keys.
-const UNACKNOWLEDGED: &str = "gossip-keys-unacknowledged";
+const UNACKNOWLEDGED: ProblemKind = ProblemKind::GossipKeysUnacknowledged;
 
 /// Code of a request to a node that is not the controller.
 const NO_LEADER: &str = "no-leader";
@@ -337,6 +339,6 @@ async fn begin(keys: &GossipKeys, raft: &LocalRaft) -> Result<u64, Rejection> {
     let staged = tokio::time::timeout(ROTATE_TIMEOUT, staged).await.ok().flatten();
     staged.ok_or_else(|| {
         let message = "some live member has not acknowledged the keys in use; see `problems` in the status";
-        Rejection::new(UNACKNOWLEDGED, message)
+        Rejection::new(UNACKNOWLEDGED.code(), message)
     })
 }

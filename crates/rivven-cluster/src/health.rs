@@ -10,7 +10,7 @@ use rivven_raft::RaftStatus;
 
 pub(crate) use self::{
     facts::{Facts, GOSSIP_GRACE},
-    problems::of as problems,
+    problems::{absolute, of as problems, shell_quoted},
 };
 use crate::status::{Check, Stage};
 

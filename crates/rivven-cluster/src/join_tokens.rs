@@ -23,7 +23,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use self::ledger::Ledger;
-use crate::{WriteError, certificates, clock, local_raft::LocalRaft, sync::lock, tokens::TokenCommand};
+use crate::{
+    ProblemKind, WriteError, certificates, clock, local_raft::LocalRaft, sync::lock, tokens::TokenCommand,
+};
 
 /// Timeout for a member to answer whether it is an issuer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -216,7 +218,7 @@ impl JoinTokens {
             // The key in use stays, for instance while the file is replaced.
             Err(_) => None,
         };
-        context.problems.note("issuer-key-untrusted", problem);
+        context.problems.note(ProblemKind::IssuerKeyUntrusted, problem);
     }
 
     /// Task that renews the certificate of this node.

@@ -7,8 +7,8 @@ use rivven_types::NodeId;
 use tokio::time::sleep;
 
 use crate::{
-    context::Context, founding::Founding, local_raft::LocalRaft, problems::Problems, state::ClusterState,
-    status::Stage,
+    ProblemKind, context::Context, founding::Founding, local_raft::LocalRaft, problems::Problems,
+    state::ClusterState, status::Stage,
 };
 
 /// Initial and maximum delay between announcement attempts; doubles with each attempt.
@@ -18,16 +18,13 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Refusals of an announcement that have a problem code of their own.
-const REFUSALS: [&str; 5] = [
-    "instance-differs",
-    "instance-fenced",
-    "member-removed",
-    "release-too-old",
-    "too-many-members",
+const REFUSALS: [ProblemKind; 5] = [
+    ProblemKind::InstanceDiffers,
+    ProblemKind::InstanceFenced,
+    ProblemKind::MemberRemoved,
+    ProblemKind::ReleaseTooOld,
+    ProblemKind::TooManyMembers,
 ];
-
-/// Problem code for all other refusals of an announcement.
-const NOT_LET_IN: &str = "not-let-in";
 
 /// Asks the contacts to admit this node, which has an empty disk. Returns the founding of the cluster once it is
 /// admitted.
@@ -132,10 +129,10 @@ fn note(problems: &Problems, refusal: Option<&MemberError>) {
         Some(MemberError::Refused(refusal)) => Some(refusal),
         Some(_) | None => None,
     };
-    let known = |refusal: &MemberRefusal| REFUSALS.into_iter().find(|code| *code == refusal.code());
-    let current = refusal.map(|refusal| known(refusal).unwrap_or(NOT_LET_IN));
-    for code in REFUSALS.into_iter().chain([NOT_LET_IN]) {
-        let message = refusal.filter(|_| current == Some(code));
-        problems.note(code, message.map(ToString::to_string));
+    let known = |refusal: &MemberRefusal| REFUSALS.into_iter().find(|kind| kind.code() == refusal.code());
+    let current = refusal.map(|refusal| known(refusal).unwrap_or(ProblemKind::NotLetIn));
+    for kind in REFUSALS.into_iter().chain([ProblemKind::NotLetIn]) {
+        let message = refusal.filter(|_| current == Some(kind));
+        problems.note(kind, message.map(ToString::to_string));
     }
 }

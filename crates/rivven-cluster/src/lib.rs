@@ -13,7 +13,7 @@
 //! | Run a job on one node only | [`Cluster::singleton`] | `singleton` |
 //! | Take turns, or elect one of several programs | [`Lock`], [`Election`] | `lock` |
 //! | Call other nodes, and send them bulk data | [`Cluster::router`], [`Cluster::call`], [`Cluster::send_stream`] | `calls` |
-//! | Judge the health of the whole cluster | [`Cluster::health`] | |
+//! | Judge the health of the whole cluster | [`Cluster::health`], [`ProblemKind`] | |
 //! | Follow members, add and remove them | [`Members`], [`Cluster::membership`] | |
 //! | Stop a node without an interruption | [`Cluster::drain`], [`Cluster::shutdown`] | |
 //! | Replicate a state machine of your own | [`RaftNode`], [`StateMachine`] | `state_machine` |
@@ -57,6 +57,7 @@ mod audit;
 mod authorities;
 mod authority_change;
 mod backup;
+mod catalogue;
 mod certificate_book;
 mod certificate_watch;
 mod certificates;
@@ -112,6 +113,7 @@ mod shutdown;
 #[doc(hidden)]
 pub mod simulation;
 mod singleton;
+mod stalls;
 mod start;
 mod state;
 mod status;
@@ -127,6 +129,7 @@ pub use backup::{
     BackupError,
     status::{BackupStatus, SavedBackup},
 };
+pub use catalogue::ProblemKind;
 pub use certificate_book::{Revocation, Revoke, RevokeRefusal};
 pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
 pub use client_quotas::{Resources, TotalUse};

@@ -4,16 +4,23 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use rivven_swim::{MemberEvent, MemberState};
-use rivven_transport::PeerStatus;
+use rivven_transport::{LocalIdentity, PeerStatus};
 use rivven_types::{InstanceId, NodeId, PeerAddr};
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use crate::{
-    context::Context, founding::bootstrap::introduce_to, local_raft::LocalRaft, ring_meta::RingMeta,
+    ProblemKind, context::Context, founding::bootstrap::introduce_to, local_raft::LocalRaft,
+    ring_meta::RingMeta,
 };
 
 /// Interval at which lost connections trigger gossip probes.
 const TICK: Duration = Duration::from_millis(250);
+
+/// Interval at which conflicts with other nodes are judged.
+const CONFLICT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time after which a conflict about the node id counts as resolved. Gossip repeats it every minute while it lasts.
+const CONFLICT_LIFE: Duration = Duration::from_secs(130);
 
 /// Interval at which nodes compare their foundings.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
@@ -62,45 +69,38 @@ fn follow_addresses(raft: &LocalRaft, dialled: &mut BTreeMap<NodeId, PeerAddr>) 
     });
 }
 
-/// Converts gossip events that concern this node into problems. Ends with gossip.
+/// Converts gossip that concerns this node into problems. Ends with gossip.
 pub(crate) async fn watch_gossip(raft: Arc<LocalRaft>) {
     let Context {
         local,
         swim,
         problems,
-        config,
         ..
     } = &raft.context;
-    let ours = RingMeta::of(config);
     let mut events = swim.events();
-    let mut tick = ticker(TICK);
-    // Another data directory that gossip reports under this node's id.
-    let mut duplicate: Option<InstanceId> = None;
+    let mut tick = ticker(CONFLICT_INTERVAL);
+    // Another data directory that gossip reports under this node's id, and the time of the latest report.
+    let mut duplicate: Option<(InstanceId, Instant)> = None;
     loop {
         let event = tokio::select! {
             biased;
             event = events.next() => event,
-            _ = tick.tick(), if duplicate.is_some() => {
-                if duplicate.is_some_and(|other| raft.is_shut_out(local.node, other)) {
-                    // Gossip had reported the disk that this one replaces.
-                    duplicate = None;
-                    problems.note("duplicate-node-id", None);
-                }
+            _ = tick.tick() => {
+                // Gossip also reports the disk that this one replaces.
+                duplicate.take_if(|(other, at)| at.elapsed() > CONFLICT_LIFE || raft.is_shut_out(local.node, *other));
+                let other = duplicate.filter(|_| !problems.explains(ProblemKind::DuplicateNodeId));
+                problems.note(ProblemKind::DuplicateNodeId, other.map(|(other, _)| duplicate_id(local, other)));
+                problems.note(ProblemKind::RingDiffers, other_ring(&raft.context));
                 continue;
             }
         };
         match event {
             None => return,
             Some(MemberEvent::Conflict { node, other, .. }) if node == local.node => {
-                duplicate = Some(other);
-                let problem = format!(
-                    "the members know node id {node} with the data directory {other}, and this one is {}: if the \
-                     disk was emptied or replaced, run `rivven-node member replace {node}` on the machine of a \
-                     member; if another process runs as node {node}, give this one an id and a certificate of its \
-                     own",
-                    local.instance
-                );
-                problems.note("duplicate-node-id", Some(problem));
+                // After a lost disk the refusal of the leader names the cause, so it gets time to arrive.
+                if duplicate.replace((other, Instant::now())).is_none() {
+                    tick.reset();
+                }
             }
             Some(MemberEvent::Superseded { known }) => {
                 let problem = format!(
@@ -108,22 +108,39 @@ pub(crate) async fn watch_gossip(raft: Arc<LocalRaft>) {
                      copy, or in use twice; stop the other process, or restore the newest copy",
                     local.boot_epoch
                 );
-                problems.note("superseded", Some(problem));
-            }
-            Some(MemberEvent::Alive(view) | MemberEvent::Updated(view)) => {
-                let theirs = RingMeta::decode(&view.meta);
-                if let Some(theirs) = theirs.filter(|theirs| *theirs != ours) {
-                    let problem = format!(
-                        "node {} has {} virtual nodes of ring version {}, this node {} of version {}: they \
-                         route differently; give every node the same `partitioning.virtual_nodes` and release",
-                        view.node, theirs.virtual_nodes, theirs.spec, ours.virtual_nodes, ours.spec
-                    );
-                    problems.note("ring-differs", Some(problem));
-                }
+                problems.note(ProblemKind::Superseded, Some(problem));
             }
             Some(_) => {}
         }
     }
+}
+
+fn duplicate_id(local: &LocalIdentity, other: InstanceId) -> String {
+    let LocalIdentity { node, instance, .. } = local;
+    format!(
+        "the members know node id {node} with the data directory {other}, and this one is {instance}: if the disk was \
+         emptied or replaced, run `rivven-node member replace {node}` on the machine of a member; if another process \
+         runs as node {node}, give this one an id and a certificate of its own"
+    )
+}
+
+/// Message about the live members with another hash ring, unless most members share the ring of this node: then the
+/// others report it.
+fn other_ring(context: &Context) -> Option<String> {
+    let ours = RingMeta::of(&context.config);
+    let live = context
+        .swim
+        .members()
+        .into_iter()
+        .filter(|view| view.state.is_live());
+    let rings = live.filter_map(|view| Some((view.node, RingMeta::decode(&view.meta)?)));
+    let (same, other): (Vec<_>, Vec<_>) = rings.partition(|(_, ring)| *ring == ours);
+    let (node, theirs) = other.first().filter(|_| other.len() >= same.len())?;
+    Some(format!(
+        "node {node} has {} virtual nodes of ring version {}, this node {} of version {}: they route differently; give \
+         every node the same `partitioning.virtual_nodes` and release",
+        theirs.virtual_nodes, theirs.spec, ours.virtual_nodes, ours.spec
+    ))
 }
 
 /// Compares the founding with that of every other node, so that both detect two clusters under one certificate

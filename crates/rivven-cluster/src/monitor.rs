@@ -1,6 +1,10 @@
 //! [`Monitor`]: status, problems and health checks of this node.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
 use rivven_raft::{RaftNode, RaftStatus, Role};
@@ -9,17 +13,19 @@ use rivven_types::{NodeId, PeerAddr};
 use tokio::time::sleep;
 
 use crate::{
-    client_quotas,
+    catalogue, client_quotas,
     contacts::Contacts,
     context::Context,
     health::{self, Facts, GOSSIP_GRACE},
     local_raft::LocalRaft,
     measurements::{DiskMonitor, Measurements, PartitionCounts, failures_tolerated},
+    stalls::{OBSERVE_INTERVAL, Stalls},
     state::ClusterState,
     status::{ClusterStatus, Phase, Problem, Stage},
+    sync::lock,
 };
 
-/// Interval of a voter's calls to the others while all answer.
+/// Interval of a member's calls to the others while all answer.
 const ASK_INTERVAL: Duration = Duration::from_millis(750);
 
 /// Interval of the calls while some do not answer.
@@ -32,25 +38,44 @@ const STARTING: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct Monitor {
     pub(crate) raft: Arc<LocalRaft>,
-    /// Reachability of the other voters.
+    /// Reachability of the other members.
     pub(crate) contacts: Contacts,
+    pub(crate) stalls: Mutex<Stalls>,
     pub(crate) keyring: Arc<KeyRingStore>,
     pub(crate) disk: Arc<DiskMonitor>,
 }
 
 impl Monitor {
-    /// Calls the other voters periodically, and logs problems when they appear and disappear. Never returns.
+    pub(crate) fn new(raft: &Arc<LocalRaft>, keyring: &Arc<KeyRingStore>) -> Self {
+        Self {
+            raft: Arc::clone(raft),
+            contacts: Contacts::new(),
+            stalls: Mutex::default(),
+            keyring: Arc::clone(keyring),
+            disk: DiskMonitor::new(&raft.context.config.data_dir),
+        }
+    }
+
+    /// Observes the other members and the progress of replication. Never returns.
     pub(crate) async fn watch(&self, raft: &RaftNode<ClusterState>) {
-        let (local, transport) = (self.raft.context.local.node, &self.raft.context.transport);
+        let observe_stalls = async {
+            loop {
+                lock(&self.stalls).observe(&raft.status(), &raft.stored_indexes());
+                sleep(OBSERVE_INTERVAL).await;
+            }
+        };
+        tokio::join!(self.call_members(raft), observe_stalls);
+    }
+
+    /// Calls the other members periodically, and logs problems when they appear and disappear. Never returns.
+    async fn call_members(&self, raft: &RaftNode<ClusterState>) {
+        let transport = &self.raft.context.transport;
         let mut reported = BTreeSet::new();
         loop {
             let status = raft.status();
             // Records the leader, for status requests during the next election.
             self.contacts.steady_leader(&status);
-            let voters = status.voters;
-            let votes = voters.contains(&local);
-            let others = voters.into_iter().filter(|voter| votes && *voter != local);
-            let all = self.contacts.ask(transport, others).await;
+            let all = self.contacts.ask(transport, &status).await;
             log_changes(&self.facts(), &mut reported);
             sleep(if all { ASK_INTERVAL } else { RETRY_INTERVAL }).await;
         }
@@ -63,7 +88,7 @@ impl Monitor {
         let founding = context.founders.accepted();
         let mut problems = context.problems();
         problems.extend(health::problems(&self.facts()));
-        let status = ClusterStatus {
+        let mut status = ClusterStatus {
             cluster_id: local.cluster.to_string(),
             node_id: local.node,
             instance_id: local.instance.to_string(),
@@ -83,10 +108,11 @@ impl Monitor {
             backup: self.raft.backups.borrow().clone(),
             gossip_key_epoch: self.keyring.keys().ring().map(|ring| ring.current().epoch()),
         };
-        match self.raft_status() {
-            Some(raft) => status.with_raft(raft),
-            None => status,
+        if let Some(raft) = self.raft_status() {
+            status = status.with_raft(raft, self.raft.get().is_some_and(RaftNode::is_fenced));
         }
+        status.problems = catalogue::root_causes(status.problems);
+        status
     }
 
     /// Raft status. During an election it names the previous leader.
@@ -133,6 +159,8 @@ impl Monitor {
         let is_unknown_to_gossip =
             |node: &NodeId| swim.member(*node).is_none() && transport.status(*node) == PeerStatus::Up;
         let members = swim.members();
+        let mut silent = self.contacts.silent();
+        silent.retain(|node, _| raft.as_ref().is_some_and(|raft| raft.voters.contains(node)));
         Facts {
             stage: context.stage(),
             founding: founding.map_or_else(
@@ -144,7 +172,8 @@ impl Monitor {
             live_members: members.iter().filter(|view| view.state.is_live()).count(),
             unknown_to_gossip: active.into_iter().filter(is_unknown_to_gossip).collect(),
             unanswered: self.unanswered(),
-            silent: self.contacts.silent(),
+            datagrams_blocked: swim.datagrams_blocked(),
+            silent,
             ahead_ms: self.contacts.ahead_ms(),
             age: self.contacts.age(),
             state: client_quotas::total(&self.raft),

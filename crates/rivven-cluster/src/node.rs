@@ -22,7 +22,7 @@ use crate::{
     certificate_watch, certificates, client,
     cluster_health::Reporter,
     config::{CheckedConfig, Renewal},
-    contacts::{self, Contacts},
+    contacts,
     context::Context,
     controller,
     doctor::Instruments,
@@ -34,7 +34,6 @@ use crate::{
     joining,
     local_raft::LocalRaft,
     machine::{self, Machine},
-    measurements::DiskMonitor,
     member_watch::{self, compare_foundings, watch_gossip},
     monitor::Monitor,
     offline, probe,
@@ -121,12 +120,7 @@ impl LocalNode {
             };
             let raft = Arc::new(LocalRaft::new(context, router.clone(), dir, machine));
             client::serve(&router, &raft);
-            let monitor = Arc::new(Monitor {
-                raft: Arc::clone(&raft),
-                contacts: Contacts::new(),
-                keyring: Arc::clone(&keys.keyring),
-                disk: DiskMonitor::new(&raft.context.config.data_dir),
-            });
+            let monitor = Arc::new(Monitor::new(&raft, &keys.keyring));
             let node = Self {
                 tokens: JoinTokens::serve(&router, (issuer, first_key), &raft),
                 duties: Arc::new(DutySource::new(Arc::clone(&raft), tasks.clone())),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Mutex};
 
 use rivven_types::NodeId;
 
-use crate::{status::Problem, sync::lock};
+use crate::{ProblemKind, status::Problem, sync::lock};
 
 /// Problems that an operator must fix, by code or by another key.
 #[derive(Debug)]
@@ -44,7 +44,20 @@ impl<K: Ord> Problems<K> {
 }
 
 impl Problems {
-    pub(crate) fn note(&self, code: &'static str, message: Option<String>) {
-        self.set(code, message.map(|message| Problem::new(code, message)));
+    /// Records the problem `kind` with a message that names cause and remedy, or clears it.
+    pub(crate) fn note(&self, kind: ProblemKind, message: Option<String>) {
+        self.set(kind.code(), message.map(|message| Problem::new(kind, message)));
+    }
+
+    /// Records an error that keeps the node from taking part, under the code of that error.
+    pub(crate) fn note_error(&self, code: &'static str, error: &impl ToString) {
+        self.set(code, Some(Problem::of_error(code, error.to_string())));
+    }
+
+    /// Whether a recorded problem explains one of `kind`.
+    pub(crate) fn explains(&self, kind: ProblemKind) -> bool {
+        let known = lock(&self.known);
+        let mut kinds = known.values().filter_map(Problem::kind);
+        kinds.any(|cause| cause.explains(kind))
     }
 }

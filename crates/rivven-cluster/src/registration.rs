@@ -8,7 +8,8 @@ use rivven_partition::{
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
-    AuditEntry, AuditOutcome, WriteError, contacts::Contacts, context::Context, local_raft::LocalRaft,
+    AuditEntry, AuditOutcome, ProblemKind, WriteError, contacts::Contacts, context::Context,
+    local_raft::LocalRaft,
 };
 
 /// Interval at which failed registrations are repeated.
@@ -28,6 +29,9 @@ pub(crate) struct DataPlaneKind {
     /// See [`DataPlane::KEEPS_MINIMUM`](crate::DataPlane::KEEPS_MINIMUM).
     pub(crate) keeps_minimum: bool,
 }
+
+/// Code of the error with which the partition map refuses another data directory.
+const MISMATCH: &str = "instance-mismatch";
 
 /// Registers this node whenever the partition map lacks its current registration. Never returns.
 pub(crate) async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneKind) {
@@ -55,11 +59,15 @@ pub(crate) async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneK
 /// then lack data. Returns `false` if that failed.
 async fn in_sync_is_reported(raft: &LocalRaft, holds_data: bool) -> bool {
     let rule = raft.published.read(|state| state.map().effective().in_sync());
-    let missing = rule == InSyncRule::Reported && !holds_data;
+    let gets_replicas = raft.published.read(|state| {
+        let own = state.map().node(raft.context.local.node);
+        own.is_some_and(|own| own.weight() > 0)
+    });
+    let missing = rule == InSyncRule::Reported && !holds_data && gets_replicas;
     let problem = "the other nodes store partition data, and this one has no data plane: the partitions that it \
                    leads are blocked; start it with a data plane, or give it the weight 0";
     let problems = &raft.context.problems;
-    problems.note("no-data-plane", missing.then(|| problem.to_owned()));
+    problems.note(ProblemKind::NoDataPlane, missing.then(|| problem.to_owned()));
     if rule == InSyncRule::Reported || !holds_data {
         return true;
     }
@@ -150,13 +158,13 @@ async fn register(raft: &LocalRaft, plane: DataPlaneKind, failures: &mut u32) {
         Ok(_) => {
             *failures = 0;
             tracing::info!(node_id = local.node, "registered");
-            problems.note("instance-mismatch", None);
+            problems.set(MISMATCH, None);
         }
         // The controller removes the replaced disk from the assignments shortly.
         Err(WriteError::Partition(PartitionError::InstanceMismatch { registered, .. }))
             if raft.is_shut_out(local.node, registered) => {}
         Err(WriteError::Partition(error @ PartitionError::InstanceMismatch { .. })) => {
-            problems.note("instance-mismatch", Some(error.to_string()));
+            problems.note_error(MISMATCH, &error);
         }
         Err(error) => {
             *failures += 1;

@@ -4,7 +4,7 @@ use rivven_raft::{RaftStatus, Role};
 use rivven_types::NodeId;
 use serde::Serialize;
 
-use crate::BackupStatus;
+use crate::{BackupStatus, ProblemKind};
 
 /// Phase in the life of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -58,11 +58,22 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub(crate) fn new(code: &'static str, message: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ProblemKind, message: impl Into<String>) -> Self {
+        Self::of_error(kind.code(), message)
+    }
+
+    /// Error that keeps a node from starting or founding, with the code of that error.
+    pub(crate) fn of_error(code: &'static str, message: impl Into<String>) -> Self {
         Self {
             code,
             message: message.into(),
         }
+    }
+
+    /// Entry of the catalogue; `None` if the problem is an error with a code of its own.
+    #[must_use]
+    pub fn kind(&self) -> Option<ProblemKind> {
+        ProblemKind::from_code(self.code)
     }
 }
 
@@ -111,7 +122,8 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    pub(crate) fn with_raft(mut self, raft: RaftStatus) -> Self {
+    /// Adds the Raft status. `is_fenced` tells that the members refuse the data directory, and not the id.
+    pub(crate) fn with_raft(mut self, raft: RaftStatus, is_fenced: bool) -> Self {
         self.controller = raft.leader;
         self.term = raft.term;
         self.role = raft.role;
@@ -120,21 +132,21 @@ impl ClusterStatus {
         self.last_log_index = raft.last_log_index.unwrap_or(0);
         self.voters = raft.voters.into_iter().collect();
         self.learners = raft.learners.into_iter().collect();
-        // A removed node has stopped for that reason alone, so only the removal is reported.
-        let (removed, stopped) = if raft.removed {
-            (raft.stopped, None)
-        } else {
-            (None, raft.stopped)
+        let stopped = match (raft.removed, is_fenced) {
+            (true, true) => ProblemKind::InstanceFenced,
+            (true, false) => ProblemKind::MemberRemoved,
+            (false, _) => ProblemKind::RaftStopped,
         };
         let problems = [
-            ("member-removed", removed),
-            ("raft-stopped", stopped),
-            ("disk-full", raft.suspended),
-            ("snapshot-not-written", raft.snapshot_failure),
-            ("replicas-differ", raft.divergence),
+            (stopped, raft.stopped),
+            (ProblemKind::DiskFull, raft.suspended),
+            (ProblemKind::SnapshotNotWritten, raft.snapshot_failure),
+            (ProblemKind::ReplicasDiffer, raft.divergence),
         ];
-        for (code, cause) in problems {
-            self.problems.extend(cause.map(|cause| Problem::new(code, cause)));
+        for (kind, cause) in problems {
+            let Some(cause) = cause else { continue };
+            self.problems.retain(|known| known.code != kind.code());
+            self.problems.push(Problem::new(kind, cause));
         }
         self
     }

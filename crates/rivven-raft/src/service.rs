@@ -28,7 +28,7 @@ use crate::{
     node::{Inner, leader_exit, quorum::QuorumAge, read_index::ReadIndexFailure, running},
     service::reject::{malformed, own_vote, stopped},
     state::membership::{
-        AskMembership, Joiner, RemovedNotice,
+        AskMembership, Exclusion, Joiner, RemovedNotice,
         wire::{WireAnswer, WireAsk},
     },
     wire::{
@@ -239,7 +239,7 @@ async fn membership(
 /// Handles the leader's notice that this node was removed from the group.
 async fn removed(node: Arc<Inner>, caller: Caller, (): ()) -> Result<(), Rejection> {
     if node.leader().ok().flatten() == Some(caller.peer.node) {
-        node.source.remove();
+        node.source.remove(Exclusion::Removed);
     }
     Ok(())
 }

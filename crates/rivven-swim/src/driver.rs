@@ -96,6 +96,12 @@ impl SwimNode {
         self.inner.shared.swim().member(node)
     }
 
+    /// See [`Swim::datagrams_blocked`](crate::Swim::datagrams_blocked).
+    #[must_use]
+    pub fn datagrams_blocked(&self) -> bool {
+        self.inner.shared.swim().datagrams_blocked()
+    }
+
     /// Number of datagrams dropped since the start, by error code: received ones that could not be opened, and own ones
     /// that could not be sealed.
     #[must_use]

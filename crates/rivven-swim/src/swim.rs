@@ -145,6 +145,8 @@ pub struct Swim {
     transmits: VecDeque<(Transmit, Vec<u8>)>,
     events: VecDeque<Event>,
     dropped: u64,
+    /// Number of consecutive probes that were answered only over a stream.
+    stream_acks: u32,
 }
 
 impl Swim {
@@ -195,6 +197,7 @@ impl Swim {
             transmits: VecDeque::new(),
             events: VecDeque::new(),
             dropped: 0,
+            stream_acks: 0,
         };
         swim.refresh_own_fingerprint();
         Ok(swim)
@@ -326,6 +329,13 @@ impl Swim {
     #[must_use]
     pub const fn live_count(&self) -> usize {
         self.members.live_count() + 1
+    }
+
+    /// Whether the last three answered probes were answered only over streams: the members live, but datagrams do not
+    /// pass to this one, or from it.
+    #[must_use]
+    pub const fn datagrams_blocked(&self) -> bool {
+        self.stream_acks >= 3
     }
 
     /// Number of payloads that could not be decoded.

@@ -164,6 +164,11 @@ impl MemoryNetwork {
         }
     }
 
+    /// Drops all datagrams to and from `node` until [`Self::heal`], like a firewall that lets only calls pass.
+    pub fn block_datagrams(&self, node: NodeId) {
+        lock(&self.0).no_datagrams.insert(node);
+    }
+
     /// Ends the cut of one link, and its refusal of probes.
     pub fn heal_link(&self, from: NodeId, to: NodeId) {
         lock(&self.0).heal_link(from, to);

@@ -7,6 +7,7 @@ mod edges;
 mod methods;
 mod metrics;
 mod modules;
+mod problems;
 mod sources;
 
 use std::path::{Path, PathBuf};
@@ -63,6 +64,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
     findings.extend(modules::check(&files));
     findings.extend(docs::check(root, &files));
     findings.extend(codes::check(root, &files)?);
+    findings.extend(problems::check(root, &files)?);
     findings.extend(metrics::check(root, &files)?);
     Ok(findings)
 }

@@ -145,7 +145,7 @@ impl Writer {
             let remedy = match error.kind() {
                 _ if rivven_disk::is_full(error) => "make room there",
                 std::io::ErrorKind::NotFound => "create its directory",
-                _ => "correct the cause",
+                _ => "make it a file that this user can write",
             };
             format!(
                 "the audit log cannot be written to {}: {error}; {remedy}",

@@ -17,8 +17,8 @@ use super::{
     status::{BackupStatus, SavedBackup},
 };
 use crate::{
-    AuditEntry, AuditOutcome, clock, config::BackupConfig, local_raft::LocalRaft, state::ClusterState,
-    status::Stage,
+    AuditEntry, AuditOutcome, ProblemKind, clock, config::BackupConfig, local_raft::LocalRaft,
+    state::ClusterState, status::Stage,
 };
 
 /// Time limit for the snapshot that a backup reads.
@@ -29,9 +29,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time until a failed backup is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Code of the problem while the last attempt has failed.
-const FAILED: &str = "backup-failed";
 
 /// Makes the backups of this node. Never returns.
 pub(crate) async fn run(raft: Arc<LocalRaft>, config: BackupConfig, tasks: TaskGroup) {
@@ -76,7 +73,9 @@ pub(crate) async fn run(raft: Arc<LocalRaft>, config: BackupConfig, tasks: TaskG
                 Some(format!("it failed, and is repeated every minute: {cause}"))
             }
         };
-        raft.context.problems.note(FAILED, problem(&status));
+        raft.context
+            .problems
+            .note(ProblemKind::BackupFailed, problem(&status));
     }
 }
 

@@ -4,17 +4,22 @@ use rivven_types::NodeId;
 
 use super::{
     ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthState, NodeHealth, PartitionHealth,
-    finding::counted,
+    finding::{counted, fold},
     findings,
     group::Group,
     report::NodeReport,
     survey::{Answer, NoReport, Survey},
 };
+use crate::ProblemKind;
 
 /// Health of the cluster at `now_s`, in seconds since 1970-01-01 UTC.
 pub(super) fn judge(survey: &Survey, now_s: u64) -> ClusterHealth {
-    let group = Group::of(survey);
-    let mut findings = findings::of(survey, group.as_ref(), now_s);
+    let mut group = Group::of(survey);
+    let findings = findings::of(survey, group.as_mut(), now_s);
+    let is_founded = findings
+        .iter()
+        .all(|found| found.kind() != Some(ProblemKind::NotFounded));
+    let mut findings = fold(findings);
     // Findings of the same state keep their order.
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.state));
     let partitions = group.as_ref().map(|group| PartitionHealth {
@@ -27,8 +32,8 @@ pub(super) fn judge(survey: &Survey, now_s: u64) -> ClusterHealth {
     let tolerance = group.as_ref().map(tolerance).unwrap_or_default();
     let facts = match group {
         Some(_) => facts(leader, &tolerance, &partitions),
-        None if findings.iter().any(|found| found.code == "not-founded") => "not founded".to_owned(),
-        None => "this node is not a member".to_owned(),
+        None if is_founded => "this node is not a member".to_owned(),
+        None => "not founded".to_owned(),
     };
     let state = findings.first().map_or(HealthState::Healthy, |first| first.state);
     ClusterHealth {
@@ -71,37 +76,50 @@ fn facts(leader: Option<NodeId>, tolerance: &FailureTolerance, partitions: &Part
     format!("{leader} · {survives} · {leaderless} without leader")
 }
 
+/// Failures that the cluster survives. Never too many: the summary of the partitions does not say which of them an
+/// impaired node holds, so it counts as a replica of the weakest.
 fn tolerance(group: &Group) -> FailureTolerance {
-    let quorum = group.live.len().checked_sub(group.needed);
-    let quorum = quorum.map(|spare| spare as u64);
-    let weakest = group.partitions.weakest.as_ref();
-    let data = weakest.map(|weakest| weakest.complete.saturating_sub(1));
-    let limited_by = match (quorum, data) {
-        (Some(quorum), Some(data)) if data < quorum => FailureLimit::Data,
-        _ => FailureLimit::Quorum,
-    };
-    let reason = match (limited_by, weakest) {
-        (FailureLimit::Data, Some(weakest)) if weakest.wanted == 1 => {
-            format!("topic {} has 1 replica", weakest.topic)
+    let fit = group.live.difference(&group.impaired).count();
+    let quorum = group
+        .has_quorum()
+        .then(|| fit.saturating_sub(group.needed) as u64);
+    let voters = counted(group.voters.len() as u64, "voter");
+    let of_quorum = format!("{fit} of {voters}, {} must agree", group.needed);
+    let of_data = group.partitions.weakest.as_ref().map(|weakest| {
+        let complete = weakest.complete.saturating_sub(group.impaired_holders);
+        let reason = match weakest.wanted {
+            1 => format!("topic {} has 1 replica", weakest.topic),
+            _ => format!("{} has {} in sync", weakest.name(), counted(complete, "replica")),
+        };
+        (complete.saturating_sub(1), reason)
+    });
+    let of_writes = group.partitions.tightest.as_ref().map(|tightest| {
+        let (in_sync, minimum) = (
+            tightest.in_sync.saturating_sub(group.impaired_holders),
+            tightest.minimum,
+        );
+        let (name, replicas) = (tightest.name(), counted(in_sync, "replica"));
+        (
+            in_sync.saturating_sub(minimum),
+            format!("{name} has {replicas} in sync, and needs {minimum}"),
+        )
+    });
+    let [data, writes] = [&of_data, &of_writes].map(|limit| limit.as_ref().map(|(failures, _)| *failures));
+    let of_partitions = of_data
+        .into_iter()
+        .chain(of_writes)
+        .min_by_key(|(failures, _)| *failures);
+    let (failures, limited_by, reason) = match (quorum, of_partitions) {
+        (Some(quorum), Some((failures, reason))) if failures < quorum => {
+            (Some(failures), FailureLimit::Data, reason)
         }
-        (FailureLimit::Data, Some(weakest)) => {
-            let (topic, partition) = (&weakest.topic, weakest.partition);
-            format!(
-                "{topic}/{partition} has {} in sync",
-                counted(weakest.complete, "replica")
-            )
-        }
-        _ => format!(
-            "{} of {}, {} must agree",
-            group.live.len(),
-            counted(group.voters.len() as u64, "voter"),
-            group.needed
-        ),
+        _ => (quorum, FailureLimit::Quorum, of_quorum),
     };
     FailureTolerance {
-        failures: quorum.map(|quorum| data.map_or(quorum, |data| data.min(quorum))),
+        failures,
         quorum,
         data,
+        writes,
         limited_by,
         reason,
     }
@@ -134,7 +152,7 @@ fn row(survey: &Survey, group: Option<&Group>, node: NodeId, answer: &Answer) ->
     let known = NodeHealth {
         node_id: Some(node),
         address: answer.address.clone(),
-        answers: answer.is_alive(),
+        answers: answer.is_alive() && !survey.is_cut_off(node),
         cause: answer.report.as_ref().err().map(NoReport::to_string),
         role: group.filter(|group| group.contains(node)).map(standing),
         gossip: gossip(survey, node),

@@ -21,6 +21,10 @@ pub(super) struct PartitionReport {
     pub(super) first_under_replicated: Option<ReplicaReport>,
     /// Partition with the fewest live replicas that have all acknowledged data.
     pub(super) weakest: Option<ReplicaReport>,
+    /// Partitions with a leader, but with fewer live replicas in sync than `min-in-sync-replicas`.
+    pub(super) below_minimum: u64,
+    /// Led partition with the fewest live replicas in sync beyond its minimum. Earlier releases send none.
+    pub(super) tightest: Option<ReplicaReport>,
     pub(super) nodes: BTreeMap<NodeId, Share>,
     /// Nodes that the reporting node considers dead or left.
     pub(super) gone: BTreeSet<NodeId>,
@@ -38,8 +42,18 @@ pub(super) struct ReplicaReport {
     pub(super) replicas: u64,
     /// Live replicas with all acknowledged data.
     pub(super) complete: u64,
+    /// Live replicas in sync.
+    pub(super) in_sync: u64,
+    /// `min-in-sync-replicas` of the topic.
+    pub(super) minimum: u64,
     /// Nodes that may lead the partition, alive or not.
     pub(super) candidates: Vec<NodeId>,
+}
+
+impl ReplicaReport {
+    pub(super) fn name(&self) -> String {
+        format!("{}/{}", self.topic, self.partition)
+    }
 }
 
 /// Share of a node in the partitions.
@@ -60,14 +74,15 @@ impl PartitionReport {
             ..Self::default()
         };
         for topic in map.topics() {
+            let minimum = topic.effective().min_in_sync() as u64;
             for (number, partition) in (0..).zip(topic.partitions()) {
-                report.add(topic, number, partition);
+                report.add((topic, minimum), number, partition);
             }
         }
         report
     }
 
-    fn add(&mut self, topic: TopicRef<'_>, number: u32, partition: Partition<'_>) {
+    fn add(&mut self, (topic, minimum): (TopicRef<'_>, u64), number: u32, partition: Partition<'_>) {
         let wanted = u64::from(topic.replication_factor);
         let lives = |node: &NodeId| !self.gone.contains(node);
         let in_sync = partition.in_sync().filter(lives).count() as u64;
@@ -78,7 +93,11 @@ impl PartitionReport {
             .weakest
             .as_ref()
             .is_none_or(|weakest| complete < weakest.complete);
-        if is_led && in_sync >= wanted && !is_weakest {
+        let tightest = self.tightest.as_ref();
+        let is_tightest =
+            is_led && tightest.is_none_or(|other| in_sync + other.minimum < other.in_sync + minimum);
+        self.below_minimum += u64::from(is_led && in_sync < minimum);
+        if is_led && in_sync >= wanted && !is_weakest && !is_tightest {
             return;
         }
         let replicas = ReplicaReport {
@@ -87,6 +106,8 @@ impl PartitionReport {
             wanted,
             replicas: partition.replicas().len() as u64,
             complete,
+            in_sync,
+            minimum,
             candidates: partition.in_sync().chain(partition.eligible()).collect(),
         };
         if !is_led {
@@ -97,6 +118,9 @@ impl PartitionReport {
             self.under_replicated += 1;
             self.first_under_replicated
                 .get_or_insert_with(|| replicas.clone());
+        }
+        if is_tightest {
+            self.tightest = Some(replicas.clone());
         }
         if is_weakest {
             self.weakest = Some(replicas);

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, Weak},
+    time::Duration,
 };
 
 use rivven_partition::PartitionState;
@@ -10,9 +11,18 @@ use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{Rejection, Router, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::{HealthProblem, partitions::PartitionReport};
-use crate::{config::Renewal, context::Context, members::Members, monitor::Monitor, sync::lock};
+use crate::{
+    config::{AuditOutput, CheckedConfig, Renewal},
+    context::Context,
+    health::absolute,
+    members::Members,
+    monitor::Monitor,
+    stalls::StallReport,
+    sync::lock,
+};
 
 methods! {
     /// Call that returns a [`NodeReport`] as JSON. The request is a JSON object without fields: later releases may add
@@ -23,18 +33,24 @@ methods! {
 /// Request without conditions.
 pub(super) const REQUEST: &str = "{}";
 
+/// Time limit for reading the replicated state, which a blocked state machine keeps locked.
+const STATE_TIMEOUT: Duration = Duration::from_millis(100);
+
 /// State of a node, and its view of the cluster. Missing fields have their defaults, and unknown ones are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct NodeReport {
     pub(super) version: String,
     pub(super) phase: String,
+    /// Id of the accepted founding.
+    pub(super) founding: Option<String>,
     /// Condition that a node without a founding waits for.
     pub(super) waits: Option<String>,
     /// Seconds since the start of the node.
     pub(super) age_s: u64,
     pub(super) address: Option<String>,
     pub(super) data_dir: String,
+    pub(super) paths: PathReport,
     pub(super) problems: Vec<HealthProblem>,
     /// `None` before Raft has started.
     pub(super) raft: Option<RaftReport>,
@@ -42,14 +58,42 @@ pub(super) struct NodeReport {
     pub(super) gossip_port: u16,
     /// State of each member according to this node's gossip.
     pub(super) gossip: BTreeMap<NodeId, String>,
-    /// Voters that do not answer this node, with the causes.
+    /// Whether members answer this node's gossip only over QUIC.
+    pub(super) datagrams_blocked: bool,
+    /// Members that do not answer this node, with the causes.
     pub(super) silent: BTreeMap<NodeId, String>,
+    /// Milliseconds since the last answer of each member that this node calls.
+    pub(super) unheard_ms: BTreeMap<NodeId, u64>,
+    pub(super) stalls: StallReport,
     pub(super) partitions: PartitionReport,
     pub(super) certificate: CertificateReport,
     /// Highest supported level of each feature.
     pub(super) features: BTreeMap<String, u32>,
     /// Finalised level of each feature.
     pub(super) finalized: BTreeMap<String, u32>,
+}
+
+/// Paths of a node that commands of the catalogue name, besides its data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct PathReport {
+    pub(super) audit_dir: Option<String>,
+    pub(super) backup_dir: Option<String>,
+    pub(super) ca_key: Option<String>,
+}
+
+impl PathReport {
+    fn of(config: &CheckedConfig) -> Self {
+        let audit_file = match &config.audit.output {
+            AuditOutput::File { path, .. } => Some(path),
+            AuditOutput::Off | AuditOutput::Log => None,
+        };
+        Self {
+            audit_dir: audit_file.and_then(|file| file.parent()).map(absolute),
+            backup_dir: config.backup.as_ref().map(|backup| absolute(&backup.dir)),
+            ca_key: config.issuer.as_ref().map(|issuer| absolute(&issuer.ca_key)),
+        }
+    }
 }
 
 /// Raft state of a node.
@@ -153,8 +197,8 @@ impl Reporter {
         let context = &monitor.raft.context;
         let raft = monitor.raft.get();
         let finalized = match raft {
-            Some(raft) => raft.finalized_features().await,
-            None => BTreeMap::new(),
+            Some(raft) => timeout(STATE_TIMEOUT, raft.finalized_features()).await.ok(),
+            None => None,
         };
         let status = monitor.status();
         let raft_status = raft.map(RaftNode::status);
@@ -163,21 +207,26 @@ impl Reporter {
         NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             phase: status.phase.as_str().to_owned(),
+            founding: status.founding_id,
             waits: (!is_member).then(|| context.waiting_for()),
             age_s: monitor.contacts.age().as_secs(),
             address: context.known_quic_address().map(|addr| addr.to_string()),
-            data_dir: context.config.data_dir.display().to_string(),
+            data_dir: absolute(&context.config.data_dir),
+            paths: PathReport::of(&context.config),
             problems: status.problems.into_iter().map(Into::into).collect(),
             raft: raft_status.map(Into::into),
             gossip_port: context.swim.local_addr().port(),
             gossip: members
                 .map(|member| (member.node_id, member.state.to_owned()))
                 .collect(),
+            datagrams_blocked: context.swim.datagrams_blocked(),
             silent: monitor.contacts.silent(),
+            unheard_ms: monitor.contacts.unheard_ms(),
+            stalls: lock(&monitor.stalls).report(),
             partitions: self.partitions(monitor),
             certificate: CertificateReport::of(context),
             features: raft.map(RaftNode::supported_features).unwrap_or_default(),
-            finalized,
+            finalized: finalized.unwrap_or_default(),
         }
     }
 

@@ -9,15 +9,27 @@ use std::{
 use futures_util::future::join_all;
 use rivven_partition::NodeStatus;
 use rivven_raft::RaftNode;
-use rivven_transport::{CallCtx, CallError, Transport};
+use rivven_transport::{CallError, Transport};
 use rivven_types::NodeId;
-use tokio::time::Instant;
 
-use super::report::{AskReport, NodeReport, REQUEST, Reporter};
-use crate::{contacts::Clock, monitor::Monitor};
+use super::{
+    partitions::PartitionReport,
+    report::{AskReport, NodeReport, REQUEST, Reporter},
+};
+use crate::{
+    contacts::{Clock, call_repeatedly},
+    monitor::Monitor,
+};
 
-/// Time limit of a call.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit of a call. Allows for several lost packets on a slow link.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time limit of a call to a node that has stopped answering this one.
+const GONE_TIMEOUT: Duration = Duration::from_millis(750);
+
+/// Time by which another node must have heard a member later than the asked node, to prove that the member has outlived
+/// the link. The last answers of a node that dies are up to one round of calls apart.
+const HEARD_LATER_MS: u64 = 1_500;
 
 /// Answers of all known nodes.
 #[derive(Clone, Debug, Default)]
@@ -47,13 +59,15 @@ pub(super) enum NoReport {
     /// It refuses this node, which was removed from the cluster.
     Removed(String),
     Silent(String),
+    /// It does not answer this node, but others.
+    CutOff(String),
 }
 
 impl fmt::Display for NoReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::EarlierRelease => f.write_str("it runs an earlier release, which sends no details"),
-            Self::Removed(cause) | Self::Silent(cause) => f.write_str(cause),
+            Self::Removed(cause) | Self::Silent(cause) | Self::CutOff(cause) => f.write_str(cause),
         }
     }
 }
@@ -63,7 +77,14 @@ pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
     let context = &monitor.raft.context;
     let local = &context.local;
     let others = known(monitor).into_iter().filter(|node| *node != local.node);
-    let asked = others.map(|node| async move { (node, ask_one(&context.transport, node).await) });
+    let asked = others.map(|node| async move {
+        let limit = if monitor.is_gone(node) {
+            GONE_TIMEOUT
+        } else {
+            ASK_TIMEOUT
+        };
+        (node, ask_one(&context.transport, node, limit).await)
+    });
     let (own, others) = tokio::join!(reporter.report(monitor), join_all(asked));
     let mut answers: BTreeMap<NodeId, Answer> = others.into_iter().collect();
     let own = Answer {
@@ -87,6 +108,48 @@ pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
             .map(|(addr, cause)| (addr.to_string(), cause))
             .collect(),
     }
+    .with_cut_links()
+    .without_strangers()
+}
+
+impl Survey {
+    /// Drops the views of nodes with another founding, whose terms and indexes say nothing about this cluster.
+    fn without_strangers(mut self) -> Self {
+        let own = self.report(self.asked).and_then(|report| report.founding.clone());
+        for report in self
+            .answers
+            .values_mut()
+            .filter_map(|answer| answer.report.as_mut().ok())
+        {
+            if own.is_some() && report.founding.is_some() && report.founding != own {
+                (report.raft, report.partitions) = (None, PartitionReport::default());
+                report.waits = Some("it belongs to another founding".to_owned());
+            }
+        }
+        self
+    }
+
+    /// Tells the members whose link to the asked node is cut from those that answer nobody.
+    pub(super) fn with_cut_links(mut self) -> Self {
+        let Some(own) = self.report(self.asked) else {
+            return self;
+        };
+        let is_heard = |node: &NodeId, unheard_ms: u64| {
+            let others = self
+                .reports()
+                .filter(|(_, report)| !report.silent.contains_key(node));
+            let mut heard = others.filter_map(|(_, report)| report.unheard_ms.get(node));
+            heard.any(|ms| ms.saturating_add(HEARD_LATER_MS) < unheard_ms)
+        };
+        let cut = own.unheard_ms.iter().filter(|(node, ms)| is_heard(node, **ms));
+        let cut: Vec<NodeId> = cut.map(|(node, _)| *node).collect();
+        for (node, answer) in &mut self.answers {
+            if let (true, Err(NoReport::Silent(cause))) = (cut.contains(node), &answer.report) {
+                answer.report = Err(NoReport::CutOff(cause.clone()));
+            }
+        }
+        self
+    }
 }
 
 /// Members of the cluster and nodes that join it. Before the founding, all nodes that have answered.
@@ -108,17 +171,14 @@ pub(crate) fn known(monitor: &Monitor) -> BTreeSet<NodeId> {
     known
 }
 
-async fn ask_one(transport: &Transport, node: NodeId) -> Answer {
-    let ctx = || CallCtx::timeout(ASK_TIMEOUT);
+async fn ask_one(transport: &Transport, node: NodeId, limit: Duration) -> Answer {
     let request = REQUEST.to_owned();
     // The small call measures the round trip, since a node needs some time to make its report.
-    let timed = async {
-        let start = Instant::now();
-        let answered = transport.call::<Clock>(node, &(), ctx()).await;
-        let elapsed = start.elapsed();
-        matches!(answered, Ok(_) | Err(CallError::Rejected(_))).then_some(elapsed)
-    };
-    let (round_trip, said) = tokio::join!(timed, transport.call::<AskReport>(node, &request, ctx()));
+    let ((answered, elapsed), (said, _)) = tokio::join!(
+        call_repeatedly::<Clock>(transport, node, &(), limit),
+        call_repeatedly::<AskReport>(transport, node, &request, limit)
+    );
+    let round_trip = matches!(answered, Ok(_) | Err(CallError::Rejected(_))).then_some(elapsed);
     let report = match said {
         Ok(text) => serde_json::from_str(&text)
             .map_err(|error| NoReport::Silent(format!("its report is not understood: {error}"))),

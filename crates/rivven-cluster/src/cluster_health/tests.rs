@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use rivven_types::NodeId;
 
+mod sick;
+
 use super::{
     HealthFinding, HealthProblem, HealthState,
     judge::judge,
@@ -39,11 +41,14 @@ fn partitions() -> PartitionReport {
         wanted: 3,
         replicas: 3,
         complete: 3,
+        in_sync: 3,
+        minimum: 1,
         candidates: vec![1, 2, 3],
     };
     PartitionReport {
         generation: 9,
         total: 12,
+        tightest: Some(weakest.clone()),
         weakest: Some(weakest),
         nodes: (1..=3).map(|node| (node, Share { led: 4, held: 12 })).collect(),
         ..PartitionReport::default()
@@ -107,6 +112,11 @@ impl Survey {
         });
     }
 
+    /// Other nodes lead the partitions of the node.
+    fn relieve(&mut self, node: NodeId) {
+        self.change_all(|report| report.partitions.nodes.get_mut(&node).unwrap().led = 0);
+    }
+
     fn lose(&mut self, node: NodeId, cause: &str) {
         self.answers.get_mut(&node).unwrap().report = Err(NoReport::Silent(cause.into()));
     }
@@ -120,13 +130,19 @@ impl Survey {
     }
 }
 
-/// Changes the answers of a healthy cluster, and checks the first line of the judgement and the codes of all findings.
+/// Changes the answers of a healthy cluster, and checks the first line of the judgement and the codes of all findings,
+/// each as `cause>effect>effect`.
 #[track_caller]
 fn check(change: impl FnOnce(&mut Survey), summary: &str, codes: &[&str]) {
     let mut survey = healthy();
     change(&mut survey);
-    let health = judge(&survey, NOW_S);
-    let found: Vec<&str> = health.findings.iter().map(|found| found.code.as_str()).collect();
+    let health = judge(&survey.with_cut_links(), NOW_S);
+    let with_effects = |found: &HealthFinding| {
+        let effects = found.effects.iter().map(|effect| format!(">{}", effect.code));
+        format!("{}{}", found.code, effects.collect::<String>())
+    };
+    let found: Vec<String> = health.findings.iter().map(with_effects).collect();
+    let found: Vec<&str> = found.iter().map(String::as_str).collect();
     assert_eq!((health.summary.as_str(), found.as_slice()), (summary, codes));
     for found in &health.findings {
         let HealthFinding {
@@ -178,7 +194,7 @@ fn dead_nodes_are_named_with_the_command_that_starts_them() {
             });
         },
         "UNHEALTHY · no quorum: nodes 2, 3 do not take part · on node 2 (10.0.0.2:9093): rivven-node run --config FILE",
-        &["no-quorum"],
+        &["no-quorum>member-unreachable>member-unreachable>partitions-leaderless"],
     );
 }
 
@@ -191,6 +207,7 @@ fn a_node_that_stops_in_order_is_no_failure() {
                 report.raft.as_mut().unwrap().down = Some("it was shut down".into());
             });
             survey.report_problem(3, "raft-stopped", "it was shut down");
+            survey.relieve(3);
         },
         "DEGRADED · node 3 is stopping · on node 3 (10.0.0.3:9093): rivven-node run --config FILE",
         &["member-stopping"],
@@ -208,8 +225,9 @@ fn an_election_is_no_alarm_until_it_fails() {
     check(
         // The followers have not noticed yet that their leader is gone.
         |survey| survey.lose(2, "its port is closed"),
-        "UNHEALTHY · 4 partitions have no leader · rivven-node status --watch",
-        &["partitions-leaderless", "election", "member-unreachable"],
+        "UNHEALTHY · node 2 does not answer, so 4 partitions have no leader · on node 2 (10.0.0.2:9093): rivven-node run \
+         --config FILE",
+        &["member-unreachable>election>partitions-leaderless"],
     );
     check(
         |survey| without_leader(survey, None),
@@ -219,7 +237,7 @@ fn an_election_is_no_alarm_until_it_fails() {
     check(
         |survey| without_leader(survey, Some("no voter has a majority")),
         "UNHEALTHY · no quorum: the voters elect no leader · rivven-node doctor",
-        &["no-quorum"],
+        &["no-quorum>partitions-leaderless"],
     );
 }
 
@@ -231,18 +249,19 @@ fn a_full_disk_takes_a_node_out_of_the_quorum() {
             (raft.role, raft.down) = ("suspended".into(), Some("the disk is full".into()));
         });
         survey.report_problem(node, "disk-full", "the disk is full; free some space");
+        survey.relieve(node);
     };
     check(
         |survey| fill(survey, 3),
         "DEGRADED · node 3: its disk is full · on node 3 (10.0.0.3:9093): df -h /data/3",
-        &["disk-full"],
+        &["disk-full>follower-stalled"],
     );
     check(
         |survey| {
             fill(survey, 2);
             fill(survey, 3);
         },
-        "UNHEALTHY · no quorum: nodes 2, 3 do not take part · rivven-node doctor",
+        "UNHEALTHY · no quorum: nodes 2, 3 do not take part · on node 2 (10.0.0.2:9093): df -h /data/2",
         &["no-quorum", "disk-full", "disk-full"],
     );
 }
@@ -312,6 +331,8 @@ fn partitions_and_followers_that_are_behind_are_counted() {
         wanted: 2,
         replicas: 2,
         complete,
+        in_sync: complete,
+        minimum: 1,
         candidates: candidates.to_vec(),
     };
     check(
@@ -323,8 +344,9 @@ fn partitions_and_followers_that_are_behind_are_counted() {
                 report.partitions.first_leaderless = Some(example(0, &[3]));
             });
         },
-        "UNHEALTHY · 1 partition has no leader · on node 3 (10.0.0.3:9093): rivven-node run --config FILE",
-        &["partitions-leaderless", "member-unreachable"],
+        "UNHEALTHY · node 3 does not answer, so 1 partition has no leader · on node 3 (10.0.0.3:9093): rivven-node run \
+         --config FILE",
+        &["member-unreachable>partitions-leaderless"],
     );
     check(
         |survey| {
@@ -355,7 +377,7 @@ fn blocked_connections_between_other_nodes_are_found() {
         |survey| {
             survey.change(2, |report| drop(report.silent.insert(3, "no answer".into())));
         },
-        "DEGRADED · node 2 does not reach node 3 · rivven-node doctor",
+        "DEGRADED · node 3 does not reach node 2 · rivven-node doctor",
         &["member-unreachable"],
     );
 }

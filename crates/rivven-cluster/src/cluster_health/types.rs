@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::Problem;
+use crate::{Problem, ProblemKind};
 
 /// State of a cluster. There will be no further states.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -16,7 +16,7 @@ pub enum HealthState {
     Healthy,
     /// Everything is served, but something needs an operator, such as a node that is down.
     Degraded,
-    /// Something is not served: there is no quorum, or a partition has no leader.
+    /// Something is not served: there is no quorum, nothing is committed, or a partition accepts no writes.
     Unhealthy,
 }
 
@@ -54,23 +54,26 @@ pub struct ClusterHealth {
     pub tolerance: FailureTolerance,
     /// Partitions of all topics.
     pub partitions: PartitionHealth,
-    /// Problems, the most important first. Those with the state `healthy` are for information only.
+    /// One finding for each fault, the most important first. Those with the state `healthy` are for information only.
     pub findings: Vec<HealthFinding>,
     /// All members, sorted by id, then addresses at which a founder is missing.
     pub nodes: Vec<NodeHealth>,
 }
 
-/// Number of nodes that may fail, whichever they are, before the quorum or acknowledged data is lost.
+/// Number of nodes that may fail, whichever they are, while keys and all partitions stay writable and no acknowledged
+/// data is lost. A node with a problem that keeps it from standing in for another one counts as failed already.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct FailureTolerance {
-    /// Further failures that the cluster survives: the lower one of the two limits below. `None` without a quorum.
+    /// Further failures that the cluster survives: the lowest of the limits below. `None` without a quorum.
     pub failures: Option<u64>,
     /// Further failures that leave a quorum; `None` without a quorum.
     pub quorum: Option<u64>,
     /// Further failures that leave each partition a replica with all acknowledged data; `None` without partitions.
     pub data: Option<u64>,
+    /// Further failures that leave each partition its `min-in-sync-replicas`; `None` without partitions.
+    pub writes: Option<u64>,
     /// Limit that is reached first.
     pub limited_by: FailureLimit,
     /// Explanation of that limit, such as `topic orders has 1 replica`.
@@ -84,7 +87,7 @@ pub enum FailureLimit {
     /// More than half of the voters must run.
     #[default]
     Quorum,
-    /// A partition has few replicas with all acknowledged data.
+    /// A partition has few replicas with all acknowledged data, or few more than `min-in-sync-replicas`.
     Data,
 }
 
@@ -95,7 +98,7 @@ pub enum FailureLimit {
 pub struct PartitionHealth {
     /// Number of partitions.
     pub total: u64,
-    /// Partitions without a live leader.
+    /// Partitions without a leader that can serve them.
     pub leaderless: u64,
     /// Partitions with fewer live in-sync replicas than their topic asks for.
     pub under_replicated: u64,
@@ -108,7 +111,7 @@ pub struct PartitionHealth {
 pub struct HealthFinding {
     /// Stable code in kebab case, listed in `docs/errors.md`.
     pub code: String,
-    /// State that the finding causes.
+    /// State that the finding and its effects cause.
     pub state: HealthState,
     /// Nodes that it concerns.
     pub nodes: Vec<NodeId>,
@@ -120,6 +123,10 @@ pub struct HealthFinding {
     pub command: String,
     /// Machine on which the command must run, such as `node 3 (10.0.0.3:9093)`; `None` if any will do.
     pub run_on: Option<String>,
+    /// [`ProblemKind::remedy`]; empty for a code that is not in the catalogue.
+    pub remedy: String,
+    /// Findings that this one explains. They end when it is resolved.
+    pub effects: Vec<Self>,
 }
 
 /// Problem that a node reports about itself.
@@ -130,6 +137,14 @@ pub struct HealthProblem {
     pub code: String,
     /// Cause and remedy.
     pub message: String,
+}
+
+impl HealthProblem {
+    /// Entry of the catalogue; `None` for an error, and for a code that this release does not know.
+    #[must_use]
+    pub fn kind(&self) -> Option<ProblemKind> {
+        ProblemKind::from_code(&self.code)
+    }
 }
 
 impl From<Problem> for HealthProblem {

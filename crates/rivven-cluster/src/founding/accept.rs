@@ -4,7 +4,7 @@ use rivven_transport::{LocalIdentity, Rejection};
 use rivven_types::NodeId;
 
 use super::{Founding, Instances, Report, Rule, View};
-use crate::status::Problem;
+use crate::{ProblemKind, status::Problem};
 
 /// State of the founder discovery on this node, sent to peers and used to judge proposals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,10 +97,10 @@ pub(super) fn differ(me: NodeId, mine: &Instances, peer: NodeId, theirs: &Instan
              two processes share a node id, or a founder lost its data before all had accepted; give \
              each process its own id and certificate, or empty the data directories of all founders"
         );
-        return Problem::new("duplicate-node-id", message);
+        return Problem::new(ProblemKind::DuplicateNodeId, message);
     }
     Problem::new(
-        "founders-differ",
+        ProblemKind::FoundersDiffer,
         format!(
             "node {me} was told of founders {}, node {peer} of {}; name the same nodes in `raft.peers` everywhere, or \
              set the same `raft.founders`",
@@ -120,7 +120,7 @@ pub(super) fn rules_differ(mine: (NodeId, Rule), theirs: (NodeId, Rule)) -> Prob
         Rule::Peers | Rule::Never => format!("node {node} has no `raft.founders`"),
     };
     Problem::new(
-        "founders-differ",
+        ProblemKind::FoundersDiffer,
         format!(
             "{}, {}; set the same number on every node",
             told(mine),
@@ -131,7 +131,7 @@ pub(super) fn rules_differ(mine: (NodeId, Rule), theirs: (NodeId, Rule)) -> Prob
 
 fn founds_nothing(node: NodeId) -> Problem {
     Problem::new(
-        "founding-off",
+        ProblemKind::FoundingOff,
         format!(
             "node {node} has `raft.found: never` and founds no cluster; remove the setting there until the cluster exists"
         ),
@@ -146,7 +146,7 @@ pub(super) fn other_founding(me: NodeId, mine: &Founding, peer: NodeId, theirs: 
         _ => return two_clusters(me, mine, peer, theirs),
     };
     Problem::new(
-        "cluster-recovered",
+        ProblemKind::ClusterRecovered,
         format!(
             "the cluster was recovered without the data directory of node {old}, as founding {by}: node {old} is shut \
              out and holds a history that was given up; move its data directory away and start it with an empty one"
@@ -156,7 +156,7 @@ pub(super) fn other_founding(me: NodeId, mine: &Founding, peer: NodeId, theirs: 
 
 fn two_clusters(me: NodeId, mine: &Founding, peer: NodeId, theirs: &Founding) -> Problem {
     Problem::new(
-        "other-founding",
+        ProblemKind::OtherFounding,
         format!(
             "node {me} accepted founding {} of nodes {}, node {peer} speaks of founding {} of nodes {}; these \
              are two clusters under one certificate authority: empty the data directories of the one that is \

@@ -16,8 +16,8 @@ use super::{
     plan::{PeerReply, Planner, Step, Wait},
 };
 use crate::{
-    AuditEntry, AuditOutcome, context::Context, joining, local_raft::LocalRaft, state::ClusterState,
-    status::Problem,
+    AuditEntry, AuditOutcome, ProblemKind, context::Context, joining, local_raft::LocalRaft,
+    state::ClusterState, status::Problem,
 };
 
 /// Timeout of calls to founders, including the durable acceptance.
@@ -43,7 +43,7 @@ pub(crate) async fn run(raft: Arc<LocalRaft>) {
         Some(node) => node.clone(),
         None => match raft.start(&founding).await {
             Ok(node) => node,
-            Err(error) => return problems.note(error.code(), Some(error.to_string())),
+            Err(error) => return problems.note_error(error.code(), &error),
         },
     };
     if !founding.is_led_by(local) || raft.is_initialized() {
@@ -62,7 +62,7 @@ pub(crate) async fn run(raft: Arc<LocalRaft>) {
             begin_with_newest_level(&raft.context, &node).await;
         }
         Err(InitializeError::AlreadyInitialized) => {}
-        Err(error) => problems.note(error.code(), Some(error.to_string())),
+        Err(error) => problems.note_error(error.code(), &error),
     }
 }
 
@@ -223,7 +223,7 @@ async fn found(context: &Context, others: BTreeMap<NodeId, Founder>) -> Option<A
     let random = match random_bytes() {
         Ok(random) => random,
         Err(error) => {
-            founders.note(NOBODY, Some(Problem::new(error.code(), error.to_string())));
+            founders.note(NOBODY, Some(Problem::of_error(error.code(), error.to_string())));
             return None;
         }
     };
@@ -296,16 +296,8 @@ fn needs_operator(error: &CallError) -> Option<Problem> {
     let CallError::Rejected(rejection) = error else {
         return None;
     };
-    let known = [
-        "other-founding",
-        "cluster-recovered",
-        "founders-differ",
-        "founding-off",
-        "duplicate-node-id",
-        "data-file-unusable",
-        "disk-full",
-        "not-lowest",
-    ];
-    let code = known.into_iter().find(|code| *code == rejection.code)?;
-    Some(Problem::new(code, rejection.message.clone()))
+    let errors = ["data-file-unusable", "not-lowest"];
+    let problems = ProblemKind::ALL.iter().map(|kind| kind.code());
+    let code = problems.chain(errors).find(|code| *code == rejection.code)?;
+    Some(Problem::of_error(code, rejection.message.clone()))
 }

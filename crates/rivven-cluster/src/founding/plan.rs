@@ -13,7 +13,7 @@ use super::{
     accept::{differ, names, rules_differ},
     discovery::Discovery,
 };
-use crate::status::Problem;
+use crate::{ProblemKind, status::Problem};
 
 /// Time that a node which may found alone waits for a cluster at addresses that do not answer. Founding takes a moment,
 /// but a second cluster, founded because the existing one was briefly unreachable, is hard to repair.
@@ -98,7 +98,7 @@ impl Planner<'_> {
                 Err(Wait::For("looking for the cluster to join".into()))
             }
             Rule::Never => Err(Wait::NeedsOperator(Problem::new(
-                "founding-off",
+                ProblemKind::FoundingOff,
                 "this node belongs to no cluster, and `raft.found: never` lets it found none; it joins a member that \
                  answers at an address in `raft.peers`. If every member has lost its data, restore a backup, or remove the setting \
                  to begin with an empty cluster",
@@ -150,7 +150,7 @@ impl Planner<'_> {
         let missing = self.missing();
         if let Some((name, nodes)) = self.shared_name() {
             return Err(Wait::NeedsOperator(Problem::new(
-                "founders-unset",
+                ProblemKind::FoundersUnset,
                 format!(
                     "{name} in `raft.peers` resolves to several nodes ({}), so the founders are unknown: set \
                      `raft.founders` on every node, to 3 if nodes 1, 2 and 3 do",
@@ -168,7 +168,7 @@ impl Planner<'_> {
             .is_some_and(|instance| *instance != self.local.instance)
         {
             return Err(Wait::NeedsOperator(Problem::new(
-                "duplicate-node-id",
+                ProblemKind::DuplicateNodeId,
                 format!(
                     "another data directory under node id {} answers at an address in `raft.peers`; give each node an id and a \
                      certificate of its own",
@@ -189,7 +189,7 @@ impl Planner<'_> {
                 _ => "name another node, or leave `raft.peers` empty if this node founds the cluster alone",
             };
             return Err(Wait::NeedsOperator(Problem::new(
-                "founders-unset",
+                ProblemKind::FoundersUnset,
                 format!(
                     "every name in `raft.peers` resolves to this node itself, so the founders are unknown: {remedy}"
                 ),

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::discovery::Discovery;
-use crate::{status::Problem, sync::lock};
+use crate::{ProblemKind, status::Problem, sync::lock};
 
 /// Initial and maximum timeout for all answers from one address; doubles with each attempt. If some of its nodes are
 /// down, the answers of the others are processed only after this time.
@@ -189,14 +189,14 @@ impl Resolver {
 fn refusal(node: NodeId, error: &CallError) -> Option<Problem> {
     match error {
         CallError::DuplicateNode { cause } => Some(Problem::new(
-            "duplicate-node-id",
+            ProblemKind::DuplicateNodeId,
             format!(
                 "node id {node} is connected with another data directory: {cause}; if this persists, two processes \
                  share the id: give each an id and a certificate of its own"
             ),
         )),
         CallError::Removed { .. } => Some(Problem::new(
-            "member-removed",
+            ProblemKind::MemberRemoved,
             format!(
                 "node {node} was removed from the cluster; stop it, or let its id in again with `rivven-node \
                  member add {node}` and start it with an empty data directory"

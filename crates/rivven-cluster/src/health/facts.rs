@@ -26,11 +26,13 @@ pub(crate) struct Facts {
     pub(crate) live_members: usize,
     /// Active nodes with a connection to this one that gossip has not discovered.
     pub(crate) unknown_to_gossip: Vec<NodeId>,
+    /// Whether members answer this node's gossip only over QUIC.
+    pub(crate) datagrams_blocked: bool,
     /// Addresses in `raft.peers` at which no node has answered since the start, with the causes.
     pub(crate) unanswered: Vec<(PeerAddr, String)>,
     /// Voters that do not answer, with the causes.
     pub(crate) silent: BTreeMap<NodeId, String>,
-    /// Difference of this node's clock to those of other voters, in milliseconds.
+    /// Difference of this node's clock to those of other members, in milliseconds.
     pub(crate) ahead_ms: BTreeMap<NodeId, i64>,
     /// Time since the start of the node.
     pub(crate) age: Duration,
@@ -105,6 +107,7 @@ impl Facts {
             registered: true,
             live_members: 3,
             unknown_to_gossip: Vec::new(),
+            datagrams_blocked: false,
             unanswered: Vec::new(),
             silent: BTreeMap::new(),
             ahead_ms: BTreeMap::from([(2, 1), (3, -1)]),

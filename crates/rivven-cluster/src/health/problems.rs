@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 use rivven_types::NodeId;
 
 use super::facts::Facts;
-use crate::{certificate_book::MAX_REVOCATIONS, status::Problem};
+use crate::{ProblemKind, certificate_book::MAX_REVOCATIONS, status::Problem};
 
 /// Maximum clock difference without a warning. Certificates and join tokens are checked against the clock, to the
 /// second.
@@ -24,13 +24,13 @@ pub(crate) fn of(facts: &Facts) -> Vec<Problem> {
         let message = format!(
             "`raft.peers` names {addr}, where no member answers: {cause}; start the node there, or correct the address"
         );
-        Problem::new("peer-unreachable", message)
+        Problem::new(ProblemKind::PeerUnreachable, message)
     });
     let silent = facts.silent.iter().map(|(node, cause)| {
         let message = format!(
             "voter {node} does not answer this node ({cause}): start it, or repair the network between them"
         );
-        Problem::new("member-unreachable", message)
+        Problem::new(ProblemKind::MemberUnreachable, message)
     });
     let missed = facts.missed_by_gossip();
     let missed = (!missed.is_empty()).then(|| {
@@ -39,14 +39,19 @@ pub(crate) fn of(facts: &Facts) -> Vec<Problem> {
              check `gossip.advertise_address`",
             nodes(missed, "answers", "answer")
         );
-        Problem::new("gossip-blocked", message)
+        Problem::new(ProblemKind::GossipBlocked, message)
+    });
+    let blocked = facts.datagrams_blocked.then(|| {
+        let message = "the members answer this node's gossip only over QUIC: let UDP pass to the port \
+                       `gossip.bind_port` in both directions";
+        Problem::new(ProblemKind::GossipBlocked, message)
     });
     no_quorum(facts)
         .into_iter()
         .chain(clock_problem(facts.node, &facts.ahead_ms))
         .chain(unanswered)
         .chain(silent)
-        .chain(missed)
+        .chain(missed.or(blocked))
         .chain(nearly_full(facts))
         .chain(revocations_nearly_full(facts))
         .collect()
@@ -67,7 +72,7 @@ fn nearly_full(facts: &Facts) -> Option<Problem> {
         "the cluster has {used} {name}, and clients can add none from {limit} on; {remedy}. `rivven-node quota list` \
          shows who uses them"
     );
-    Some(Problem::new("state-nearly-full", message))
+    Some(Problem::new(ProblemKind::StateNearlyFull, message))
 }
 
 /// Problem to report if soon no certificate can be revoked. Only the leader reports it.
@@ -80,7 +85,7 @@ fn revocations_nearly_full(facts: &Facts) -> Option<Problem> {
              those that no certificate needs any more with `rivven-node cert unrevoke --ended`. If there are none, \
              `rivven-node cert rotate-ca` ends all earlier ones"
         );
-        Problem::new("revocations-nearly-full", message)
+        Problem::new(ProblemKind::RevocationsNearlyFull, message)
     })
 }
 
@@ -105,10 +110,10 @@ fn no_quorum(facts: &Facts) -> Option<Problem> {
              between them. Only if their disks are lost for good: stop this node, and see what `rivven-node recover \
              --plan --data-dir {}` says",
             nodes(&silent, "does not answer", "do not answer"),
-            shell_quoted(&facts.data_dir)
+            shell_quoted(&absolute(&facts.data_dir))
         )
     };
-    Some(Problem::new("no-quorum", message))
+    Some(Problem::new(ProblemKind::NoQuorum, message))
 }
 
 /// Problem to report if the clock of this machine is wrong. If most of the other voters agree with it, the wrong clock
@@ -140,7 +145,7 @@ fn clock_problem(local: NodeId, ahead_ms: &BTreeMap<NodeId, i64>) -> Option<Prob
         format!("the clock of this machine is wrong: it is {by} {direction} those of nodes {nodes}")
     };
     Some(Problem::new(
-        "clock-off",
+        ProblemKind::ClockOff,
         format!(
             "{whose}; certificates are refused by it as expired or not yet valid: correct the time, and keep it so \
              with NTP"
@@ -167,13 +172,17 @@ fn nodes(nodes: &[NodeId], one: &str, several: &str) -> String {
     }
 }
 
-/// Absolute path, quoted for a shell.
-fn shell_quoted(path: &Path) -> String {
+/// Path for a command that runs in any directory.
+pub(crate) fn absolute(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let path = path.display().to_string();
+    path.display().to_string()
+}
+
+/// Path as one word for a shell.
+pub(crate) fn shell_quoted(path: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "/._-+:,@%".contains(c);
     if path.chars().all(plain) {
-        path
+        path.to_owned()
     } else {
         format!("'{}'", path.replace('\'', r"'\''"))
     }

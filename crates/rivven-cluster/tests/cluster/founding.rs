@@ -80,6 +80,7 @@ async fn founders_by_count_find_each_other_through_any_node_and_others_join() {
     assert!(founding.is_some() && nodes.iter().all(|node| node.status().founding_id == founding));
 }
 
+/// Provokes and resolves `founders-unset`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_that_leads_only_home_founds_nothing_until_the_node_is_counted() {
     let hosts = Nodes::new(1);
@@ -98,6 +99,7 @@ async fn a_name_that_leads_only_home_founds_nothing_until_the_node_is_counted() 
     ready(&[Cluster::start(config).await.unwrap()]).await;
 }
 
+/// Provokes and resolves `founding-off`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_found_nothing_join_what_there_is() {
     let hosts = Nodes::with_newcomers(1, 1);

@@ -209,3 +209,48 @@ async fn founders_join_by_token_and_of_two_at_once_one_does() {
     let refused = joined(&unused, &nodes.path().join("c")).await.unwrap_err();
     assert_eq!(refused.code(), "join-token-unknown");
 }
+
+/// Provokes and resolves `certificate-expired`, `certificate-expiring`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_that_ends_is_named_until_a_new_one_is_issued() {
+    let nodes = Nodes::new(1);
+    let end = Validity::from_now(DAY * 3).not_after;
+    let ending = Validity {
+        not_before: end - DAY * 30,
+        not_after: end,
+    };
+    for (validity, codes) in [
+        (ended(1), &["certificate-expired"][..]),
+        (ending, &["certificate-expiring"]),
+        (Validity::from_now(DAY * 365), &[]),
+    ] {
+        certify(&nodes, 1, validity);
+        let node = [nodes.start(1).await];
+        ready(&node).await;
+        let findings = node[0].health().await.findings;
+        assert!(
+            findings.iter().map(|found| &found.code).eq(codes),
+            "{findings:#?}"
+        );
+        node[0].shutdown().await;
+    }
+}
+
+/// Provokes and resolves `duplicate-node-id`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_process_with_the_id_of_a_member_joins_with_its_own() {
+    let nodes = Nodes::with_newcomers(1, 1);
+    let _first = nodes.start_all().await;
+    let mut config = nodes.config(2);
+    (config.node_id, config.tls_dir) = (1, Some(nodes.tls_dir(1)));
+    config.data_dir = Some(nodes.path().join("twin"));
+    let twin = [Cluster::start(config).await.unwrap()];
+    eventually(&twin, "the id is named", || {
+        problem(&twin[0], "duplicate-node-id").is_some()
+    })
+    .await;
+    twin[0].shutdown().await;
+    let second = [nodes.start(2).await];
+    ready(&second).await;
+    assert_eq!(second[0].status().problems, []);
+}

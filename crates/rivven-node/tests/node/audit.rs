@@ -102,6 +102,18 @@ fn counts_all_guesses(entries: &[Value]) {
     assert!(guesses[0]["from"].as_str().unwrap().starts_with("127.0.0.1:"));
 }
 
+/// Waits until node 1 reports exactly these problems.
+async fn until_problems(harness: &Harness, codes: &[&str]) {
+    until("the problems are reported", async || {
+        let problems = harness.status(1).await?.problems;
+        let reported = problems.iter().map(|problem| problem.code.as_str());
+        anyhow::ensure!(reported.eq(codes.iter().copied()), "{problems:?}");
+        Ok(())
+    })
+    .await;
+}
+
+/// Provokes and resolves `audit-failed`.
 #[tokio::test]
 async fn the_audit_file_names_who_changed_and_who_was_refused() {
     let mut harness = audited().await;
@@ -136,17 +148,10 @@ async fn the_audit_file_names_who_changed_and_who_was_refused() {
     fs::rename(&file, &renamed).unwrap();
     fs::create_dir(&file).unwrap();
     prints(&mut put("app/lost"));
-    until("the problem is reported", async || {
-        let problems = harness.status(1).await?.problems;
-        anyhow::ensure!(
-            problems.iter().any(|problem| problem.code == "audit-failed"),
-            "{problems:?}"
-        );
-        Ok(())
-    })
-    .await;
+    until_problems(&harness, &["audit-failed"]).await;
     fs::remove_dir(&file).unwrap();
     prints(&mut put("app/after"));
+    until_problems(&harness, &[]).await;
     let admin = ["--admin", &spec.admin.to_string()];
     prints(program(["cert", "revoke", "--client", "app"]).args(admin));
     let https = format!("https://{}", spec.admin);

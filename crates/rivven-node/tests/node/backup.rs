@@ -328,6 +328,8 @@ fn node_with(restore: &Restore, data: &Path, home: &Path) -> NodeProcess {
 
 /// One of three nodes survives and is recovered, and two new nodes join it. An old node that returns is refused, with
 /// the reason.
+///
+/// Provokes and resolves `cluster-recovered`.
 #[tokio::test]
 async fn a_lost_quorum_is_recovered_from_one_survivor() {
     let mut harness = cluster(3).await;

@@ -38,7 +38,7 @@ pub(crate) use self::{
     priority::{MAX_LAG, Preference},
     reason::changes,
     record::{MAX_REASON_BYTES, MemberCommand, MemberRecord, Records},
-    sender_check::SenderCheck,
+    sender_check::{Exclusion, SenderCheck},
     view::{Health, MemberView, Policy, View},
     wire::{AskMembership, RemovedNotice},
 };

@@ -18,7 +18,10 @@ use tokio::time::Instant;
 use super::{Leadership, RaftStatus, Role, quorum::LastQuorum};
 use crate::{
     ProposeError, ReadError,
-    state::{membership::MemberRefusal, snapshot_state::SnapshotState},
+    state::{
+        membership::{Exclusion, MemberRefusal},
+        snapshot_state::SnapshotState,
+    },
     types::RaftMetrics,
     wire::ProposeResponse,
 };
@@ -122,7 +125,7 @@ pub(crate) struct StatusSource {
     /// Highest index that a leader has reported as committed; 0 if none.
     committed: AtomicU64,
     /// Set before the node stops because of its removal from the group.
-    removed: OnceLock<()>,
+    removed: OnceLock<Exclusion>,
     /// Latest reason why the group refuses to admit this node.
     refused: tokio::sync::watch::Sender<Option<MemberRefusal>>,
 }
@@ -198,16 +201,26 @@ impl StatusSource {
     }
 
     /// Stops the node after its removal from the group.
-    pub(crate) fn remove(&self) {
+    pub(crate) fn remove(&self, exclusion: Exclusion) {
         if self.stop_reason().is_some() {
             return;
         }
-        let _ = self.removed.set(());
-        self.stop(
-            "this node was removed from the cluster; stop it, or let its id in again with `rivven-node member \
-             add` and start it with an empty data directory"
-                .into(),
-        );
+        let _ = self.removed.set(exclusion);
+        let reason = match exclusion {
+            Exclusion::Removed => {
+                "this node was removed from the cluster; stop it, or let its id in again with `rivven-node member \
+                 add` and start it with an empty data directory"
+            }
+            Exclusion::Fenced => {
+                "the data directory of this node was replaced, and must not come back; stop the node, and start it \
+                 with the directory that replaced this one, or with an empty one"
+            }
+        };
+        self.stop(reason.into());
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.removed.get() == Some(&Exclusion::Fenced)
     }
 
     /// Returns whether `node` is in the newest membership that this node knows.

@@ -356,6 +356,8 @@ async fn start_faulty(root: &Path, refuse: u64) -> (RaftNode<FaultyCounter>, Arc
 }
 
 /// Uses real time, because blocking code stops tokio's paused clock.
+///
+/// Provokes and resolves `snapshot-not-written`.
 #[tokio::test]
 async fn a_backup_waits_for_a_snapshot_that_is_being_tried_again() {
     let root = TempDir::new().unwrap();

@@ -74,6 +74,10 @@ impl Swim {
             return;
         }
         self.finish_probe(ack.seq);
+        self.stream_acks = match incoming.reply {
+            Reply::Datagram => 0,
+            Reply::Stream(_) | Reply::None => self.stream_acks.saturating_add(1),
+        };
         match probe.stage {
             // A repeated ping gives no valid sample: it is unknown which ping was answered (RFC 6298, section 3).
             Stage::Direct => {

@@ -40,6 +40,8 @@ pub(super) struct Hub {
     pub(super) addrs: BTreeMap<PeerAddr, NodeId>,
     /// Sockets for datagrams, with their nodes.
     pub(super) sockets: BTreeMap<SocketAddr, (NodeId, Arc<Inbox>)>,
+    /// Nodes that exchange no datagrams.
+    pub(super) no_datagrams: BTreeSet<NodeId>,
     pub(super) default_profile: LinkProfile,
     links: BTreeMap<(NodeId, NodeId), Link>,
     /// Time since which a pair of nodes (lower id first) cannot communicate in both directions.
@@ -154,6 +156,7 @@ impl Hub {
     }
 
     pub(super) fn heal(&mut self) {
+        self.no_datagrams.clear();
         for link in self.links.values_mut() {
             (link.cut, link.refuses_probes) = (false, false);
         }

@@ -63,6 +63,9 @@ impl MemorySocket {
         let Some((node, inbox)) = hub.sockets.get(&to).cloned() else {
             return;
         };
+        if hub.no_datagrams.contains(&self.node) || hub.no_datagrams.contains(&node) {
+            return;
+        }
         let frame = Frame {
             kind: Kind::Datagram,
             class: Class::Control,

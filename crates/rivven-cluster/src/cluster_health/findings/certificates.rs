@@ -2,11 +2,11 @@
 
 use rivven_types::NodeId;
 
-use crate::cluster_health::{
-    HealthFinding, HealthState,
-    finding::{CA_MACHINE, counted},
-    report::CertificateReport,
-    survey::Survey,
+use crate::{
+    ProblemKind,
+    cluster_health::{
+        HealthFinding, HealthState, finding::counted, report::CertificateReport, survey::Survey,
+    },
 };
 
 /// Time before its end at which an operator must care about a certificate.
@@ -41,20 +41,20 @@ pub(crate) fn finding(
     if until_s == 0 || left_s > NOTICE_S || (is_renewed && !is_late) {
         return None;
     }
-    let (code, state, title) = match left_s {
+    let (kind, state, title) = match left_s {
         0 => (
-            "certificate-expired",
+            ProblemKind::CertificateExpired,
             HealthState::Degraded,
             format!("the certificate of node {node} has expired"),
         ),
         _ if is_late => (
-            "certificate-expiring",
+            ProblemKind::CertificateExpiring,
             HealthState::Degraded,
             format!("the certificate of node {node} expires in {}", remaining(left_s)),
         ),
         // A certificate with a short life is probably replaced by another program in time.
         _ => (
-            "certificate-expiring",
+            ProblemKind::CertificateExpiring,
             HealthState::Healthy,
             format!("the certificate of node {node} expires in {}", remaining(left_s)),
         ),
@@ -68,9 +68,8 @@ pub(crate) fn finding(
         "{cause} Other nodes refuse an expired certificate. Issue a new one, and replace `node.pem` of the node with it; the \
          node reads it without a restart."
     );
-    let finding = HealthFinding::new(code, state, &[node], title).message(message);
-    let finding = finding.command(format!("rivven-node cert issue --ca DIR --node {node}"));
-    Some(finding.run_on(CA_MACHINE.to_owned()))
+    let finding = HealthFinding::of(kind, &[node]).title(title).message(message);
+    Some(HealthFinding { state, ..finding })
 }
 
 /// Time in days, hours or minutes.

@@ -2,28 +2,31 @@
 
 use rivven_types::NodeId;
 
-use crate::cluster_health::{
-    HealthFinding, HealthState,
-    finding::{START, WATCH, counted, machine, nodes},
-    group::Group,
-    partitions::{PartitionReport, ReplicaReport},
-    survey::Survey,
+use crate::{
+    ProblemKind,
+    cluster_health::{
+        HealthFinding,
+        finding::{counted, nodes},
+        group::Group,
+        partitions::{PartitionReport, ReplicaReport},
+        survey::Survey,
+    },
 };
 
 pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
-    let report = &group.partitions;
     let findings = [
         leaderless(survey, group),
-        under_replicated(survey, report),
-        single_replica(report),
+        below_minimum(survey, group),
+        under_replicated(survey, group),
+        single_replica(&group.partitions),
     ];
     findings.into_iter().flatten().collect()
 }
 
-impl ReplicaReport {
-    fn name(&self) -> String {
-        format!("{}/{}", self.topic, self.partition)
-    }
+/// Title about some partitions, with the verb for one and for several.
+fn title(count: u64, (one, several): (&str, &str), rest: &str) -> String {
+    let verb = if count == 1 { one } else { several };
+    format!("{} {verb} {rest}", counted(count, "partition"))
 }
 
 fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
@@ -31,75 +34,100 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
     if report.leaderless == 0 {
         return None;
     }
-    let has = if report.leaderless == 1 { "has" } else { "have" };
-    let title = format!("{} {has} no leader", counted(report.leaderless, "partition"));
-    let finding =
-        |nodes: &[NodeId]| HealthFinding::new("partitions-leaderless", HealthState::Unhealthy, nodes, title);
-    // Without an example, the leaders have just stopped answering.
-    let Some(first) = &report.first_leaderless else {
-        let message =
-            "Their leaders have just stopped answering. Other replicas in sync take over in a moment.";
-        return Some(finding(&[]).message(message).command(WATCH));
+    let finding = |nodes: &[NodeId]| {
+        let title = title(report.leaderless, ("has", "have"), "no leader");
+        HealthFinding::of(ProblemKind::PartitionsLeaderless, nodes).title(title)
     };
-    let name = first.name();
     if !group.has_quorum() {
-        let message = "The cluster elects no leaders without a quorum.";
-        return Some(finding(&first.candidates).message(message).command(WATCH));
+        let voters: Vec<NodeId> = group.voters.iter().copied().collect();
+        return Some(finding(&voters).message("No leader is confirmed or elected without a quorum."));
     }
-    if first.complete > 0 {
-        let message = format!("A replica in sync takes over in a moment, for example in {name}.");
-        return Some(finding(&first.candidates).message(message).command(WATCH));
-    }
-    let holders = nodes(&first.candidates);
-    let message = format!(
+    let first = report
+        .first_leaderless
+        .as_ref()
+        .filter(|first| first.complete == 0);
+    let Some((first, holder)) = first.and_then(|first| Some((first, *first.candidates.first()?))) else {
+        let leaders: Vec<NodeId> = group.failed_leaders.iter().copied().collect();
+        return Some(finding(&leaders).message("Other replicas take over in a moment, if they are in sync."));
+    };
+    let (holders, name) = (nodes(&first.candidates), first.name());
+    let finding = finding(&first.candidates).message(format!(
         "Only {holders} may lead {name}, since no other replica has all acknowledged data. Start it. If its disk is lost for \
          good, elect another replica, which loses data: `POST /v1/unclean-elections`."
-    );
-    let finding = finding(&first.candidates).message(message).command(START);
-    Some(match first.candidates.first() {
-        Some(node) => finding.run_on(machine(survey, *node)),
-        None => finding,
-    })
+    ));
+    Some(survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder))
 }
 
-fn under_replicated(survey: &Survey, report: &PartitionReport) -> Option<HealthFinding> {
-    let first = report.first_under_replicated.as_ref()?;
-    let has = if report.under_replicated == 1 {
-        "has"
-    } else {
-        "have"
-    };
-    let count = counted(report.under_replicated, "partition");
-    let title = format!("{count} {has} too few replicas in sync");
-    let (name, wanted) = (first.name(), first.wanted);
-    let example = format!("{name} has {} of {wanted} in sync", first.complete);
-    let finding = HealthFinding::new("partitions-under-replicated", HealthState::Degraded, &[], title);
+fn below_minimum(survey: &Survey, group: &Group) -> Option<HealthFinding> {
+    let count = group.partitions.below_minimum;
+    let first = group.partitions.tightest.as_ref().filter(|_| count > 0)?;
+    let (name, in_sync, minimum) = (first.name(), first.in_sync, first.minimum);
+    let finding = HealthFinding::of(ProblemKind::PartitionsBelowMinimum, &[])
+        .title(title(count, ("accepts", "accept"), "no writes"))
+        .message(format!(
+            "{name} has {in_sync} in sync, and `min-in-sync-replicas` is {minimum}."
+        ));
+    // No number of nodes helps a topic that has fewer replicas than its minimum.
+    if minimum > first.wanted.min(survey.answers.len() as u64) {
+        let (topic, most) = (&first.topic, first.wanted.min(survey.answers.len() as u64));
+        return Some(finding.command(format!(
+            "rivven-node topic change {topic} --set min-in-sync-replicas={most}"
+        )));
+    }
+    Some(with_cause(survey, group, first, finding))
+}
+
+fn under_replicated(survey: &Survey, group: &Group) -> Option<HealthFinding> {
+    let first = group.partitions.first_under_replicated.as_ref()?;
+    let count = group.partitions.under_replicated;
+    let finding = HealthFinding::of(ProblemKind::PartitionsUnderReplicated, &[])
+        .title(title(count, ("has", "have"), "too few replicas in sync"))
+        .message(format!(
+            "{} has {} of {} in sync.",
+            first.name(),
+            first.complete,
+            first.wanted
+        ));
+    Some(with_cause(survey, group, first, finding))
+}
+
+/// Adds to `finding` why `example` lacks replicas in sync, the nodes concerned, and the command.
+fn with_cause(
+    survey: &Survey,
+    group: &Group,
+    example: &ReplicaReport,
+    mut finding: HealthFinding,
+) -> HealthFinding {
     // Removed nodes still hold replicas for a while, but are not asked.
-    let members = survey.answers.iter().filter(|(_, answer)| !answer.is_alive());
-    let silent = members
-        .map(|(node, _)| node)
-        .find(|node| report.nodes.get(*node).is_some_and(|share| share.held > 0));
+    let holds = |node: &NodeId| {
+        group
+            .partitions
+            .nodes
+            .get(node)
+            .is_some_and(|share| share.held > 0)
+    };
+    let holders = survey.answers.keys().copied().filter(holds);
+    finding.nodes = holders.filter(|node| group.impaired.contains(node)).collect();
     let members = survey.answers.len() as u64;
-    Some(match silent {
-        Some(node) => finding
-            .message(format!(
-                "{example}. Node {node} holds replicas and does not answer: start it. Otherwise other nodes take its replicas \
-                 over after a while."
-            ))
-            .command(START)
-            .run_on(machine(survey, *node)),
-        None if members < wanted => finding
-            .message(format!(
-                "{example}, because the cluster has too few nodes: add some, or ask for fewer replicas."
-            ))
-            .command(format!(
-                "rivven-node topic change {} --replication-factor {}",
-                first.topic, members
+    let (cause, finding) = match finding.nodes.iter().copied().find(|node| !survey.answers(*node)) {
+        Some(node) => (
+            format!(
+                "Node {node} holds replicas and does not answer: start it. Otherwise other nodes take its replicas over \
+                 after a while."
+            ),
+            survey.with_remedy(finding, ProblemKind::MemberUnreachable, node),
+        ),
+        None if members < example.wanted => (
+            "The cluster has too few nodes: add some, or ask for fewer replicas.".to_owned(),
+            finding.command(format!(
+                "rivven-node topic change {} --replication-factor {members}",
+                example.topic
             )),
-        None => finding
-            .message(format!("{example}. The others are being filled."))
-            .command(WATCH),
-    })
+        ),
+        None => ("The others are being filled.".to_owned(), finding),
+    };
+    let message = format!("{} {cause}", finding.message);
+    finding.message(message)
 }
 
 /// Information about a topic that was created with one replica, if the cluster has more nodes.
@@ -111,7 +139,7 @@ fn single_replica(report: &PartitionReport) -> Option<HealthFinding> {
     }
     let topic = &weakest.topic;
     let title = format!("topic {topic} has 1 replica");
-    let finding = HealthFinding::new("single-replica", HealthState::Healthy, &[], title);
+    let finding = HealthFinding::of(ProblemKind::SingleReplica, &[]).title(title);
     Some(
         finding
             .message("The failure of one node stops some of its partitions, and may lose their data.")

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use rivven_types::NodeId;
 
-use crate::cluster_health::{
-    HealthFinding, HealthState,
-    finding::nodes,
-    report::NodeReport,
-    survey::{NoReport, Survey},
+use crate::{
+    ProblemKind,
+    cluster_health::{
+        HealthFinding,
+        finding::nodes,
+        report::NodeReport,
+        survey::{NoReport, Survey},
+    },
 };
 
 /// Age of a node from which on a feature level stays as it is without an operator.
@@ -25,7 +28,7 @@ fn mixed(survey: &Survey) -> Option<HealthFinding> {
         let release = match &answer.report {
             Ok(report) if report.member().is_some() => release(report),
             Err(NoReport::EarlierRelease) => "an earlier release".to_owned(),
-            Ok(_) | Err(NoReport::Removed(_) | NoReport::Silent(_)) => continue,
+            Ok(_) | Err(NoReport::Removed(_) | NoReport::Silent(_) | NoReport::CutOff(_)) => continue,
         };
         releases.entry(release).or_default().push(*node);
     }
@@ -36,16 +39,13 @@ fn mixed(survey: &Survey) -> Option<HealthFinding> {
     let run: Vec<String> = run
         .map(|(release, concerned)| format!("{}: {release}", nodes(concerned)))
         .collect();
-    let title = "the nodes run different releases".to_owned();
     let mut all: Vec<NodeId> = releases.values().flatten().copied().collect();
     all.sort_unstable();
     Some(
-        HealthFinding::new("mixed-releases", HealthState::Healthy, &all, title)
-            .message(format!(
-                "{}. That is normal during an upgrade: continue it with the next node.",
-                run.join("; ")
-            ))
-            .command("rivven-node feature list"),
+        HealthFinding::of(ProblemKind::MixedReleases, &all).message(format!(
+            "{}. That is normal during an upgrade: continue it with the next node.",
+            run.join("; ")
+        )),
     )
 }
 
@@ -63,7 +63,7 @@ fn newer_level(survey: &Survey) -> Option<HealthFinding> {
     }
     let (_, own) = survey.reports().find(|(node, _)| *node == survey.asked)?;
     // A new cluster finalises the newest level by itself.
-    if own.age_s < SETTLED_S {
+    if own.age_s < SETTLED_S || own.stalls.apply.is_some() {
         return None;
     }
     let newer = own.features.iter().find(|(name, _)| {
@@ -77,7 +77,8 @@ fn newer_level(survey: &Survey) -> Option<HealthFinding> {
         .min()?;
     let title = format!("all nodes support level {common} of feature {name}");
     Some(
-        HealthFinding::new("feature-level-available", HealthState::Healthy, &[], title)
+        HealthFinding::of(ProblemKind::FeatureLevelAvailable, &[])
+            .title(title)
             .message("Finalise it once you do not want to return to the earlier release.")
             .command(format!("rivven-node feature finalize {name} {common}")),
     )

@@ -30,14 +30,6 @@ fn silence(facts: &mut Facts, nodes: &[u64], quorum: bool) {
 fn each_state_names_its_cause_and_a_remedy() {
     check("healthy", |_| {}, &[]);
     check(
-        "soon nothing can be revoked, on the leader",
-        |facts| {
-            facts.raft.as_mut().unwrap().leader = Some(facts.node);
-            facts.revocations = MAX_REVOCATIONS / 10 * 9;
-        },
-        &[("revocations-nearly-full", "`rivven-node cert unrevoke --ended`")],
-    );
-    check(
         "one of three died",
         |facts| silence(facts, &[3], true),
         &[(
@@ -128,10 +120,24 @@ fn gossip_is_blocked_only_where_a_member_answers_otherwise() {
     );
 }
 
+/// Provokes and resolves `revocations-nearly-full`.
+#[test]
+fn the_leader_warns_of_many_revocations_until_one_is_deleted() {
+    let many = MAX_REVOCATIONS / 10 * 9;
+    let warning = [("revocations-nearly-full", "`rivven-node cert unrevoke --ended`")];
+    for (revocations, expected) in [(many, &warning[..]), (many - 1, &[])] {
+        let on_leader = |facts: &mut Facts| {
+            facts.raft.as_mut().unwrap().leader = Some(facts.node);
+            facts.revocations = revocations;
+        };
+        check("soon nothing can be revoked", on_leader, expected);
+    }
+}
+
 #[test]
 fn paths_can_be_typed() {
-    assert_eq!(shell_quoted(Path::new("/var/lib/rivven/1")), "/var/lib/rivven/1");
-    assert_eq!(shell_quoted(Path::new("/my data/it's")), r"'/my data/it'\''s'");
+    assert_eq!(shell_quoted("/var/lib/rivven/1"), "/var/lib/rivven/1");
+    assert_eq!(shell_quoted("/my data/it's"), r"'/my data/it'\''s'");
 }
 
 #[test]

@@ -36,8 +36,18 @@ fn finding(finding: &HealthFinding) -> String {
         Some(machine) => format!("    on {machine}:\n      {}", finding.command),
         None => format!("      {}", finding.command),
     };
+    let effects = finding.effects.iter().map(|effect| {
+        // An outage can have a remedy of its own, for a cause that cannot be resolved.
+        let advice = match effect.state {
+            HealthState::Unhealthy => format!(" {}", effect.message),
+            HealthState::Healthy | HealthState::Degraded => String::new(),
+        };
+        let text = format!("Also: {} [{}].{advice}", effect.title, effect.code);
+        format!("{}\n", wrapped(&text, 4, WIDTH))
+    });
+    let effects: String = effects.collect();
     format!(
-        "  {} [{}, {weight}]\n{}\n{command}",
+        "  {} [{}, {weight}]\n{}\n{effects}{command}",
         finding.title,
         finding.code,
         wrapped(&finding.message, 4, WIDTH)
@@ -118,6 +128,9 @@ pub(super) fn lasting(health: &HealthBody) -> HealthBody {
     }
     for finding in &mut health.findings {
         finding.message.clear();
+        for effect in &mut finding.effects {
+            effect.message.clear();
+        }
     }
     health
 }

@@ -17,9 +17,13 @@ fn commands(dir: &Path, found: &mut BTreeSet<String>) {
         let text = fs::read_to_string(&path).unwrap().replace("\\\n", "");
         for line in text.split("rivven-node ").skip(1) {
             let command = line.split(['"', '`']).next().unwrap_or_default();
-            let words = command
-                .split_whitespace()
-                .map(|word| if word.contains('{') { "1" } else { word });
+            let words = command.split_whitespace().map(|word| {
+                if word.contains('{') || word == "NEW_ID" {
+                    "1"
+                } else {
+                    word
+                }
+            });
             found.insert(words.collect::<Vec<_>>().join(" "));
         }
     }
@@ -30,6 +34,7 @@ fn every_command_in_a_finding_is_accepted() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../rivven-cluster/src");
     let mut found = BTreeSet::new();
     commands(&sources.join("cluster_health"), &mut found);
+    commands(&sources.join("catalogue"), &mut found);
     commands(&sources.join("doctor"), &mut found);
     assert!(found.len() > 10, "{found:?}");
     for command in found {

@@ -135,6 +135,7 @@ async fn entries_after_an_unsupported_feature_level_are_applied() {
     }
 }
 
+/// Provokes and resolves `release-too-old`.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lacks_a_finalised_level_is_not_let_in() {
     let fabric = Fabric::new();

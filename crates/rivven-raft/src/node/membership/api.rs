@@ -1,8 +1,9 @@
 //! Membership API: queries and changes, from the application and from peers.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
+use openraft::async_runtime::watch::WatchReceiver as _;
 use rivven_transport::{CallCtx, Outcome, Transport};
 use rivven_types::{InstanceId, NodeId};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -195,6 +196,26 @@ impl<S: StateMachine> RaftNode<S> {
     #[must_use]
     pub fn is_shut_out(&self, node: NodeId, instance: InstanceId) -> bool {
         self.inner().shared.sender_check().is_blocked(node, instance)
+    }
+
+    /// Whether this node has stopped because its data directory was replaced, while its id is still a member.
+    /// [`RaftStatus::removed`](crate::RaftStatus::removed) is set then too.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.inner().source.is_fenced()
+    }
+
+    /// Last log index that each other member is known to have stored, if this node leads; 0 until the member has
+    /// confirmed one in this term.
+    #[must_use]
+    pub fn stored_indexes(&self) -> BTreeMap<NodeId, u64> {
+        let metrics = self.inner().source.metrics();
+        let metrics = metrics.borrow_watched();
+        let members = metrics.replication.iter().flatten();
+        let others = members.filter(|(node, _)| **node != metrics.id);
+        others
+            .map(|(node, id)| (*node, id.map_or(0, |id| id.index)))
+            .collect()
     }
 
     /// Id of this node's data directory, as peers see it. A node without a data directory gets a new id at

@@ -237,8 +237,8 @@ impl Driver {
                 }
             }
         }
-        if self.sender_check.is_removed_by_peers(&others) {
-            self.source.remove();
+        if let Some(exclusion) = self.sender_check.exclusion(&others) {
+            self.source.remove(exclusion);
         }
     }
 

@@ -19,8 +19,17 @@ pub(crate) struct SenderCheck {
     bound: Mutex<BTreeMap<NodeId, InstanceId>>,
     /// Removed nodes and fenced data directories as of the last applied entry.
     blocked: watch::Sender<Blocked>,
-    /// Peers that refuse this node as removed.
-    refused_by: Mutex<BTreeSet<NodeId>>,
+    /// Peers that refuse this node, with their reasons.
+    refused_by: Mutex<BTreeMap<NodeId, Exclusion>>,
+}
+
+/// Reason why the members refuse a node for good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exclusion {
+    /// Its id was removed.
+    Removed,
+    /// Its id is a member with another data directory.
+    Fenced,
 }
 
 /// Removed nodes and fenced data directories.
@@ -130,19 +139,20 @@ impl SenderCheck {
 
     /// Records from a failed call whether the peer refuses this node as removed.
     pub(crate) fn record_failure(&self, peer: NodeId, error: &CallError) {
-        let removed = match error {
-            CallError::Removed { .. } => true,
-            CallError::Rejected(rejection) => {
-                ["member-removed", "instance-fenced"].contains(&rejection.code.as_str())
-            }
+        let exclusion = match error {
+            CallError::Removed { .. } => Some(Exclusion::Removed),
+            CallError::Rejected(rejection) => match rejection.code.as_str() {
+                "member-removed" => Some(Exclusion::Removed),
+                "instance-fenced" => Some(Exclusion::Fenced),
+                _ => None,
+            },
             _ => return,
         };
         let mut refused_by = lock(&self.refused_by);
-        if removed {
-            refused_by.insert(peer);
-        } else {
-            refused_by.remove(&peer);
-        }
+        match exclusion {
+            Some(exclusion) => refused_by.insert(peer, exclusion),
+            None => refused_by.remove(&peer),
+        };
     }
 
     /// Records an answer: the peer does not refuse this node, or no longer does since its readmission.
@@ -150,12 +160,20 @@ impl SenderCheck {
         lock(&self.refused_by).remove(&peer);
     }
 
-    /// Whether more than half of `others` refuse this node as removed.
+    /// Reason why more than half of `others` refuse this node, if they do.
     ///
     /// A single peer is not enough: its state may be older than this node's readmission.
-    pub(crate) fn is_removed_by_peers(&self, others: &BTreeSet<NodeId>) -> bool {
-        let refused_by = lock(&self.refused_by).intersection(others).count();
-        refused_by > others.len() / 2 && refused_by > 0
+    pub(crate) fn exclusion(&self, others: &BTreeSet<NodeId>) -> Option<Exclusion> {
+        let refused_by = lock(&self.refused_by);
+        let reasons: Vec<_> = others.iter().filter_map(|peer| refused_by.get(peer)).collect();
+        // The directory of a removed node is fenced too, and a peer that knows no leader names only that.
+        let is_removed = reasons.contains(&&Exclusion::Removed);
+        let reason = if is_removed {
+            Exclusion::Removed
+        } else {
+            Exclusion::Fenced
+        };
+        (reasons.len() > others.len() / 2).then_some(reason)
     }
 }
 
@@ -247,17 +265,19 @@ mod tests {
         };
         check.record_failure(1, &removed(1));
         check.record_failure(9, &removed(9));
-        assert!(!check.is_removed_by_peers(&others));
+        assert!(check.exclusion(&others).is_none());
         check.record_failure(2, &CallError::Rejected(Rejection::new("instance-fenced", "")));
-        assert!(check.is_removed_by_peers(&others));
+        assert_eq!(check.exclusion(&others), Some(Exclusion::Removed));
+        check.record_failure(1, &CallError::Rejected(Rejection::new("instance-fenced", "")));
+        assert_eq!(check.exclusion(&others), Some(Exclusion::Fenced));
         check.record_failure(2, &CallError::Rejected(Rejection::new("not-running", "")));
-        assert!(!check.is_removed_by_peers(&others));
+        assert!(check.exclusion(&others).is_none());
         check.record_failure(2, &removed(2));
         check.record_answer(1);
         assert!(
-            !check.is_removed_by_peers(&others),
+            check.exclusion(&others).is_none(),
             "a peer that answers has learned of the readmission"
         );
-        assert!(!check.is_removed_by_peers(&BTreeSet::new()));
+        assert!(check.exclusion(&BTreeSet::new()).is_none());
     }
 }

@@ -1,0 +1,17 @@
+//! Provokes the problems of the catalogue in simulated time, and follows their remedies.
+//!
+//! A program of its own, because the first simulated node turns the wall clock of the whole process into a simulated one.
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "helpers of tests fail by panicking"
+)]
+
+mod disk;
+mod founding;
+mod lab;
+mod members;
+mod network;
+mod partitions;
+mod settings;

@@ -1,0 +1,127 @@
+//! Dead nodes, cut links, and links that are only bad.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rivven_cluster::{
+    HealthState, NodeId, ProblemKind,
+    transport::{LinkProfile, methods},
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::lab::{Lab, NAMED_WITHIN, link, mentions};
+
+methods! {
+    FetchKeys = 0x0301, "gossip.keys.fetch", Control, 0 => 0, () => ();
+    OfferKeys = 0x0302, "gossip.keys.offer", Control, 0 => 0, () => ();
+}
+
+/// Provokes and resolves `member-unreachable`, `election`, `no-quorum`, `partitions-under-replicated`.
+#[tokio::test(start_paused = true)]
+async fn dead_nodes_are_one_finding() {
+    let mut lab = Lab::cluster(3).await;
+    lab.topic(3, 1).await;
+    lab.kill(1).await;
+    lab.until(2, |health| mentions(health, ProblemKind::Election))
+        .await;
+    lab.until(2, |health| {
+        mentions(health, ProblemKind::PartitionsUnderReplicated)
+    })
+    .await;
+    assert_eq!(lab.finds(2, ProblemKind::MemberUnreachable).await.nodes, [1]);
+    lab.kill(3).await;
+    assert_eq!(lab.finds(2, ProblemKind::NoQuorum).await.nodes, [1, 3]);
+    lab.start(1).await;
+    lab.start(3).await;
+    lab.healthy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_names_every_cut_link() {
+    // Node 4 is a learner.
+    let mut lab = Lab::cluster(3).await;
+    lab.start(4).await;
+    lab.healthy().await;
+    lab.topic(3, 1).await;
+    for (from, to) in [(2, 3), (1, 2), (3, 1), (4, 2)] {
+        lab.node(1).transfer_leader(1).await.unwrap();
+        lab.network.cut(from, to);
+        sleep(NAMED_WITHIN).await;
+        let began = Instant::now();
+        for health in join_all((1..=4).map(|asked| lab.node(asked).health())).await {
+            let [found] = &health.findings[..] else {
+                panic!("{from} to {to}: {health:#?}");
+            };
+            let mut ends: Vec<NodeId> = found.nodes.clone();
+            ends.sort_unstable();
+            assert_eq!(ends, [from.min(to), from.max(to)], "{}", health.summary);
+            assert!(found.title.contains("does not reach"), "{}", health.summary);
+            // The learner learns nothing about the voter behind its cut link, and does not count it.
+            let has_spare_voter = from == 4 && health.asked != 4;
+            assert_eq!(
+                health.tolerance.quorum,
+                Some(u64::from(has_spare_voter)),
+                "{health:#?}"
+            );
+        }
+        assert!(began.elapsed() < Duration::from_secs(1));
+        lab.network.heal();
+        lab.healthy().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_and_lossy_links_raise_no_alarm() {
+    let lab = Lab::cluster(3).await;
+    lab.topic(3, 2).await;
+    for (delay_ms, loss) in [(1, 0.05), (75, 0.0), (75, 0.05)] {
+        lab.network.default_link(LinkProfile {
+            loss,
+            ..link(delay_ms)
+        });
+        for round in 0..30 {
+            let node = lab.node(round % 3 + 1);
+            // The simulated network loses whole calls, so a write may have no answer.
+            let _ = timeout(Duration::from_secs(1), node.kv().put("k", "v")).await;
+            let health = node.health().await;
+            let verdict = (health.state, health.tolerance.failures);
+            assert_eq!(
+                verdict,
+                (HealthState::Healthy, Some(1)),
+                "{delay_ms} ms, {loss}: {health:#?}"
+            );
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+}
+
+/// Provokes and resolves `gossip-blocked`.
+#[tokio::test(start_paused = true)]
+async fn gossip_that_is_blocked_later_is_named() {
+    let lab = Lab::cluster(3).await;
+    lab.network.block_datagrams(3);
+    sleep(NAMED_WITHIN).await;
+    let health = lab.node(1).health().await;
+    assert!(
+        mentions(&health, ProblemKind::GossipBlocked),
+        "{}",
+        health.summary
+    );
+    assert_eq!(lab.finds(2, ProblemKind::GossipBlocked).await.nodes, [3]);
+    lab.network.heal();
+    lab.healthy().await;
+}
+
+/// Provokes and resolves `gossip-keys-unacknowledged`.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_takes_no_gossip_keys_is_named() {
+    let mut lab = Lab::cluster(3).await;
+    lab.node(3).router().unregister::<OfferKeys>();
+    for node in [1, 2] {
+        lab.node(node).router().unregister::<FetchKeys>();
+    }
+    lab.node(1).rotate_gossip_keys().await.unwrap();
+    lab.finds(2, ProblemKind::GossipKeysUnacknowledged).await;
+    lab.restart(3).await;
+    lab.healthy().await;
+}

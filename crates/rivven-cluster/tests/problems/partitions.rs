@@ -1,0 +1,101 @@
+//! Problems of partitions, and the failures that they survive.
+
+use rivven_cluster::{DataPlane, HealthState, Lead, ProblemKind, Release, Replica, TopicChange};
+use tokio::time::sleep;
+
+use crate::lab::{Lab, NAMED_WITHIN, mentions};
+
+async fn change(lab: &Lab, change: TopicChange) {
+    lab.node(1)
+        .partitions()
+        .change_topic("orders", change)
+        .await
+        .unwrap();
+}
+
+/// Provokes and resolves `single-replica`, `partitions-leaderless`.
+#[tokio::test(start_paused = true)]
+async fn a_topic_with_one_replica_survives_nothing() {
+    let mut lab = Lab::cluster(3).await;
+    lab.topic(1, 1).await;
+    let note = lab.finds(1, ProblemKind::SingleReplica).await;
+    assert_eq!(
+        note.command,
+        "rivven-node topic change orders --replication-factor 3"
+    );
+    assert_eq!(lab.node(1).health().await.tolerance.failures, Some(0));
+    lab.kill(3).await;
+    sleep(NAMED_WITHIN).await;
+    let health = lab.node(1).health().await;
+    assert!(
+        mentions(&health, ProblemKind::PartitionsLeaderless),
+        "{health:#?}"
+    );
+    let summary = "UNHEALTHY · node 3 does not answer, so 2 partitions have no leader";
+    assert!(health.summary.starts_with(summary), "{health:#?}");
+    lab.start(3).await;
+    lab.finds(1, ProblemKind::SingleReplica).await;
+    let replication_factor = Some(3);
+    change(
+        &lab,
+        TopicChange {
+            replication_factor,
+            ..TopicChange::default()
+        },
+    )
+    .await;
+    lab.healthy().await;
+}
+
+/// Provokes and resolves `partitions-below-minimum`.
+#[tokio::test(start_paused = true)]
+async fn a_topic_that_needs_all_its_replicas_survives_nothing() {
+    let mut lab = Lab::cluster(3).await;
+    lab.topic(3, 3).await;
+    lab.healthy().await;
+    assert_eq!(lab.node(1).health().await.tolerance.failures, Some(0));
+    lab.kill(3).await;
+    sleep(NAMED_WITHIN).await;
+    let health = lab.node(1).health().await;
+    assert!(
+        mentions(&health, ProblemKind::PartitionsBelowMinimum),
+        "{health:#?}"
+    );
+    assert_eq!((health.state, health.findings.len()), (HealthState::Unhealthy, 1));
+    lab.start(3).await;
+    lab.healthy().await;
+
+    let settings = [("min-in-sync-replicas".to_owned(), Some("2".to_owned()))].into();
+    change(
+        &lab,
+        TopicChange {
+            settings,
+            ..TopicChange::default()
+        },
+    )
+    .await;
+    lab.until(1, |health| health.tolerance.failures == Some(1)).await;
+}
+
+/// Data plane whose partitions hold data.
+struct Store;
+
+impl DataPlane for Store {
+    async fn lead(&self, _: &Lead) {}
+    async fn release(&self, _: &Release) {}
+    async fn close(&self, _: &Replica) {}
+}
+
+/// Provokes and resolves `no-data-plane`.
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_data_plane_is_harmless_with_the_weight_0() {
+    let mut lab = Lab::new(3);
+    lab.start_with(1, Store).await;
+    lab.start_with(2, Store).await;
+    lab.start(3).await;
+    let found = lab.finds(1, ProblemKind::NoDataPlane).await;
+    assert_eq!(found.command, "rivven-node node weight 3 0");
+    lab.node(3).wait_ready(NAMED_WITHIN).await.unwrap();
+    lab.node(1).partitions().set_weight(3, Some(0)).await.unwrap();
+    lab.healthy().await;
+}
