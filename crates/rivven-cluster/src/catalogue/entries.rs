@@ -181,7 +181,7 @@ catalogue! {
         remedy: "start the node, or repair the network",
         command: OnNode(START),
         impairs: Voting,
-        explains: &[PeerUnreachable, GossipBlocked, GossipKeysUnacknowledged],
+        explains: &[PeerUnreachable, GossipBlocked, GossipKeysUnacknowledged, LeaseNotRenewed],
     }
     /// A member answers over QUIC but not by gossip, so failures are detected late.
     GossipBlocked("gossip-blocked", Degraded, "gossip does not reach it") {
@@ -234,6 +234,20 @@ catalogue! {
         impairs: Both,
         explains: &[SnapshotNotWritten],
     }
+    /// A write to the data directory has not returned for seconds.
+    DiskHung("disk-hung", Degraded, "its disk does not answer") {
+        remedy: "repair or replace the disk; the node resumes by itself",
+        command: OnNode("dmesg --level err,warn"),
+        impairs: Both,
+        explains: &[LeaseNotRenewed, DutyHung],
+    }
+    /// The log was damaged. The node takes no part in elections until the leader has refilled it.
+    LogRefilling("log-refilling", Degraded, "its damaged log is being refilled") {
+        remedy: "keep the other voters running until it has ended, and check the disk",
+        command: Anywhere(WATCH),
+        impairs: Voting,
+        explains: &[LeaseNotRenewed],
+    }
     /// The disk has no space for a snapshot, so the log is not purged and grows.
     SnapshotNotWritten("snapshot-not-written", Degraded, "it cannot write snapshots") {
         remedy: "free some space; the node tries again at least once a minute",
@@ -273,6 +287,24 @@ catalogue! {
     PartitionsUnderReplicated("partitions-under-replicated", Degraded, "partitions lack replicas in sync") {
         remedy: "start or add nodes, wait until the replicas are filled, or ask for fewer",
         command: Anywhere(WATCH),
+    }
+    /// The node does not get or apply the log in time to renew its lease, so it can lead no partition.
+    LeaseNotRenewed("lease-not-renewed", Degraded, "it cannot renew its lease") {
+        remedy: "repair its link to the Raft leader, or lower the load of its machine",
+        command: Anywhere("rivven-node doctor"),
+        impairs: Both,
+    }
+    /// The data plane has given up a replica, has panicked, or has hung for too long.
+    ReplicaFailed("replica-failed", Degraded, "a replica has failed") {
+        remedy: "remove the cause, and restart the program if the replica does not return within a minute",
+        command: OnNode("rivven-node status --node"),
+        impairs: Voting,
+    }
+    /// A call of the data plane does not return, so its partition may not be served.
+    DutyHung("duty-hung", Unhealthy, "a call of its data plane hangs") {
+        remedy: "check the program and its disk; after the time limit of the data plane the replica fails",
+        command: OnNode("rivven-node status --node"),
+        impairs: Voting,
     }
     /// A topic was created with one replica, although the cluster has more nodes.
     SingleReplica("single-replica", Healthy, "a topic has 1 replica") {
