@@ -80,6 +80,9 @@ const MALFORMED_RESPONSE: &str = "malformed-response";
 /// Rejection code: the handler ran, but its response exceeds the limit of its method.
 const RESPONSE_TOO_LARGE: &str = "response-too-large";
 
+/// Code of a call that may have taken effect: it was interrupted, or its handler failed after it had acted.
+const MAYBE_EXECUTED: &str = "maybe-executed";
+
 /// Refusal by the peer's handler.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejection {
@@ -105,6 +108,12 @@ impl Rejection {
         }
     }
 
+    /// Failure of a handler that has acted already, such as a write that could not be replicated. The caller sees the
+    /// outcome [`Outcome::Unknown`], whereas other rejections tell it that the call can be repeated.
+    pub fn maybe_executed(cause: impl std::fmt::Display) -> Self {
+        Self::new(MAYBE_EXECUTED, cause.to_string())
+    }
+
     /// Rejection of calls during a shutdown.
     pub(crate) fn shutting_down() -> Self {
         Self::new("shutting-down", "this node is shutting down; call another one")
@@ -123,9 +132,9 @@ impl Rejection {
         Some(postcard::to_allocvec(&self).ok()?.into())
     }
 
-    /// Whether the handler ran and only its response could not be sent.
-    fn is_of_response(&self) -> bool {
-        [MALFORMED_RESPONSE, RESPONSE_TOO_LARGE].contains(&self.code.as_str())
+    /// Whether the handler has acted.
+    fn follows_action(&self) -> bool {
+        [MALFORMED_RESPONSE, RESPONSE_TOO_LARGE, MAYBE_EXECUTED].contains(&self.code.as_str())
     }
 }
 
@@ -189,7 +198,7 @@ pub enum CallError {
         node: NodeId,
     },
     /// The peer's handler refused the call; the code says why. Not done, except if the handler ran and its
-    /// *response* could not be sent: then unknown.
+    /// *response* could not be sent, or it says [`Rejection::maybe_executed`]: then unknown.
     #[error("refused by the peer: {} ({})", .0.message, .0.code)]
     Rejected(Rejection),
     /// This node or the peer refused the connection, because a node with the same id and another data
@@ -242,7 +251,7 @@ impl CallError {
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
-            Self::Rejected(rejection) if rejection.is_of_response() => Outcome::Unknown,
+            Self::Rejected(rejection) if rejection.follows_action() => Outcome::Unknown,
             Self::Unreachable { .. }
             | Self::NotSent { .. }
             | Self::Overloaded { .. }
@@ -261,7 +270,7 @@ impl CallError {
         match self {
             Self::Unreachable { .. } => "unreachable",
             Self::NotSent { .. } => "not-sent",
-            Self::MaybeExecuted { .. } => "maybe-executed",
+            Self::MaybeExecuted { .. } => MAYBE_EXECUTED,
             Self::Deadline => "deadline",
             Self::Overloaded { .. } => "overloaded",
             Self::Rejected(rejection) => &rejection.code,
@@ -305,5 +314,6 @@ mod tests {
         check("unknown-method", Outcome::NotDone);
         check(MALFORMED_RESPONSE, Outcome::Unknown);
         check(RESPONSE_TOO_LARGE, Outcome::Unknown);
+        check(&Rejection::maybe_executed("written").code, Outcome::Unknown);
     }
 }

@@ -68,7 +68,10 @@ impl Router {
         Self::default()
     }
 
-    /// Registers `handler` for method `M`. Replaces an earlier handler with the same id.
+    /// Registers `handler` for method `M`. Replaces an earlier handler of the same method.
+    ///
+    /// If a method of another name has the id already, that one stays and an error is logged: its callers would otherwise
+    /// reach a handler of other requests. [`Self::unregister`] frees an id.
     pub fn register<M, F, Fut>(&self, handler: F)
     where
         M: Method,
@@ -76,6 +79,9 @@ impl Router {
         Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
     {
         let spec = MethodSpec::of::<M>();
+        if is_taken(spec.id, spec.name, self.spec(spec.id).map(|known| known.name)) {
+            return;
+        }
         let handler = Arc::new(handler);
         let erased: Handler = Arc::new(move |caller, body| {
             let handler = Arc::clone(&handler);
@@ -117,7 +123,7 @@ impl Router {
         self.register::<M, _, _>(move |_caller, request| handler(state.clone(), request));
     }
 
-    /// Registers `handler` for transfers of type `T`. Replaces an earlier handler with the same id.
+    /// Registers `handler` for transfers of type `T`. An id that is in use is treated as by [`Self::register`].
     ///
     /// The handler inspects the header, and either refuses or accepts from an offset. Then it takes the
     /// chunks until there are no more, and returns a receipt. It may return a receipt early, or without
@@ -269,6 +275,21 @@ impl Future for Handling {
         }
         Poll::Ready(answer)
     }
+}
+
+/// Whether `id` belongs to a handler of another name, which is logged.
+pub(crate) fn is_taken(id: u16, name: &str, served: Option<&str>) -> bool {
+    let other = served.filter(|served| *served != name);
+    if let Some(served) = other {
+        let id = format!("{id:#06x}");
+        error!(
+            id,
+            served,
+            refused = name,
+            "two methods have the same id, so the second is not served; give it another id"
+        );
+    }
+    other.is_some()
 }
 
 fn unknown_method(id: u16) -> Rejection {

@@ -15,6 +15,7 @@ use crate::{
     call::encode_answer,
     identity::Role,
     metrics::{CallMetrics, Direction, TransferMetrics, refused},
+    router::is_taken,
 };
 
 type Handler =
@@ -33,6 +34,13 @@ impl Handlers {
         Fut: Future<Output = Result<T::Receipt, Rejection>> + Send + 'static,
     {
         let spec = TransferSpec::of::<T>();
+        if is_taken(
+            spec.id,
+            spec.name,
+            self.0.load().get(&spec.id).map(|(known, _)| known.name),
+        ) {
+            return;
+        }
         let handler = Arc::new(handler);
         let erased: Handler = Arc::new(move |caller, header, pipe| {
             let handler = Arc::clone(&handler);
