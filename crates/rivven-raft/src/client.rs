@@ -2,20 +2,24 @@
 
 mod kv;
 mod kv_watch;
-mod leader;
+mod routes;
+mod search;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeMap, fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{FutureExt, future::BoxFuture};
 use rivven_transport::{CallCtx, CallError, Method, TaskGroup, Transport};
 use rivven_types::{NodeId, PeerAddr};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 pub use self::kv_watch::KvClientWatch;
-use self::leader::Leaders;
+use self::{
+    routes::{Need, Route},
+    search::{NoRoute, Search},
+};
 use crate::{
     Consistency, ProposeError, ProposeOptions, Read, ReadError, Refusal, StateMachine,
     error::{leader_replaced, not_leader},
@@ -25,15 +29,9 @@ use crate::{
     },
     wire::{
         ProposeResponse,
-        client::{Query, WireQuery, WireQueryResponse, WireWait},
+        client::{Query, RelayQuery, WireQuery, WireQueryResponse, WireWait},
     },
 };
-
-/// Time limit for one node to answer during discovery.
-const DISCOVER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Longest delay before the next address is tried in parallel to those that have not answered yet.
-const SEED_STAGGER: Duration = Duration::from_millis(200);
 
 /// Default time limit of a proposal or a read of a key.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,6 +42,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// follows changes of it, and batches concurrent proposals. Outcomes are those of
 /// [`RaftNode::propose`](crate::RaftNode::propose). A [session](Self::open_session) can repeat a proposal with an
 /// unknown outcome without applying it twice.
+///
+/// The client learns of added members, dials its seeds again when no member helps, and goes through a follower while it
+/// cannot reach the leader.
 ///
 /// Clones share the connection and its state. When the last one is dropped, proposals in flight have an unknown
 /// outcome.
@@ -71,7 +72,9 @@ pub(crate) struct Inner {
     transport: Transport,
     group: TaskGroup,
     forwarder: Arc<BatchForwarder>,
-    leaders: Leaders,
+    /// Forwarder of proposals to a follower.
+    relay: Arc<BatchForwarder>,
+    search: Arc<Search>,
     proposal_limits: ProposalLimits,
 }
 
@@ -129,13 +132,14 @@ impl<S: StateMachine> Clone for Client<S> {
 impl<S: StateMachine> fmt::Debug for Client<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client")
-            .field("leader", &self.inner.leaders.current())
+            .field("leader", &self.leader())
             .finish_non_exhaustive()
     }
 }
 
 impl<S: StateMachine> Client<S> {
-    /// Connects to the first of `seeds` that answers, and learns the other members from it.
+    /// Connects to the first of `seeds` that answers, and learns the other members from it. The seeds are dialled again
+    /// whenever no known member leads to the leader.
     ///
     /// The caller remains responsible for shutting down the transport.
     ///
@@ -155,7 +159,7 @@ impl<S: StateMachine> Client<S> {
     /// If called outside of a tokio runtime.
     #[must_use]
     pub fn over(transport: Transport, nodes: BTreeMap<NodeId, PeerAddr>) -> Self {
-        Self::of(Inner::new(transport, nodes))
+        Self::of(Inner::new(transport, &[], nodes))
     }
 
     fn of(inner: Inner) -> Self {
@@ -242,12 +246,13 @@ impl<S: StateMachine> Client<S> {
             wait: Some(WireWait { beyond, at_most_ms }),
             body: query.into(),
         };
-        self.inner.query(query, wait + self.timeout).await
+        self.inner.query(query, self.timeout).await
     }
 
     /// Calls method `M` of any member that can be reached, preferably the leader.
     ///
-    /// Repeats the call at other members until one answers, so a member may execute it more than once.
+    /// Repeats the call at other members until one answers, so a member may execute it more than once. A call that takes
+    /// long leaves a member that has lost contact with the leader.
     ///
     /// # Errors
     /// That of the last attempt, if no member has answered within `within`, or one has refused the call.
@@ -256,32 +261,47 @@ impl<S: StateMachine> Client<S> {
         request: &M::Request,
         within: Duration,
     ) -> Result<M::Response, CallError> {
-        let deadline = Instant::now() + within;
+        let (deadline, search) = (Instant::now() + within, &self.inner.search);
         loop {
-            let cause = "no member is known".into();
-            let mut error = CallError::NotSent { cause };
-            if let Some(node) = self.inner.leaders.pick() {
-                let ctx = CallCtx::until(deadline);
-                error = match self.inner.transport.call::<M>(node, request, ctx).await {
-                    Ok(answer) => return Ok(answer),
-                    // A node that refuses a call can still be the leader.
-                    Err(CallError::Rejected(refusal)) if refusal.code != "shutting-down" => {
-                        return Err(CallError::Rejected(refusal));
-                    }
-                    Err(failed) => failed,
-                };
-                self.inner.leaders.failed(node);
-            }
+            let node = search.find(Need::Member, deadline).await?.node;
+            let call = self
+                .inner
+                .transport
+                .call::<M>(node, request, CallCtx::until(deadline));
+            let error = match unless_replaced(call, search.bypassed(node).boxed()).await {
+                Some(Ok(answer)) => return Ok(answer),
+                // A node that refuses a call can still be the leader.
+                Some(Err(CallError::Rejected(refusal))) if refusal.code != "shutting-down" => {
+                    return Err(CallError::Rejected(refusal));
+                }
+                Some(Err(error)) => {
+                    search.call_failed(node, &error);
+                    error
+                }
+                None => CallError::MaybeExecuted {
+                    node,
+                    cause: "it has lost contact with the leader".into(),
+                },
+            };
             if !may_retry(deadline).await {
                 return Err(error);
             }
         }
     }
 
+    /// Connects the client's transport to member `node`, for calls of other methods. Asks the group for the address of a
+    /// member that was added or has moved.
+    ///
+    /// # Errors
+    /// There is no connection by the deadline. The outcome is always "not done".
+    pub async fn reach(&self, node: NodeId, ctx: CallCtx) -> Result<(), CallError> {
+        self.inner.search.reach(node, ctx.deadline).boxed().await
+    }
+
     /// Leader that the client last heard of.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.inner.leaders.current()
+        self.inner.search.leader()
     }
 
     /// Connection that submits proposals to the leader.
@@ -290,139 +310,122 @@ impl<S: StateMachine> Client<S> {
     }
 }
 
-/// Returns the first of `seeds` that answers. They are tried one after the other with a short delay, without
-/// waiting for failures, so an address that is down hardly costs time.
-async fn discover_any(
-    transport: &Transport,
-    seeds: &[PeerAddr],
-    deadline: Instant,
-) -> Result<(NodeId, PeerAddr), Option<CallError>> {
-    let until = deadline.min(Instant::now() + DISCOVER_TIMEOUT);
-    let count = u32::try_from(seeds.len()).unwrap_or(u32::MAX).max(1);
-    let pause = SEED_STAGGER.min(DISCOVER_TIMEOUT / 2 / count);
-    let dials = seeds.iter().zip(0_u32..).map(|(seed, before)| async move {
-        sleep(pause * before).await;
-        let found = transport.discover(seed.clone(), CallCtx::until(until)).await;
-        found.map(|found| (found.node, seed.clone()))
-    });
-    let mut dials: FuturesUnordered<_> = dials.collect();
-    let mut failure = None;
-    while let Some(found) = dials.next().await {
-        match found {
-            Ok(found) => return Ok(found),
-            Err(error) => failure = Some(error),
-        }
-    }
-    Err(failure)
-}
-
 impl Inner {
-    fn new(transport: Transport, nodes: BTreeMap<NodeId, PeerAddr>) -> Self {
+    fn new(transport: Transport, seeds: &[PeerAddr], nodes: BTreeMap<NodeId, PeerAddr>) -> Self {
         let group = TaskGroup::current();
+        let forwarder = || BatchForwarder::new(transport.clone(), group.clone());
         Self {
-            forwarder: Arc::new(BatchForwarder::new(transport.clone(), group.clone())),
-            leaders: Leaders::new(transport.clone(), nodes),
+            forwarder: Arc::new(forwarder()),
+            relay: Arc::new(forwarder().through_followers()),
+            search: Search::start(transport.clone(), group.clone(), seeds, nodes),
             proposal_limits: ProposalLimits::default(),
             transport,
             group,
         }
     }
 
-    fn connect(
+    async fn connect(
         transport: Transport,
         seeds: &[PeerAddr],
-        within: Duration,
-    ) -> BoxFuture<'_, Result<Self, ConnectError>> {
+        waited: Duration,
+    ) -> Result<Self, ConnectError> {
+        let inner = Self::new(transport, seeds, BTreeMap::new());
+        let (cause, is_revoked) = match inner.search.contact(Instant::now() + waited).boxed().await {
+            Ok(()) => return Ok(inner),
+            Err(NoRoute::Revoked(cause)) => (cause, true),
+            Err(NoRoute::Late(cause)) => (cause, false),
+        };
+        Err(ConnectError {
+            waited,
+            cause,
+            is_revoked,
+        })
+    }
+
+    /// Sends a query to the leader, or to any member if it may be stale. The time for which a node may delay its answer
+    /// does not count towards `within`.
+    fn query(&self, query: WireQuery, within: Duration) -> BoxFuture<'_, Result<Read<Bytes>, ReadError>> {
         async move {
-            let deadline = Instant::now() + within;
-            let mut cause = None;
-            loop {
-                match discover_any(&transport, seeds, deadline).await {
-                    Ok((node, seed)) => {
-                        let inner = Self::new(transport, BTreeMap::from([(node, seed)]));
-                        inner.leaders.ask_around().await;
-                        return Ok(inner);
-                    }
-                    Err(Some(error @ CallError::Revoked { .. })) => {
-                        return Err(ConnectError {
-                            waited: within,
-                            cause: error.to_string(),
-                            is_revoked: true,
-                        });
-                    }
-                    // An attempt that the deadline interrupts explains less than an earlier one.
-                    Err(Some(error)) if cause.is_none() || Instant::now() < deadline => {
-                        cause = Some(error.to_string());
-                    }
-                    Err(_) => {}
-                }
+            let need = match (query.consistency, query.wait) {
+                (Consistency::Linearizable | Consistency::Lease, _) => Need::Leader,
+                (Consistency::Stale, Some(_)) => Need::Changes,
+                (Consistency::Stale, None) => Need::Member,
+            };
+            let delay = Duration::from_millis(query.wait.map_or(0, |wait| wait.at_most_ms.into()));
+            let latest = Instant::now() + within + delay;
+            let mut deadline = Instant::now() + within;
+            let cause = loop {
+                let route = match self.search.find(need, deadline).await {
+                    Ok(route) => route,
+                    Err(NoRoute::Late(cause)) => break cause,
+                    Err(revoked) => return Err(refused(&revoked.into())),
+                };
+                let sent = Instant::now();
+                let cause = match self.query_at(route, &query, deadline + delay).await {
+                    Attempt::Ended(read) => return read,
+                    Attempt::Retry(cause) => cause,
+                };
+                deadline = latest.min(deadline + sent.elapsed());
                 if !may_retry(deadline).await {
-                    let waited = within;
-                    let cause = cause.unwrap_or_else(|| "no address is given".into());
-                    return Err(ConnectError {
-                        waited,
-                        cause,
-                        is_revoked: false,
-                    });
+                    break cause;
                 }
-            }
+            };
+            Err(ReadError::NoLeader {
+                waited: within,
+                cause,
+            })
         }
         .boxed()
     }
 
-    /// Sends a query to the leader, or to any member if it may be stale.
-    fn query(&self, query: WireQuery, within: Duration) -> BoxFuture<'_, Result<Read<Bytes>, ReadError>> {
-        async move {
-            let deadline = Instant::now() + within;
-            let mut cause = String::from("no member is known");
-            loop {
-                if let Some(node) = self.leaders.pick() {
-                    let call = self
-                        .transport
-                        .call::<Query>(node, &query, CallCtx::until(deadline));
-                    let answer = match query.wait {
-                        Some(_) => unless_replaced(call, self.leaders.lost(node)).await,
-                        None => unless_replaced(call, self.leaders.replaced(node)).await,
-                    };
-                    match answer {
-                        Some(Ok(WireQueryResponse::Answer { applied_index, body })) => {
-                            return Ok(Read::new(body, applied_index));
-                        }
-                        Some(Ok(WireQueryResponse::Refused(refusal))) => {
-                            return Err(ReadError::Refused(refusal));
-                        }
-                        Some(Ok(WireQueryResponse::NotLeader { leader })) => {
-                            cause = not_leader(node, leader);
-                            self.leaders.hinted(node, leader).await;
-                        }
-                        Some(Ok(WireQueryResponse::Failed { cause: reason })) => {
-                            cause = reason;
-                            self.leaders.failed(node);
-                        }
-                        Some(Err(error @ CallError::Revoked { .. })) => {
-                            return Err(ReadError::Refused(Refusal::new(error.code(), error.to_string())));
-                        }
-                        Some(Err(error)) => {
-                            cause = error.to_string();
-                            self.leaders.failed(node);
-                        }
-                        None if query.wait.is_some() => {
-                            cause = format!("node {node} was lost before it answered");
-                            self.leaders.failed(node);
-                        }
-                        None => cause = leader_replaced(node),
-                    }
-                }
-                if !may_retry(deadline).await {
-                    return Err(ReadError::NoLeader {
-                        waited: within,
-                        cause,
-                    });
-                }
+    async fn query_at(
+        &self,
+        route: Route,
+        query: &WireQuery,
+        deadline: Instant,
+    ) -> Attempt<Result<Read<Bytes>, ReadError>> {
+        let (node, ctx) = (route.node, CallCtx::until(deadline));
+        let call = async {
+            if route.is_relayed() {
+                self.transport.call::<RelayQuery>(node, query, ctx).await
+            } else {
+                self.transport.call::<Query>(node, query, ctx).await
             }
-        }
-        .boxed()
+        };
+        let abandoned = async {
+            if query.wait.is_some() {
+                return self.search.lost(node).await;
+            }
+            self.search.replaced(route).await;
+            leader_replaced(node)
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = call => answer,
+            cause = abandoned => return Attempt::Retry(cause),
+        };
+        let cause = match answer {
+            Ok(WireQueryResponse::Answer { applied_index, body }) => {
+                return Attempt::Ended(Ok(Read::new(body, applied_index)));
+            }
+            Ok(WireQueryResponse::Refused(refusal)) => {
+                return Attempt::Ended(Err(ReadError::Refused(refusal)));
+            }
+            Ok(WireQueryResponse::NotLeader { leader }) => not_leader(node, leader),
+            Ok(WireQueryResponse::Failed { cause }) => format!("node {node}: {cause}"),
+            Err(error @ CallError::Revoked { .. }) => return Attempt::Ended(Err(refused(&error))),
+            Err(error) => {
+                self.search.call_failed(node, &error);
+                return Attempt::Retry(error.to_string());
+            }
+        };
+        self.search.failed(node, cause.clone());
+        Attempt::Retry(cause)
     }
+}
+
+fn refused(error: &CallError) -> ReadError {
+    ReadError::Refused(Refusal::new(error.code(), error.to_string()))
 }
 
 impl Proposer for Inner {
@@ -432,25 +435,30 @@ impl Proposer for Inner {
 
     fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a> {
         async move {
-            let Some(node) = self.leaders.pick() else {
-                return Ok(Attempt::without_leader());
+            let route = match self.search.find(Need::Leader, deadline).await {
+                Ok(route) => route,
+                Err(NoRoute::Late(cause)) => return Ok(Attempt::Retry(cause)),
+                Err(revoked) => return Ok(answered(0, proposals.len(), Err(revoked.into()))),
             };
-            match self.leaders.reach(node, deadline).await {
-                Ok(()) => {}
-                Err(error @ CallError::Revoked { .. }) => {
-                    return Ok(answered(node, proposals.len(), Err(error)));
-                }
-                Err(error) => return Ok(Attempt::Retry(error.to_string())),
-            }
-            let call = self.forwarder.forward(node, proposals, deadline);
-            let Some(responses) = unless_replaced(call, self.leaders.replaced(node)).await else {
+            let node = route.node;
+            let forwarder = if route.is_relayed() {
+                &self.relay
+            } else {
+                &self.forwarder
+            };
+            let call = forwarder.forward(node, proposals, deadline);
+            let Some(responses) = unless_replaced(call, self.search.replaced(route)).await else {
                 return Ok(replaced(node, proposals.len()));
             };
             match responses.as_deref() {
-                Ok([ProposeResponse::Done { .. }, ..]) => self.leaders.confirmed(node),
-                Ok([ProposeResponse::NotLeader { leader }, ..]) => self.leaders.hinted(node, *leader).await,
-                Ok([ProposeResponse::Stopped { .. }, ..]) | Err(_) => self.leaders.failed(node),
+                Ok([ProposeResponse::NotLeader { leader }, ..]) => {
+                    self.search.failed(node, not_leader(node, *leader))
+                }
+                Ok([ProposeResponse::Stopped { cause }, ..]) => {
+                    self.search.failed(node, format!("node {node}: {cause}"))
+                }
                 Ok(_) => {}
+                Err(error) => self.search.call_failed(node, error),
             }
             Ok(answered(node, proposals.len(), responses))
         }

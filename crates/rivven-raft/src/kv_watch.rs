@@ -10,7 +10,7 @@ use futures_util::Stream;
 use tokio::sync::watch;
 
 use crate::{
-    KeyRange, KvEntry, KvEvent, KvReadError, KvStore, RaftNode, Refusal, StateMachine,
+    KeyRange, KvEntry, KvEvent, KvReadError, KvStore, RaftNode, Refusal, StateMachine, node::cut_off::CutOff,
     state::applied::Shared, status::StatusSource,
 };
 
@@ -66,10 +66,12 @@ pub enum KvWatchError {
     /// The node has stopped. Continue on another node, from the revision after the last one received.
     #[error("the node has stopped; continue the watch on another node")]
     Stopped,
-    /// No node answered a client's watch in time. Call again to resume at the same position.
-    #[error("no node answered the watch: {cause}; call it again to resume")]
+    /// Changes may be committed that the watch does not receive: its node has had no quorum or has applied nothing for
+    /// about 6 s, or a client has found no node with a quorum in time. Call again to resume at the same position, or
+    /// continue on another node.
+    #[error("the watch receives no changes: {cause}; call it again to resume")]
     Lost {
-        /// Error of the last attempt.
+        /// State of the node, or of those that a client has asked.
         cause: String,
     },
     /// A client's watch was refused, usually because of the role in its certificate.
@@ -123,6 +125,7 @@ pub struct KvWatch<S> {
     shared: Weak<Shared>,
     source: Arc<StatusSource>,
     applied: watch::Receiver<Option<u64>>,
+    cut_off: CutOff,
     range: KeyRange,
     state: State,
     machine: PhantomData<fn() -> S>,
@@ -158,6 +161,7 @@ impl<S: StateMachine + AsRef<KvStore>> RaftNode<S> {
             shared: Arc::downgrade(&node.shared),
             source: Arc::clone(&node.source),
             applied: node.shared.watch_applied(),
+            cut_off: CutOff::new(),
             range,
             state: match from {
                 WatchFrom::Current => State::New,
@@ -185,7 +189,8 @@ impl<S: StateMachine + AsRef<KvStore>> KvWatch<S> {
     /// Cancel safety: no update is lost if the future is dropped.
     ///
     /// # Errors
-    /// The watch has ended. Further calls return the same error.
+    /// After [`KvWatchError::Lost`] the next call resumes the watch. Other errors end it, and further calls return them
+    /// again.
     pub async fn next(&mut self) -> Result<KvUpdate, KvWatchError> {
         loop {
             if self.source.stop_reason().is_some() {
@@ -236,6 +241,7 @@ impl<S: StateMachine + AsRef<KvStore>> KvWatch<S> {
                 biased;
                 () = self.source.until_stopped() => return Err(KvWatchError::Stopped),
                 changed = self.applied.changed() => changed.map_err(|_| KvWatchError::Stopped)?,
+                cause = self.cut_off.detect(&self.source) => return Err(KvWatchError::Lost { cause }),
             }
         }
     }

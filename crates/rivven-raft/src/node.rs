@@ -3,6 +3,7 @@
 pub(crate) mod append_order;
 pub(crate) mod client_load;
 mod clients;
+pub(crate) mod cut_off;
 pub(crate) mod divergence;
 pub(crate) mod features;
 pub(crate) mod leader_exit;

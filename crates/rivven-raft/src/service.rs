@@ -2,6 +2,7 @@
 
 mod client;
 mod reject;
+mod relay;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -26,7 +27,10 @@ use crate::{
     MemberError, MemberRefusal,
     consistency::Freshness,
     node::{Inner, leader_exit, quorum::QuorumAge, read_index::ReadIndexFailure, running},
-    service::reject::{malformed, own_vote, stopped},
+    service::{
+        client::Via,
+        reject::{malformed, own_vote, stopped},
+    },
     state::membership::{
         AskMembership, Exclusion, Joiner, RemovedNotice,
         wire::{WireAnswer, WireAsk},
@@ -35,7 +39,7 @@ use crate::{
         AppendEntries, DigestUpTo, Heartbeat, LeaseHeartbeat, Ping, ReadIndex, RequestPreVote, RequestVote,
         SupportedLevels, TransferLeader, TransferTo, WireAppend, WireAppendResponse, WireReadIndexResponse,
         WireTransfer, WireTransferResponse, WireTransferToResponse, WireVoteRequest, WireVoteResponse,
-        client::{HeldReply, Members, ProposeMany, Query},
+        client::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery},
     },
 };
 
@@ -51,11 +55,7 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
     route::<Heartbeat, _, _>(router, node, append_entries);
     route::<LeaseHeartbeat, _, _>(router, node, lease_heartbeat);
     route::<TransferLeader, _, _>(router, node, transfer_leader);
-    route::<ProposeMany, _, _>(router, node, client::propose_many);
-    route::<HeldReply, _, _>(router, node, client::held_reply);
     route::<ReadIndex, _, _>(router, node, read_index);
-    route::<Query, _, _>(router, node, client::query);
-    route::<Members, _, _>(router, node, client::members);
     route::<TransferTo, _, _>(router, node, transfer_to);
     route::<SupportedLevels, _, _>(
         router,
@@ -73,8 +73,27 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
     route::<AskMembership, _, _>(router, node, membership);
     route::<RemovedNotice, _, _>(router, node, removed);
     route::<Ping, _, _>(router, node, |_, _, ()| async { Ok(()) });
+    register_for_clients(router, node);
     snapshot::register(router, node);
     leader_exit::register(router, node);
+}
+
+fn register_for_clients(router: &Router, node: &Arc<Inner>) {
+    route::<ProposeMany, _, _>(router, node, |node, caller, proposals| {
+        client::propose_many(node, caller, proposals, Via::Leader)
+    });
+    route::<RelayProposals, _, _>(router, node, |node, caller, proposals| {
+        client::propose_many(node, caller, proposals, Via::Relay)
+    });
+    route::<Query, _, _>(router, node, |node, caller, query| {
+        client::query(node, caller, query, Via::Leader)
+    });
+    route::<RelayQuery, _, _>(router, node, |node, caller, query| {
+        client::query(node, caller, query, Via::Relay)
+    });
+    route::<CheckRelay, _, _>(router, node, relay::check);
+    route::<HeldReply, _, _>(router, node, client::held_reply);
+    route::<Members, _, _>(router, node, client::members);
 }
 
 fn route<M, F, Fut>(router: &Router, node: &Arc<Inner>, handler: F)

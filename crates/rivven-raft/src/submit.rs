@@ -92,12 +92,6 @@ pub(crate) enum Attempt<T = Vec<ProposeResult>> {
     Retry(String),
 }
 
-impl Attempt {
-    pub(crate) fn without_leader() -> Self {
-        Self::Retry("no leader is known".into())
-    }
-}
-
 /// An attempt in progress; `Err` if this side cannot send proposals.
 pub(crate) type Attempting<'a> = BoxFuture<'a, Result<Attempt, Down>>;
 
@@ -326,12 +320,7 @@ pub(crate) fn answered(
             return Attempt::Ended(vec![Err(ProposeError::Unknown { cause }); count]);
         }
     };
-    let none_done = responses.iter().all(|response| {
-        matches!(
-            response,
-            ProposeResponse::NotLeader { .. } | ProposeResponse::Stopped { .. }
-        )
-    });
+    let none_done = none_done(&responses);
     match responses.first() {
         Some(ProposeResponse::NotLeader { leader: hint }) if none_done => {
             Attempt::Retry(not_leader(leader, *hint))
@@ -344,6 +333,17 @@ pub(crate) fn answered(
                 .collect(),
         ),
     }
+}
+
+/// Whether no proposal has reached a leader, so that all are sent again.
+pub(crate) fn none_done(responses: &[ProposeResponse]) -> bool {
+    let mut responses = responses.iter();
+    responses.all(|response| {
+        matches!(
+            response,
+            ProposeResponse::NotLeader { .. } | ProposeResponse::Stopped { .. }
+        )
+    })
 }
 
 fn outcome(leader: NodeId, response: ProposeResponse) -> ProposeResult {

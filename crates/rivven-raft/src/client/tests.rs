@@ -1,11 +1,13 @@
 //! Tests of clients with real nodes over an in-memory network.
 
+mod sick;
 mod watch;
 
 use rivven_transport::{
     BootEpoch, ClusterId, InstanceId, LocalIdentity, MemoryNetwork, Router,
     identity::{Access, AccessRole, KeyGrant, Principal, Role},
 };
+use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::{
@@ -15,22 +17,27 @@ use crate::{
 
 type Node = RaftNode<KvStore>;
 
+/// Starts a node that belongs to no group yet.
+async fn start(network: &MemoryNetwork, node_id: NodeId) -> Node {
+    let router = Router::new();
+    let transport = network.join(identity(node_id), router.clone()).unwrap();
+    let config = RaftConfig {
+        node_id,
+        peers: vec![],
+        election_timeout_ms: 150..300,
+        heartbeat_interval_ms: 50,
+    };
+    let builder = RaftNode::builder(config)
+        .transport(transport, router)
+        .seed(node_id);
+    builder.state_machine(KvStore::new()).start().await.unwrap()
+}
+
 /// Starts three nodes on one network.
 async fn group(network: &MemoryNetwork) -> Vec<Node> {
     let mut nodes = Vec::new();
     for node_id in 1..=3 {
-        let router = Router::new();
-        let transport = network.join(identity(node_id), router.clone()).unwrap();
-        let config = RaftConfig {
-            node_id,
-            peers: vec![],
-            election_timeout_ms: 150..300,
-            heartbeat_interval_ms: 50,
-        };
-        let builder = RaftNode::builder(config)
-            .transport(transport, router)
-            .seed(node_id);
-        nodes.push(builder.state_machine(KvStore::new()).start().await.unwrap());
+        nodes.push(start(network, node_id).await);
     }
     nodes[0].initialize(members()).await.unwrap();
     for node in &nodes {

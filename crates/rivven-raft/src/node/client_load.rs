@@ -62,8 +62,8 @@ impl Load {
         self.proposals == 0 && self.watches == 0 && self.served_at <= now
     }
 
-    /// Time until requests of this cost have their turn (generic cell rate algorithm). `None`, without any change, if that
-    /// is after `deadline`.
+    /// Time until requests of this cost have their turn (generic cell rate algorithm). `None`, without any change, if they
+    /// would have to wait until after `deadline`.
     fn take_turn(
         &mut self,
         cost: usize,
@@ -71,15 +71,19 @@ impl Load {
         now: Instant,
         deadline: Instant,
     ) -> Option<Duration> {
-        let cost = u32::try_from(cost).unwrap_or(u32::MAX);
-        let served_at = self.served_at.max(now) + BURST / per_second.max(1) * cost;
+        let served_at = self.served_at.max(now) + time_of(cost, per_second);
         let wait = served_at.saturating_duration_since(now + BURST);
-        if now + wait > deadline {
+        if !wait.is_zero() && now + wait > deadline {
             return None;
         }
         self.served_at = served_at;
         Some(wait)
     }
+}
+
+/// Time that requests of this cost take at a rate.
+fn time_of(cost: usize, per_second: u32) -> Duration {
+    BURST / per_second.max(1) * u32::try_from(cost).unwrap_or(u32::MAX)
 }
 
 /// Proposals or a watch of a client, counted until this is dropped.
@@ -91,6 +95,17 @@ pub(crate) struct InFlight<'a> {
     bytes: usize,
     watches: usize,
     in_raft: Option<OwnedSemaphorePermit>,
+    /// Time that the proposals have taken of the client's rate.
+    charged: Duration,
+}
+
+impl InFlight<'_> {
+    /// Ends proposals that have reached no leader. They cost nothing, or their repetitions would use up the client's rate.
+    pub(crate) fn refund(self) {
+        if let Some(load) = self.loads.lock().get_mut(&self.client) {
+            load.served_at = load.served_at.checked_sub(self.charged).unwrap_or(load.served_at);
+        }
+    }
 }
 
 impl Drop for InFlight<'_> {
@@ -134,6 +149,7 @@ impl ClientLoads {
         })?;
         let cost = count + bytes / BYTES_PER_REQUEST;
         self.pace(client, cost, per_second, deadline).await?;
+        in_flight.charged = time_of(cost, per_second);
         let permits = Arc::clone(&load_of(&mut self.lock(), client, Instant::now()).in_raft);
         let cost = u32::try_from(cost).unwrap_or(IN_RAFT).min(IN_RAFT);
         let permit = timeout_at(deadline, permits.acquire_many_owned(cost)).await;
@@ -239,6 +255,7 @@ impl ClientLoads {
             bytes,
             watches,
             in_raft: None,
+            charged: Duration::ZERO,
         })
     }
 
@@ -285,6 +302,12 @@ mod tests {
             load.take_turn(1, 100, now + ms(2_000), late),
             Some(ms(10)),
             "the refused ones cost nothing"
+        );
+        let over_deadline = load.take_turn(1, 100, late, now);
+        assert_eq!(
+            over_deadline,
+            Some(ms(0)),
+            "a request that need not wait is within the rate"
         );
     }
 

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 use crate::{
     RaftNode, Refusal, StateMachine,
     client_command::CLIENT_COMMANDS_LEVEL,
-    node::{Inner, client_load::InFlight},
+    node::{Inner, client_load::InFlight, cut_off::without_leader},
+    wire::ProposeResponse,
 };
 
 impl Inner {
@@ -16,12 +17,12 @@ impl Inner {
     /// at its rate. `None` if the request comes from a member.
     ///
     /// # Errors
-    /// The client exceeds its quota.
+    /// Response to each of the proposals: the client exceeds its quota, or they pile up because there is no quorum.
     pub(crate) async fn admit_proposals(
         &self,
         (count, bytes): (usize, usize),
         deadline: Instant,
-    ) -> Result<Option<InFlight<'_>>, Refusal> {
+    ) -> Result<Option<InFlight<'_>>, ProposeResponse> {
         let Some(client) = Principal::current() else {
             return Ok(None);
         };
@@ -29,7 +30,22 @@ impl Inner {
         let proposals = self
             .client_loads
             .propose(&client.name, (count, bytes), per_second, deadline);
-        proposals.await.map(Some)
+        proposals
+            .await
+            .map(Some)
+            .map_err(|refusal| match self.no_quorum() {
+                Some(cause) => ProposeResponse::Stopped { cause },
+                None => ProposeResponse::Refused(refusal),
+            })
+    }
+
+    /// Reason why this node has no leader with a quorum, if that is more than an election.
+    pub(crate) fn no_quorum(&self) -> Option<String> {
+        if matches!(self.source.confirmed_leader(), Ok(Some(_))) {
+            return None;
+        }
+        let cause = without_leader(&self.source.status())?;
+        Some(format!("node {} {cause}", self.node_id))
     }
 
     /// Waits until a read of the client whose request the current task handles has its turn at the client's rate. Reads of

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
 use openraft::errors::ClientWriteError;
-use rivven_transport::identity::Principal;
+use rivven_transport::{CallError, identity::Principal};
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     FinalizeError, ProposeError, ProposeOptions, RaftNode, Refusal, StateMachine,
     client_command::{CLIENT_COMMANDS_LEVEL, Sender},
+    error::leader_replaced,
     node::{
         Inner,
         features::{MemberLevels, check_members},
@@ -20,7 +21,7 @@ use crate::{
     state::{erased::Needs, system::SystemCommand},
     submit::{
         Attempt, Attempting, ProposalLimits, Proposer, SUPERSEDED_GRACE, answered, proposal::Proposal,
-        propose, propose_many, replaced, unless_replaced,
+        propose, propose_many, unless_replaced,
     },
     types::LogCommand,
     wire::ProposeResponse,
@@ -90,27 +91,24 @@ impl Proposer for Inner {
     fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a> {
         async move {
             let Some(leader) = self.leader()? else {
-                return Ok(Attempt::without_leader());
-            };
-            let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
-            let _load = match self.admit_proposals((proposals.len(), bytes), deadline).await {
-                Ok(load) => load,
-                Err(refusal) => {
-                    let refused = Err(ProposeError::Refused(refusal));
-                    return Ok(Attempt::Ended(vec![refused; proposals.len()]));
-                }
-            };
-            if leader == self.node_id {
-                let responses = self.propose_here(proposals, deadline).await;
-                return Ok(answered(leader, proposals.len(), Ok(responses)));
-            }
-            if let Err(cause) = self.reach(leader).await {
+                let cause = self.no_quorum().unwrap_or_else(|| "no leader is known".into());
                 return Ok(Attempt::Retry(cause));
-            }
-            let call = self.forwarder.forward(leader, proposals, deadline);
-            Ok(match unless_replaced(call, self.replaced(leader)).await {
-                Some(responses) => answered(leader, proposals.len(), responses),
-                None => replaced(leader, proposals.len()),
+            };
+            let count = proposals.len();
+            let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
+            let load = match self.admit_proposals((count, bytes), deadline).await {
+                Ok(load) => load,
+                Err(response) => return Ok(answered(leader, count, Ok(vec![response; count]))),
+            };
+            let responses = self.propose_at(leader, proposals, deadline).await;
+            Ok(match answered(leader, count, responses) {
+                Attempt::Retry(cause) => {
+                    if let Some(load) = load {
+                        load.refund();
+                    }
+                    Attempt::Retry(self.no_quorum().unwrap_or(cause))
+                }
+                ended => ended,
             })
         }
         .boxed()
@@ -118,6 +116,24 @@ impl Proposer for Inner {
 }
 
 impl Inner {
+    /// Has `leader` propose commands, which may be this node. Returns the response to each.
+    pub(crate) async fn propose_at(
+        &self,
+        leader: NodeId,
+        proposals: &[Proposal],
+        deadline: Instant,
+    ) -> Result<Vec<ProposeResponse>, CallError> {
+        if leader == self.node_id {
+            return Ok(self.propose_here(proposals, deadline).await);
+        }
+        if let Err(cause) = self.reach(leader).await {
+            return Ok(vec![ProposeResponse::Stopped { cause }; proposals.len()]);
+        }
+        let call = self.forwarder.forward(leader, proposals, deadline);
+        let responses = unless_replaced(call, self.replaced(leader)).await;
+        responses.unwrap_or_else(|| Ok(vec![unknown(leader_replaced(leader)); proposals.len()]))
+    }
+
     /// Completes when an answer of `leader` is no longer worth waiting for: [`SUPERSEDED_GRACE`] and some round trips
     /// after its replacement. A replaced leader may still answer, because it can lose leadership without losing its
     /// connection.

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use rivven_transport::{
     Caller, Rejection,
     identity::{Principal, Role},
@@ -13,15 +14,18 @@ use crate::{
     Consistency, ReadError, Refusal,
     client_command::ClientCommand,
     machine::not_allowed,
-    node::Inner,
+    node::{Inner, cut_off::without_leader},
     observer::Observer,
     scope::entropy,
-    service::reject::{malformed, stopped},
+    service::{
+        reject::{malformed, stopped},
+        relay,
+    },
     state::{
         erased::{MachineType, Needs},
         system::{SessionTag, SystemCommand},
     },
-    submit::{Proposer, proposal::Proposal},
+    submit::{Proposer, none_done, proposal::Proposal},
     types::{NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
     wire::{
         ProposeResponse, WireProposal,
@@ -31,12 +35,22 @@ use crate::{
     },
 };
 
-/// Proposes commands of other nodes and of clients if this node leads. Returns a response for each. The limits are
-/// checked here too, because the sender may run another release.
+/// Part that the caller expects of this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Via {
+    /// The node answers only if it leads.
+    Leader,
+    /// The node passes on what needs the leader.
+    Relay,
+}
+
+/// Proposes commands of other nodes and of clients. Returns a response for each. The limits are checked here too, because
+/// the sender may run another release.
 pub(super) async fn propose_many(
     node: Arc<Inner>,
     caller: Caller,
     proposals: Vec<WireProposal>,
+    via: Via,
 ) -> Result<Vec<ProposeResponse>, Rejection> {
     if proposals.len() > MAX_BATCH {
         return Err(malformed(format!(
@@ -46,10 +60,17 @@ pub(super) async fn propose_many(
     }
     let observer = Observer::of(node.driver.observer.get(), caller.role);
     let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
-    let load = (proposals.len(), bytes);
-    let _load = match node.admit_proposals(load, caller.deadline).await {
+    if via == Via::Relay
+        && let Err(response) = relay::learn_level(&node, caller.deadline).await
+    {
+        return Ok(vec![response; proposals.len()]);
+    }
+    let load = match node
+        .admit_proposals((proposals.len(), bytes), caller.deadline)
+        .await
+    {
         Ok(load) => load,
-        Err(refusal) => return Ok(vec![ProposeResponse::Refused(refusal); proposals.len()]),
+        Err(response) => return Ok(vec![response; proposals.len()]),
     };
     let Some(_admitted) = node.proposal_limits.admit(proposals.len(), bytes) else {
         return Ok(vec![ProposeResponse::Overloaded; proposals.len()]);
@@ -57,11 +78,41 @@ pub(super) async fn propose_many(
     let unanswered = observer
         .as_ref()
         .and_then(|observer| observer.remember(&proposals));
+    let (accepted, refused) = check_all(&node, caller.role, proposals, observer.as_ref());
+    let responses = match via {
+        Via::Leader => node.propose_here(&accepted, caller.deadline).await,
+        Via::Relay => relay::propose(&node, &accepted, caller.deadline).boxed().await,
+    };
+    let mut room = ANSWER_BYTES;
+    let mut responses = responses
+        .into_iter()
+        .map(|response| fit(&node, &mut room, response));
+    // There is a response for each accepted proposal.
+    let all = refused
+        .into_iter()
+        .filter_map(|refused| refused.or_else(|| responses.next()));
+    let all: Vec<_> = all.collect();
+    if let Some(load) = load.filter(|_| none_done(&all)) {
+        load.refund();
+    }
+    if let Some(unanswered) = unanswered {
+        unanswered.answered(&all);
+    }
+    Ok(all)
+}
+
+/// Returns the allowed proposals, with the name of their client, and for each proposal its refusal if it has one.
+fn check_all(
+    node: &Inner,
+    role: Option<Role>,
+    proposals: Vec<WireProposal>,
+    observer: Option<&Observer>,
+) -> (Vec<Proposal>, Vec<Option<ProposeResponse>>) {
     let mut accepted = Vec::with_capacity(proposals.len());
     let mut refused = Vec::with_capacity(proposals.len());
     let client = node.client();
     for proposal in proposals {
-        match check(node.shared.machine_type(), caller.role, &proposal) {
+        match check(node.shared.machine_type(), role, &proposal) {
             Ok(needs) => {
                 refused.push(None);
                 let proposal = Proposal {
@@ -75,27 +126,14 @@ pub(super) async fn propose_many(
                 });
             }
             Err(refusal) => {
-                if let Some(observer) = &observer {
+                if let Some(observer) = observer {
                     observer.refused(&proposal, &refusal);
                 }
                 refused.push(Some(ProposeResponse::Refused(refusal)));
             }
         }
     }
-    let responses = node.propose_here(&accepted, caller.deadline).await;
-    let mut room = ANSWER_BYTES;
-    let mut responses = responses
-        .into_iter()
-        .map(|response| fit(&node, &mut room, response));
-    // There is a response for each accepted proposal.
-    let all = refused
-        .into_iter()
-        .filter_map(|refused| refused.or_else(|| responses.next()));
-    let all: Vec<_> = all.collect();
-    if let Some(unanswered) = unanswered {
-        unanswered.answered(&all);
-    }
-    Ok(all)
+    (accepted, refused)
 }
 
 /// Caches a reply that does not fit into the message, until the caller fetches it.
@@ -158,11 +196,12 @@ fn check(machine_type: MachineType, role: Option<Role>, proposal: &WireProposal)
     )
 }
 
-/// Answers a read of an external client. Only the leader answers reads that must not be stale.
+/// Answers a read of an external client. Only the leader or a relay answers reads that must not be stale.
 pub(super) async fn query(
     node: Arc<Inner>,
     caller: Caller,
     query: WireQuery,
+    via: Via,
 ) -> Result<WireQueryResponse, Rejection> {
     let Some(role) = caller.role else {
         return Ok(WireQueryResponse::Refused(not_allowed(None)));
@@ -171,7 +210,10 @@ pub(super) async fn query(
     let keys = sender.as_ref().and_then(|sender| sender.access.keys());
     let observer = Observer::of(node.driver.observer.get(), caller.role);
     let leader = node.leader().ok().flatten();
-    if query.consistency != Consistency::Stale && leader != Some(node.node_id) {
+    let needs_leader = via == Via::Leader && query.consistency != Consistency::Stale;
+    // A node with an empty disk would answer that nothing exists.
+    let is_empty = leader.is_none() && node.source.addresses().is_empty();
+    if is_empty || (needs_leader && leader != Some(node.node_id)) {
         return Ok(WireQueryResponse::NotLeader { leader });
     }
     let (limits, loads) = (
@@ -196,7 +238,12 @@ pub(super) async fn query(
         },
         None => node,
     };
-    let within = caller.deadline.saturating_duration_since(Instant::now());
+    let left = caller.deadline.saturating_duration_since(Instant::now());
+    let within = if via == Via::Relay {
+        left.min(relay::READ_TIMEOUT)
+    } else {
+        left
+    };
     let read = node
         .read_erased(query.consistency, within, |machine| {
             machine.query(role, keys, &query.body)
@@ -248,8 +295,10 @@ async fn applied_beyond(node: Arc<Inner>, wait: WireWait) -> Option<Arc<Inner>> 
 
 /// Returns the members and the leader that this node knows.
 pub(super) async fn members(node: Arc<Inner>, _caller: Caller, (): ()) -> Result<WireMembers, Rejection> {
+    let leader = node.source.confirmed_leader().ok().flatten();
     Ok(WireMembers {
-        leader: node.source.confirmed_leader().ok().flatten(),
+        leader,
         nodes: node.source.addresses(),
+        cause: leader.is_none().then(|| without_leader(&node.status())).flatten(),
     })
 }

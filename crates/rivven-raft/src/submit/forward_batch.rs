@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use rivven_transport::{CallCtx, CallError, TaskGroup, TraceContext, Transport};
+use rivven_transport::{CallCtx, CallError, PeerStatus, TaskGroup, TraceContext, Transport};
 use rivven_types::NodeId;
 use tokio::{
     sync::oneshot,
@@ -17,7 +17,7 @@ use crate::{
     submit::proposal::Proposal,
     wire::{
         ProposeResponse, WireProposal,
-        client::{BATCH_BYTES, HeldReply, MAX_BATCH, PROPOSAL_OVERHEAD_BYTES, ProposeMany},
+        client::{BATCH_BYTES, HeldReply, MAX_BATCH, PROPOSAL_OVERHEAD_BYTES, ProposeMany, RelayProposals},
     },
 };
 
@@ -46,6 +46,8 @@ pub(crate) struct BatchForwarder {
     transport: Transport,
     group: TaskGroup,
     queues: Mutex<BTreeMap<NodeId, PeerQueue>>,
+    /// Whether the receivers are followers, which pass the proposals on.
+    is_relayed: bool,
 }
 
 /// Proposals waiting for one node.
@@ -130,7 +132,14 @@ impl BatchForwarder {
             transport,
             group,
             queues: Mutex::default(),
+            is_relayed: false,
         }
+    }
+
+    /// Forwarder of a client that cannot reach the leader.
+    pub(crate) const fn through_followers(mut self) -> Self {
+        self.is_relayed = true;
+        self
     }
 
     /// Forwards proposals to node `to` and returns the response to each. A single proposal shares a message with those
@@ -267,7 +276,16 @@ impl BatchForwarder {
         proposals: Vec<WireProposal>,
         ctx: CallCtx,
     ) -> Result<Vec<ProposeResponse>, CallError> {
-        let responses = self.transport.call::<ProposeMany>(to, &proposals, ctx).await?;
+        // Proposals that have waited behind a message whose connection failed are free to take another way.
+        if self.transport.status(to) == PeerStatus::Down {
+            let cause = "the connection was lost".into();
+            return Err(CallError::Unreachable { node: to, cause });
+        }
+        let responses = if self.is_relayed {
+            self.transport.call::<RelayProposals>(to, &proposals, ctx).await?
+        } else {
+            self.transport.call::<ProposeMany>(to, &proposals, ctx).await?
+        };
         if responses.len() == proposals.len() {
             return Ok(responses);
         }

@@ -8,7 +8,7 @@ use rivven_transport::{
     methods,
 };
 use rivven_types::{NodeId, PeerAddr};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{MAX_COMMAND_MESSAGE_BYTES, MAX_SMALL_BYTES, ProposeResponse, WireProposal};
 use crate::{Consistency, Refusal};
@@ -32,6 +32,9 @@ const MAX_QUERY_BYTES: usize = MAX_COMMAND_MESSAGE_BYTES;
 /// Roles that may call these methods: nodes, operators and clients.
 const USERS: Roles = Roles::of(&[Role::Node, Role::Operator, Role::Client]);
 
+/// Roles whose requests a follower relays. Nodes are not among them, so no request is relayed twice.
+const OUTSIDERS: Roles = Roles::of(&[Role::Operator, Role::Client]);
+
 methods! {
     /// Proposals for the leader, in the order in which to append them to its log. Returns a response for each.
     pub(crate) ProposeMany = 0x0115, "raft.propose-many", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, USERS;
@@ -41,6 +44,12 @@ methods! {
     pub(crate) Query = 0x0117, "raft.query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, USERS;
     /// Members and leader of the group.
     pub(crate) Members = 0x0118, "raft.members", Client, 64 => MAX_SMALL_BYTES, () => WireMembers, USERS;
+    /// Proof that a follower can relay: returns the leader, once that has confirmed a linearizable read of the follower.
+    pub(crate) CheckRelay = 0x011a, "raft.check-relay", Client, 64 => 64, () => NodeId, OUTSIDERS;
+    /// [`ProposeMany`] for a follower, which passes the proposals on to the leader.
+    pub(crate) RelayProposals = 0x011b, "raft.relay-proposals", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, OUTSIDERS;
+    /// [`Query`] that a follower answers at every consistency, with the read index of the leader.
+    pub(crate) RelayQuery = 0x011c, "raft.relay-query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, OUTSIDERS;
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -75,4 +84,32 @@ pub(crate) enum WireQueryResponse {
 pub(crate) struct WireMembers {
     pub(crate) leader: Option<NodeId>,
     pub(crate) nodes: BTreeMap<NodeId, PeerAddr>,
+    /// Reason why there is no leader, as the rest of a sentence about the node. Earlier releases neither write nor read it.
+    #[serde(deserialize_with = "appended")]
+    pub(crate) cause: Option<String>,
+}
+
+/// Reads a field that the message may end before.
+fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::deserialize(deserializer).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The bytes are part of the wire format, see `docs/formats/raft.md`.
+    #[test]
+    fn the_cause_follows_the_members_and_may_be_missing() {
+        let members = WireMembers {
+            leader: None,
+            nodes: BTreeMap::new(),
+            cause: Some("why".into()),
+        };
+        let bytes = postcard::to_allocvec(&members).unwrap();
+        assert_eq!(bytes, b"\0\0\x01\x03why");
+        let cause = |bytes| postcard::from_bytes::<WireMembers>(bytes).unwrap().cause;
+        assert_eq!((cause(&bytes), cause(b"\x01\x02\0")), (members.cause, None));
+        postcard::from_bytes::<(Option<NodeId>, BTreeMap<NodeId, PeerAddr>)>(&bytes).unwrap();
+    }
 }

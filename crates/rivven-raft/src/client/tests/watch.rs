@@ -70,7 +70,7 @@ async fn a_change_arrives_at_once_and_silence_costs_a_question_a_second() {
         frames() - before
     };
     let before = frames();
-    let waited = tokio::time::timeout(Duration::from_secs(15), watch.next()).await;
+    let waited = timeout(Duration::from_secs(15), watch.next()).await;
     assert!(waited.is_err(), "nothing changed");
     // One check per second and a few requests for changes, each with an answer.
     let asked = (frames() - before).saturating_sub(quiet);

@@ -1,0 +1,70 @@
+//! Tests of the choice of nodes and questions.
+
+use super::*;
+
+const fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+fn addr(node: NodeId) -> PeerAddr {
+    format!("node{node}:9093").parse().unwrap()
+}
+
+fn nodes(count: NodeId) -> BTreeMap<NodeId, PeerAddr> {
+    (1..=count).map(|node| (node, addr(node))).collect()
+}
+
+fn names(leader: Option<NodeId>, count: NodeId) -> WireMembers {
+    let (nodes, cause) = (nodes(count), None);
+    WireMembers { leader, nodes, cause }
+}
+
+#[test]
+fn a_large_cluster_is_known_whole_and_asked_in_part() {
+    let (mut routes, now) = (Routes::new(&[]), Instant::now());
+    assert_eq!(routes.learn(nodes(300), true).len(), 300);
+    assert!(routes.knows(300));
+    let first: Vec<_> = (1..=8).map(Question::Leader).collect();
+    assert_eq!(routes.questions(now), first);
+    routes.answered(2, names(Some(250), 300), ms(0), now);
+    assert_eq!(routes.questions(now), [Question::Leader(250)]);
+    // Silent members make room for others, and the follower of a silent leader is asked to relay.
+    let later = routes.questions(now + PATIENCE);
+    assert!(
+        later.contains(&Question::Relay(2)) && later.contains(&Question::Leader(9)),
+        "{later:?}"
+    );
+    routes.answered(250, names(Some(250), 260), ms(0), now + PATIENCE);
+    assert_eq!(routes.route(), Some(Route::to(250)));
+    assert!(!routes.knows(300), "the leader knows who was removed");
+}
+
+#[test]
+fn a_name_whose_first_node_is_of_no_use_is_asked_at_all_its_addresses() {
+    let (mut routes, now) = (Routes::new(&[addr(1)]), Instant::now());
+    let seed = |all| Question::Seed { addr: addr(1), all };
+    assert_eq!(routes.questions(now), [seed(false)]);
+    routes.seed_answered(&addr(1), &Ok(vec![1]), now);
+    assert_eq!(routes.questions(now), [Question::Leader(1)]);
+    routes.answered(1, names(None, 0), ms(0), now);
+    assert!(routes.questions(now + PATIENCE).contains(&seed(true)));
+    assert_eq!(routes.pick(Need::Member, now + PATIENCE), None, "it has no state");
+}
+
+#[test]
+fn a_member_without_a_leader_serves_stale_reads_and_no_watch() {
+    let (mut routes, now) = (Routes::new(&[]), Instant::now());
+    routes.learn(nodes(3), true);
+    routes.questions(now);
+    routes.answered(1, names(None, 3), ms(0), now);
+    let picked = |routes: &Routes, at| {
+        [Need::Leader, Need::Changes, Need::Member].map(|need| routes.pick(need, at).map(|route| route.node))
+    };
+    assert_eq!(picked(&routes, now), [None; 3], "the leader may still answer");
+    assert_eq!(picked(&routes, now + PATIENCE), [None; 3], "so may a follower");
+    assert_eq!(picked(&routes, now + 2 * PATIENCE), [None, None, Some(1)]);
+    routes.answered(3, names(Some(2), 3), ms(0), now);
+    assert_eq!(picked(&routes, now + PATIENCE), [None, Some(3), Some(3)]);
+    let causes = "node 1 knows no leader, node 2 does not answer, node 3 follows node 2";
+    assert_eq!(routes.explain(), causes);
+}
