@@ -157,7 +157,9 @@ impl ClusterState {
                     command,
                     PartitionCommand::Configure { .. } | PartitionCommand::ConfigureQuotas { .. }
                 );
-                let response = self.partitions.apply(ctx.log_index, command);
+                let response = self
+                    .partitions
+                    .apply_at_level(ctx.rivven_level, ctx.log_index, command);
                 if changes_quotas {
                     self.quotas = self.partitions.map().effective().quotas();
                 }

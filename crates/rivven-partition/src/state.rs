@@ -2,6 +2,7 @@
 
 mod change;
 mod check;
+mod first_epoch;
 mod level2;
 mod nodes;
 mod rebalance;
