@@ -1,5 +1,6 @@
 //! [`Client`]: access to a cluster for programs that are not members.
 
+mod call_leader;
 mod topics;
 
 use std::{
@@ -23,7 +24,9 @@ use tokio::runtime::Handle;
 use self::topics::Topics;
 pub(crate) use self::topics::serve;
 pub use self::topics::{LeaderWatch, TopicLeaders};
-use crate::{Election, Kv, LeaderError, Lock, PartitionLeader, config::dev_addresses, state::ClusterState};
+use crate::{
+    Election, Kv, LeaderError, Lock, PartitionLeader, TopicId, config::dev_addresses, state::ClusterState,
+};
 
 /// Default timeout of a call.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,7 +41,8 @@ pub struct ClientConfig {
     /// Directory with `ca.pem`, `node.pem` and `node.key`; the certificate has the role `client` or `operator` and
     /// comes from `rivven-node cert issue --client NAME`. Replaced files are reloaded within ten seconds.
     pub tls_dir: PathBuf,
-    /// QUIC addresses of some nodes. The client learns the others from them.
+    /// QUIC addresses of some nodes. The client learns the others from them, and returns to these if no node that it
+    /// knows is of use.
     pub nodes: Vec<PeerAddr>,
     /// Template of the URI in certificates: `cluster.tls.name_template` of the nodes. Default
     /// `rivven://{cluster}/{role}/{id}`.
@@ -197,7 +201,8 @@ impl ClientError {
 /// Client of a cluster, for programs that are not members.
 ///
 /// Speaks QUIC with mutual TLS to the nodes, follows the leader when it changes, and retries calls that certainly had
-/// no effect. Outcomes are the same as those of a [`Cluster`](crate::Cluster).
+/// no effect. Passes over nodes that are empty, removed, hung or cut off, and goes through a follower while it cannot reach
+/// the leader. Outcomes are the same as those of a [`Cluster`](crate::Cluster).
 ///
 /// Clones share their connections. Dropping the last clone closes them; calls in flight, including those of its [`Kv`],
 /// then have an unknown outcome.
@@ -294,13 +299,28 @@ impl Client {
     /// Leader of a partition. Asks a node at the first call for a topic; from then on the client follows the topic, and
     /// answers at once.
     ///
-    /// The leader may have changed a moment ago. If it refuses a request, wait for the next one with
-    /// [`Self::watch_assignments`], which also has the application endpoints.
+    /// The leader may have changed a moment ago. [`Self::call_leader`] handles that. For a protocol of your own, wait for the
+    /// next leader with [`Self::watch_assignments`], which also has the application endpoints.
     ///
     /// # Errors
     /// The topic or partition does not exist or has no leader, or no node answered.
     pub async fn leader_of(&self, topic: &str, partition: u32) -> Result<PartitionLeader, LeaderError> {
         self.watch_assignments(topic).await?.current().leader(partition)
+    }
+
+    /// Id of a topic, by which a [`DataPlane`](crate::DataPlane) knows it. A topic that is deleted and created again has a new
+    /// one. Follows the topic like [`Self::leader_of`].
+    ///
+    /// # Errors
+    /// The topic does not exist, or no node answered that tells its id.
+    pub async fn topic_id(&self, topic: &str) -> Result<TopicId, LeaderError> {
+        let leaders = self.watch_assignments(topic).await?.current();
+        if let Err(unknown @ LeaderError::UnknownTopic { .. }) = leaders.leader(0) {
+            return Err(unknown);
+        }
+        leaders.id().ok_or_else(|| LeaderError::NoAnswer {
+            cause: "the asked node runs an earlier release, which does not tell the ids of topics; upgrade the nodes".into(),
+        })
     }
 
     /// Watches the leaders of a topic's partitions.
@@ -314,7 +334,8 @@ impl Client {
             .await
     }
 
-    /// Calls method `M` of node `to`, if the method allows the role of this client.
+    /// Calls method `M` of node `to`, if the method allows the role of this client. Asks the cluster for the address of a
+    /// node that was added or has moved.
     ///
     /// # Errors
     /// [`CallError`]; its [`outcome`](CallError::outcome) says whether the node may have acted.
@@ -324,6 +345,7 @@ impl Client {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
+        self.raft.reach(to, ctx).await?;
         self.endpoint.0.call::<M>(to, request, ctx).await
     }
 

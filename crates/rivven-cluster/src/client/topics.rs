@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
-use rivven_partition::{LeaderEpoch, PartitionMap};
+use rivven_partition::{LeaderEpoch, PartitionMap, TopicId};
 use rivven_raft::Client;
 use rivven_transport::{CallError, Router, TaskGroup, identity::Roles, methods};
 use rivven_types::{NodeId, PeerAddr};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     time::{sleep, timeout},
 };
 
@@ -48,6 +48,14 @@ pub struct TopicLeaders {
     partitions: Option<Vec<(Option<NodeId>, LeaderEpoch)>>,
     /// Endpoints of the leaders.
     endpoints: BTreeMap<NodeId, BTreeMap<String, PeerAddr>>,
+    /// Earlier releases neither write nor read it.
+    #[serde(default, deserialize_with = "appended")]
+    id: Option<TopicId>,
+}
+
+/// Reads a field that the message may end before.
+fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<TopicId>, D::Error> {
+    Ok(Option::deserialize(deserializer).unwrap_or_default())
 }
 
 impl TopicLeaders {
@@ -65,6 +73,7 @@ impl TopicLeaders {
             endpoints: endpoints.collect(),
             generation: map.generation(),
             partitions: leaders,
+            id: map.topic(&topic).map(|topic| topic.get().id),
             topic,
         }
     }
@@ -96,6 +105,13 @@ impl TopicLeaders {
                 partitions: u32::try_from(partitions.len()).unwrap_or(u32::MAX),
             }),
         }
+    }
+
+    /// Id of the topic, which differs after the topic was deleted and created again. `None` if the topic does not exist, or
+    /// the node that answered runs an earlier release.
+    #[must_use]
+    pub const fn id(&self) -> Option<TopicId> {
+        self.id
     }
 
     /// Number of partitions; 0 if the topic does not exist.
@@ -164,13 +180,29 @@ impl LeaderWatch {
         self.0.changed().await.ok()?;
         Some(Arc::clone(&self.0.borrow_and_update()))
     }
+
+    /// Completes when the leader of `partition` is no longer `known`.
+    pub(super) async fn until_other(&self, partition: u32, known: &Result<PartitionLeader, LeaderError>) {
+        let mut leaders = self.0.clone();
+        // The client that waits here keeps the sender running.
+        let _ = leaders.wait_for(|now| now.leader(partition) != *known).await;
+    }
 }
 
 /// Topics that a client follows. Dropping it ends their tasks.
 #[derive(Debug)]
 pub(super) struct Topics {
     tasks: TaskGroup,
-    watches: Mutex<BTreeMap<String, LeaderWatch>>,
+    watches: Mutex<BTreeMap<String, Followed>>,
+}
+
+/// Topic that a task follows while it has a watch.
+#[derive(Debug)]
+struct Followed {
+    watch: LeaderWatch,
+    leaders: watch::Sender<Arc<TopicLeaders>>,
+    /// Makes the task ask at once, instead of waiting for the answer to its last call.
+    recheck: Arc<Notify>,
 }
 
 impl Drop for Topics {
@@ -194,31 +226,70 @@ impl Topics {
         topic: &str,
         within: Duration,
     ) -> Result<LeaderWatch, LeaderError> {
-        let known = lock(&self.watches).get(topic).cloned();
-        if let Some(known) = known {
-            return Ok(known);
+        let known = lock(&self.watches)
+            .get(topic)
+            .map(|followed| followed.watch.clone());
+        // A topic that was deleted may exist again.
+        match known.filter(|known| known.current().partitions.is_some()) {
+            Some(known) => Ok(known),
+            None => self.ask(client, topic, within).await,
         }
+    }
+
+    /// Watch of a topic, with the answer that a node gives now.
+    pub(super) async fn ask(
+        &self,
+        client: &Client<ClusterState>,
+        topic: &str,
+        within: Duration,
+    ) -> Result<LeaderWatch, LeaderError> {
         let request = (topic.to_owned(), None);
-        let first = client.call_any::<AskLeaders>(&request, within).await;
-        let first = first.map_err(|error| no_answer(&error))?;
-        // Nothing tells the client when a topic is created, so it asks again.
-        first
-            .partitions
-            .as_ref()
-            .ok_or_else(|| LeaderError::UnknownTopic {
-                topic: topic.to_owned(),
-            })?;
-        let (sender, receiver) = watch::channel(Arc::new(first));
+        let answer = client.call_any::<AskLeaders>(&request, within).await;
+        let answer = answer.map_err(|error| no_answer(&error))?;
         let mut watches = lock(&self.watches);
+        if let Some(followed) = watches.get(topic) {
+            update(&followed.leaders, answer);
+            return Ok(followed.watch.clone());
+        }
+        // Nothing tells the client when a topic is created, so it asks again.
+        if answer.partitions.is_none() {
+            let topic = topic.to_owned();
+            return Err(LeaderError::UnknownTopic { topic });
+        }
         if watches.len() >= MAX_TOPICS {
             watches.pop_first();
         }
-        let watch = watches.entry(topic.to_owned()).or_insert_with(|| {
-            self.tasks.spawn(follow(client.clone(), sender));
-            LeaderWatch(receiver)
-        });
-        Ok(watch.clone())
+        let (leaders, receiver) = watch::channel(Arc::new(answer));
+        let (watch, recheck) = (LeaderWatch(receiver), Arc::default());
+        self.tasks
+            .spawn(follow(client.clone(), leaders.clone(), Arc::clone(&recheck)));
+        let followed = Followed {
+            watch: watch.clone(),
+            leaders,
+            recheck,
+        };
+        watches.insert(topic.to_owned(), followed);
+        Ok(watch)
     }
+
+    /// Asks for the leaders of a topic again, because one has not answered.
+    pub(super) fn recheck(&self, topic: &str) {
+        if let Some(followed) = lock(&self.watches).get(topic) {
+            followed.recheck.notify_one();
+        }
+    }
+}
+
+/// Takes over an answer, unless it comes from a node that lags behind.
+fn update(leaders: &watch::Sender<Arc<TopicLeaders>>, answer: TopicLeaders) {
+    leaders.send_if_modified(|known| {
+        let adds_id = answer.generation == known.generation && answer.id > known.id;
+        let newer = answer.generation > known.generation || adds_id;
+        if newer {
+            *known = Arc::new(answer);
+        }
+        newer
+    });
 }
 
 fn no_answer(error: &CallError) -> LeaderError {
@@ -228,29 +299,55 @@ fn no_answer(error: &CallError) -> LeaderError {
 }
 
 /// Asks for changes until nobody watches the topic any more.
-async fn follow(client: Client<ClusterState>, leaders: watch::Sender<Arc<TopicLeaders>>) {
+async fn follow(
+    client: Client<ClusterState>,
+    leaders: watch::Sender<Arc<TopicLeaders>>,
+    recheck: Arc<Notify>,
+) {
+    let mut waits = true;
     loop {
         let request = {
             let known = leaders.borrow();
-            (known.topic.clone(), Some(known.generation))
+            (known.topic.clone(), waits.then_some(known.generation))
         };
         let answer = tokio::select! {
+            biased;
             () = leaders.closed() => return,
             answer = client.call_any::<AskLeaders>(&request, WAIT + GRACE) => answer,
+            () = recheck.notified(), if waits => {
+                waits = false;
+                continue;
+            }
         };
+        waits = true;
         match answer {
-            // A node that lags behind may know less.
-            Ok(answer) => drop(leaders.send_if_modified(|known| {
-                let newer = answer.generation > known.generation;
-                if newer {
-                    *known = Arc::new(answer);
-                }
-                newer
-            })),
+            Ok(answer) => update(&leaders, answer),
             Err(error) => {
                 tracing::debug!(%error, "no node answered a client that follows the leaders of a topic");
                 sleep(RETRY).await;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The bytes are part of the wire format, see `docs/formats/cluster.md`.
+    #[test]
+    fn the_id_follows_the_leaders_and_may_be_missing() {
+        let leaders = TopicLeaders {
+            topic: "t".into(),
+            generation: 9,
+            partitions: Some(vec![(Some(2), LeaderEpoch(3))]),
+            endpoints: BTreeMap::new(),
+            id: Some(TopicId(7)),
+        };
+        let bytes = postcard::to_allocvec(&leaders).unwrap();
+        assert_eq!(bytes, b"\x01t\x09\x01\x01\x01\x02\x03\0\x01\x07");
+        assert_eq!(postcard::from_bytes::<TopicLeaders>(&bytes).unwrap(), leaders);
+        let earlier: TopicLeaders = postcard::from_bytes(&bytes[..bytes.len() - 2]).unwrap();
+        assert_eq!(earlier, TopicLeaders { id: None, ..leaders });
     }
 }

@@ -174,7 +174,7 @@ impl ElectionWatch {
     /// Cancel safety: a dropped future loses no change.
     ///
     /// # Errors
-    /// After [`KvWatchError::Lost`], which only clients receive, the next call resumes the watch. Other errors end it.
+    /// After [`KvWatchError::Lost`] the next call resumes the watch. Other errors end it.
     pub async fn next(&mut self) -> Result<Option<ElectionLeader>, KvWatchError> {
         loop {
             let is_complete = match self.watch.next().await {

@@ -24,8 +24,8 @@ impl KvWatch {
     /// Cancel safety: a dropped future loses no update.
     ///
     /// # Errors
-    /// The watch has ended; further calls return the same error. Exception: after [`KvWatchError::Lost`], which only
-    /// clients receive, the next call resumes the watch.
+    /// The watch has ended; further calls return the same error. Exception: after [`KvWatchError::Lost`], which tells
+    /// that the node is cut off or that a client finds no node with a quorum, the next call resumes the watch.
     pub async fn next(&mut self) -> Result<KvUpdate, KvWatchError> {
         match &mut self.0 {
             Watch::Node(watch) => watch.next().boxed().await,

@@ -1,13 +1,118 @@
 //! Clients that ask for the leaders of partitions.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use crate::common::{Nodes, PATIENCE};
+use crate::common::{Nodes, PATIENCE, eventually};
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, TopicSpec,
+    Client, ClientConfig, Cluster, Lapsed, NodeId, Outcome, TopicSpec,
     identity::{Label, SanTemplate, Subject, issue_to},
+    transport::{CallCtx, Rejection, identity::Roles, methods},
 };
 use tokio::time::timeout;
+
+methods! {
+    /// Does what the text says, if the node leads partition 0 of `orders`. Returns the id of the node.
+    Do = 0x8000, "test.do", Client, 16 => 16, String => NodeId, Roles::ANY;
+}
+
+/// Serves [`Do`], and notes each execution in `done`. The first call finds the partition not open yet.
+fn serve(node: &Cluster, done: &Arc<Mutex<Vec<String>>>) {
+    let state = (node.downgrade(), Arc::clone(done), Arc::new(Mutex::new(false)));
+    node.router()
+        .serve(Do, &state, |(node, done, is_open), what| async move {
+            let (me, partitions) = node
+                .upgrade()
+                .map(|node| (node.node_id(), node.partitions()))
+                .unwrap();
+            if !std::mem::replace(&mut *is_open.lock().unwrap(), true) {
+                return Err(Lapsed::NotOpen.into());
+            }
+            if !partitions
+                .leader("orders", 0)
+                .is_ok_and(|leader| leader.node == me)
+            {
+                return Err(Lapsed::Superseded.into());
+            }
+            done.lock().unwrap().push(what.clone());
+            match what.as_str() {
+                "fail late" => Err(Rejection::maybe_executed(Lapsed::Unconfirmed)),
+                "refuse" => Err(Rejection::new("bad-record", "send another one")),
+                "hang" => std::future::pending().await,
+                _ => Ok(me),
+            }
+        });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_finds_the_leader_of_a_partition_and_is_executed_at_most_once() {
+    let hosts = Nodes::new(3);
+    let (mut nodes, done) = (hosts.start_all().await, Arc::default());
+    nodes.iter().for_each(|node| serve(node, &done));
+    let (client, topics) = (hosts.client(1).await, nodes[0].partitions());
+    let call = async |partition, what: &str| {
+        let (what, ctx) = (what.to_owned(), CallCtx::timeout(PATIENCE));
+        let call = client.call_leader::<Do>("orders", partition, &what, ctx);
+        timeout(PATIENCE / 2, call)
+            .await
+            .expect("no wait for the deadline")
+    };
+    let failure = async |partition, what| {
+        let error = call(partition, what).await.unwrap_err();
+        (error.code().to_owned(), error.outcome())
+    };
+    assert_eq!(
+        failure(0, "early").await,
+        ("unknown-topic".into(), Outcome::NotDone)
+    );
+    let spec = || TopicSpec::new(1).replication_factor(3);
+    let id = topics.create_topic("orders", spec()).await.unwrap();
+    assert_eq!(client.topic_id("orders").await.unwrap(), id);
+    let first = call(0, "first").await.unwrap();
+    for (partition, what, code, outcome) in [
+        (1, "elsewhere", "unknown-partition", Outcome::NotDone),
+        (0, "longer than the method allows", "not-sent", Outcome::NotDone),
+        (0, "refuse", "bad-record", Outcome::NotDone),
+        (0, "fail late", "maybe-executed", Outcome::Unknown),
+    ] {
+        assert_eq!(failure(partition, what).await, (code.into(), outcome), "{what}");
+    }
+
+    let replace = async {
+        eventually(&nodes, "the call hangs", || done.lock().unwrap().len() == 4).await;
+        nodes[0].drain(first, PATIENCE).await.unwrap();
+        nodes[0].resume(first).await.unwrap();
+    };
+    let (hung, ()) = tokio::join!(failure(0, "hang"), replace);
+    assert_eq!(hung, ("maybe-executed".into(), Outcome::Unknown));
+    let second = call(0, "second").await.unwrap();
+    assert_ne!(second, first);
+    let victim = nodes.iter().position(|node| node.node_id() == second).unwrap();
+    nodes.remove(victim).kill().await;
+    assert_ne!(call(0, "third").await.unwrap(), second);
+    assert_eq!(
+        *done.lock().unwrap(),
+        ["first", "refuse", "fail late", "hang", "second", "third"]
+    );
+
+    let topics = nodes[0].partitions();
+    let mut watch = client.watch_assignments("orders").await.unwrap();
+    topics.delete_topic("orders").await.unwrap();
+    let again = topics
+        .create_topic("orders", spec().replication_factor(2))
+        .await
+        .unwrap();
+    while watch.current().id() != Some(again) {
+        timeout(PATIENCE, watch.changed()).await.unwrap();
+    }
+    assert_ne!(again, id);
+    client.shutdown().await;
+    for node in nodes {
+        node.kill().await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_follows_the_leaders_of_a_topic() {

@@ -8,6 +8,7 @@
 )]
 
 mod client_leaders;
+mod client_routes;
 mod common;
 mod data_plane;
 mod examples;

@@ -1,0 +1,132 @@
+//! Clients that cannot reach the leader, or that outlive the nodes that they began with.
+
+use std::time::Duration;
+
+use rivven_cluster::{
+    AuditTarget, Client, ClientConfig, Cluster, Consistency, MemberChange, MemberOptions, WriteError,
+    identity::{AccessChange, KeyGrant, KeyGrants, Label, SanTemplate, Subject, issue_with_access},
+    simulation,
+    transport::{CallCtx, identity::Roles, methods},
+};
+
+use crate::common::{Nodes, PATIENCE, eventually, ready};
+
+methods! {
+    /// Returns the id of the node.
+    Who = 0x8000, "test.who", Client, 16 => 16, () => u64, Roles::ANY;
+    /// Another method with the same id, by mistake.
+    Twin = 0x8000, "test.twin", Client, 16 => 16, () => u64, Roles::ANY;
+}
+
+/// Client that may use the keys below `own/`, and makes no connection to `leader`.
+async fn client_without(hosts: &Nodes, leader: u64) -> Client {
+    let certs = hosts.path().join("certs");
+    let grant = KeyGrant {
+        prefix: "own/".into(),
+        may_write: true,
+    };
+    let access = AccessChange {
+        role: None,
+        keys: Some(KeyGrants::new(vec![grant]).unwrap()),
+    };
+    let subject = Subject::Client(Label::new("billing").unwrap());
+    issue_with_access(&certs, &subject, &SanTemplate::default(), access).unwrap();
+    let config = ClientConfig::new(certs.join("client-billing"), [hosts.quic(leader % 3 + 1).into()]);
+    let transport = config.open_transport().unwrap();
+    transport.deny(leader);
+    simulation::connect(transport, &config.nodes).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
+    let hosts = Nodes::new(3);
+    let mut nodes = Vec::new();
+    for node in 1..=3 {
+        let mut config = hosts.config(node);
+        (config.audit.target, config.audit.keys) = (Some(AuditTarget::File), Some(true));
+        nodes.push(Cluster::start(config).await.unwrap());
+    }
+    ready(&nodes).await;
+    eventually(&nodes, "quotas apply", || {
+        nodes.iter().all(Cluster::limits_clients)
+    })
+    .await;
+    let client = client_without(&hosts, nodes[0].status().controller.unwrap()).await;
+    let kv = client.kv().with_timeout(PATIENCE);
+
+    let once = kv.clone().with_id(kv.open_session(PATIENCE).await.unwrap(), 1);
+    let revision = once.put("own/a", "1").await.unwrap();
+    assert_eq!(once.put("own/a", "1").await.unwrap(), revision, "applied once");
+    let entry = kv.get("own/a", Consistency::Linearizable).await.unwrap();
+    assert_eq!(entry.unwrap().version, 1);
+
+    let refused = kv.put("other", "1").await.unwrap_err();
+    assert_eq!(refused.code(), "key-not-granted", "{refused}");
+    let refused = kv.get("other", Consistency::Linearizable).await.unwrap_err();
+    assert!(refused.to_string().contains("key-not-granted"), "{refused}");
+    let lease = nodes[0].kv().grant_lease(PATIENCE).await.unwrap();
+    let foreign = kv.revoke_lease(lease).await.unwrap_err();
+    assert!(
+        matches!(&foreign, WriteError::Refused(refusal) if refusal.code == "lease-not-owned"),
+        "{foreign}"
+    );
+
+    nodes[0]
+        .kv()
+        .get("own/a", Consistency::Linearizable)
+        .await
+        .unwrap();
+    let used = nodes[0].client_use().await.unwrap().clients["client/billing"];
+    assert_eq!((used.keys, used.sessions), (1, 1));
+    let is_recorded = |key: &str| {
+        let log = |node| std::fs::read_to_string(hosts.path().join(format!("data-{node}/audit.log")));
+        let logs: String = (1..=3).filter_map(|node| log(node).ok()).collect();
+        let mut lines = logs.lines().filter(|line| line.contains(key)).peekable();
+        lines.peek().is_some() && lines.all(|line| line.contains("client/billing"))
+    };
+    eventually(&nodes, "audited", || is_recorded("own/a") && is_recorded("other")).await;
+    client.shutdown().await;
+    for node in nodes {
+        node.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
+    let hosts = Nodes::with_newcomers(1, 2);
+    let first = hosts.start_all().await.remove(0);
+    let (caller, idle) = (hosts.client(1).await, hosts.client(1).await);
+    let second = hosts.start(2).await;
+    second.router().serve(Who, &(), |(), ()| async { Ok(2) });
+    second.router().serve(Twin, &(), |(), ()| async { Ok(99) });
+    second.wait_ready(PATIENCE).await.unwrap();
+    let ctx = || CallCtx::timeout(Duration::from_secs(20));
+    assert_eq!(caller.call::<Who>(2, &(), ctx()).await.unwrap(), 2);
+    let stranger = caller.call::<Who>(9, &(), ctx()).await.unwrap_err();
+    assert_eq!(stranger.code(), "unreachable");
+
+    // The only node that `idle` knows is replaced by another one at the same address.
+    let promote = MemberChange::Promote { node: 2 };
+    second
+        .change_membership(promote, MemberOptions::default())
+        .await
+        .unwrap();
+    let remove = MemberChange::Remove { node: 1 };
+    second
+        .change_membership(remove, MemberOptions::default())
+        .await
+        .unwrap();
+    first.kill().await;
+    let mut config = hosts.config(3);
+    config.bind_address = hosts.quic(1);
+    config.raft.peers = vec![hosts.quic(2).into()];
+    config.gossip.known_peers = vec![hosts.gossip(2).into()];
+    let third = Cluster::start(config).await.unwrap();
+    third.wait_ready(PATIENCE).await.unwrap();
+    for client in [caller, idle] {
+        client.kv().with_timeout(PATIENCE).put("k", "v").await.unwrap();
+        client.shutdown().await;
+    }
+    second.kill().await;
+    third.kill().await;
+}
