@@ -1,6 +1,7 @@
 //! Client of the admin API, over HTTP or QUIC: typed answers, and errors that tell whether a change may have happened.
 
 mod certificates;
+mod choice;
 mod drain;
 mod error;
 mod exchange;
@@ -116,8 +117,8 @@ impl AdminClient {
 
     /// Creates a client with an operator certificate, which needs no token and works from any machine.
     ///
-    /// Sends requests to the first of the configured nodes that answers; to the next one if that node is lost and
-    /// a repetition cannot apply a change twice.
+    /// Sends requests to the first of the configured nodes that is ready, or else to the fittest that answers; to another
+    /// one if that node fails and a repetition cannot apply a change twice.
     ///
     /// # Panics
     /// Called outside a tokio runtime.

@@ -215,9 +215,15 @@ fn changed(events: &[KvEvent]) -> String {
 
 fn ended(error: &KvWatchError) -> ErrorBody {
     let message = error.to_string();
-    let (cause, remedy) = message
-        .split_once("; ")
-        .unwrap_or((&message, "begin a new watch"));
+    let (cause, remedy) = match error {
+        KvWatchError::Lost { cause } => (
+            cause.as_str(),
+            "continue at another node, with the header Last-Event-ID",
+        ),
+        _ => message
+            .split_once("; ")
+            .unwrap_or((&message, "begin a new watch")),
+    };
     ErrorBody {
         code: error.code().to_owned(),
         message: cause.to_owned(),

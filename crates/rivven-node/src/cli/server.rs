@@ -25,7 +25,7 @@ const CONTEXT_VARIABLE: &str = "RIVVEN_CONTEXT";
 /// Cluster to ask over QUIC, from any machine, and the certificate to use.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct ServerArgs {
-    /// QUIC addresses of nodes, separated by commas. The first one that answers is asked. [env: RIVVEN_SERVER]
+    /// QUIC addresses of nodes, separated by commas. The first one that is ready is asked. [env: RIVVEN_SERVER]
     #[arg(long, help_heading = HEADING, value_name = "ADDR,…", value_delimiter = ',')]
     pub(super) server: Vec<PeerAddr>,
     /// Directory with ca.pem, node.pem and node.key, as `cert issue --operator` writes it. [env: RIVVEN_TLS_DIR]

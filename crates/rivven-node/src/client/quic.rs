@@ -1,28 +1,22 @@
 //! Connection to the admin API over QUIC, which every node serves to holders of an operator certificate.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use hyper::{HeaderMap, Method, StatusCode, header::HeaderName};
 use rivven_admin::{AdminRequest, AnswerPart, ContinueAnswer, RemoteAnswer, RemoteRequest};
 use rivven_cluster::{ClientConfig, NodeId, Outcome, PeerAddr};
 use rivven_transport::{CallCtx, CallError, Rejection, Transport};
-use tokio::{
-    runtime::Handle,
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use tokio::{runtime::Handle, time::Instant};
 
 use super::{
+    choice::{Failure, Fitness, choose},
     error::ClientError,
     exchange::{Answer, Ask, MAX_ANSWER},
 };
 
-/// Time limit for connecting to one of the addresses.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Delay before the next address is tried in parallel to those that have not answered yet.
-const STAGGER: Duration = Duration::from_millis(200);
+/// Time for which the choice of a node holds. A command that runs for long leaves a node that is no longer ready.
+const CHOICE_LIFE: Duration = Duration::from_secs(5);
 
 /// Longest wait for the next part of an answer. A node sends an empty part after ten seconds.
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +24,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time that an answer has to leave when the client is closed.
 const CLOSE_GRACE: Duration = Duration::from_millis(100);
 
-/// Nodes that can be asked. Uses the first one that answers, as long as it does.
+/// Nodes that can be asked. Uses the first one that is ready, as long as it is.
 pub(super) struct QuicServer {
     endpoint: Arc<Endpoint>,
     connected: Option<Connected>,
@@ -52,11 +46,11 @@ impl Drop for Endpoint {
     }
 }
 
-/// Node that has answered at the address with this position in the list.
+/// Node that was chosen, and the time of the choice.
 #[derive(Clone, Copy, Debug)]
 struct Connected {
     node: NodeId,
-    position: usize,
+    since: Instant,
 }
 
 /// Body that is being received in parts.
@@ -118,32 +112,40 @@ impl QuicServer {
             headers: ask.header.map(header).into_iter().collect(),
             body: ask.body,
         };
-        let mut untried: Vec<usize> = (0..self.endpoint.addresses.len()).collect();
-        let mut failure = None;
-        loop {
-            let connected = match self.connected.take() {
-                Some(connected) => connected,
-                None => match self.endpoint.find(&untried, deadline).await {
-                    Ok(connected) => connected,
-                    Err(error) => return Err(failure.unwrap_or(error)),
-                },
-            };
-            let Connected { node, position } = connected;
-            let ctx = CallCtx::until(deadline);
-            let transport = &self.endpoint.transport;
-            let error = match transport.call::<AdminRequest>(node, &request, ctx).await {
-                Ok(answer) => {
-                    self.connected = Some(connected);
-                    return self.received(node, answer);
-                }
-                Err(error) => error,
-            };
-            untried.retain(|other| *other != position);
-            let is_last = untried.is_empty() || Instant::now() >= deadline;
-            if is_last || !may_ask_another(&error, is_read) {
-                return Err(failed(node, &error));
+        // 503 says that nothing was changed. For the health endpoints it is the answer itself.
+        let is_declined = |answer: &RemoteAnswer| answer.status == 503 && request.target.starts_with("/v1/");
+        let Endpoint { transport, addresses } = &*self.endpoint;
+        let is_fixed = matches!(addresses.as_slice(), [only] if only.as_socket_addr().is_some());
+        let mut failed_nodes = BTreeSet::new();
+        let known = self.connected.take();
+        let mut connected = match known.filter(|known| is_fixed || known.since.elapsed() < CHOICE_LIFE) {
+            Some(known) => known,
+            None => {
+                let choice = choose(transport, addresses, &failed_nodes, deadline).await;
+                Connected::now(choice.map_err(|failures| unreachable(&failures))?.node)
             }
-            failure = Some(failed(node, &error));
+        };
+        loop {
+            let node = connected.node;
+            let answer = transport
+                .call::<AdminRequest>(node, &request, CallCtx::until(deadline))
+                .await;
+            // After an answer, only a ready node can have a better one.
+            let needed = match &answer {
+                Ok(answer) => is_declined(answer).then_some(Fitness::Ready),
+                Err(error) => may_ask_another(error, is_read).then_some(Fitness::Unknown),
+            };
+            failed_nodes.insert(node);
+            if let Some(needed) = needed.filter(|_| Instant::now() < deadline)
+                && let Ok(choice) = choose(transport, addresses, &failed_nodes, deadline).await
+                && choice.fitness <= needed
+            {
+                connected = Connected::now(choice.node);
+                continue;
+            }
+            let answer = answer.map_err(|error| failed(node, &error))?;
+            self.connected = Some(connected);
+            return self.received(node, answer);
         }
     }
 
@@ -168,38 +170,10 @@ impl QuicServer {
     }
 }
 
-impl Endpoint {
-    /// Connects to the first of the addresses at `positions` that answers. They are tried one after the other with a
-    /// short delay, so an address that is down hardly costs time.
-    async fn find(&self, positions: &[usize], deadline: Instant) -> Result<Connected, ClientError> {
-        let until = deadline.min(Instant::now() + CONNECT_TIMEOUT);
-        let mut dials = JoinSet::new();
-        for (before, position) in (0..).zip(positions) {
-            let Some(address) = self.addresses.get(*position).cloned() else {
-                continue;
-            };
-            let (transport, position) = (self.transport.clone(), *position);
-            dials.spawn(async move {
-                sleep(STAGGER * before).await;
-                let found = transport.discover(address.clone(), CallCtx::until(until)).await;
-                let connected = found.map(|peer| Connected {
-                    node: peer.node,
-                    position,
-                });
-                connected.map_err(|error| (position, address, error))
-            });
-        }
-        let mut failures = Vec::new();
-        while let Some(dialled) = dials.join_next().await {
-            match dialled {
-                Ok(Ok(connected)) => return Ok(connected),
-                Ok(Err(failure)) => failures.push(failure),
-                // A panic in the transport, which the log of this process shows.
-                Err(_) => {}
-            }
-        }
-        failures.sort_by_key(|(position, ..)| *position);
-        Err(unreachable(&failures))
+impl Connected {
+    fn now(node: NodeId) -> Self {
+        let since = Instant::now();
+        Self { node, since }
     }
 }
 
@@ -290,8 +264,8 @@ fn interrupted(node: NodeId, error: &CallError) -> ClientError {
 }
 
 /// Error of addresses of which none answered. A single one explains itself; several are listed.
-fn unreachable(failures: &[(usize, PeerAddr, CallError)]) -> ClientError {
-    let causes = failures.iter().map(|(_, address, error)| {
+fn unreachable(failures: &[Failure]) -> ClientError {
+    let causes = failures.iter().map(|(address, error)| {
         let cause = match error {
             CallError::Unreachable { cause, .. } => cause.clone(),
             error => error.to_string(),
@@ -312,7 +286,7 @@ fn unreachable(failures: &[(usize, PeerAddr, CallError)]) -> ClientError {
             causes.join(", ").replace("; ", ", ")
         ),
     };
-    let is_revoked = |(.., error): &(usize, PeerAddr, CallError)| matches!(error, CallError::Revoked { .. });
+    let is_revoked = |(_, error): &Failure| matches!(error, CallError::Revoked { .. });
     let code = match failures.iter().any(is_revoked) {
         true => "certificate-revoked",
         false => "node-unreachable",

@@ -25,6 +25,7 @@ mod quotas;
 mod remote;
 mod rotation;
 mod security;
+mod sick_servers;
 mod signals;
 mod support;
 mod systemd;
