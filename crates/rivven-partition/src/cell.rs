@@ -1,8 +1,10 @@
 //! [`Cell`]: the stored form of a partition. Takes 64 bytes with up to three replicas and no move.
 
+mod marks;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{LeaderEpoch, PartitionEpoch};
+use crate::{LeaderEpoch, PartitionEpoch, condition::Mark};
 
 /// Index of a node in the node table; never reused for another node.
 pub(crate) type Slot = u16;
@@ -124,6 +126,9 @@ pub(crate) struct Extra {
     /// snapshot, since earlier releases do not know them.
     #[serde(skip)]
     pub(crate) eligible: u32,
+    /// Statements of nodes about their replicas. Stored at the end of a snapshot too.
+    #[serde(skip)]
+    pub(crate) marks: Vec<Mark>,
 }
 
 /// Stored state of one partition.
@@ -180,10 +185,19 @@ impl Cell {
 
     /// In-sync replicas, in order.
     pub(crate) fn synced(&self) -> impl Iterator<Item = Replica> {
-        let replicas = self.replicas().iter().enumerate();
-        replicas
-            .filter(|(at, _)| self.is_in_sync(*at))
-            .map(|(_, replica)| *replica)
+        self.among(self.in_sync)
+    }
+
+    /// Replicas whose bits are set, in order.
+    pub(crate) fn among(&self, bits: u32) -> impl Iterator<Item = Replica> {
+        let replicas = self.replicas().iter().zip(0..u32::BITS);
+        replicas.filter_map(move |(replica, at)| (bits & (1 << at) != 0).then_some(*replica))
+    }
+
+    /// Bits of the replicas that `which` selects.
+    pub(crate) fn bits(&self, which: impl Fn(Replica) -> bool) -> u32 {
+        let replicas = self.replicas().iter().zip(0..u32::BITS);
+        replicas.fold(0, |bits, (replica, at)| bits | u32::from(which(*replica)) << at)
     }
 
     pub(crate) fn leader(&self) -> Option<Replica> {
@@ -198,6 +212,12 @@ impl Cell {
     /// Makes the replica at index `at` the leader.
     pub(crate) fn set_leader(&mut self, at: Option<usize>) {
         self.leader = at.and_then(|at| u8::try_from(at).ok()).unwrap_or(NO_LEADER);
+    }
+
+    /// Begins the next leader epoch, which ends a hand-over.
+    pub(crate) fn end_epoch(&mut self) {
+        self.leader_epoch = self.leader_epoch.next();
+        self.set_hand_over(None);
     }
 
     /// State after a recovery of the cluster: no leader, and an earlier leader may still act. Epochs skip `gap`.
@@ -282,7 +302,8 @@ impl Cell {
         let moving = self.moving().map_or(0, |moving| {
             size_of_val(&*moving.prior) + size_of_val(&*moving.target)
         });
-        replicas + moving + self.extra.as_ref().map_or(0, |_| size_of::<Extra>())
+        let extra = self.extra.as_ref().map_or(0, |_| size_of::<Extra>());
+        replicas + moving + extra + size_of_val(self.marks())
     }
 }
 

@@ -331,6 +331,9 @@ pub enum Rule {
     /// Leadership is handed over only to another in-sync replica.
     #[error("leadership may be handed over only to another in-sync replica")]
     HandOverToInSync,
+    /// A failed replica neither leads nor becomes in sync.
+    #[error("a failed replica must be repaired before it leads or becomes in sync")]
+    NotFailed,
 }
 
 impl PartitionError {

@@ -5,6 +5,7 @@
 mod apportion;
 mod cell;
 mod command;
+mod condition;
 mod error;
 mod history;
 mod ids;
@@ -31,6 +32,7 @@ pub use command::{
     Applied, InSyncReport, PartitionChange, PartitionCommand, PartitionResponse, PlannedMove,
     RebalanceCommand, Step, UncleanElection,
 };
+pub use condition::{Position, ReplicaCommand};
 pub use error::{PartitionError, Rule};
 pub use history::{Changes, Compacted};
 pub use ids::{LeaderEpoch, PartitionEpoch, TopicId};

@@ -7,6 +7,7 @@ use rivven_types::NodeId;
 use crate::{
     Node, Start,
     cell::{Cell, Replica, Slot},
+    condition::Crash,
 };
 
 /// Nodes in order of their first registration, which determines their permanent slots.
@@ -16,6 +17,8 @@ pub(crate) struct Nodes {
     /// Node ids by slot, for fast lookups.
     ids: Vec<NodeId>,
     slots: BTreeMap<NodeId, Slot>,
+    /// Last crash of each node that has reported one.
+    crashes: BTreeMap<Slot, Crash>,
 }
 
 impl Nodes {
@@ -81,6 +84,24 @@ impl Nodes {
     pub(crate) fn is_same_disk(&self, replica: Replica) -> bool {
         let instance = self.at(replica.slot).map(|node| node.former.len());
         instance == Some(usize::from(replica.instance))
+    }
+
+    pub(crate) fn set_crash(&mut self, crash: Crash) {
+        self.crashes.insert(crash.restart.slot, crash);
+    }
+
+    pub(crate) fn crash(&self, slot: Slot) -> Option<Crash> {
+        self.crashes.get(&slot).copied()
+    }
+
+    pub(crate) fn crashes(&self) -> impl Iterator<Item = Crash> {
+        self.crashes.values().copied()
+    }
+
+    /// Whether the node has crashed since the start under which the replica is recorded.
+    pub(crate) fn is_unverified(&self, replica: Replica) -> bool {
+        self.crash(replica.slot)
+            .is_some_and(|crash| crash.affects(replica))
     }
 
     /// Start under which the replica was last in sync.

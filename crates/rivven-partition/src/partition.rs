@@ -28,27 +28,51 @@ impl<'a> Partition<'a> {
         self.cell.replicas().iter().map(|replica| nodes.id(replica.slot))
     }
 
-    /// Replicas that have all acknowledged data. If all fail, the last in-sync ones stay recorded, since only they may
-    /// lead again.
+    /// Replicas that have all acknowledged data. If the nodes of all are lost, the last in-sync ones stay recorded, since
+    /// only they may lead again. Empty if those are [failed](Self::failed) or [unverified](Self::unverified).
     pub fn in_sync(self) -> impl Iterator<Item = NodeId> + use<'a> {
-        let nodes = self.nodes;
-        self.cell.synced().map(|replica| nodes.id(replica.slot))
+        self.ids(self.cell.in_sync & self.cell.intact(self.nodes))
     }
 
-    /// In-sync replicas with their starts.
+    /// Starts that a leader must not acknowledge data without: the in-sync replicas, and unverified ones that it has not
+    /// reported on since their crash.
     pub fn in_sync_starts(self) -> impl Iterator<Item = Start> + use<'a> {
-        let nodes = self.nodes;
-        self.cell.synced().filter_map(|replica| nodes.start_of(replica))
+        let (nodes, cell) = (self.nodes, self.cell);
+        let recorded = cell.among(cell.in_sync & !cell.failed(nodes));
+        recorded.filter_map(|replica| nodes.start_of(replica))
     }
 
     /// Replicas that may lead if no in-sync replica can: they left the in-sync set while fewer than
     /// `min-in-sync-replicas` were in sync, and nothing was acknowledged since.
     pub fn eligible(self) -> impl Iterator<Item = NodeId> + use<'a> {
         let (nodes, cell) = (self.nodes, self.cell);
-        let replicas = cell.replicas().iter().enumerate();
-        let eligible =
-            replicas.filter(|(at, replica)| cell.is_eligible(*at) && nodes.is_same_disk(**replica));
-        eligible.map(|(_, replica)| nodes.id(replica.slot))
+        self.ids(cell.eligible() & cell.intact(nodes) & cell.bits(|replica| nodes.is_same_disk(replica)))
+    }
+
+    /// Replicas that were in sync or eligible when their process crashed, and may have lost data then. They are in sync
+    /// again once their leader reports them. If no other replica can lead, the one with the greatest
+    /// [`Position`](crate::Position) does.
+    pub fn unverified(self) -> impl Iterator<Item = NodeId> + use<'a> {
+        self.ids(self.cell.unverified(self.nodes) & !self.cell.failed(self.nodes))
+    }
+
+    /// Replicas that their node has reported as failed. They are neither in sync nor eligible until they are repaired or
+    /// the node restarts.
+    pub fn failed(self) -> impl Iterator<Item = NodeId> + use<'a> {
+        self.ids(self.cell.failed(self.nodes))
+    }
+
+    /// Whether the replica on `node` was in sync last, and no other one is: without it, acknowledged data may be lost. It
+    /// may be failed or unverified.
+    #[must_use]
+    pub fn is_last_copy(self, node: NodeId) -> bool {
+        self.ids(self.cell.in_sync).any(|recorded| recorded == node)
+            && self.in_sync().all(|other| other == node)
+    }
+
+    fn ids(self, bits: u32) -> impl Iterator<Item = NodeId> + use<'a> {
+        let nodes = self.nodes;
+        self.cell.among(bits).map(|replica| nodes.id(replica.slot))
     }
 
     /// Leader, if an in-sync or eligible replica is alive.
@@ -127,6 +151,8 @@ impl fmt::Debug for Partition<'_> {
             .field("replicas", &self.replicas().collect::<Vec<_>>())
             .field("in_sync", &self.in_sync().collect::<Vec<_>>())
             .field("eligible", &self.eligible().collect::<Vec<_>>())
+            .field("unverified", &self.unverified().collect::<Vec<_>>())
+            .field("failed", &self.failed().collect::<Vec<_>>())
             .field("leader", &self.leader())
             .field("cleared", &self.is_cleared())
             .field("leader_epoch", &self.leader_epoch().0)

@@ -11,6 +11,7 @@ mod index;
 mod repair;
 #[cfg(test)]
 mod tests;
+mod unverified;
 mod verdict;
 mod view;
 
@@ -47,8 +48,10 @@ const FILL_LIMIT_MS: u64 = 60_000;
 ///   the fewest leaderships for its weight takes over. All such changes form one command, if they fit.
 /// - If no in-sync replica is alive, an eligible one leads. Without one, the partition has no leader until an in-sync
 ///   replica returns; those stay recorded.
+/// - A replica whose process has crashed leads only if no intact one can, and a failed one never.
 /// - Replicas on nodes that were removed, have weight 0, or have been down for longer than a delay (which doubles with
-///   each flap) are rebuilt elsewhere. Replication factors are restored, and a running rebalance continues, within the
+///   each flap) are rebuilt elsewhere, as are those that stay failed.
+///   Replication factors are restored, and a running rebalance continues, within the
 ///   limits of the settings. A replica is removed only when its replacement is in sync.
 /// - If nothing else is left to do, leaders are balanced over nodes that have been alive for a while.
 ///

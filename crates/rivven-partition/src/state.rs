@@ -2,6 +2,7 @@
 
 mod change;
 mod check;
+mod condition;
 mod first_epoch;
 mod level2;
 mod nodes;
@@ -15,7 +16,7 @@ mod topics;
 use std::sync::Arc;
 
 use crate::{
-    Applied, PartitionCommand, PartitionError, PartitionMap, PartitionResponse, TopicId,
+    Applied, PartitionCommand, PartitionError, PartitionMap, PartitionResponse, ReplicaCommand, TopicId,
     cell::{Cell, MovePhase},
     history::{Changed, History},
     ids::{MAX_TOPIC_ID, PartitionKey},
@@ -77,19 +78,33 @@ impl PartitionState {
     pub fn apply(&mut self, log_index: u64, command: PartitionCommand) -> PartitionResponse {
         let generation = self.generation_at(log_index);
         let effect = self.run(generation, command)?;
+        Ok(self.record(generation, effect))
+    }
+
+    /// Applies the report of a node about its own replicas, like [`Self::apply`].
+    ///
+    /// # Errors
+    /// Reason for refusing the command. The state is then unchanged.
+    pub fn apply_replicas(&mut self, log_index: u64, command: ReplicaCommand) -> PartitionResponse {
+        let effect = self.run_replicas(command)?;
+        Ok(self.record(self.generation_at(log_index), effect))
+    }
+
+    /// Records the effect of an accepted command in the generations and the history.
+    fn record(&mut self, generation: u64, effect: Effect) -> Applied {
         if effect.changed.is_empty() {
             let generation = self.map.generation;
-            return Ok(Applied::Unchanged { generation });
+            return Applied::Unchanged { generation };
         }
         self.map.generation = generation;
         if effect.placed {
             self.map.placed = generation;
         }
         self.map.history.note(generation, effect.changed);
-        Ok(match effect.created {
+        match effect.created {
             Some(topic) => Applied::TopicCreated { generation, topic },
             None => Applied::Changed { generation },
-        })
+        }
     }
 
     /// Adapts the state to a cluster that was recovered or restored from a backup at this log entry. The lost part of

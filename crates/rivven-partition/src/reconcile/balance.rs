@@ -39,7 +39,7 @@ pub(super) fn moves(view: &View<'_>, last_attempt: &mut Option<LastAttempt>) -> 
         return Vec::new();
     }
     let uneven = |cell: &Cell| {
-        let best = balance.best(cell);
+        let best = balance.best(view, cell);
         best.is_some_and(|(_, _, gap)| gap > balance.threshold)
     };
     let mut moves = Vec::new();
@@ -108,14 +108,18 @@ impl Balance {
     }
 
     /// Leader of a partition, index of the best other replica to lead it, and the difference of their levels.
-    fn best(&self, cell: &Cell) -> Option<(Slot, usize, u64)> {
+    fn best(&self, view: &View<'_>, cell: &Cell) -> Option<(Slot, usize, u64)> {
         if cell.hand_over().is_some() {
             return None;
         }
         let leader = cell.leader()?.slot;
         let replicas = cell.replicas().iter().enumerate();
-        let recipients =
-            replicas.filter(|(at, replica)| cell.is_in_sync(*at) && self.takes(replica.slot.into()));
+        let complete = cell.in_sync & view.intact(cell);
+        let recipients = replicas.filter(|(at, replica)| {
+            complete & (1 << at) != 0
+                && self.takes(replica.slot.into())
+                && !cell.has_resigned(replica.slot, &view.map.nodes)
+        });
         let (at, recipient) = recipients.min_by_key(|(_, replica)| self.level(replica.slot))?;
         let gap = self.level(leader).saturating_sub(self.level(recipient.slot));
         Some((leader, at, gap))
@@ -136,7 +140,7 @@ impl Balance {
             if moves.len() == MAX_LEADER_MOVES_PER_RECONCILE {
                 break;
             }
-            let Some((leader, at, _)) = self.best(cell) else {
+            let Some((leader, at, _)) = self.best(view, cell) else {
                 continue;
             };
             let Some(recipient) = cell.replicas().get(at).map(|replica| replica.slot) else {

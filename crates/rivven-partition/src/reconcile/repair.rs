@@ -10,7 +10,7 @@ use super::{
     view::{Availability, View},
 };
 use crate::{
-    MovePhase, RebalanceStatus, Step, ZoneRule,
+    MovePhase, NodeStatus, RebalanceStatus, Step, ZoneRule,
     cell::{Cell, Slot},
     ids::PartitionKey,
 };
@@ -97,7 +97,9 @@ impl View<'_> {
         }
         let topic = self.map.topics.get(key.topic());
         let wanted = topic.map_or(0, |topic| usize::from(topic.replication_factor));
-        cell.replicas().len() != wanted || cell.replicas().iter().any(|replica| self.of(replica.slot).lost)
+        cell.replicas().len() != wanted
+            || cell.replicas().iter().any(|replica| self.of(replica.slot).lost)
+            || cell.failed(&self.map.nodes) != 0
     }
 
     /// Next step of a partition whose new replicas are catching up.
@@ -110,13 +112,15 @@ impl View<'_> {
             places.fold(0, |bits, at| bits | 1 << at)
         };
         let ready = cell.adding().all(|slot| synced(&slot));
-        if ready && self.is_enough(key, bits(&moving.target), moving.target.len()) {
+        // Replicas are removed only while enough others certainly have all data.
+        let suffices = |slots: &[Slot]| self.is_enough(key, bits(slots) & self.intact(cell), slots.len());
+        if ready && suffices(&moving.target) {
             let in_sync = bits(&moving.target);
             return self.end(key, cell, in_sync, Step::Finish);
         }
         // A target node was lost during the move.
-        let lost = cell.adding().any(|slot| self.of(slot).lost);
-        if lost && self.is_enough(key, bits(&moving.prior), moving.prior.len()) {
+        let lost = cell.adding().any(|slot| self.is_lost(cell, slot));
+        if lost && suffices(&moving.prior) {
             let in_sync = bits(&moving.prior);
             return self.end(key, cell, in_sync, Step::Revert);
         }
@@ -195,7 +199,7 @@ impl View<'_> {
             // A target node of the queued move was lost.
             return Some(self.with_step(key, cell, Step::Forget));
         }
-        let target = self.target(key, cell, budget)?;
+        let mut target = self.target(key, cell, budget)?;
         let added = target
             .iter()
             .copied()
@@ -205,7 +209,14 @@ impl View<'_> {
             .iter()
             .copied()
             .eq(cell.replicas().iter().map(|replica| replica.slot));
-        if same || !budget.reserve(&added) {
+        // The state refuses a target with a removed node, which is left if there are too few replacements.
+        let nodes = &self.map.nodes;
+        target.retain(|slot| {
+            nodes
+                .at(*slot)
+                .is_some_and(|node| node.status != NodeStatus::Removed)
+        });
+        if same || target.is_empty() || !budget.reserve(&added) {
             return None;
         }
         added.iter().for_each(|slot| self.add_replica(*slot));
@@ -225,7 +236,7 @@ impl View<'_> {
             target.retain(|slot| *slot != surplus);
         }
         for at in 0..target.len() {
-            let lost = target.get(at).copied().filter(|slot| self.of(*slot).lost);
+            let lost = target.get(at).copied().filter(|slot| self.is_lost(cell, *slot));
             if let Some(lost) = lost.filter(|_| rebuilds) {
                 let others: Vec<Slot> = target.iter().copied().filter(|slot| *slot != lost).collect();
                 if let Some(successor) = self.pick(cell, &others, zones, budget)
@@ -248,7 +259,8 @@ impl View<'_> {
     /// fullest nodes; the leader last.
     fn surplus(&self, cell: &Cell, target: &[Slot]) -> Option<Slot> {
         let rank = |slot: &Slot| {
-            let synced = cell.index_of(*slot).is_some_and(|at| cell.is_in_sync(at));
+            let complete = cell.in_sync & self.intact(cell);
+            let synced = cell.index_of(*slot).is_some_and(|at| complete & (1 << at) != 0);
             let leads = cell.leader().is_some_and(|leader| leader.slot == *slot);
             (self.of(*slot).lost, !synced, !leads, self.replica_load(*slot))
         };

@@ -1,5 +1,6 @@
 //! Controller: failover, return, draining and balancing, all of which terminate.
 
+mod condition;
 mod model;
 mod moves;
 mod reported;

@@ -70,8 +70,18 @@ impl View<'_> {
         seen.availability == Availability::Gone && !seen.expired && self.is_current(replica)
     }
 
-    /// In-sync replicas as bits; if all have failed, the last known ones.
+    /// In-sync replicas as bits; if no intact one is left, the last known ones.
     fn in_sync(&self, cell: &Cell) -> u32 {
+        let bits = self.survivors(cell);
+        if bits & self.intact(cell) == 0 {
+            cell.in_sync
+        } else {
+            bits
+        }
+    }
+
+    /// In-sync and unverified replicas that are neither gone nor failed, as bits.
+    fn survivors(&self, cell: &Cell) -> u32 {
         let mut bits = 0;
         for (at, replica) in cell.replicas().iter().enumerate() {
             let (before, seen) = (cell.is_in_sync(at), self.of(replica.slot));
@@ -84,7 +94,7 @@ impl View<'_> {
             };
             bits |= u32::from(is) << at;
         }
-        if bits == 0 { cell.in_sync } else { bits }
+        bits & !cell.failed(&self.map.nodes)
     }
 
     /// Whether an in-sync replica is recorded under an earlier start.
@@ -104,9 +114,7 @@ impl View<'_> {
     /// other replica can lead. With reported in-sync replicas, a live leader that is leaving is first asked to release
     /// the partition.
     fn keeps_leader(&self, cell: &Cell, replica: Replica, in_sync: u32) -> bool {
-        let synced = cell
-            .index_of(replica.slot)
-            .is_some_and(|at| in_sync & (1 << at) != 0);
+        let synced = in_sync & self.intact(cell) & bit(cell.index_of(replica.slot)) != 0;
         let asked = self.policy.in_sync == InSyncRule::Reported && self.policy.release_ms > 0;
         synced
             && self.is_current(replica)
@@ -143,9 +151,10 @@ impl View<'_> {
         if !asked.released && self.now_ms < due {
             return Verdict::Wait;
         }
-        let to = cell.index_of(asked.to).filter(|at| {
-            in_sync & (1 << at) != 0 && self.of(asked.to).availability == Availability::Available
-        });
+        // After a resignation the state names any replica, whatever its load.
+        let is_chosen = !cell.has_resigned(leader.slot, &self.map.nodes);
+        let to = cell.index_of(asked.to);
+        let to = to.filter(|at| is_chosen && self.can_lead(cell, *at, in_sync, Availability::Available));
         // Without a successor the leader continues, under a new epoch.
         let leader = to.or(next).or_else(|| cell.index_of(leader.slot));
         let step = Step::Stay;
@@ -173,7 +182,8 @@ impl View<'_> {
     /// replica with the fewest leaderships for its weight, the first one among equals.
     ///
     /// A node that is leaving is elected only if no other is available: a short leadership is better than none. An
-    /// eligible replica is elected only if no in-sync one can lead; it is then the only one in sync.
+    /// eligible replica is elected only if no in-sync one can lead; it is then the only one in sync. Unverified
+    /// replicas come last.
     pub(super) fn elect(&mut self, cell: &Cell, in_sync: u32) -> (Option<usize>, u32) {
         let Some(at) = self.candidate(cell, in_sync) else {
             return (None, in_sync);
@@ -182,7 +192,12 @@ impl View<'_> {
             self.add_leader(replica.slot);
         }
         let elected = 1 << at;
-        (Some(at), if in_sync & elected == 0 { elected } else { in_sync })
+        let others = if in_sync & elected == 0 {
+            0
+        } else {
+            self.survivors(cell)
+        };
+        (Some(at), elected | others)
     }
 
     fn candidate(&self, cell: &Cell, in_sync: u32) -> Option<usize> {
@@ -193,22 +208,27 @@ impl View<'_> {
             .or_else(|| self.least(cell, in_sync, Availability::Leaving))
             .or_else(|| self.least(cell, cell.eligible(), Availability::Available))
             .or_else(|| self.least(cell, cell.eligible(), Availability::Leaving))
+            .or_else(|| self.best_unverified(cell))
     }
 
-    /// Index of the replica in `among` with the given state and the fewest leaderships for its weight.
+    /// Index of the intact replica in `among` with the given state and the fewest leaderships for its weight. One that has
+    /// resigned comes last.
     pub(super) fn least(&self, cell: &Cell, among: u32, wanted: Availability) -> Option<usize> {
         let places = 0..cell.replicas().len();
         let able = places.filter(|at| self.can_lead(cell, *at, among, wanted));
         able.min_by_key(|at| {
-            cell.replicas()
-                .get(*at)
-                .map(|replica| self.leader_load(replica.slot))
+            cell.replicas().get(*at).map(|replica| {
+                (
+                    cell.has_resigned(replica.slot, &self.map.nodes),
+                    self.leader_load(replica.slot),
+                )
+            })
         })
     }
 
     fn can_lead(&self, cell: &Cell, at: usize, among: u32, wanted: Availability) -> bool {
         let metadata = self.policy.in_sync == InSyncRule::LiveReplica;
-        among & (1 << at) != 0
+        among & self.intact(cell) & (1 << at) != 0
             && cell.replicas().get(at).is_some_and(|replica| {
                 let same_disk = metadata || self.map.nodes.is_same_disk(*replica);
                 self.of(replica.slot).availability == wanted && same_disk

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use rivven_types::NodeId;
 
 use crate::{
-    Liveness, MAX_REBUILD_FLAPS, Node, NodeStatus, PartitionMap, Policy,
+    InSyncRule, Liveness, MAX_REBUILD_FLAPS, Node, NodeStatus, PartitionMap, Policy,
     cell::{Cell, Replica, Slot},
+    condition::Crash,
 };
 
 /// Role that a node can have for its partitions, derived from its liveness, status and weight.
@@ -32,6 +33,8 @@ pub(super) struct NodeView {
     pub(super) lost: bool,
     /// Whether its lease has certainly expired.
     pub(super) expired: bool,
+    /// Its last crash, which changes the verdicts of its partitions.
+    crash: Option<Crash>,
 }
 
 /// Input of all decisions.
@@ -86,6 +89,7 @@ impl<'a> View<'a> {
             expired: liveness == Liveness::Left
                 || node.status == NodeStatus::Removed
                 || self.lease_is_over(node),
+            crash: self.map.nodes.crash(slot),
         }
     }
 
@@ -110,6 +114,7 @@ impl<'a> View<'a> {
             replica: Replica::default(),
             lost: true,
             expired: true,
+            crash: None,
         };
         self.seen.get(usize::from(slot)).copied().unwrap_or(unknown)
     }
@@ -117,6 +122,22 @@ impl<'a> View<'a> {
     /// Whether the replica was last in sync under the registered start of its node.
     pub(super) fn is_current(&self, replica: Replica) -> bool {
         self.of(replica.slot).replica == replica
+    }
+
+    /// Replicas that may lead if they are in sync or eligible, as bits of replica indexes.
+    pub(super) fn intact(&self, cell: &Cell) -> u32 {
+        match self.policy.in_sync {
+            InSyncRule::Reported => cell.intact(&self.map.nodes),
+            // Without data, a crash loses nothing.
+            InSyncRule::LiveReplica => !cell.failed(&self.map.nodes),
+        }
+    }
+
+    /// Whether the replica on a node must be rebuilt elsewhere: the node is lost, or the replica has been failed for
+    /// `rebuild-hold-ms`.
+    pub(super) fn is_lost(&self, cell: &Cell, slot: Slot) -> bool {
+        let is_due = |at_ms| self.now_ms.saturating_sub(at_ms) >= self.map.effective().rebuild_hold_ms();
+        self.of(slot).lost || cell.failed_at_ms(slot, &self.map.nodes).is_some_and(is_due)
     }
 
     /// Whether a node may be recorded as in sync under its current start.

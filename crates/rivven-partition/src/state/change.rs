@@ -6,14 +6,18 @@ use rivven_types::NodeId;
 
 use super::{Effect, PartitionState};
 use crate::{
-    MAX_CHANGES_PER_COMMAND, MAX_REPLICATION_FACTOR, MovePhase, NodeStatus, PartitionChange, PartitionError,
-    RebalanceStatus, Rule, Start, Step, TopicId,
+    InSyncRule, MAX_CHANGES_PER_COMMAND, MAX_REPLICATION_FACTOR, MovePhase, NodeStatus, PartitionChange,
+    PartitionError, RebalanceStatus, Rule, Start, Step, TopicId,
     cell::{Cell, HandOver, Move, Replica, Slot},
     ids::PartitionKey,
 };
 
-/// Replicas of the nodes whose current start a command names.
-pub(super) type Confirmed = BTreeMap<Slot, Replica>;
+/// Nodes whose current start a command names.
+pub(super) struct Confirmed {
+    replicas: BTreeMap<Slot, Replica>,
+    /// Whether the proposer knows that they have the data. Only the leader does, unless replicas hold none.
+    pub(super) verifies: bool,
+}
 
 impl PartitionState {
     /// Applies a batch if every change matches the current epochs and the rules; otherwise changes nothing.
@@ -49,7 +53,13 @@ impl PartitionState {
             let slot = self.check_start(*start)?;
             Ok((slot, self.map.nodes.current_replica(slot)))
         };
-        starts.iter().map(replica).collect()
+        Ok(Confirmed {
+            replicas: starts
+                .iter()
+                .map(replica)
+                .collect::<Result<_, PartitionError>>()?,
+            verifies: self.map.effective().in_sync() == InSyncRule::LiveReplica,
+        })
     }
 
     /// Slot of a node, provided that `start` is its current start.
@@ -104,7 +114,7 @@ impl PartitionState {
         let mut next = cell.clone();
         self.take_step(key, &mut next, change)?;
         let was = cell.leader();
-        self.set_in_sync(cell, &mut next, &change.in_sync, confirmed)?;
+        self.set_in_sync(cell, &mut next, change, confirmed)?;
         let leader = match change.leader {
             None => None,
             Some(node) => {
@@ -135,27 +145,38 @@ impl PartitionState {
             return Err(Rule::SomethingChanges);
         }
         next.set_eligible(self.eligible(key, cell, &next));
+        next.drop_outdated_marks(&self.map.nodes);
         next.partition_epoch = next.partition_epoch.next();
         Ok(next)
     }
 
-    /// Sets the in-sync replicas, each under the start that the command names, or else under the recorded one.
+    /// Sets the in-sync replicas, each under the start that the command names, or else under the recorded one. An
+    /// unverified replica keeps its recorded start until the leader reports it, or it is elected.
     fn set_in_sync(
         &self,
         was: &Cell,
         next: &mut Cell,
-        in_sync: &[NodeId],
+        change: &PartitionChange,
         confirmed: &Confirmed,
     ) -> Result<(), Rule> {
+        let (nodes, failed) = (&self.map.nodes, next.failed(&self.map.nodes));
         let mut bits = 0;
         let mut from = 0;
-        for node in in_sync {
+        for node in &change.in_sync {
             let slot = self.map.nodes.slot(*node).ok_or(Rule::InSyncWithinReplicas)?;
             let at = next.index_of(slot).filter(|at| *at >= from);
             let at = at.ok_or(Rule::InSyncWithinReplicas)?;
             let synced_before = was.index_of(slot).is_some_and(|at| was.is_in_sync(at));
-            match (confirmed.get(&slot), next.replicas.as_mut_slice().get_mut(at)) {
-                (Some(replica), Some(place)) => *place = *replica,
+            let leads = change.leader == Some(*node);
+            if failed & (1 << at) != 0 && (leads || !synced_before) {
+                return Err(Rule::NotFailed);
+            }
+            let vouched = confirmed.verifies || leads || !synced_before;
+            match (
+                confirmed.replicas.get(&slot),
+                next.replicas.as_mut_slice().get_mut(at),
+            ) {
+                (Some(replica), Some(place)) if vouched || !nodes.is_unverified(*place) => *place = *replica,
                 _ if synced_before => {}
                 _ => return Err(Rule::StartNamed),
             }
@@ -170,7 +191,7 @@ impl PartitionState {
     }
 
     /// Whether no other process can still act as leader once `next` leads: the previous leader has released the
-    /// partition, or a later start of its data directory is registered, so its process has ended.
+    /// partition, or a later start of its data directory is known, so its process has ended.
     ///
     /// A leader releases a partition only after its own predecessor's lease has expired. A process that has ended may
     /// not have waited that long.
@@ -180,7 +201,8 @@ impl PartitionState {
             return cell.cleared;
         };
         let now = self.map.nodes.current_replica(replica.slot);
-        let over = now.instance == replica.instance && now.boot > replica.boot;
+        let restarted = now.instance == replica.instance && now.boot > replica.boot;
+        let over = restarted || self.map.nodes.is_unverified(replica);
         over && cell.cleared || cell.hand_over().is_some_and(|asked| asked.released)
     }
 

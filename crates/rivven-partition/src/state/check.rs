@@ -30,6 +30,11 @@ impl PartitionState {
             "settings".into()
         })?;
         ensure(self.is_lease_sound(), || "leader lease".into())?;
+        let crashed = map.nodes.crashes().all(|crash| {
+            let node = map.nodes.at(crash.restart.slot);
+            node.is_some_and(|node| usize::from(crash.restart.instance) <= node.former.len())
+        });
+        ensure(crashed, || "crashes of nodes".into())?;
         let mut removed = 0;
         for node in map.nodes.by_slot() {
             let sound = check_registration(&node.registration).is_ok()
@@ -128,7 +133,8 @@ impl PartitionState {
         });
         let leads = cell.leader().is_none_or(|replica| {
             let synced = cell.index_of(replica.slot).is_some_and(|at| cell.is_in_sync(at));
-            synced && status(replica.slot) != Some(NodeStatus::Removed)
+            let has_failed = cell.failed_at_ms(replica.slot, &self.map.nodes).is_some();
+            synced && !has_failed && status(replica.slot) != Some(NodeStatus::Removed)
         });
         (1..=most).contains(&replicas.len())
             && distinct(&slots)
@@ -139,6 +145,7 @@ impl PartitionState {
             && cell.eligible() & (cell.in_sync | !all(replicas.len())) == 0
             && (cell.eligible() == 0 || self.map.level2.is_some())
             && cell.has_sound_leader()
+            && cell.has_sound_marks()
             && leads
             && moving
             && hand_over

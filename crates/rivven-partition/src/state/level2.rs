@@ -89,7 +89,10 @@ impl PartitionState {
             return 0;
         }
         let keeps = |leader| self.map.keeps_minimum(leader);
-        let leader = next.leader().and_then(|replica| self.map.nodes.start_of(replica));
+        let nodes = &self.map.nodes;
+        // A leader that has crashed acknowledges nothing.
+        let leader = next.leader().filter(|replica| !nodes.is_unverified(*replica));
+        let leader = leader.and_then(|replica| nodes.start_of(replica));
         let needed = self.map.topic_of(key.topic());
         let needed = needed.map_or(0, |topic| topic.effective().min_in_sync());
         if next.synced().count() >= needed || !leader.is_none_or(keeps) {
@@ -99,7 +102,7 @@ impl PartitionState {
         let replicas = next.replicas().iter().enumerate();
         let eligible = replicas
             .filter(|(at, replica)| !next.is_in_sync(*at) && was.index_of(replica.slot).is_some_and(had));
-        eligible.fold(0, |bits, (at, _)| bits | 1 << at)
+        eligible.fold(0, |bits, (at, _)| bits | 1 << at) & !next.failed(nodes)
     }
 
     /// Updates the eligible replicas of a topic, or of all, after `min-in-sync-replicas` or `in-sync` has changed.

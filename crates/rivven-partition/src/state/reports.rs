@@ -23,7 +23,8 @@ impl PartitionState {
         reports: Vec<InSyncReport>,
     ) -> Result<Effect, PartitionError> {
         let slot = self.check_start(leader)?;
-        let confirmed = self.confirm(starts)?;
+        let mut confirmed = self.confirm(starts)?;
+        confirmed.verifies = true;
         let keys = self.check_batch(reports.iter().map(|report| (report.topic, report.partition)))?;
         let mut cells = Vec::with_capacity(reports.len());
         for (key, report) in keys.into_iter().zip(reports) {
@@ -111,6 +112,9 @@ impl PartitionState {
         }
         let at = cell.index_of(slot);
         let at = at.ok_or(illegal(key, Rule::InSyncWithinReplicas))?;
+        if cell.failed(&self.map.nodes) & (1 << at) != 0 {
+            return Err(illegal(key, Rule::NotFailed));
+        }
         let mut next = cell.clone();
         if let Some(replica) = next.replicas.as_mut_slice().get_mut(at) {
             *replica = self.map.nodes.current_replica(slot);
@@ -119,9 +123,9 @@ impl PartitionState {
         next.set_eligible(0);
         next.set_leader(Some(at));
         next.cleared = self.no_earlier_leader(cell, next.leader());
-        next.set_hand_over(None);
         // The epoch must change even if the leader stays the same process, since the in-sync data has changed.
-        next.leader_epoch = next.leader_epoch.next();
+        next.end_epoch();
+        next.drop_outdated_marks(&self.map.nodes);
         next.partition_epoch = next.partition_epoch.next();
         let mut changed = self.replace(vec![(key, next)]);
         let records = Arc::make_mut(&mut self.map.unclean);

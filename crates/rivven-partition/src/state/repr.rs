@@ -10,6 +10,7 @@ use serde::{
 use super::PartitionState;
 use crate::{
     Node, PartitionError, PartitionMap, Rebalance, Settings, Topic, TopicId, UncleanElection,
+    condition::{Crash, Mark},
     history::History,
     ids::PartitionKey,
     level2::Level2,
@@ -23,6 +24,10 @@ const FIRST_FORMAT: u16 = 0;
 /// Format version of a state that ends with a [`Tail`]. Written once level 2 of the feature `rivven` is finalised, so
 /// that every member can read it.
 const LEVEL_2_FORMAT: u16 = 1;
+
+/// Format version of a state that ends with an optional [`Tail`] and [`Conditions`]. Written while there are conditions,
+/// which need level 6.
+const LEVEL_6_FORMAT: u16 = 2;
 
 #[derive(Serialize, Deserialize)]
 struct Repr<N, T> {
@@ -49,13 +54,46 @@ struct Tail {
     eligible: Vec<(TopicId, u32, u32)>,
 }
 
+/// Reports of nodes about their own replicas.
+#[derive(Default, Serialize, Deserialize)]
+struct Conditions {
+    crashes: Vec<Crash>,
+    /// Partitions with marks: topic, number, and the marks.
+    marks: Vec<(TopicId, u32, Vec<Mark>)>,
+}
+
+impl Conditions {
+    fn of(map: &PartitionMap) -> Option<Self> {
+        let marked = map.topics.cells().filter(|(_, cell)| !cell.marks().is_empty());
+        let marks = marked.map(|(key, cell)| (key.topic(), key.partition(), cell.marks().to_vec()));
+        let (crashes, marks): (Vec<_>, Vec<_>) = (map.nodes.crashes().collect(), marks.collect());
+        (!crashes.is_empty() || !marks.is_empty()).then_some(Self { crashes, marks })
+    }
+
+    fn restore(self, nodes: &mut Nodes, topics: &mut Topics) -> Result<(), PartitionError> {
+        self.crashes.into_iter().for_each(|crash| nodes.set_crash(crash));
+        for (topic, partition, marks) in self.marks {
+            let cell = PartitionKey::new(topic, partition).and_then(|key| topics.cell_mut(key));
+            let cell = cell.ok_or_else(|| damaged("conditions of replicas"))?;
+            for mark in marks {
+                cell.index_of(mark.by.slot)
+                    .ok_or_else(|| damaged("conditions of replicas"))?;
+                cell.mark(mark.by, mark.condition);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Serialize for PartitionState {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let map = &self.map;
+        let conditions = Conditions::of(map);
         let repr = Repr {
-            format: match map.level2 {
-                None => FIRST_FORMAT,
-                Some(_) => LEVEL_2_FORMAT,
+            format: match (&map.level2, &conditions) {
+                (None, None) => FIRST_FORMAT,
+                (Some(_), None) => LEVEL_2_FORMAT,
+                (_, Some(_)) => LEVEL_6_FORMAT,
             },
             generation: map.generation,
             placed: map.placed,
@@ -68,16 +106,19 @@ impl Serialize for PartitionState {
             unclean: Arc::clone(&map.unclean),
             topics: map.topics.iter().collect(),
         };
-        let Some(level2) = &map.level2 else {
-            return repr.serialize(serializer);
-        };
-        let eligible = map.topics.cells().filter(|(_, cell)| cell.eligible() != 0);
-        let eligible = eligible.map(|(key, cell)| (key.topic(), key.partition(), cell.eligible()));
-        let tail = Tail {
-            level2: Arc::clone(level2),
-            eligible: eligible.collect(),
-        };
-        (repr, tail).serialize(serializer)
+        let tail = map.level2.as_ref().map(|level2| {
+            let eligible = map.topics.cells().filter(|(_, cell)| cell.eligible() != 0);
+            let eligible = eligible.map(|(key, cell)| (key.topic(), key.partition(), cell.eligible()));
+            Tail {
+                level2: Arc::clone(level2),
+                eligible: eligible.collect(),
+            }
+        });
+        match (tail, conditions) {
+            (None, None) => repr.serialize(serializer),
+            (Some(tail), None) => (repr, tail).serialize(serializer),
+            (tail, Some(conditions)) => (repr, (tail, conditions)).serialize(serializer),
+        }
     }
 }
 
@@ -89,7 +130,7 @@ impl<'de> Deserialize<'de> for PartitionState {
     }
 }
 
-/// Reads the [`Repr`], and the [`Tail`] if the format has one.
+/// Reads the [`Repr`], and the parts that follow it in its format.
 struct StateVisitor;
 
 impl<'de> Visitor<'de> for StateVisitor {
@@ -102,15 +143,19 @@ impl<'de> Visitor<'de> for StateVisitor {
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<PartitionState, A::Error> {
         let missing = || de::Error::custom("the state ends early");
         let repr: Owned = seq.next_element()?.ok_or_else(missing)?;
-        let tail = match repr.format {
-            FIRST_FORMAT => None,
-            LEVEL_2_FORMAT => Some(seq.next_element()?.ok_or_else(missing)?),
+        let (tail, conditions) = match repr.format {
+            FIRST_FORMAT => (None, Conditions::default()),
+            LEVEL_2_FORMAT => (
+                Some(seq.next_element()?.ok_or_else(missing)?),
+                Conditions::default(),
+            ),
+            LEVEL_6_FORMAT => seq.next_element()?.ok_or_else(missing)?,
             other => {
                 let unknown = damaged(format!("format {other} is not known to this build"));
                 return Err(de::Error::custom(unknown));
             }
         };
-        restored(repr, tail).map_err(de::Error::custom)
+        restored(repr, tail, conditions).map_err(de::Error::custom)
     }
 }
 
@@ -118,7 +163,11 @@ fn damaged(what: impl Into<String>) -> PartitionError {
     PartitionError::DamagedState { what: what.into() }
 }
 
-fn restored(repr: Owned, tail: Option<Tail>) -> Result<PartitionState, PartitionError> {
+fn restored(
+    repr: Owned,
+    tail: Option<Tail>,
+    conditions: Conditions,
+) -> Result<PartitionState, PartitionError> {
     let mut nodes = Nodes::default();
     let mut loads = Loads::default();
     for node in repr.nodes {
@@ -146,6 +195,7 @@ fn restored(repr: Owned, tail: Option<Tail>) -> Result<PartitionState, Partition
         cell.ok_or_else(|| damaged("eligible replicas"))?
             .set_eligible(bits);
     }
+    conditions.restore(&mut nodes, &mut topics)?;
     let state = PartitionState {
         next_topic: repr.next_topic,
         offset: repr.offset,

@@ -9,7 +9,7 @@ use crate::Refusal;
 pub const RIVVEN_FEATURE: &str = "rivven";
 
 /// Highest level of [`RIVVEN_FEATURE`] that this release supports.
-pub const RIVVEN_LEVEL: u32 = 5;
+pub const RIVVEN_LEVEL: u32 = 6;
 
 /// Maximum number of features with a finalised level.
 pub const MAX_FEATURES: usize = 64;

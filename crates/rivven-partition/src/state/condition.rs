@@ -1,0 +1,169 @@
+//! Effects of the reports of nodes about their own replicas: crashes, failures, repairs and resignations.
+
+use std::sync::Arc;
+
+use super::{Effect, PartitionState};
+use crate::{
+    LeaderEpoch, NodeStatus, PartitionError, Position, ReplicaCommand, Start, TopicId,
+    cell::{Cell, HandOver, Replica},
+    condition::{Condition, Crash},
+    history::Changed,
+    ids::PartitionKey,
+};
+
+impl PartitionState {
+    pub(super) fn run_replicas(&mut self, command: ReplicaCommand) -> Result<Effect, PartitionError> {
+        match command {
+            ReplicaCommand::Crashed { start, positions } => self.crashed(start, positions.as_deref()),
+            ReplicaCommand::Fail {
+                start,
+                at_ms,
+                replicas,
+            } => self.change_own(start, &replicas, |state, cell, own| state.fail(cell, own, at_ms)),
+            ReplicaCommand::Repaired { start, replicas } => self.change_own(start, &replicas, Self::repaired),
+            ReplicaCommand::Resign { start, replicas } => self.change_own(start, &replicas, Self::resign),
+        }
+    }
+
+    fn crashed(
+        &mut self,
+        start: Start,
+        positions: Option<&[(TopicId, u32, Position)]>,
+    ) -> Result<Effect, PartitionError> {
+        let restart = self.check_restart(start)?;
+        let listed = positions.unwrap_or_default();
+        let keys = match listed {
+            [] => Vec::new(),
+            _ => self.check_batch(listed.iter().map(|(topic, partition, _)| (*topic, *partition)))?,
+        };
+        let crash = Crash {
+            restart,
+            has_positions: positions.is_some(),
+        };
+        let mut effect = Effect::none();
+        if self.map.nodes.crash(restart.slot) != Some(crash) {
+            Arc::make_mut(&mut self.map.nodes).set_crash(crash);
+            effect.changed.push(Changed::Node(start.node));
+        }
+        let cells = keys
+            .into_iter()
+            .zip(listed)
+            .filter_map(|(key, (_, _, position))| {
+                let cell = self.map.topics.cell(key)?;
+                let mut next = cell.clone();
+                next.mark(restart, Condition::Stored(*position));
+                self.finish(key, cell, next)
+            });
+        let cells = cells.collect();
+        effect.changed.extend(self.replace(cells));
+        Ok(effect)
+    }
+
+    /// Replica under a start that follows the registered one, and every crash that is recorded.
+    fn check_restart(&self, start: Start) -> Result<Replica, PartitionError> {
+        let (nodes, node) = (&self.map.nodes, start.node);
+        let known = nodes.slot(node).zip(nodes.get(node));
+        let (slot, known) = known.ok_or(PartitionError::UnknownNode { node })?;
+        if known.status == NodeStatus::Removed {
+            return Err(PartitionError::NodeRemoved { node });
+        }
+        let offered = start.boot_epoch;
+        let boot =
+            u32::try_from(offered.0).map_err(|_| PartitionError::BootEpochTooLarge { node, offered })?;
+        let registered = nodes.current_replica(slot);
+        let restart = Replica { boot, ..registered };
+        let follows = known.registration.instance == start.instance && boot > registered.boot;
+        if !follows || nodes.is_unverified(restart) {
+            return Err(PartitionError::StaleStart { node });
+        }
+        Ok(restart)
+    }
+
+    /// Applies `change` to those listed partitions that have the listed leader epoch and a replica on the node of `start`.
+    fn change_own(
+        &mut self,
+        start: Start,
+        replicas: &[(TopicId, u32, LeaderEpoch)],
+        change: impl Fn(&Self, &mut Cell, Own),
+    ) -> Result<Effect, PartitionError> {
+        let by = self.map.nodes.current_replica(self.check_start(start)?);
+        let keys = self.check_batch(replicas.iter().map(|(topic, partition, _)| (*topic, *partition)))?;
+        let cells = keys.into_iter().zip(replicas).filter_map(|(key, (_, _, epoch))| {
+            let cell = self.map.topics.cell(key)?;
+            let at = cell.index_of(by.slot).filter(|_| cell.leader_epoch == *epoch)?;
+            let mut next = cell.clone();
+            change(self, &mut next, Own { by, bit: 1 << at });
+            self.finish(key, cell, next)
+        });
+        let cells = cells.collect();
+        Ok(Effect {
+            changed: self.replace(cells),
+            ..Effect::none()
+        })
+    }
+
+    /// Version `next` of a partition with everything that follows from its changes; `None` if there are none.
+    fn finish(&self, key: PartitionKey, was: &Cell, mut next: Cell) -> Option<(PartitionKey, Cell)> {
+        if (next.in_sync, next.failed(&self.map.nodes)) != (was.in_sync, was.failed(&self.map.nodes)) {
+            next.set_eligible(self.eligible(key, was, &next));
+        }
+        next.drop_outdated_marks(&self.map.nodes);
+        (next != *was).then(|| {
+            next.partition_epoch = next.partition_epoch.next();
+            (key, next)
+        })
+    }
+
+    fn fail(&self, cell: &mut Cell, Own { by, bit }: Own, at_ms: u64) {
+        let nodes = &self.map.nodes;
+        if cell.failed(nodes) & bit != 0 {
+            return;
+        }
+        cell.mark(by, Condition::Failed { at_ms });
+        if cell.leader().is_some_and(|leader| leader.slot == by.slot) {
+            // This process has stopped acting, and its earlier starts have ended. So `cleared` still tells whether a
+            // leader before them can act.
+            cell.cleared |= cell.hand_over().is_some_and(|asked| asked.released);
+            cell.set_leader(None);
+            cell.end_epoch();
+        }
+        // The last intact replica stays recorded, so that it can lead again after its repair.
+        if cell.in_sync & cell.intact(nodes) != 0 {
+            cell.in_sync &= !bit;
+        }
+    }
+
+    fn repaired(&self, cell: &mut Cell, Own { by, bit }: Own) {
+        if cell.failed(&self.map.nodes) & bit != 0 {
+            cell.retain_marks(|mark| mark.by != by || !matches!(mark.condition, Condition::Failed { .. }));
+            cell.end_epoch();
+        }
+    }
+
+    /// Records a hand-over whose leader has released the partition. The controller completes it.
+    fn resign(&self, cell: &mut Cell, Own { by, bit }: Own) {
+        if cell.leader() != Some(by) {
+            return;
+        }
+        let others = cell.in_sync & cell.intact(&self.map.nodes) & !bit;
+        let Some(to) = cell.among(others).next() else {
+            // Without a successor the leader continues, under a new epoch.
+            return cell.end_epoch();
+        };
+        cell.mark(by, Condition::Resigned);
+        cell.set_hand_over(Some(HandOver {
+            to: to.slot,
+            since_ms: 0,
+            released: true,
+        }));
+    }
+}
+
+/// Replica of the reporting node in a partition.
+#[derive(Clone, Copy)]
+struct Own {
+    /// Replica under the reporting start.
+    by: Replica,
+    /// Bit of its index.
+    bit: u32,
+}
