@@ -1,5 +1,6 @@
 //! Embedding example of the README: nodes that lead partitions, and a program that asks who leads.
 #![allow(clippy::print_stdout, reason = "an example shows what happens")]
+#![allow(clippy::disallowed_methods, reason = "a program spawns its own tasks")]
 use std::{error::Error, time::Duration};
 
 use rivven_cluster::{
@@ -12,6 +13,13 @@ struct Store;
 impl DataPlane for Store {
     async fn lead(&self, lead: &Lead) {
         println!("node {} leads {}", lead.me().node, lead.replica());
+        let lead = lead.clone();
+        tokio::spawn(async move {
+            // A replica that was away leads again only after its leader has copied the data and reported it.
+            while let Some(late) = lead.late().await {
+                let _ = lead.report(&[lead.in_sync(), late].concat()).await;
+            }
+        });
     }
     async fn follow(&self, _: &Follow) {}
     async fn release(&self, _: &Release) {}
