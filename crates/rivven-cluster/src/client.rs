@@ -225,6 +225,7 @@ pub struct Client {
     raft: rivven_raft::Client<ClusterState>,
     topics: Arc<Topics>,
     endpoint: Arc<Endpoint>,
+    guards: crate::kv::Guards,
 }
 
 /// QUIC endpoint that is shut down when dropped.
@@ -275,13 +276,14 @@ impl Client {
             raft,
             topics,
             endpoint,
+            guards: crate::kv::Guards::default(),
         })
     }
 
     /// Handle to the key-value map.
     #[must_use]
     pub fn kv(&self) -> Kv {
-        Kv::remote(self.raft.clone(), DEFAULT_TIMEOUT)
+        Kv::remote(self.raft.clone(), &self.guards, DEFAULT_TIMEOUT)
     }
 
     /// Lock `name`, held by one contender in the cluster at a time.
@@ -355,8 +357,10 @@ impl Client {
         self.raft.leader()
     }
 
-    /// Closes the connections. Open calls get one second to finish; later ones fail.
+    /// Releases the locks and elections whose guards were dropped, and closes the connections. Open calls get one second to
+    /// finish; later ones fail.
     pub async fn shutdown(&self) {
+        self.guards.release_dropped().await;
         self.endpoint.0.shutdown(SHUTDOWN_GRACE).await;
     }
 }

@@ -225,7 +225,7 @@ impl Cluster {
     /// The replicated key-value map.
     #[must_use]
     pub fn kv(&self) -> Kv {
-        Kv::new(Arc::downgrade(self.raft()), DEFAULT_TIMEOUT)
+        Kv::new(self.raft(), DEFAULT_TIMEOUT)
     }
 
     /// Lock `name`, held by one contender in the cluster at a time.
@@ -360,8 +360,9 @@ impl Cluster {
         self.raft().context.audit.clone()
     }
 
-    /// Stops the node gracefully: fails readiness, moves partition leaderships, transfers Raft leadership, leaves
-    /// gossip, flushes everything and releases the data directory. Idempotent.
+    /// Stops the node gracefully: fails readiness, moves partition leaderships, releases the locks and elections whose
+    /// guards were dropped, transfers Raft leadership, leaves gossip, flushes everything, including the
+    /// [data plane](crate::DataPlane::stopping), and releases the data directory. Idempotent.
     ///
     /// Takes about a second with live peers, and somewhat longer without. Cancel safety: a dropped future leaves the
     /// shutdown incomplete; call again.

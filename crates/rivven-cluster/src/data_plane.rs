@@ -1,25 +1,30 @@
 //! [`DataPlane`]: the user's program that stores partition data on this node (design D14).
 
-use std::{collections::BTreeSet, sync::Arc};
+mod driver;
+mod erased;
+mod host;
+mod inventory;
+mod leftovers;
+mod restart;
+mod watchdog;
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rivven_transport::TaskGroup;
-use rivven_types::NodeId;
-use tokio::task::JoinHandle;
+use std::time::Duration;
 
+use rivven_partition::{Position, TopicId};
+
+pub(crate) use self::{driver::Driver, erased::AnyPlane, host::PlaneHost, restart::Restart};
 use crate::{
     WeakCluster,
-    duty::{Duties, Duty, Follow, Lead, PartitionKey, Release, Replica},
-    simulation::Observed,
+    duty::{Failure, FailureCause, Follow, Lead, Release, Replica},
 };
 
-/// Maximum number of duties carried out concurrently, one per partition; further ones wait.
-const MAX_AT_ONCE: usize = 64;
+/// Default of [`DataPlane::duty_timeout`].
+const DUTY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Program that stores partition data, for [`Cluster::start_with`](crate::Cluster::start_with).
 ///
-/// Each method runs on its own task and may take as long as it needs; the next duty of the same partition waits for it.
-/// A panic is logged, and the duty counts as done.
+/// Each call about a partition runs on its own task, and the next one of that partition waits for it. A panic
+/// [fails the replica](WeakCluster::fail_replica), and so does a call that exceeds [`Self::duty_timeout`].
 ///
 /// In a cluster with a data plane, a live replica is not automatically in sync: leaders report the in-sync replicas
 /// ([`Lead::report`]). The first node that starts with a data plane enables that for all (setting `in-sync`).
@@ -66,7 +71,20 @@ pub trait DataPlane: Send + Sync + 'static {
     /// that follows must therefore keep all data that its leader has, even through a crash and while it is not in sync.
     const KEEPS_MINIMUM: bool = false;
 
-    /// Called once, before any other method, while [`Cluster::start_with`](crate::Cluster::start_with) waits. Keep a clone
+    /// Lists the replicas in storage, each by its [key](Replica::key), with the position that its data really has. Called
+    /// first, before the node opens its ports, and again after [`Self::stopping`]. By default `None`: unknown.
+    ///
+    /// After a crash, or if the positions differ from those at the last stop, the replicas of this node are
+    /// [unverified](crate::Partition::unverified): intact ones are elected first. If there is none, the greatest position
+    /// wins, and a single replica waits until a second one that was in sync is back. Without positions any of them leads,
+    /// which loses no data only if every acknowledged write was synced and no disk is damaged.
+    ///
+    /// Listed replicas that belong to other nodes by now are [closed](Self::close).
+    fn stored(&self) -> impl Future<Output = Option<Vec<((TopicId, u32), Position)>>> + Send {
+        async { None }
+    }
+
+    /// Called once, before any duty, while [`Cluster::start_with`](crate::Cluster::start_with) waits. Keep a clone
     /// of `cluster` to call other nodes, and register the methods that they call. By default does nothing.
     fn started(&self, cluster: &WeakCluster) -> impl Future<Output = ()> + Send {
         let _ = cluster;
@@ -80,16 +98,46 @@ pub trait DataPlane: Send + Sync + 'static {
 
     /// Follows another leader: stops leading if necessary, truncates data that the leader does not have, and copies the
     /// rest from it. By default does nothing, for leaders that send everything themselves ([`Lead::late`]).
+    ///
+    /// May copy in a loop as long as [`Follow::is_current`], for any number of partitions at once.
     fn follow(&self, follow: &Follow) -> impl Future<Output = ()> + Send {
         let _ = follow;
         async {}
     }
 
     /// Stops leading a partition and flushes it. On return, another node may lead ([`Release::released`]).
+    ///
+    /// At a shutdown it is also called for the partitions that no other node can take over.
     fn release(&self, release: &Release) -> impl Future<Output = ()> + Send;
 
-    /// Closes a partition and deletes its data.
+    /// Closes a partition and deletes its data, which may not exist. Repeated after a panic, and at the next start if the
+    /// process ends first or the replica was removed while it was down.
     fn close(&self, replica: &Replica) -> impl Future<Output = ()> + Send;
+
+    /// Makes a failed replica usable again, for example by reopening it, or by discarding its data unless it is the
+    /// [last copy](Failure::is_last_copy). After `true` it gets duties again, and is in sync once its leader reports it.
+    ///
+    /// Called a second after the failure, then at doubling intervals of up to a minute. By default `true` after a panic or
+    /// a hang, and `false` for a failure that the program has reported, which then lasts until the node restarts.
+    fn repair(&self, failure: &Failure) -> impl Future<Output = bool> + Send {
+        std::future::ready(failure.cause != FailureCause::Reported)
+    }
+
+    /// Flushes all replicas. Called at the end of [`Cluster::shutdown`](crate::Cluster::shutdown), when no duty is running
+    /// and no call of another node arrives any more. If it returns within [`Self::duty_timeout`], the next start trusts the
+    /// data. By default does nothing, for programs that sync before they acknowledge.
+    fn stopping(&self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// Time after which a call is cancelled and its replica fails. Default: 30 s; [`Duration::MAX`] turns that off. The
+    /// status shows a call as hung after 3 s.
+    ///
+    /// For `follow` and `repair` the time counts from when the next duty waits. A call goes on if none waits and no other
+    /// replica has all data. Choose more than the longest time to open a partition, or open partitions in `follow`.
+    fn duty_timeout(&self) -> Duration {
+        DUTY_TIMEOUT
+    }
 }
 
 /// Data plane without data: replicas exist only in the map, and live ones are in sync. `rivven-node` uses it.
@@ -109,68 +157,4 @@ impl DataPlane for MetadataOnly {
     async fn release(&self, _: &Release) {}
 
     async fn close(&self, _: &Replica) {}
-}
-
-/// Runs `plane` on the duties of node `node_id` until the node stops.
-pub(crate) async fn drive<D: DataPlane>(
-    plane: Arc<D>,
-    mut duties: Duties,
-    (tasks, observed): (TaskGroup, Option<Arc<Observed>>),
-    node_id: NodeId,
-) {
-    let mut busy = BTreeSet::new();
-    let mut running = FuturesUnordered::new();
-    loop {
-        let room = running.len() < MAX_AT_ONCE;
-        tokio::select! {
-            biased;
-            Some(done) = running.next(), if !running.is_empty() => {
-                let key: PartitionKey = done;
-                busy.remove(&key);
-            }
-            duty = duties.next_but(&busy), if room => {
-                let Some(duty) = duty else { return };
-                let replica = duty.replica().clone();
-                let key = (replica.topic_id, replica.partition);
-                busy.insert(key);
-                if let (Some(observed), Duty::Lead(lead)) = (&observed, &duty) {
-                    observed.leads_now(lead);
-                }
-                let task = tasks.spawn(carry_out(Arc::clone(&plane), duty));
-                running.push(finish(node_id, replica, task));
-            }
-        }
-    }
-}
-
-async fn finish(node_id: NodeId, replica: Replica, task: JoinHandle<Option<()>>) -> PartitionKey {
-    if let Err(error) = task.await
-        && error.is_panic()
-    {
-        tracing::error!(node_id, partition = %replica, "the data plane panicked while handling a partition");
-    }
-    (replica.topic_id, replica.partition)
-}
-
-async fn carry_out<D: DataPlane>(plane: Arc<D>, duty: Duty) {
-    match duty {
-        Duty::Lead(lead) => {
-            plane.lead(&lead).await;
-            lead.open();
-        }
-        Duty::Follow(follow) => plane.follow(&follow).await,
-        Duty::Release(release) => {
-            plane.release(&release).await;
-            let replica = release.replica().clone();
-            if let Err(error) = release.released().await {
-                tracing::warn!(
-                    partition = %replica,
-                    code = error.code(),
-                    %error,
-                    "the release of a partition was not confirmed"
-                );
-            }
-        }
-        Duty::Close(replica) => plane.close(&replica).await,
-    }
 }

@@ -1,21 +1,22 @@
 //! Duties: the changes of leadership and replicas that this node must carry out, and the lease that proves leadership.
 
 mod assignments;
+mod conditions;
+mod failure;
+mod give_up;
 mod lead;
 mod lease;
 mod machine;
+mod recorder;
 mod replica;
 mod report;
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc, Mutex, OnceLock,
+    atomic::{AtomicBool, Ordering},
 };
 
-use rivven_partition::{LeaderEpoch, PartitionState, Start, TopicName};
+use rivven_partition::{LeaderEpoch, Start, TopicName};
 use rivven_transport::TaskGroup;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::{
@@ -23,20 +24,26 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use self::{
+pub(crate) use self::{
     assignments::Assignments,
+    conditions::{Conditions, batches},
+    lease::outlast,
+    replica::PartitionKey,
+};
+use self::{
+    conditions::Flags,
     lead::Leadership,
     machine::{Machine, Step},
     report::ReportContent,
 };
 pub use self::{
+    failure::{Failure, FailureCause},
     lead::{Fence, Lead},
     lease::{LEADER_LEASE, Lapsed},
     replica::Replica,
     report::ReportError,
 };
-pub(crate) use self::{lease::outlast, replica::PartitionKey};
-use crate::{local_raft::LocalRaft, published::Published, status::Stage};
+use crate::{local_raft::LocalRaft, status::Stage};
 
 /// Change that this node must carry out for one partition. From [`Duties::next`].
 #[derive(Debug)]
@@ -77,16 +84,20 @@ pub struct Follow {
     pub epoch: LeaderEpoch,
     /// This process, as the leader must report it.
     pub me: Start,
-    published: Arc<Published>,
+    flags: Arc<Flags>,
+    assignments: Arc<Assignments>,
 }
 
 impl Follow {
-    /// Whether the partition still has this leader and epoch. A loop that copies from the leader ends when it does not; the
-    /// next duty waits for that.
+    /// Whether the partition still has this leader and epoch, and neither this replica has failed nor the node stopped. A
+    /// loop that copies from the leader ends when it is `false`; the next duty waits for that.
     #[must_use]
     pub fn is_current(&self) -> bool {
+        if self.flags.has_failed() || self.assignments.lease.has_ended() {
+            return false;
+        }
         let (topic, partition) = self.replica.key();
-        self.published.read(|state| {
+        self.assignments.published.read(|state| {
             let found = state.map().partition_of(topic, partition);
             found.is_some_and(|found| {
                 found.leader_epoch() == self.epoch
@@ -96,11 +107,28 @@ impl Follow {
         })
     }
 
+    /// Waits until [`Self::is_current`] is `false`. Use it in `select!` to end a fetch that waits for new data.
+    ///
+    /// Cancel safety: a dropped future has no effect.
+    pub async fn ended(&self) {
+        let mut changes = self.assignments.published.subscribe();
+        let mut failures = self.assignments.conditions.subscribe();
+        let mut stage = self.assignments.stage.clone();
+        while self.is_current() {
+            tokio::select! {
+                biased;
+                _ = stage.wait_for(|stage| *stage == Stage::Stopped) => return,
+                _ = changes.changed() => {}
+                _ = failures.changed() => {}
+            }
+        }
+    }
+
     /// Whether this process is recorded as in sync. A follower that is not has to catch up, and the leader to report it.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
         let (topic, partition) = self.replica.key();
-        self.published.read(|state| {
+        self.assignments.published.read(|state| {
             let found = state.map().partition_of(topic, partition);
             found.is_some_and(|found| found.in_sync_starts().any(|start| start == self.me))
         })
@@ -110,7 +138,7 @@ impl Follow {
     #[must_use]
     pub fn leader_endpoint(&self, name: &str) -> Option<PeerAddr> {
         let leader = self.leader?.node;
-        self.published.read(|state| {
+        self.assignments.published.read(|state| {
             state
                 .map()
                 .node(leader)?
@@ -136,7 +164,7 @@ impl Release {
         &self.lead.replica
     }
 
-    /// Next leader.
+    /// Next leader. `None` if this node shuts down and no other one can take over.
     #[must_use]
     pub const fn to(&self) -> Option<NodeId> {
         self.to
@@ -153,10 +181,31 @@ impl Release {
     /// [`ReportError`]; [`ReportError::Superseded`] means that the controller stopped waiting earlier.
     pub fn released(self) -> impl Future<Output = Result<(), ReportError>> + Send {
         // Must come first: nothing may be acknowledged once the successor may have started.
-        self.lead
-            .released_epoch
-            .fetch_max(self.lead.epoch.0, Ordering::AcqRel);
-        async move { self.lead.send(ReportContent::Released).await.map(drop) }
+        match self.to {
+            Some(_) => {
+                _ = self
+                    .lead
+                    .flags
+                    .released_epoch
+                    .fetch_max(self.lead.epoch.0, Ordering::AcqRel)
+            }
+            // The node stops, and the cluster has nothing to learn.
+            None => self.lead.assignments.lease.end(),
+        }
+        async move {
+            match self.to {
+                Some(_) => self.lead.send(ReportContent::Released).await.map(drop),
+                None => Ok(()),
+            }
+        }
+    }
+}
+
+impl Lead {
+    /// Request to release this leadership without a successor.
+    pub(crate) fn release_at_shutdown(&self) -> Release {
+        let lead = Arc::clone(&self.0);
+        Release { lead, to: None }
     }
 }
 
@@ -177,10 +226,20 @@ impl DutySource {
         }
     }
 
+    pub(crate) fn assignments(&self) -> &Arc<Assignments> {
+        self.assignments
+            .get_or_init(|| Assignments::open(&self.raft, &self.tasks))
+    }
+
+    /// Whether a replica of this node has failed and is not repaired.
+    pub(crate) fn has_failures(&self) -> bool {
+        let assignments = self.assignments.get();
+        assignments.is_some_and(|assignments| !assignments.conditions.borrow().failed().is_empty())
+    }
+
     /// Duties of this node from now on.
     pub(crate) fn duties(&self) -> Duties {
-        let open = || Arc::new(Assignments::open(&self.raft, &self.tasks));
-        let assignments = Arc::clone(self.assignments.get_or_init(open));
+        let assignments = Arc::clone(self.assignments());
         Duties(Some(DutyStream {
             machine: Machine::new(assignments.me),
             changed: assignments.published.subscribe(),
@@ -224,11 +283,6 @@ impl Duties {
     ///
     /// Cancel safety: no duty is lost.
     pub async fn next(&mut self) -> Option<Duty> {
-        self.next_but(&BTreeSet::new()).await
-    }
-
-    /// Next duty of a partition that is not `busy`.
-    pub(crate) async fn next_but(&mut self, busy: &BTreeSet<PartitionKey>) -> Option<Duty> {
         let stream = self.0.as_mut()?;
         loop {
             if *stream.stage.borrow_and_update() == Stage::Stopped {
@@ -236,12 +290,9 @@ impl Duties {
             }
             // Must precede reading the state: a concurrent change is then processed twice instead of missed.
             stream.changed.borrow_and_update();
-            let map = stream
-                .assignments
-                .published
-                .read(|state: &PartitionState| state.map().clone());
+            let map = stream.assignments.map();
             stream.machine.note(&map);
-            if let Some((key, topic, step)) = stream.machine.pop(&map, Instant::now(), busy) {
+            if let Some((key, topic, step)) = stream.machine.pop(&map, Instant::now()) {
                 return Some(stream.duty(key, topic, (step, map.generation())));
             }
             let due = stream.machine.due();
@@ -257,6 +308,13 @@ impl Duties {
                 changed = stream.changed.changed() => changed.ok()?,
                 () = wait => {}
             }
+        }
+    }
+
+    /// Delivers the current duty of a partition again.
+    pub(crate) fn repeat(&mut self, key: PartitionKey) {
+        if let Some(stream) = &mut self.0 {
+            stream.machine.repeat(key);
         }
     }
 }
@@ -279,10 +337,12 @@ impl DutyStream {
                 leader,
                 epoch,
                 me: self.assignments.me,
-                published: Arc::clone(&self.assignments.published),
+                flags: self.assignments.flags(key),
+                assignments: Arc::clone(&self.assignments),
             }),
             Step::Close => {
-                self.assignments.forget(key);
+                self.assignments
+                    .quietly(|conditions| conditions.forget_flags(key));
                 Duty::Close(replica)
             }
         }
@@ -290,7 +350,7 @@ impl DutyStream {
 
     fn leadership(&self, replica: Replica, (epoch, since): (LeaderEpoch, u64)) -> Arc<Leadership> {
         Arc::new(Leadership {
-            released_epoch: self.assignments.released_epoch(replica.key()),
+            flags: self.assignments.flags(replica.key()),
             replica,
             epoch,
             since,

@@ -6,6 +6,7 @@
 
 mod contender;
 mod election;
+mod guards;
 mod held;
 mod lock;
 mod lock_error;
@@ -26,6 +27,7 @@ use rivven_raft::{
 use self::watch::Watch;
 pub(crate) use self::{
     contender::check_name,
+    guards::Guards,
     held::{Held, Holder, validity},
 };
 pub use self::{
@@ -82,6 +84,7 @@ pub struct Kv {
     backend: Backend,
     timeout: Duration,
     id: Option<ProposalId>,
+    guards: Guards,
 }
 
 /// Executes the calls.
@@ -145,17 +148,22 @@ pub struct KvListing {
 }
 
 impl Kv {
-    pub(crate) const fn new(raft: Weak<LocalRaft>, timeout: Duration) -> Self {
-        Self::by(Backend::Node(raft), timeout)
+    pub(crate) fn new(raft: &Arc<LocalRaft>, timeout: Duration) -> Self {
+        Self::by(Backend::Node(Arc::downgrade(raft)), &raft.guards, timeout)
     }
 
-    pub(crate) const fn remote(client: Client<ClusterState>, timeout: Duration) -> Self {
-        Self::by(Backend::Client(client), timeout)
+    pub(crate) fn remote(client: Client<ClusterState>, guards: &Guards, timeout: Duration) -> Self {
+        Self::by(Backend::Client(client), guards, timeout)
     }
 
-    const fn by(backend: Backend, timeout: Duration) -> Self {
-        let id = None;
-        Self { backend, timeout, id }
+    fn by(backend: Backend, guards: &Guards, timeout: Duration) -> Self {
+        let (id, guards) = (None, guards.clone());
+        Self {
+            backend,
+            timeout,
+            id,
+            guards,
+        }
     }
 
     /// Sets the timeout of every call. The default is ten seconds.

@@ -147,7 +147,10 @@ pub use config::{
 pub use data_plane::{DataPlane, MetadataOnly};
 pub use doctor::Diagnosis;
 pub use drain::{DrainBlocker, DrainStatus};
-pub use duty::{Duties, Duty, Fence, Follow, LEADER_LEASE, Lapsed, Lead, Release, Replica, ReportError};
+pub use duty::{
+    Duties, Duty, Failure, FailureCause, Fence, Follow, LEADER_LEASE, Lapsed, Lead, Release, Replica,
+    ReportError,
+};
 pub use error::{ReadError, RotateError, StartError, TransferError, WriteError};
 pub use features::FeatureError;
 pub use join_tokens::JoinTokenError;
@@ -170,7 +173,7 @@ pub use rivven_hashring::{HashRing, RingError, RingReader};
 pub use rivven_partition::{
     Changes, Compacted, Effective, Imbalance, KEYS as SETTING_KEYS, Key as SettingKey, LeaderEpoch, Node,
     NodeStatus, Partition, PartitionEpoch, PartitionError, PartitionMap, Plan, PlanOptions, PlanSummary,
-    Rebalance, RebalanceStatus, Settings, Start, Topic, TopicId, TopicName, TopicRef, TopicSpec,
+    Position, Rebalance, RebalanceStatus, Settings, Start, Topic, TopicId, TopicName, TopicRef, TopicSpec,
     UncleanElection, ZoneRule,
 };
 #[expect(deprecated, reason = "programs may use the former names")]

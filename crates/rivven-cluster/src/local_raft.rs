@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_partition::{Applied, PartitionCommand};
+use rivven_partition::{Applied, PartitionCommand, ReplicaCommand};
 use rivven_raft::{Consistency, NodeDir, ProposeOptions, RaftConfig, RaftNode, Read};
 use rivven_transport::{Router, join::TokenRefusal};
 use rivven_types::{InstanceId, NodeId};
@@ -17,6 +17,7 @@ use crate::{
     api_token_uses::TokenUses,
     context::Context,
     founding::Founding,
+    kv::Guards,
     machine::Machine,
     published::Published,
     running_jobs::RunningJobs,
@@ -41,6 +42,7 @@ pub(crate) struct LocalRaft {
     pub(crate) context: Context,
     pub(crate) jobs: RunningJobs,
     pub(crate) writes: RunningWrites,
+    pub(crate) guards: Guards,
     pub(crate) token_uses: TokenUses,
     /// Result of the scheduled backups, if there are any.
     pub(crate) backups: watch::Sender<Option<BackupStatus>>,
@@ -59,6 +61,7 @@ impl LocalRaft {
             context,
             jobs: RunningJobs::default(),
             writes: RunningWrites::default(),
+            guards: Guards::default(),
             token_uses: TokenUses::default(),
             backups: watch::Sender::default(),
             router,
@@ -186,11 +189,21 @@ impl LocalRaft {
         command: PartitionCommand,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Applied, WriteError>> {
+        self.change_map(Op::Partitions(command), timeout)
+    }
+
+    /// Proposes one report about replicas of this node and waits until it is applied.
+    pub(crate) async fn propose_replicas(
+        &self,
+        command: ReplicaCommand,
+        timeout: Duration,
+    ) -> Result<Applied, WriteError> {
+        self.change_map(Op::Replicas(command), timeout).await
+    }
+
+    fn change_map(&self, op: Op, timeout: Duration) -> BoxFuture<'_, Result<Applied, WriteError>> {
         async move {
-            match self
-                .propose(Op::Partitions(command), ProposeOptions::within(timeout))
-                .await?
-            {
+            match self.propose(op, ProposeOptions::within(timeout)).await? {
                 OpResponse::Partitions(response) => response.map_err(WriteError::Partition),
                 other => Err(WriteError::unexpected(&other)),
             }

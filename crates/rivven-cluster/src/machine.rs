@@ -52,3 +52,9 @@ pub(crate) fn machine(data_dir: &Path) -> Option<Machine> {
 pub(crate) fn elapsed() -> Option<Duration> {
     START.get().map(Instant::elapsed)
 }
+
+impl Machine {
+    pub(crate) fn tasks(&self) -> TaskGroup {
+        self.tasks.clone()
+    }
+}

@@ -121,7 +121,7 @@ fn check_replicas(
     let partitions = published.read(|state| {
         let partitions = state.map().topics().flat_map(|topic| topic.partitions());
         partitions
-            .filter(|partition| partition.in_sync().eq([node]))
+            .filter(|partition| partition.is_last_copy(node))
             .count()
     });
     if partitions == 0 {

@@ -25,6 +25,7 @@ use crate::{
     contacts,
     context::Context,
     controller,
+    data_plane::{AnyPlane, PlaneHost},
     doctor::Instruments,
     drain::local as draining,
     duty::DutySource,
@@ -42,6 +43,7 @@ use crate::{
     ring_meta::RingMeta,
     shutdown::ShutdownReport,
     status::Stage,
+    sync::lock,
 };
 
 /// Timeout for the gossip goodbye to spread.
@@ -66,6 +68,8 @@ pub(crate) struct LocalNode {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) instruments: Arc<Instruments>,
+    /// Data plane, until the node has stopped: it may hold a handle of this node.
+    plane: Mutex<Option<Arc<PlaneHost>>>,
     /// Result of the first shutdown.
     report: tokio::sync::Mutex<Option<ShutdownReport>>,
 }
@@ -74,7 +78,8 @@ impl LocalNode {
     /// Opens the data directory and the ports, and starts the tasks.
     pub(crate) fn start(
         config: ClusterConfig,
-        plane: DataPlaneKind,
+        kind: DataPlaneKind,
+        plane: Option<Arc<dyn AnyPlane>>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         async move {
             let config = config.check()?;
@@ -84,9 +89,8 @@ impl LocalNode {
             let local = offline::local(&dir);
             offline::finish_recovery(&dir)?;
             let machine = machine::machine(&config.data_dir);
-            let tasks = machine
-                .as_ref()
-                .map_or_else(TaskGroup::current, |machine| machine.tasks.clone());
+            let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
+            let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await;
             let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
             let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
             let founding = dir.path().join(offline::FOUNDING_FILE);
@@ -132,9 +136,10 @@ impl LocalNode {
                 stage,
                 raft,
                 keys,
+                plane: Mutex::new(plane),
                 report: tokio::sync::Mutex::default(),
             };
-            if let Err(error) = node.launch(plane).await {
+            if let Err(error) = node.launch(kind).await {
                 node.kill().await;
                 return Err(error);
             }
@@ -145,7 +150,8 @@ impl LocalNode {
 
     /// Starts the background tasks, and Raft at once if this disk holds an accepted founding; otherwise
     /// [`bootstrap::run`] starts it.
-    async fn launch(&self, plane: DataPlaneKind) -> Result<(), StartError> {
+    async fn launch(&self, mut plane: DataPlaneKind) -> Result<(), StartError> {
+        plane.restart = self.plane().map(|host| Arc::clone(&host.restart));
         let Self {
             tasks, raft, keys, ..
         } = self;
@@ -183,7 +189,8 @@ impl LocalNode {
             let context = &self.raft.context;
             let node_id = context.local.node;
             tracing::info!(node_id, "shutting down");
-            let mut report = self.raft.hand_over().await;
+            let plane = self.plane();
+            let mut report = self.raft.hand_over(plane.as_deref()).await;
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();
             // An unheard goodbye is harmless: the other nodes then detect a crash.
@@ -193,6 +200,12 @@ impl LocalNode {
                     .push("the members did not acknowledge in time that this node leaves".into());
             }
             self.stop(&mut report).await;
+            if let Some(plane) = plane {
+                report
+                    .warnings
+                    .extend(plane.stop(!self.duties.has_failures()).await);
+            }
+            lock(&self.plane).take();
             tracing::info!(node_id, ?report, "shut down");
             *done = Some(report.clone());
             report
@@ -206,9 +219,14 @@ impl LocalNode {
             let mut done = self.report.lock().await;
             let mut report = ShutdownReport::default();
             self.stop(&mut report).await;
+            lock(&self.plane).take();
             done.get_or_insert(report);
         }
         .boxed()
+    }
+
+    pub(crate) fn plane(&self) -> Option<Arc<PlaneHost>> {
+        lock(&self.plane).clone()
     }
 
     /// Stops Raft, gossip, tasks and transport, and releases the data directory.

@@ -1,6 +1,6 @@
 //! Registration of this node in the partition map.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use rivven_partition::{
     Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration, Start,
@@ -9,7 +9,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
     AuditEntry, AuditOutcome, ProblemKind, WriteError, contacts::Contacts, context::Context,
-    local_raft::LocalRaft,
+    data_plane::Restart, local_raft::LocalRaft,
 };
 
 /// Interval at which failed registrations are repeated.
@@ -22,12 +22,14 @@ const ORDINARY_FAILURES: u32 = 3;
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Properties of the [`DataPlane`](crate::DataPlane) that the cluster must know.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct DataPlaneKind {
     /// See [`DataPlane::HOLDS_DATA`](crate::DataPlane::HOLDS_DATA).
     pub(crate) holds_data: bool,
     /// See [`DataPlane::KEEPS_MINIMUM`](crate::DataPlane::KEEPS_MINIMUM).
     pub(crate) keeps_minimum: bool,
+    /// Data that this start has found, if the plane holds any.
+    pub(crate) restart: Option<Arc<Restart>>,
 }
 
 /// Code of the error with which the partition map refuses another data directory.
@@ -45,7 +47,7 @@ pub(crate) async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneK
         if status.leader.is_some() {
             // Must precede readiness, so that a ready node names the leader through an election.
             contacts.steady_leader(&status);
-            register(raft, plane, &mut failures).await;
+            register(raft, &plane, &mut failures).await;
         }
         tokio::select! {
             biased;
@@ -99,7 +101,7 @@ async fn in_sync_is_reported(raft: &LocalRaft, holds_data: bool) -> bool {
 
 /// Records that this process acknowledges no write below `min-in-sync-replicas`. Must precede its registration, or the
 /// controller makes it a leader that might. Returns `false` if that failed.
-async fn minimum_is_kept(raft: &LocalRaft, plane: DataPlaneKind) -> bool {
+async fn minimum_is_kept(raft: &LocalRaft, plane: &DataPlaneKind) -> bool {
     let local = &raft.context.local;
     let start = Start {
         node: local.node,
@@ -122,7 +124,12 @@ async fn minimum_is_kept(raft: &LocalRaft, plane: DataPlaneKind) -> bool {
 }
 
 /// Proposes this node's registration unless the state already contains it. Counts consecutive failures.
-async fn register(raft: &LocalRaft, plane: DataPlaneKind, failures: &mut u32) {
+async fn register(raft: &LocalRaft, plane: &DataPlaneKind, failures: &mut u32) {
+    if let Some(restart) = &plane.restart
+        && !restart.record(raft).await
+    {
+        return;
+    }
     if !in_sync_is_reported(raft, plane.holds_data).await || !minimum_is_kept(raft, plane).await {
         return;
     }

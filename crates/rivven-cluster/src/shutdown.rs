@@ -7,7 +7,7 @@ use rivven_types::NodeId;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::{local_raft::LocalRaft, running_jobs::JOB_GRACE, state::ClusterState};
+use crate::{data_plane::PlaneHost, local_raft::LocalRaft, running_jobs::JOB_GRACE, state::ClusterState};
 
 /// Timeout for moving partition leaderships.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ pub struct ShutdownReport {
 impl LocalRaft {
     /// Moves leaderships to other nodes before this one stops: those of partitions and the jobs of singletons, then that
     /// of Raft. Then accepts no more writes, and waits for the results of the others.
-    pub(crate) async fn hand_over(&self) -> ShutdownReport {
+    pub(crate) async fn hand_over(&self, plane: Option<&PlaneHost>) -> ShutdownReport {
         let mut report = ShutdownReport::default();
         if let Some(raft) = self.get() {
             let jobs = timeout(JOBS_TIMEOUT, self.jobs.ended());
@@ -46,6 +46,14 @@ impl LocalRaft {
             if ended.is_err() {
                 let warning =
                     "the job of a singleton has not ended in time; another node starts it after this one has";
+                report.warnings.push(warning.into());
+            }
+            if let Some(plane) = plane {
+                report.warnings.extend(plane.release().await);
+            }
+            if !self.guards.release_dropped().await {
+                let warning =
+                    "a lock or an election was not released in time; it is free after its time to live";
                 report.warnings.push(warning.into());
             }
             self.transfer(raft, &mut report).await;

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use crate::{
-    Cluster, ClusterConfig, DataPlane, MetadataOnly, StartError, data_plane, node::LocalNode,
-    registration::DataPlaneKind, simulation,
+    Cluster, ClusterConfig, DataPlane, MetadataOnly, StartError,
+    data_plane::{AnyPlane, Driver},
+    node::LocalNode,
+    registration::DataPlaneKind,
+    simulation,
 };
 
 impl Cluster {
@@ -28,19 +31,21 @@ impl Cluster {
         let plane_kind = DataPlaneKind {
             holds_data: D::HOLDS_DATA,
             keeps_minimum: D::KEEPS_MINIMUM,
+            restart: None,
         };
-        let node = LocalNode::start(config, plane_kind).await?;
+        let plane = Arc::new(plane);
+        let erased = D::HOLDS_DATA.then(|| Arc::clone(&plane) as Arc<dyn AnyPlane>);
+        let node = LocalNode::start(config, plane_kind, erased).await?;
         let cluster = Self(Arc::new(node));
         let (node, node_id) = (&cluster.0, cluster.node_id());
         let observed = simulation::observed(&node.raft.context.config.data_dir);
         if let Some(observed) = &observed {
             observed.started(cluster.downgrade());
         }
-        if D::HOLDS_DATA {
+        if let Some(host) = node.plane() {
+            let driver = Driver::new(host, &node.duties, observed);
             plane.started(&cluster.downgrade()).await;
-            let duties = node.duties.duties();
-            let driven = data_plane::drive(Arc::new(plane), duties, (node.tasks.clone(), observed), node_id);
-            node.tasks.spawn(driven);
+            node.tasks.spawn(driver.run());
         } else {
             tracing::info!(
                 node_id,

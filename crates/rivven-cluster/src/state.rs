@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use rivven_partition::{PartitionCommand, PartitionResponse, PartitionState, Quotas};
+use rivven_partition::{PartitionCommand, PartitionResponse, PartitionState, Quotas, ReplicaCommand};
 use rivven_raft::{
     ApplyCtx, ClientLimits, KvCommand, KvQuotas, KvResponse, KvStore, KvUse, REFOUNDING_GAP, RIVVEN_FEATURE,
     Refusal, StateMachine,
@@ -165,6 +165,9 @@ impl ClusterState {
                 }
                 OpResponse::Partitions(response)
             }
+            Op::Replicas(command) => {
+                OpResponse::Partitions(self.partitions.apply_replicas(ctx.log_index, command))
+            }
             Op::Tokens(command) => {
                 OpResponse::Tokens(tokens::apply(Arc::make_mut(&mut self.tokens), command))
             }
@@ -233,7 +236,9 @@ impl StateMachine for ClusterState {
         }
         command.ops.iter().try_for_each(|op| match op {
             Op::Kv(command) => KvStore::check(command),
-            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) => Ok(()),
+            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::Replicas(_) => {
+                Ok(())
+            }
         })
     }
 
@@ -243,6 +248,7 @@ impl StateMachine for ClusterState {
             Op::Certificates(_) => CERTIFICATES_LEVEL,
             Op::ApiTokens(_) => API_TOKENS_LEVEL,
             Op::Tokens(command) => command.level(),
+            Op::Replicas(_) => ReplicaCommand::LEVEL,
             Op::Kv(_) => 0,
         };
         let level = command.ops.iter().map(level).max().filter(|level| *level > 0)?;
@@ -253,14 +259,18 @@ impl StateMachine for ClusterState {
     fn open_to(role: Role, command: &ClusterCommand) -> bool {
         command.ops.iter().all(|op| match op {
             Op::Kv(command) => KvStore::open_to(role, command),
-            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) => false,
+            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::Replicas(_) => {
+                false
+            }
         })
     }
 
     fn is_command_within(keys: &KeyGrants, command: &ClusterCommand) -> bool {
         command.ops.iter().all(|op| match op {
             Op::Kv(command) => KvStore::is_command_within(keys, command),
-            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) => false,
+            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::Replicas(_) => {
+                false
+            }
         })
     }
 

@@ -1,26 +1,27 @@
 //! Broker whose records survive their leader: each is acknowledged once every in-sync replica has it.
 
 use std::{
+    io,
     path::PathBuf,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use rivven_cluster::{
-    DataPlane, Lapsed, Lead, LeaderEpoch, Release, Replica, Start, WeakCluster,
+    DataPlane, Failure, Follow, Lapsed, Lead, LeaderEpoch, Position, Release, Replica, Start, WeakCluster,
     transport::{CallCtx, Rejection, identity::Roles, methods},
 };
 
-use super::storage::{Key, Log, Logs};
+use super::storage::{Key, Logs, Record};
 
-/// Records of a leader's epoch from an offset on.
-type Batch = (Key, LeaderEpoch, usize, Vec<String>);
+/// Epoch of a leader, a position in its log, and the records that follow.
+type Piece = (Key, LeaderEpoch, Position, Vec<Record>);
 
 methods! {
     /// Record for the leader. Returns its offset.
     pub Append = 0x8000, "broker.append", Client, 1 << 20 => 16, (Key, String) => usize, Roles::ANY;
-    /// Records of the leader from an offset on. Returns the start of the follower that has them.
-    Replicate = 0x8001, "broker.replicate", Client, 8_000_000 => 64, Batch => Start;
+    /// Records of the leader. Returns the start of the follower, and the position from which it needs more.
+    Replicate = 0x8001, "broker.replicate", Client, 2 << 20 => 64, Piece => (Start, Position);
 }
 
 /// One node of the broker.
@@ -38,14 +39,19 @@ impl Broker {
 
     async fn append(self, (key, record): (Key, String)) -> Result<usize, Rejection> {
         // Locked until the end, so that the replicas receive the records in order.
-        let mut log = self.logs.lock(key).await?;
+        let mut log = self.or_fail(key, self.logs.lock(key).await)?;
         let lead = log.lead.clone().ok_or(Lapsed::Superseded)?;
         lead.check()?;
-        let offset = log.records.len();
-        log.write(lead.epoch(), offset, vec![record])?;
+        let (before, offset) = (log.end(), log.records.len());
+        self.or_fail(key, log.write(lead.epoch(), offset, vec![record]))?;
         let mut have = vec![lead.me()];
         for replica in lead.in_sync().into_iter().filter(|replica| *replica != lead.me()) {
-            have.extend(self.send(&log, &lead, replica, offset).await);
+            let mut reached = Some(before);
+            while let Some(after) = reached.filter(|reached| *reached != log.end()) {
+                let answer = self.send(&lead, replica, after, log.piece(after)).await;
+                reached = answer.map(|answer| log.common(answer));
+            }
+            have.extend(reached.map(|_| replica));
         }
         if lead.acknowledge(&have) == Err(Lapsed::NotReplicated) {
             // A replica does not answer: continue without it.
@@ -55,46 +61,75 @@ impl Broker {
         Ok(offset)
     }
 
-    /// Sends the records from `from` on, or all if the replica lacks earlier ones. Returns the replica if it has them.
-    async fn send(&self, log: &Log, lead: &Lead, to: Start, from: usize) -> Option<Start> {
-        for from in [from, 0] {
-            let batch = (
-                lead.replica().key(),
-                lead.epoch(),
-                from,
-                log.records[from..].to_vec(),
-            );
-            let ctx = CallCtx::timeout(Duration::from_secs(1));
-            let written = self.cluster.get()?.call::<Replicate>(to.node, &batch, ctx).await;
-            if written.ok() == Some(to) {
-                return Some(to);
-            }
-        }
-        None
+    /// Sends records to a follower. Returns the position from which it needs more.
+    async fn send(&self, lead: &Lead, to: Start, after: Position, records: Vec<Record>) -> Option<Position> {
+        let piece = (lead.replica().key(), lead.epoch(), after, records);
+        let ctx = CallCtx::timeout(Duration::from_secs(1));
+        let (start, reached) = self
+            .cluster
+            .get()?
+            .call::<Replicate>(to.node, &piece, ctx)
+            .await
+            .ok()?;
+        (start == to).then_some(reached)
     }
 
-    async fn replicate(self, (key, epoch, from, records): Batch) -> Result<Start, Rejection> {
-        self.logs.lock(key).await?.write(epoch, from, records)?;
-        Ok(self.cluster.get().ok_or(Lapsed::NotOpen)?.me())
+    async fn replicate(self, (key, epoch, after, records): Piece) -> Result<(Start, Position), Rejection> {
+        let mut log = self.or_fail(key, self.logs.lock(key).await)?;
+        if log.is_replaced(epoch) {
+            return Err(Lapsed::Superseded.into());
+        }
+        let reached = self.or_fail(key, log.copy(epoch, after, records))?;
+        Ok((self.cluster.get().ok_or(Lapsed::NotOpen)?.me(), reached))
     }
 
     /// Brings late replicas up to date, as long as this node leads.
-    async fn admit(self, lead: Lead) -> Result<(), Rejection> {
+    async fn admit(self, lead: Lead) {
         while let Some(late) = lead.late().await {
-            let log = self.logs.lock(lead.replica().key()).await?;
             for replica in late {
-                if self.send(&log, &lead, replica, 0).await.is_some() {
-                    let in_sync = [lead.in_sync(), vec![replica]].concat();
-                    let _ = lead.report(&in_sync).await;
-                }
+                self.catch_up(&lead, replica).await;
             }
         }
-        Ok(())
+    }
+
+    /// Sends a replica the records that it lacks, and reports it. Appends wait only for the last piece.
+    async fn catch_up(&self, lead: &Lead, replica: Start) -> Option<()> {
+        let key = lead.replica().key();
+        let end = self.logs.lock(key).await.ok()?.end();
+        let mut reached = self.send(lead, replica, end, Vec::new()).await?;
+        loop {
+            let log = self.logs.lock(key).await.ok()?;
+            let (after, end) = (log.common(reached), log.end());
+            let piece = log.piece(after);
+            let is_last = after.offset + piece.len() as u64 == end.offset;
+            let _locked = is_last.then_some(log);
+            reached = self.send(lead, replica, after, piece).await?;
+            if is_last && reached == end {
+                return lead.report(&[lead.in_sync(), vec![replica]].concat()).await.ok();
+            }
+        }
+    }
+
+    /// Fails the replica if its file has, so that the other replicas go on without it.
+    fn or_fail<T>(&self, key: Key, result: io::Result<T>) -> io::Result<T> {
+        if let (Err(error), Some(cluster)) = (&result, self.cluster.get()) {
+            // The failure takes effect without waiting.
+            drop(cluster.fail_replica(key, &format!("its log cannot be written: {error}")));
+        }
+        result
     }
 }
 
 impl DataPlane for Broker {
     const KEEPS_MINIMUM: bool = true;
+
+    async fn stored(&self) -> Option<Vec<(Key, Position)>> {
+        let mut stored = Vec::new();
+        for key in self.logs.keys() {
+            stored.extend(self.logs.lock(key).await.map(|log| (key, log.end())));
+        }
+        Some(stored)
+    }
 
     async fn started(&self, cluster: &WeakCluster) {
         let _ = self.cluster.set(cluster.clone());
@@ -103,10 +138,17 @@ impl DataPlane for Broker {
     }
 
     async fn lead(&self, lead: &Lead) {
-        if let Ok(mut log) = self.logs.lock(lead.replica().key()).await {
+        let key = lead.replica().key();
+        if let Ok(mut log) = self.or_fail(key, self.logs.lock(key).await) {
             log.lead = Some(lead.clone());
             tokio::spawn(self.clone().admit(lead.clone()));
         }
+    }
+
+    async fn follow(&self, follow: &Follow) {
+        // The leader sends the records. A file that cannot be opened is noticed before that.
+        let key = follow.replica.key();
+        let _ = self.or_fail(key, self.logs.lock(key).await);
     }
 
     async fn release(&self, release: &Release) {
@@ -116,5 +158,12 @@ impl DataPlane for Broker {
 
     async fn close(&self, replica: &Replica) {
         let _ = self.logs.delete(replica.key()).await;
+    }
+
+    async fn repair(&self, failure: &Failure) -> bool {
+        self.logs
+            .reopen(failure.replica.key(), failure.is_last_copy)
+            .await
+            .is_ok()
     }
 }

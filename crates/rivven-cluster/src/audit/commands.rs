@@ -62,7 +62,9 @@ impl AuditLog {
             match op {
                 Op::Kv(command) => self.record_all(actions(command, result.as_ref()), &outcome),
                 // Clients are refused all other commands.
-                Op::Partitions(_) => self.record_all(vec![("topic.change", String::new())], &outcome),
+                Op::Partitions(_) | Op::Replicas(_) => {
+                    self.record_all(vec![("topic.change", String::new())], &outcome)
+                }
                 Op::Tokens(_) => self.record_all(vec![("join-token.change", String::new())], &outcome),
                 Op::ApiTokens(_) => self.record_all(vec![("token.change", String::new())], &outcome),
                 Op::Certificates(_) => self.record_all(vec![("certificate.change", String::new())], &outcome),

@@ -1,37 +1,39 @@
 //! [`Assignments`]: state shared by all duties of one node.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, atomic::AtomicU64},
-};
+use std::sync::{Arc, Weak};
 
-use rivven_partition::Start;
+use rivven_partition::{PartitionMap, Start};
 use rivven_transport::TaskGroup;
 use tokio::sync::{mpsc, watch};
 
 use super::{
+    FailureCause,
+    conditions::{Conditions, Flags},
     lease::{self, Lease},
+    recorder,
     replica::PartitionKey,
     report::{self, Report},
 };
-use crate::{local_raft::LocalRaft, published::Published, status::Stage, sync::lock};
+use crate::{local_raft::LocalRaft, published::Published, status::Stage};
 
 /// Lease, reports and known partitions of this node.
 #[derive(Debug)]
-pub(super) struct Assignments {
+pub(crate) struct Assignments {
     /// This process.
-    pub(super) me: Start,
+    pub(crate) me: Start,
     pub(super) lease: Arc<Lease>,
     pub(super) reports: mpsc::Sender<Report>,
     pub(super) published: Arc<Published>,
     pub(super) stage: watch::Receiver<Stage>,
-    /// Highest released epoch of each partition that this process led.
-    released_epoch: Mutex<BTreeMap<PartitionKey, Arc<AtomicU64>>>,
+    /// Notifies of failures, repairs and resignations.
+    pub(crate) conditions: watch::Sender<Conditions>,
+    /// Weak, because programs keep duties after the node has ended.
+    pub(super) raft: Weak<LocalRaft>,
 }
 
 impl Assignments {
     /// Creates the shared state and spawns the tasks that renew the lease and send reports.
-    pub(super) fn open(raft: &Arc<LocalRaft>, tasks: &TaskGroup) -> Self {
+    pub(super) fn open(raft: &Arc<LocalRaft>, tasks: &TaskGroup) -> Arc<Self> {
         let local = &raft.context.local;
         let me = Start {
             node: local.node,
@@ -42,24 +44,55 @@ impl Assignments {
         let lease = Arc::new(Lease::new());
         tasks.spawn(lease::renew(Arc::clone(raft), Arc::clone(&lease), me.node));
         tasks.spawn(report::run(Arc::clone(raft), me, asked));
-        Self {
+        let assignments = Arc::new(Self {
             me,
             lease,
             reports,
             published: Arc::clone(&raft.published),
             stage: raft.stage(),
-            released_epoch: Mutex::default(),
-        }
+            conditions: watch::Sender::default(),
+            raft: Arc::downgrade(raft),
+        });
+        tasks.spawn(recorder::run(Arc::clone(raft), Arc::clone(&assignments)));
+        assignments
     }
 
-    /// Highest epoch of the partition that this process released.
-    pub(super) fn released_epoch(&self, key: PartitionKey) -> Arc<AtomicU64> {
-        let mut released_epoch = lock(&self.released_epoch);
-        Arc::clone(released_epoch.entry(key).or_default())
+    pub(crate) fn fail(&self, key: PartitionKey, cause: FailureCause, reason: &str) {
+        self.conditions
+            .send_modify(|conditions| conditions.fail(key, cause, reason));
     }
 
-    pub(super) fn forget(&self, key: PartitionKey) {
-        let mut released_epoch = lock(&self.released_epoch);
-        released_epoch.remove(&key);
+    /// Changes the conditions without a notification.
+    pub(crate) fn quietly<T: Default>(&self, change: impl FnOnce(&mut Conditions) -> T) -> T {
+        let mut result = T::default();
+        self.conditions.send_if_modified(|conditions| {
+            result = change(conditions);
+            false
+        });
+        result
+    }
+
+    /// Flags for a new duty of a partition.
+    pub(super) fn flags(&self, key: PartitionKey) -> Arc<Flags> {
+        self.quietly(|conditions| Some(conditions.flags(key)))
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn map(&self) -> PartitionMap {
+        self.published.read(|state| state.map().clone())
+    }
+
+    /// Waits until the map has this start, and so everything that was committed before it.
+    pub(crate) async fn registered(&self) {
+        let start = |map: &PartitionMap| Some(map.node(self.me.node)?.registration.start());
+        self.map_shows(|map| start(map) == Some(self.me)).await;
+    }
+
+    pub(super) async fn map_shows(&self, holds: impl Fn(&PartitionMap) -> bool) {
+        let mut changes = self.published.subscribe();
+        // The sender is part of `published`, so waiting cannot fail.
+        let _ = changes
+            .wait_for(|_| self.published.read(|state| holds(state.map())))
+            .await;
     }
 }

@@ -5,7 +5,7 @@ use std::{
     fmt,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -19,6 +19,7 @@ use tokio::{
 
 use super::{
     assignments::Assignments,
+    conditions::Flags,
     lease::Lapsed,
     replica::Replica,
     report::{Report, ReportContent, ReportError, ReportResult},
@@ -41,8 +42,7 @@ pub(super) struct Leadership {
     pub(super) open: AtomicBool,
     /// Replicas named in reports that are pending or have an unknown outcome; they may be in sync.
     pub(super) pending: Mutex<Pending>,
-    /// Highest epoch of this partition that this process released.
-    pub(super) released_epoch: Arc<AtomicU64>,
+    pub(super) flags: Arc<Flags>,
     pub(super) assignments: Arc<Assignments>,
 }
 
@@ -142,13 +142,16 @@ impl Lead {
     /// [`Lapsed`] tells whether the leadership can be confirmed again.
     pub fn check(&self) -> Result<Fence, Lapsed> {
         let lead = &*self.0;
-        if lead.released_epoch.load(Ordering::Acquire) >= lead.epoch.0
+        if lead.flags.released_epoch.load(Ordering::Acquire) >= lead.epoch.0
             && !rivven_types::is_planted("acts-after-release")
         {
             return Err(Lapsed::Released);
         }
         if lead.assignments.lease.has_ended() {
             return Err(Lapsed::Stopped);
+        }
+        if lead.flags.has_failed() {
+            return Err(Lapsed::Failed);
         }
         if !lead.open.load(Ordering::Acquire) {
             return Err(Lapsed::NotOpen);
@@ -227,8 +230,8 @@ impl Lead {
         })
     }
 
-    /// Waits until replicas on running nodes are not in sync, and returns them. Returns `None` once this leadership is
-    /// over.
+    /// Waits until replicas on running nodes are neither in sync nor failed, and returns them. Returns `None` once this
+    /// leadership is over.
     ///
     /// Send them everything, then [`report`](Self::report) them. Returns at most every 50 ms, so that a loop can try again.
     pub async fn late(&self) -> Option<Vec<Start>> {
@@ -241,7 +244,11 @@ impl Lead {
                 let map = state.map();
                 let found = map.partition_of(topic, partition)?;
                 let leads = found.leader_epoch() == self.0.epoch && found.leader_start() == Some(self.me());
-                let nodes = found.replicas().filter_map(|node| map.node(node));
+                let leads = leads && !self.0.flags.has_failed();
+                let usable = found
+                    .replicas()
+                    .filter(|node| found.failed().all(|failed| failed != *node));
+                let nodes = usable.filter_map(|node| map.node(node));
                 let running = nodes.filter(|node| node.status != NodeStatus::Down);
                 let starts = running.map(|node| node.registration.start());
                 leads.then(|| {
@@ -268,7 +275,7 @@ impl Lead {
     ///
     /// Remove a replica before acknowledging data that it lacks. Add one once it has everything, and from the call on
     /// send it all acknowledged data ([`Self::in_sync`] includes it from then on). Reports of several partitions are
-    /// batched.
+    /// batched. A recorded start whose node has restarted since is left out, so [`Self::in_sync`] can be passed on.
     ///
     /// Cancel safety: a report whose future is dropped may still take effect and has an unknown outcome.
     ///

@@ -64,6 +64,9 @@ pub enum Lapsed {
     /// This node has stopped.
     #[error("this node has stopped")]
     Stopped,
+    /// The replica on this node has failed. Stop permanently; after a repair it gets a new duty.
+    #[error("the replica on this node has failed; ask the next leader")]
+    Failed,
 }
 
 impl Lapsed {
@@ -78,6 +81,7 @@ impl Lapsed {
             Self::Superseded => "leadership-superseded",
             Self::Released => "leadership-released",
             Self::Stopped => "node-stopped",
+            Self::Failed => "replica-failed",
         }
     }
 }

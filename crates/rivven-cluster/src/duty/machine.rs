@@ -21,6 +21,8 @@ fn successor_wait(map: &PartitionMap) -> Duration {
 /// Last duty delivered for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Delivered {
+    /// The last duty is void, and the current one is due.
+    Void,
     Follow {
         leader: Option<NodeId>,
         epoch: LeaderEpoch,
@@ -118,20 +120,28 @@ impl Machine {
         self.waits.first().map(|(until, _)| *until)
     }
 
-    /// Next duty of a partition that is not `busy`.
+    /// Makes the current duty of a partition due again.
+    pub(super) fn repeat(&mut self, key: PartitionKey) {
+        let delivered = self.delivered.get_mut(&key).map(|(_, delivered)| delivered);
+        // A wait ends with a new duty anyway.
+        if let Some(delivered) = delivered.filter(|delivered| !matches!(delivered, Delivered::Wait { .. })) {
+            *delivered = Delivered::Void;
+            self.dirty.insert(key);
+        }
+    }
+
+    /// Next duty.
     pub(super) fn pop(
         &mut self,
         map: &PartitionMap,
         now: Instant,
-        busy: &BTreeSet<PartitionKey>,
     ) -> Option<(PartitionKey, TopicName, Step)> {
         while let Some((_, key)) = self.waits.first().copied().filter(|(until, _)| *until <= now) {
             self.waits.pop_first();
             self.dirty.insert(key);
         }
         loop {
-            let key = self.dirty.iter().find(|key| !busy.contains(key)).copied()?;
-            self.dirty.remove(&key);
+            let key = self.dirty.pop_first()?;
             if let Some((name, step)) = self.examine(key, map, now) {
                 return Some((key, name, step));
             }

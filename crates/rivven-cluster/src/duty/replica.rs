@@ -24,6 +24,12 @@ impl fmt::Display for Replica {
     }
 }
 
+impl From<&Replica> for (TopicId, u32) {
+    fn from(replica: &Replica) -> Self {
+        replica.key()
+    }
+}
+
 impl Replica {
     /// Topic id and partition number, by which other nodes know the partition too.
     #[must_use]

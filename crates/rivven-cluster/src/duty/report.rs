@@ -62,6 +62,17 @@ pub enum ReportError {
     /// This node has stopped. The outcome of the report is unknown.
     #[error("this node has stopped")]
     Stopped,
+    /// The replica has failed. Nothing was changed; [`Lead::late`](crate::Lead::late) names it once it is repaired.
+    #[error("the replica on node {node} has failed; report the others")]
+    Failed {
+        /// Node of the replica.
+        node: NodeId,
+    },
+    /// The cluster cannot record the condition of replicas yet. Upgrade every node, then finalise the level.
+    #[error(
+        "this needs level 6 of the feature `rivven`; upgrade every node, then run `rivven-node feature finalize rivven 6`"
+    )]
+    LevelNotFinalized,
 }
 
 impl ReportError {
@@ -76,6 +87,8 @@ impl ReportError {
             Self::NotDone { .. } => "report-not-done",
             Self::Unknown { .. } => "unknown-outcome",
             Self::Stopped => "node-stopped",
+            Self::Failed { .. } => "replica-failed",
+            Self::LevelNotFinalized => "feature-not-finalized",
         }
     }
 }
@@ -183,11 +196,9 @@ fn commands(
         }
         match examine(map, me, &report) {
             Ok(Verdict::Settled) => answer(vec![report], &Ok(None)),
-            Ok(Verdict::InSync(described)) => {
+            Ok(Verdict::InSync(described, named)) => {
                 taken = Some(report.key);
-                if let ReportContent::InSync(named) = &report.content {
-                    starts.extend(named);
-                }
+                starts.extend(named);
                 in_sync.push(described);
                 reporting.push(report);
             }
@@ -219,7 +230,8 @@ fn commands(
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Settled,
-    InSync(InSyncReport),
+    /// The report, and the starts that it names.
+    InSync(InSyncReport, Vec<Start>),
     Released,
 }
 
@@ -235,14 +247,21 @@ fn examine(map: &PartitionMap, me: Start, report: &Report) -> Result<Verdict, Re
         ReportContent::Released => return Ok(Verdict::Released),
         ReportContent::InSync(named) => named,
     };
-    for start in named {
+    let is_current =
+        |start: &Start| map.node(start.node).map(|node| node.registration.start()) == Some(*start);
+    let has_ended =
+        |start: &Start| !is_current(start) && partition.in_sync_starts().any(|recorded| recorded == *start);
+    let named: Vec<Start> = named.iter().copied().filter(|start| !has_ended(start)).collect();
+    for start in &named {
         let node = start.node;
         if !partition.replicas().any(|replica| replica == node) {
             return Err(ReportError::NotAReplica { node });
         }
-        let known = map.node(node).map(|node| node.registration.start());
-        if known != Some(*start) {
+        if !is_current(start) {
             return Err(ReportError::StaleStart { node });
+        }
+        if partition.failed().any(|failed| failed == node) {
+            return Err(ReportError::Failed { node });
         }
     }
     let is = |node: NodeId| node == me.node || named.iter().any(|start| start.node == node);
@@ -253,11 +272,12 @@ fn examine(map: &PartitionMap, me: Start, report: &Report) -> Result<Verdict, Re
     if same {
         return Ok(Verdict::Settled);
     }
-    Ok(Verdict::InSync(InSyncReport {
+    let described = InSyncReport {
         topic,
         partition: number,
         leader_epoch: report.epoch,
         partition_epoch: partition.partition_epoch(),
         in_sync,
-    }))
+    };
+    Ok(Verdict::InSync(described, named))
 }

@@ -19,6 +19,7 @@ use tokio::{
 
 use super::{
     Kv,
+    guards::Awaited,
     held::{Held, Holder, validity},
     lock_error::{LockError, LockLost, MAX_LOCK_NAME_BYTES},
 };
@@ -99,7 +100,7 @@ impl Queue {
         let (release, released) = oneshot::channel();
         // If the caller leaves while the key is being created, the task still waits for the result and then deletes the
         // key. Tasks end with their runtime only.
-        TaskGroup::current().spawn(place.keep(value, joined, released));
+        TaskGroup::current().spawn(place.keep(value, joined, released, self.kv.guards.register()));
         let joined = joining.await.unwrap_or_else(|_| Err(runtime_ended()))?;
         Ok(Contender {
             kv: self.kv.clone(),
@@ -248,6 +249,7 @@ impl Place {
         value: Bytes,
         joined: oneshot::Sender<Result<Joined, WriteError>>,
         mut released: oneshot::Receiver<ReleaseReply>,
+        mut awaited: Awaited,
     ) {
         let asked = Instant::now();
         let (entry, lease, first) = match self.create(value).await {
@@ -267,12 +269,15 @@ impl Place {
             first,
             held: holder.held(),
         }));
-        let reply = tokio::select! {
-            biased;
-            reply = &mut released => reply,
-            // The key of a lost lock stays until the holder has stopped, or until the lease ends.
-            () = self.renew(lease, asked, &holder) => released.await,
+        let given_up = async {
+            tokio::select! {
+                biased;
+                reply = &mut released => reply,
+                // The key of a lost lock stays until the holder has stopped, or until the lease ends.
+                () = self.renew(lease, asked, &holder) => released.await,
+            }
         };
+        let reply = awaited.unless_held(given_up).await;
         let deleted = self.delete().await;
         if let Ok(reply) = reply {
             let _ = reply.send(deleted);

@@ -109,8 +109,9 @@ impl Lock {
 
 /// Lock held by this program. Renewed in the background by a task on the runtime that acquired it.
 ///
-/// Dropping the guard releases the lock in the background, while that runtime runs. If this fails, the lock is released
-/// when its time to live ends. The [`Cluster`](crate::Cluster) or [`Client`](crate::Client) must live as long as the
+/// Dropping the guard releases the lock in the background, while that runtime runs; a `shutdown` that follows waits
+/// for that. If this fails, the lock is released when its time to live ends.
+/// The [`Cluster`](crate::Cluster) or [`Client`](crate::Client) must live as long as the
 /// guard, or the lock is lost.
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock"]

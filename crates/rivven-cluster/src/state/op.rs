@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use rivven_partition::PartitionCommand;
+use rivven_partition::{PartitionCommand, ReplicaCommand};
 use rivven_raft::KvCommand;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -26,6 +26,9 @@ const CERTIFICATES: u16 = 4;
 /// Namespace of tokens for the HTTP API.
 pub(super) const API_TOKENS: u16 = 5;
 
+/// Namespace of the reports of nodes about their own replicas.
+const REPLICAS: u16 = 6;
+
 /// Operation on one module of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Op {
@@ -34,6 +37,7 @@ pub(crate) enum Op {
     Tokens(TokenCommand),
     Certificates(CertificateCommand),
     ApiTokens(ApiTokenCommand),
+    Replicas(ReplicaCommand),
 }
 
 pub(super) fn unknown_namespace(namespace: u16) -> String {
@@ -50,6 +54,7 @@ impl Serialize for Op {
             Self::Tokens(command) => (TOKENS, command).serialize(serializer),
             Self::Certificates(command) => (CERTIFICATES, command).serialize(serializer),
             Self::ApiTokens(command) => (API_TOKENS, command).serialize(serializer),
+            Self::Replicas(command) => (REPLICAS, command).serialize(serializer),
         }
     }
 }
@@ -78,6 +83,7 @@ impl<'de> Visitor<'de> for OpVisitor {
             TOKENS => Ok(Op::Tokens(seq.next_element()?.ok_or_else(missing)?)),
             CERTIFICATES => Ok(Op::Certificates(seq.next_element()?.ok_or_else(missing)?)),
             API_TOKENS => Ok(Op::ApiTokens(seq.next_element()?.ok_or_else(missing)?)),
+            REPLICAS => Ok(Op::Replicas(seq.next_element()?.ok_or_else(missing)?)),
             other => Err(A::Error::custom(unknown_namespace(other))),
         }
     }

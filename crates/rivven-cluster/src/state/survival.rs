@@ -146,6 +146,27 @@ fn later_commands() -> [PartitionCommand; 3] {
     ]
 }
 
+fn replica_commands() -> [ReplicaCommand; 4] {
+    let (start, replicas) = (registration(1).start(), vec![(TopicId(0), 0, LeaderEpoch::FIRST)]);
+    let boot_epoch = BootEpoch(start.boot_epoch.0 + 1);
+    [
+        ReplicaCommand::Crashed {
+            start: Start { boot_epoch, ..start },
+            positions: Some(vec![(TopicId(0), 0, rivven_partition::Position::EMPTY)]),
+        },
+        ReplicaCommand::Fail {
+            start,
+            at_ms: 1,
+            replicas: replicas.clone(),
+        },
+        ReplicaCommand::Repaired {
+            start,
+            replicas: replicas.clone(),
+        },
+        ReplicaCommand::Resign { start, replicas },
+    ]
+}
+
 fn commands() -> Vec<Vec<u8>> {
     let partitions = partition_commands().into_iter().chain(later_commands());
     let partitions = partitions.map(Op::Partitions);
@@ -167,6 +188,7 @@ fn commands() -> Vec<Vec<u8>> {
     let alone = partitions
         .chain(tokens.into_iter().map(Op::Tokens))
         .chain([revoke(), create_api_token()])
+        .chain(replica_commands().map(Op::Replicas))
         .chain(keys.clone().into_iter().map(Op::Kv));
     let mut commands: Vec<ClusterCommand> = alone.map(Into::into).collect();
     let together = keys.into_iter().map(Op::Kv);

@@ -248,3 +248,24 @@ async fn a_holder_whose_node_dies_loses_the_lock(nodes: &mut Vec<Cluster>) {
     assert_eq!(held.check().unwrap_err().code(), "lock-lost");
     assert!(held.unlock().await.is_err());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shutdown_releases_dropped_guards_and_no_others() {
+    let hosts = Nodes::new(3);
+    let nodes = hosts.start_all().await;
+    let client = hosts.client(1).await;
+    let lock = |kv: Kv, name: &str| kv.lock(name).with_ttl(LONG);
+    let _held = acquire(&lock(nodes[2].kv(), "held")).await;
+    drop(acquire(&lock(client.kv(), "of-client")).await);
+    client.shutdown().await;
+    drop(acquire(&lock(nodes[2].kv(), "of-node")).await);
+    let warnings = nodes[2].shutdown().await.warnings;
+    assert!(
+        warnings.iter().all(|warning| !warning.contains("lock")),
+        "{warnings:?}"
+    );
+    for name in ["of-client", "of-node"] {
+        drop(acquire(&lock(nodes[0].kv(), name)).await);
+    }
+    assert!(nodes[0].lock("held").try_lock().await.unwrap().is_none());
+}

@@ -25,6 +25,7 @@ mod one_node;
 mod recover;
 mod revocation;
 mod settings;
+mod sick_plane;
 mod singletons;
 mod three_nodes;
 mod transfers;

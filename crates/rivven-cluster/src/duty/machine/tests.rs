@@ -85,7 +85,7 @@ fn leader(state: &PartitionState) -> NodeId {
 /// All duties that are due now.
 fn steps(machine: &mut Machine, state: &PartitionState, now: Instant) -> Vec<Step> {
     machine.note(state.map());
-    let said = std::iter::from_fn(|| machine.pop(state.map(), now, &BTreeSet::new()));
+    let said = std::iter::from_fn(|| machine.pop(state.map(), now));
     said.map(|(_, name, step)| {
         assert_eq!(&*name, "orders");
         step
@@ -222,21 +222,18 @@ fn a_leader_without_a_successor_continues_and_a_restarted_one_starts_without_wai
 }
 
 #[test]
-fn what_is_taken_away_is_closed_and_a_busy_partition_waits() {
+fn a_duty_can_be_repeated_and_what_is_taken_away_is_closed() {
     let (mut state, _) = cluster(2);
     let now = Instant::now();
     let mut machine = machine(&state, 1);
     machine.note(state.map());
-    let (first, ..) = machine.pop(state.map(), now, &BTreeSet::new()).unwrap();
-    let busy = BTreeSet::from([first]);
-    let (second, ..) = machine.pop(state.map(), now, &busy).unwrap();
-    assert_ne!(first, second);
+    let (first, _, step) = machine.pop(state.map(), now).unwrap();
+    assert_eq!(steps(&mut machine, &state, now).len(), 1);
+    machine.repeat(first);
+    assert_eq!(steps(&mut machine, &state, now), [step]);
+    machine.repeat(first);
     let name = "orders".into();
     apply(&mut state, PartitionCommand::DeleteTopic { name });
-    machine.note(state.map());
-    let (key, _, step) = machine.pop(state.map(), now, &busy).unwrap();
-    assert_eq!((key, step), (second, Step::Close));
-    assert_eq!(machine.pop(state.map(), now, &busy), None);
-    assert_eq!(steps(&mut machine, &state, now), [Step::Close]);
+    assert_eq!(steps(&mut machine, &state, now), [Step::Close, Step::Close]);
     assert!(machine.delivered.is_empty() && machine.dirty.is_empty() && machine.waits.is_empty());
 }

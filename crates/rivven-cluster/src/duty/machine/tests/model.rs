@@ -250,7 +250,7 @@ impl World {
         let mut process = self.processes.remove(&node).unwrap();
         let now = self.clock(&process);
         process.machine.note(&process.map);
-        while let Some((key, _, step)) = process.machine.pop(&process.map, now, &BTreeSet::new()) {
+        while let Some((key, _, step)) = process.machine.pop(&process.map, now) {
             match step {
                 Step::Lead { epoch } => {
                     self.led += 1;
