@@ -10,7 +10,7 @@ use tokio::{
 
 use crate::{
     CallError,
-    limits::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING},
+    limits::{FIRST_PROGRAM_METHOD, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING, RESERVED_IN_FLIGHT},
 };
 
 /// Permits of one call, for the call itself and for the bytes of its request.
@@ -21,6 +21,7 @@ pub(crate) type CallPermits<'a> = [SemaphorePermit<'a>; 2];
 pub(crate) struct CallLimits {
     node: NodeId,
     calls: Semaphore,
+    reserved: Semaphore,
     bytes: Semaphore,
     waiting: AtomicUsize,
 }
@@ -30,20 +31,32 @@ impl CallLimits {
         Self {
             node,
             calls: Semaphore::const_new(MAX_IN_FLIGHT),
+            reserved: Semaphore::const_new(RESERVED_IN_FLIGHT),
             bytes: Semaphore::const_new(MAX_IN_FLIGHT_BYTES),
             waiting: AtomicUsize::new(0),
         }
     }
 
-    /// Waits for the permits of a call with `len` bytes, which holds them until it ends. `None` once closed.
+    /// Waits for the permits of a call of `method` with `len` bytes, which holds them until it ends. `None` once closed.
     pub(crate) async fn acquire(
         &self,
-        len: usize,
+        (method, len): (u16, usize),
         deadline: Instant,
     ) -> Result<Option<CallPermits<'_>>, CallError> {
         let overloaded = || CallError::Overloaded { node: self.node };
         let len = u32::try_from(len).map_err(|_| overloaded())?;
-        if let Some(permits) = self.try_acquire(len) {
+        let reserved = || {
+            self.reserved
+                .try_acquire()
+                .ok()
+                .filter(|_| method < FIRST_PROGRAM_METHOD)
+        };
+        let call = self.calls.try_acquire().ok().or_else(reserved);
+        let bytes = call.as_ref().and_then(|_| self.bytes.try_acquire_many(len).ok());
+        if let Some(bytes) = bytes
+            && let Some(call) = call
+        {
+            let permits = [call, bytes];
             let in_time = Instant::now() < deadline;
             return in_time
                 .then_some(Some(permits))
@@ -51,7 +64,10 @@ impl CallLimits {
         }
         let _waiting = Waiting::enter(&self.waiting).ok_or_else(overloaded)?;
         let permits = async {
-            let call = self.calls.acquire().await.ok()?;
+            let call = match call {
+                Some(call) => call,
+                None => self.calls.acquire().await.ok()?,
+            };
             let bytes = self.bytes.acquire_many(len).await.ok()?;
             Some([call, bytes])
         };
@@ -62,15 +78,10 @@ impl CallLimits {
             .ok_or_else(overloaded)
     }
 
-    fn try_acquire(&self, len: u32) -> Option<CallPermits<'_>> {
-        let call = self.calls.try_acquire().ok()?;
-        let bytes = self.bytes.try_acquire_many(len).ok()?;
-        Some([call, bytes])
-    }
-
     /// Ends all waiting, and gives no further permits.
     pub(crate) fn close(&self) {
         self.calls.close();
+        self.reserved.close();
         self.bytes.close();
     }
 }

@@ -8,6 +8,13 @@ pub(crate) const MAX_REJECTION_TEXT: usize = 4 << 10;
 /// Calls in flight to one peer in one class; further ones wait.
 pub(crate) const MAX_IN_FLIGHT: usize = 256;
 
+/// Further calls in flight that only the methods of this project may make, so that the calls of a program cannot hold up
+/// heartbeats, reads and renewals.
+pub(crate) const RESERVED_IN_FLIGHT: usize = 32;
+
+/// Lowest id of the methods of a program.
+pub(crate) const FIRST_PROGRAM_METHOD: u16 = 0x8000;
+
 /// Bytes of requests in flight to one peer in one class; further ones wait.
 pub(crate) const MAX_IN_FLIGHT_BYTES: usize = 32 << 20;
 

@@ -127,7 +127,7 @@ impl MemoryTransport {
         let deadline = ctx.deadline;
         self.connect(to, deadline).await?;
         let limits = self.call_limits(to, method.class);
-        let _permits = limits.acquire(body.len(), deadline).await?;
+        let _permits = limits.acquire((method.id, body.len()), deadline).await?;
         // The connection may have been lost while the call waited for its permits.
         let peer = self.connect(to, deadline).await?;
         let mut call = Call::start(self, &peer, method, body, ctx);

@@ -117,7 +117,7 @@ impl CallStream {
         body: Bytes,
         ctx: CallCtx,
     ) -> Result<Bytes, StreamCallError> {
-        let permits = self.limits.acquire(body.len(), ctx.deadline).await;
+        let permits = self.limits.acquire((method.id, body.len()), ctx.deadline).await;
         let Some(_permits) = permits.map_err(StreamCallError::Final)? else {
             return Err(StreamCallError::Gone(body));
         };

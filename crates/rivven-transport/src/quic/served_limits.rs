@@ -9,7 +9,10 @@ use std::{
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::limits::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES};
-use crate::mutex::lock;
+use crate::{limits::RESERVED_IN_FLIGHT, mutex::lock};
+
+/// Maximum number of calls: all that a caller may have in flight.
+const MAX_CALLS: usize = MAX_IN_FLIGHT + RESERVED_IN_FLIGHT;
 
 /// Limits of the calls on one call stream.
 ///
@@ -74,7 +77,7 @@ impl ServedLimits {
 
 impl Used {
     fn add(&mut self, len: usize) -> bool {
-        let fits = self.calls < MAX_IN_FLIGHT && self.bytes.saturating_add(len) <= MAX_IN_FLIGHT_BYTES;
+        let fits = self.calls < MAX_CALLS && self.bytes.saturating_add(len) <= MAX_IN_FLIGHT_BYTES;
         if !fits && self.calls > 0 {
             return false;
         }
@@ -129,7 +132,7 @@ mod tests {
         two.answered(MAX_IN_FLIGHT_BYTES);
         assert!(acquire(1).is_none(), "a long answer waits to be written");
         drop(two);
-        let many: Vec<_> = (0..MAX_IN_FLIGHT).map(|_| acquire(0).unwrap()).collect();
+        let many: Vec<_> = (0..MAX_CALLS).map(|_| acquire(0).unwrap()).collect();
         assert!(acquire(0).is_none());
         drop(many);
         assert!(
