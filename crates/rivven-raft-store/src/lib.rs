@@ -29,8 +29,8 @@ pub use disk_usage::DiskUsage;
 pub use error::StoreError;
 pub use log::metrics::METRICS;
 pub use log::{
-    LogMonitor, LogOptions, LogOwner, LogReport, RedbLogReader, RedbLogStore, WriterMode, inspect, verify,
-    verify_each,
+    LogActivity, LogMonitor, LogOptions, LogOwner, LogReport, RedbLogReader, RedbLogStore, WriterMode,
+    inspect, verify, verify_each,
 };
 pub use mem::MemLogStore;
 pub use membership::{get_membership, put_membership};

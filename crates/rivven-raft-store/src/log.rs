@@ -1,5 +1,6 @@
 //! [`RedbLogStore`]: Raft log on disk with group commit.
 
+mod activity;
 mod batch;
 mod batch_bytes;
 mod batch_store;
@@ -35,18 +36,19 @@ use redb::StorageBackend;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 pub(crate) use self::open::journal_path;
+pub use self::{
+    activity::LogActivity,
+    inspect::{LogReport, inspect, verify, verify_each},
+    options::{LogOptions, LogOwner, WriterMode},
+    reader::RedbLogReader,
+    shared::LogMonitor,
+};
 use self::{
     file::rewrite_unclosed,
     open::IfEmpty,
     queue::{Change, Completion, Op, QueueCapacity, QueueSender, Records},
     shared::Shared,
     writer::Writer,
-};
-pub use self::{
-    inspect::{LogReport, inspect, verify, verify_each},
-    options::{LogOptions, LogOwner, WriterMode},
-    reader::RedbLogReader,
-    shared::LogMonitor,
 };
 use crate::{
     codec::EntryCodec,

@@ -102,8 +102,8 @@ pub use state::system::{
 };
 
 pub use rivven_raft_store::{
-    DiskPace, DiskStats, DiskUsage, METRICS as LOG_METRICS, NodeDir, NodeDirError, PartialDir, SimulatedDisk,
-    SnapshotError, StoreError,
+    DiskPace, DiskStats, DiskUsage, LogActivity, METRICS as LOG_METRICS, NodeDir, NodeDirError, PartialDir,
+    SimulatedDisk, SnapshotError, StoreError,
 };
 pub use rivven_transport::{MemoryNetwork, Outcome, TaskGroup, identity::Role as CallerRole};
 pub use rivven_types::{InstanceId, NodeId, PeerAddr};

@@ -7,6 +7,7 @@ pub(crate) mod cut_off;
 pub(crate) mod divergence;
 pub(crate) mod features;
 pub(crate) mod leader_exit;
+pub(crate) mod lease_read;
 pub(crate) mod membership;
 pub(crate) mod propose;
 pub(crate) mod quorum;
@@ -230,6 +231,13 @@ impl<S: StateMachine> RaftNode<S> {
     #[must_use]
     pub fn heartbeat_ages(&self) -> BTreeMap<NodeId, Duration> {
         self.inner().source.heartbeat_ages()
+    }
+
+    /// Writes of this node's log in progress, to notice a disk that does not answer. Get it anew for each look: the log is
+    /// opened again after a full disk.
+    #[must_use]
+    pub fn log_activity(&self) -> crate::LogActivity {
+        self.inner().write_metrics.log().clone()
     }
 
     /// Watches [`Self::status`]: a snapshot followed by changes ([`RaftWatch::next`]), or each new status

@@ -26,7 +26,12 @@ use tokio::time::Instant;
 use crate::{
     MemberError, MemberRefusal,
     consistency::Freshness,
-    node::{Inner, leader_exit, quorum::QuorumAge, read_index::ReadIndexFailure, running},
+    node::{
+        Inner, leader_exit,
+        lease_read::{self, LeaseIndex},
+        quorum::QuorumAge,
+        running,
+    },
     service::{
         client::Via,
         reject::{malformed, own_vote, stopped},
@@ -76,6 +81,7 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
     register_for_clients(router, node);
     snapshot::register(router, node);
     leader_exit::register(router, node);
+    route::<LeaseIndex, _, _>(router, node, lease_read::answer);
 }
 
 fn register_for_clients(router: &Router, node: &Arc<Inner>) {
@@ -268,13 +274,7 @@ async fn read_index(
     caller: Caller,
     how: Freshness,
 ) -> Result<WireReadIndexResponse, Rejection> {
-    Ok(match node.read_index_here(how, caller.deadline).await {
-        Ok(index) => WireReadIndexResponse::Index(index),
-        Err(ReadIndexFailure::NotLeader(leader)) => WireReadIndexResponse::NotLeader { leader },
-        Err(ReadIndexFailure::Unconfirmed(cause) | ReadIndexFailure::Stopped(cause)) => {
-            WireReadIndexResponse::Failed { cause }
-        }
-    })
+    Ok(node.read_index_here(how, caller.deadline).await.into())
 }
 
 async fn transfer_to(

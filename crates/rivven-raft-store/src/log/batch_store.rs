@@ -42,6 +42,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
 
     /// Makes a batch durable. `appends` is the number of its newest append, if it has any.
     pub(super) fn store(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Result<(), StoreError> {
+        let _write = self.shared.activity.write();
         let appends = appends.unwrap_or(self.appends);
         if self.journal.is_none() && self.shared.journal.is_some() {
             self.journal = Some(Journal::new(begin_journal(&self.shared)?, self.tail_bytes));

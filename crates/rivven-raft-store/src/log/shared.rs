@@ -13,6 +13,7 @@ use openraft::{
 use redb::{Database, WriteTransaction};
 
 use super::{
+    activity::LogActivity,
     metrics::LogMetrics,
     options::LogOwner,
     queue::{Queued, Records},
@@ -27,6 +28,7 @@ pub(super) struct Shared<C: RaftTypeConfig> {
     db: RwLock<Option<Database>>,
     state: Mutex<State<C>>,
     pub(super) metrics: LogMetrics,
+    pub(super) activity: LogActivity,
     /// First error, which has stopped the store.
     failure: OnceLock<Arc<StoreError>>,
 }
@@ -105,6 +107,7 @@ impl<C: RaftTypeConfig> Shared<C> {
             db: RwLock::new(Some(db)),
             state: Mutex::new(state),
             metrics: LogMetrics::new(),
+            activity: LogActivity::default(),
             failure: OnceLock::new(),
         }
     }
@@ -244,6 +247,12 @@ pub struct LogMonitor<C: RaftTypeConfig> {
 impl<C: RaftTypeConfig> LogMonitor<C> {
     pub(super) const fn new(shared: Arc<Shared<C>>) -> Self {
         Self { shared }
+    }
+
+    /// Writes in progress, to notice a disk that does not answer.
+    #[must_use]
+    pub fn activity(&self) -> LogActivity {
+        self.shared.activity.clone()
     }
 
     /// Error that has stopped the store, if any.

@@ -49,6 +49,7 @@ pub(super) async fn run<C: RaftTypeConfig>(
             writer.commit(op, None);
             continue;
         }
+        let _write = writer.shared.activity.write();
         let (before, after) = disk.draw_waits();
         let waits = disk.commit_waits();
         sleep(before).await;

@@ -170,6 +170,7 @@ impl CoreFactory {
                 })?;
                 let at = self.restore_state(&mut log, snapshots).await?;
                 let monitor = log.monitor();
+                *self.write_metrics.log() = monitor.activity();
                 self.start_from(Store::File(Box::new(log)), Some(monitor), at, scope)
                     .await
             }

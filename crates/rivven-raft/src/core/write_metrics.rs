@@ -9,6 +9,7 @@ use std::{
 use metrics::{Gauge, Histogram, gauge, histogram};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft_rt_tokio::TokioWatchReceiver;
+use rivven_raft_store::LogActivity;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -29,6 +30,8 @@ const LAG_INTERVAL: Duration = Duration::from_secs(1);
 /// Metrics of writes. The handles are created when the node starts, so a recorder must be installed before.
 pub(crate) struct WriteMetrics {
     marks: Mutex<Marks>,
+    /// Writes of the newest core's log.
+    log: Mutex<LogActivity>,
     queue: Histogram,
     commit: Histogram,
     apply: Histogram,
@@ -46,6 +49,7 @@ impl Default for WriteMetrics {
     fn default() -> Self {
         Self {
             marks: Mutex::default(),
+            log: Mutex::default(),
             queue: histogram!(WRITE_QUEUE_SECONDS),
             commit: histogram!(WRITE_COMMIT_SECONDS),
             apply: histogram!(WRITE_APPLY_SECONDS),
@@ -80,6 +84,12 @@ impl WriteMetrics {
     /// Records that entries up to `index` are committed.
     pub(crate) fn committed(&self, index: u64) {
         mark(&mut self.marks().committed, index);
+    }
+
+    /// Writes of the newest core's log.
+    pub(crate) fn log(&self) -> MutexGuard<'_, LogActivity> {
+        // The value is replaced as a whole.
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn marks(&self) -> MutexGuard<'_, Marks> {

@@ -19,7 +19,7 @@ use crate::{
     node::{Inner, read_index::ReadIndexFailure},
     state::erased::{ErasedMachine, typed},
     submit::{may_retry, unless_replaced},
-    wire::{ReadIndex, WireReadIndexResponse},
+    wire::ReadIndex,
 };
 
 /// Default time limit of a read.
@@ -78,6 +78,20 @@ impl Inner {
 
     /// Waits until this node has applied everything that was acknowledged before the call.
     fn await_fresh(&self, how: Freshness, within: Duration) -> BoxFuture<'_, Result<(), ReadError>> {
+        self.await_index(within, move |leader, deadline| {
+            self.read_index(leader, how, deadline)
+        })
+    }
+
+    /// Waits until this node has applied the index that `ask` gets from the leader by a deadline.
+    pub(super) fn await_index<'a, F>(
+        &'a self,
+        within: Duration,
+        ask: impl Fn(NodeId, Instant) -> F + Send + 'a,
+    ) -> BoxFuture<'a, Result<(), ReadError>>
+    where
+        F: Future<Output = Result<u64, ReadIndexFailure>> + Send + 'a,
+    {
         async move {
             if rivven_types::is_planted("stale-read") {
                 return Ok(());
@@ -87,7 +101,7 @@ impl Inner {
             let index = loop {
                 let leader = self.leader()?;
                 if let Some(leader) = leader {
-                    let attempt = self.read_index(leader, how, deadline).await;
+                    let attempt = ask(leader, deadline).await;
                     match attempt {
                         Ok(index) => break index,
                         Err(ReadIndexFailure::NotLeader(hint)) => {
@@ -199,9 +213,7 @@ impl Inner {
             return Err(ReadIndexFailure::NotLeader(None));
         };
         match response {
-            Ok(WireReadIndexResponse::Index(index)) => Ok(index),
-            Ok(WireReadIndexResponse::NotLeader { leader }) => Err(ReadIndexFailure::NotLeader(leader)),
-            Ok(WireReadIndexResponse::Failed { cause }) => Err(ReadIndexFailure::Unconfirmed(cause)),
+            Ok(response) => response.into(),
             Err(error) => Err(ReadIndexFailure::Unconfirmed(error.to_string())),
         }
     }
