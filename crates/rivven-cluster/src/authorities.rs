@@ -3,7 +3,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use rivven_transport::{
-    Rejection, Router,
+    Rejection, Router, TaskGroup,
     identity::{IdentityError, IdentityWatch, TrustUpdate},
     methods,
 };
@@ -52,20 +52,23 @@ methods! {
     pub(crate) ChangeTrust = 0x0211, "cluster.change-trust", Control, 128 << 10 => 16, TrustChange => ();
 }
 
-/// Answers calls about the authorities of this node.
-pub(crate) fn serve(router: &Router, tokens: &Arc<JoinTokens>) {
+/// Answers calls about the authorities of this node. Files are used on other threads, since their disk may hang.
+pub(crate) fn serve(router: &Router, tokens: &Arc<JoinTokens>, tasks: &TaskGroup) {
     // Weak, since the node owns the router that holds the handlers.
-    let weak = Arc::downgrade(tokens);
+    let (weak, group) = (Arc::downgrade(tokens), tasks.clone());
     router.register::<AskTrust, _, _>(move |_, ()| {
-        let trust = weak.upgrade().map(|tokens| of_this_node(&tokens));
-        async move { trust.ok_or_else(stopping) }
+        let trust = weak
+            .upgrade()
+            .map(|tokens| group.blocking(move || of_this_node(&tokens)));
+        async move { trust.ok_or_else(stopping)?.await.map_err(|_| stopping()) }
     });
-    let weak = Arc::downgrade(tokens);
+    let (weak, group) = (Arc::downgrade(tokens), tasks.clone());
     router.register::<ChangeTrust, _, _>(move |_, change| {
         let identity = weak.upgrade().map(|tokens| tokens.identity().clone());
+        let applied = identity.map(|identity| group.blocking(move || apply(&identity, change)));
         async move {
-            let identity = identity.ok_or_else(stopping)?;
-            apply(&identity, change).map_err(|error| Rejection::new(error.code(), error.to_string()))
+            let applied = applied.ok_or_else(stopping)?.await.map_err(|_| stopping())?;
+            applied.map_err(|error| Rejection::new(error.code(), error.to_string()))
         }
     });
 }

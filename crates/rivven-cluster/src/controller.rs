@@ -21,6 +21,7 @@ use self::lease::LeaseKeeper;
 use crate::{
     clock,
     failure_detector::Judgement,
+    fitness::{Verdict, Verdicts},
     local_raft::LocalRaft,
     node_watch::{self, Judgements},
     status::Stage,
@@ -55,11 +56,18 @@ enum Evidence {
 ///
 /// A member that gossip has not seen since the election counts as dead after twice the suspect timeout.
 pub(crate) async fn run(raft: &LocalRaft) {
-    let judged = watch::Sender::default();
-    tokio::join!(node_watch::run(raft, &judged), decide(raft, judged.subscribe()));
+    let (judged, verdicts) = (watch::Sender::default(), watch::Sender::default());
+    tokio::join!(
+        node_watch::run(raft, &judged, &verdicts),
+        decide(raft, judged.subscribe(), verdicts.subscribe())
+    );
 }
 
-async fn decide(raft: &LocalRaft, mut judged: watch::Receiver<Judgements>) {
+async fn decide(
+    raft: &LocalRaft,
+    mut judged: watch::Receiver<Judgements>,
+    mut verdicts: watch::Receiver<Verdicts>,
+) {
     let node = raft.started().await;
     let status = node.watch();
     let mut changes = raft.published.subscribe();
@@ -70,6 +78,7 @@ async fn decide(raft: &LocalRaft, mut judged: watch::Receiver<Judgements>) {
     let (mut reconciler, mut leases) = (Reconciler::default(), LeaseKeeper::default());
     loop {
         judged.mark_unchanged();
+        verdicts.mark_unchanged();
         let now = status.leadership();
         if now.role == Role::Leader {
             let since = match leading {
@@ -90,6 +99,7 @@ async fn decide(raft: &LocalRaft, mut judged: watch::Receiver<Judgements>) {
                 term: now.term,
                 grace_end: since + 2 * raft.context.config.suspect_timeout,
                 judged: judged.clone(),
+                verdicts: verdicts.clone(),
             };
             for _ in 0..MAX_ROUNDS {
                 if !controller.round(&mut reconciler, &mut leases).await {
@@ -106,6 +116,7 @@ async fn decide(raft: &LocalRaft, mut judged: watch::Receiver<Judgements>) {
             biased;
             _ = status.leadership_changed(now) => {}
             _ = judged.changed() => {}
+            _ = verdicts.changed() => {}
             _ = changes.changed() => {}
             Some(_) = events.next() => {}
             _ = tick.tick() => {}
@@ -120,6 +131,7 @@ struct Controller<'a> {
     /// Time from which a member that gossip has never seen counts as dead, not as late.
     grace_end: Instant,
     judged: watch::Receiver<Judgements>,
+    verdicts: watch::Receiver<Verdicts>,
 }
 
 impl Controller<'_> {
@@ -203,6 +215,12 @@ impl Controller<'_> {
             finalized.get(RIVVEN_FEATURE).filter(|level| **level >= 2)?;
         }
         let shortest_ms = lease::shortest_ms(self.raft.context.config.election_timeout_ms.end);
+        // A distant node needs a lease of two round trips, which is four times this value.
+        let round_trips = state
+            .map()
+            .nodes()
+            .map(|node| self.raft.context.round_trip(node.id()) / 2);
+        let answered = round_trips.fold(answered, Duration::max);
         leases.decide(state.map(), shortest_ms, (answered, Instant::now()))
     }
 
@@ -229,7 +247,7 @@ impl Controller<'_> {
         let context = &self.raft.context;
         let local = context.local.node;
         let grace_over = Instant::now() >= self.grace_end;
-        let judged = self.judged.borrow();
+        let (judged, verdicts) = (self.judged.borrow(), self.verdicts.borrow());
         let nodes = state
             .map()
             .nodes()
@@ -247,7 +265,10 @@ impl Controller<'_> {
             let view = context.swim.member(id);
             let view = view.filter(|view| view.instance == instance && view.boot_epoch >= epoch);
             let judgement = judged.get(&id).copied().unwrap_or(unchecked(node.status));
-            (id, liveness(evidence(view.as_ref(), grace_over), judgement))
+            let seen = liveness(evidence(view.as_ref(), grace_over), judgement);
+            let verdict = verdicts.get(&node.registration.start()).copied();
+            let duty = (node.status, state.map().leaders_of(id) > 0);
+            (id, serving(seen, verdict.unwrap_or(Verdict::Unknown), duty))
         });
         let mut seen: BTreeMap<NodeId, Liveness> = seen.collect();
         // After a recovery the map may know only data directories that were given up.
@@ -276,6 +297,20 @@ const fn liveness(gossip: Evidence, judgement: Judgement) -> Liveness {
         | (Judgement::Unreachable | Judgement::Lost, Evidence::Gone(seen)) => seen,
         (Judgement::Answers, Evidence::Gone(_)) | (Judgement::Unsure, _) => Liveness::Suspect,
         (Judgement::Lost, Evidence::Here(_)) => Liveness::Dead,
+    }
+}
+
+/// Liveness of a node that was `seen` so, if only a node that can serve counts as alive.
+///
+/// A node that is down must prove that it can. So it stays down under the next controller too.
+const fn serving(seen: Liveness, verdict: Verdict, (status, leads): (NodeStatus, bool)) -> Liveness {
+    match (seen, verdict, status) {
+        (Liveness::Dead | Liveness::Left, ..) | (_, Verdict::Fit, _) => seen,
+        // A drained node renews nothing while it restarts.
+        (_, Verdict::LeaseLapsed, NodeStatus::Draining) if !leads => Liveness::Suspect,
+        (_, Verdict::LeaseLapsed | Verdict::DiskHung, _) | (_, _, NodeStatus::Down) => Liveness::Dead,
+        (_, Verdict::Doubtful, _) => Liveness::Suspect,
+        (_, Verdict::Unknown, _) => seen,
     }
 }
 

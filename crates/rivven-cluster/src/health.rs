@@ -52,6 +52,7 @@ pub(crate) fn readiness(facts: &Facts) -> Vec<Check> {
             Err(awaited) => Check::new("founded", false, awaited),
         },
         Check::absent("raft_running", down, "running"),
+        Check::absent("disk", facts.hung_disk.clone(), "answers"),
         Check::absent(
             "raft_leader",
             no_quorum,
@@ -126,6 +127,11 @@ mod tests {
             "the disk is full",
             |_, raft| raft.down = Some("full".into()),
             &["raft_running"],
+        );
+        check(
+            "the disk hangs",
+            |facts, _| facts.hung_disk = Some("hung".into()),
+            &["disk"],
         );
         check("behind by little", |_, raft| raft.lag = MAX_LAG, &[]);
         check("behind", |_, raft| raft.lag = MAX_LAG + 1, &["raft_lag"]);

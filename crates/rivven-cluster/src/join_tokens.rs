@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_transport::{
-    CallCtx, Rejection, Router,
+    CallCtx, Rejection, Router, TaskGroup,
     datagram::GossipKey,
     identity::{IdentityError, IdentityWatch, RELOAD_INTERVAL},
     issuer::{Issuer, Renewer},
@@ -181,7 +181,7 @@ impl JoinTokens {
 
     /// Reads the authority's key whenever it may have changed, because a new authority replaces the earlier one. Never
     /// returns.
-    pub(crate) async fn follow_key(self: Arc<Self>) {
+    pub(crate) async fn follow_key(self: Arc<Self>, tasks: TaskGroup) {
         let mut identity = self.identity().subscribe();
         let mut trusted = identity.borrow().trusted();
         loop {
@@ -190,7 +190,11 @@ impl JoinTokens {
                 self.raft.context.audit.trusts(&latest);
                 trusted = latest;
             }
-            self.read_key();
+            if self.raft.context.config.issuer.is_some() {
+                // On another thread, since the disk may hang.
+                let this = Arc::clone(&self);
+                let _ = tasks.blocking(move || this.read_key()).await;
+            }
             // Fails only when the node stops.
             let _ = timeout(RELOAD_INTERVAL, identity.changed()).await;
         }

@@ -80,6 +80,7 @@ mod duty;
 mod error;
 mod failure_detector;
 mod features;
+mod fitness;
 mod founding;
 mod gossip_keys;
 mod health;

@@ -1,6 +1,6 @@
 //! Liveness of the other nodes, as gossip and the connections of this node show it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use rivven_partition::{Liveness, PartitionState};
 use rivven_swim::MemberState;
@@ -29,6 +29,13 @@ impl Context {
             None if self.transport.status(node) == PeerStatus::Up => Liveness::Alive,
             None => Liveness::Unknown,
         }
+    }
+
+    /// Round trip of the connection to `node`; zero without one.
+    pub(crate) fn round_trip(&self, node: NodeId) -> Duration {
+        self.transport
+            .link(node)
+            .map_or(Duration::ZERO, |link| link.round_trip)
     }
 
     /// Whether the node is alive, or only suspected: most suspicions are refuted within a second.

@@ -16,6 +16,7 @@ use crate::{
     BackupStatus, ReadError, StartError, WriteError,
     api_token_uses::TokenUses,
     context::Context,
+    fitness::Fitness,
     founding::Founding,
     kv::Guards,
     machine::Machine,
@@ -40,6 +41,7 @@ pub(crate) struct LocalRaft {
     /// Partition state that this node has applied.
     pub(crate) published: Arc<Published>,
     pub(crate) context: Context,
+    pub(crate) fitness: Fitness,
     pub(crate) jobs: RunningJobs,
     pub(crate) writes: RunningWrites,
     pub(crate) guards: Guards,
@@ -55,7 +57,9 @@ pub(crate) struct LocalRaft {
 
 impl LocalRaft {
     pub(crate) fn new(context: Context, router: Router, dir: NodeDir, machine: Option<Machine>) -> Self {
+        let simulated = machine.as_ref().map(|machine| machine.log.clone());
         Self {
+            fitness: Fitness::new(&context.config.data_dir, simulated),
             node: SetOnce::new(),
             published: Arc::new(Published::new()),
             context,

@@ -180,6 +180,7 @@ impl Monitor {
             revocations: self.raft.published.certificates().revocations.len(),
             node: local.node,
             data_dir: context.config.data_dir.clone(),
+            hung_disk: self.raft.hung_disk(),
         }
     }
 

@@ -29,6 +29,7 @@ use crate::{
     doctor::Instruments,
     drain::local as draining,
     duty::DutySource,
+    fitness,
     founding::{Founders, Resolver, bootstrap},
     gossip_keys::{self, GossipKeys},
     join_tokens::JoinTokens,
@@ -159,16 +160,18 @@ impl LocalNode {
         if context.config.renewal == Renewal::Automatic {
             tasks.spawn(self.tokens.renewer().run());
         }
-        tasks.spawn(Arc::clone(&self.tokens).follow_key());
+        tasks.spawn(Arc::clone(&self.tokens).follow_key(tasks.clone()));
         tasks.spawn(Arc::clone(&context.resolver).run());
         tasks.spawn(watch_gossip(Arc::clone(raft)));
         gossip_keys::serve(&self.router, keys, raft);
-        authorities::serve(&self.router, &self.tokens);
+        authorities::serve(&self.router, &self.tokens, tasks);
+        fitness::serve(&self.router, raft);
         tasks.spawn(gossip_keys::follow(Arc::clone(&keys.keyring), Arc::clone(raft)));
         if let Some(founding) = context.founders.accepted() {
             raft.start(&founding).await?;
         }
         tasks.spawn(bootstrap::run(Arc::clone(raft)));
+        tasks.spawn(fitness::run(Arc::clone(raft), tasks.clone()));
         tasks.spawn(Arc::clone(&self.monitor.disk).run(tasks.clone()));
         let (monitor, keys) = (Arc::clone(&self.monitor), Arc::clone(keys));
         tasks.spawn(take_part(monitor, keys, plane));

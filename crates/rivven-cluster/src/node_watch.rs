@@ -1,4 +1,4 @@
-//! Runs the controller's failure detector: passes answered heartbeats to it, and carries out its checks.
+//! Watches the nodes for the controller: runs the failure detector and its checks, and the survey of their fitness.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,6 +13,7 @@ use tokio::{
 
 use crate::{
     failure_detector::{FailureDetector, Judgement, Timing},
+    fitness::{self, Verdicts},
     local_raft::LocalRaft,
     probe,
 };
@@ -20,8 +21,12 @@ use crate::{
 /// Conclusion about every other registered node. Empty while this node is not the controller.
 pub(crate) type Judgements = BTreeMap<NodeId, Judgement>;
 
-/// Keeps `judged` up to date while this node is the Raft leader. Never returns.
-pub(crate) async fn run(raft: &LocalRaft, judged: &watch::Sender<Judgements>) {
+/// Keeps `judged` and `verdicts` up to date while this node is the Raft leader. Never returns.
+pub(crate) async fn run(
+    raft: &LocalRaft,
+    judged: &watch::Sender<Judgements>,
+    verdicts: &watch::Sender<Verdicts>,
+) {
     let node = raft.started().await;
     let config = &raft.context.config;
     let heartbeat = Duration::from_millis(config.heartbeat_interval_ms);
@@ -36,8 +41,10 @@ pub(crate) async fn run(raft: &LocalRaft, judged: &watch::Sender<Judgements>) {
                 biased;
                 changed = changed => changed,
                 () = detect(raft, judged, FailureDetector::new(timing, predecessor.take()), &timing) => now,
+                () = fitness::survey(raft, verdicts) => now,
             };
             judged.send_replace(Judgements::new());
+            verdicts.send_replace(Verdicts::new());
         } else {
             predecessor = now.leader.or(predecessor);
             now = changed.await;
@@ -92,12 +99,17 @@ fn heard(
     ages: &BTreeMap<NodeId, Duration>,
     now: Instant,
 ) -> BTreeMap<NodeId, Option<Instant>> {
+    let heard = |id| {
+        // An age counts from the sending of the heartbeat, so on a long link it is never below the round trip.
+        let age = ages.get(&id)?.saturating_sub(raft.context.round_trip(id) * 3 / 2);
+        now.checked_sub(age)
+    };
     raft.published.read(|state| {
         let nodes = state.map().nodes();
         let nodes = nodes.filter(|node| node.status != NodeStatus::Removed);
         let ids = nodes.map(|node| node.registration.node);
         ids.filter(|id| *id != raft.context.local.node)
-            .map(|id| (id, ages.get(&id).and_then(|age| now.checked_sub(*age))))
+            .map(|id| (id, heard(id)))
             .collect()
     })
 }

@@ -6,7 +6,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::FusedFuture as _, str
 use rivven_transport::{CallCtx, CallError, Rejection, Router, Transport, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, interval, sleep, sleep_until};
+use tokio::time::{Instant, interval, sleep, sleep_until, timeout_at};
 
 use crate::{
     context::Context,
@@ -23,7 +23,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Longest time for which another voter may ask this node to wait for an answer.
 const MAX_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Additional time for the answer of another voter to arrive.
+/// Round trips that a node gets to answer in any case: enough for a new connection and a call.
+const ROUND_TRIPS: u32 = 4;
+
+/// Additional time for the answer of another voter to arrive, besides the round trip.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
 
 methods! {
@@ -42,12 +45,12 @@ struct ProbeRequest {
 }
 
 impl ProbeRequest {
-    fn new(check: Check, timing: &Timing) -> Self {
+    fn new(node: NodeId, refused_patience: Duration, silent_patience: Duration) -> Self {
         let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         Self {
-            node: check.node,
-            refused_patience_ms: millis(timing.refused_patience),
-            silent_patience_ms: millis(check.silent_patience),
+            node,
+            refused_patience_ms: millis(refused_patience),
+            silent_patience_ms: millis(silent_patience),
         }
     }
 
@@ -102,12 +105,19 @@ pub(crate) async fn check(
     voters: &BTreeSet<NodeId>,
     timing: &Timing,
 ) -> Finding {
-    let request = ProbeRequest::new(check, timing);
+    let involved = voters.iter().chain([&check.node]);
+    let round_trip = involved
+        .map(|node| context.round_trip(*node))
+        .max()
+        .unwrap_or_default();
+    let [refused, silent] = [timing.refused_patience, check.silent_patience]
+        .map(|patience| patience.max(round_trip * ROUND_TRIPS));
+    let request = ProbeRequest::new(check.node, refused, silent);
     let others = voters.iter().copied();
     let others = others.filter(|voter| ![context.local.node, check.node].contains(voter));
     let ask = |voter| async move {
         sleep(timing.head_start).await;
-        let ctx = CallCtx::timeout(check.silent_patience + ANSWER_TIME);
+        let ctx = CallCtx::timeout(silent + round_trip * 2 + ANSWER_TIME);
         // Earlier releases refuse the request, so gossip must confirm the failure.
         context
             .transport
@@ -131,6 +141,33 @@ pub(crate) async fn check(
     }
 }
 
+/// Whether this node can call `node`, and `node` can call this one, in time.
+pub(crate) async fn is_linked(context: &Context, node: NodeId, within: Duration) -> bool {
+    let request = ProbeRequest::new(context.local.node, within, within);
+    let deadline = Instant::now() + within;
+    let call = || async {
+        let result = context
+            .transport
+            .call::<ProbeFor>(node, &request, CallCtx::until(deadline));
+        matches!(result.await, Ok(ProbeResult::Answered))
+    };
+    timeout_at(deadline, repeat(within, call)).await.is_ok()
+}
+
+/// Starts `call` [`PINGS`] times within `patience`, and further on at that pace, until one returns `true`.
+async fn repeat<F: Future<Output = bool>>(patience: Duration, call: impl Fn() -> F) {
+    let mut calls = FuturesUnordered::new();
+    // `interval` panics if the period is zero.
+    let mut next = interval((patience / PINGS).max(RETRY_PAUSE));
+    loop {
+        tokio::select! {
+            biased;
+            Some(answered) = calls.next() => if answered { return },
+            _ = next.tick() => calls.push(call()),
+        }
+    }
+}
+
 /// Calls a node repeatedly until it answers, and probes its port in the meantime. A rejected call is an answer too.
 async fn probe(transport: &Transport, founders: &Founders, request: ProbeRequest) -> ProbeResult {
     let founding = founders.accepted().map(|founding| founding.id);
@@ -140,18 +177,7 @@ async fn probe(transport: &Transport, founders: &Founders, request: ProbeRequest
         let reply = transport.call::<Ping>(request.node, &founding, ctx).await;
         matches!(reply, Ok(_) | Err(CallError::Rejected(_)))
     };
-    let answered = async {
-        let mut pings = FuturesUnordered::new();
-        // `interval` panics if the period is zero.
-        let mut next = interval((request.silent_patience() / PINGS).max(RETRY_PAUSE));
-        loop {
-            tokio::select! {
-                biased;
-                Some(answered) = pings.next() => if answered { return },
-                _ = next.tick() => pings.push(ping()),
-            }
-        }
-    };
+    let answered = repeat(request.silent_patience(), ping);
     let refused = async {
         while !transport.refused(request.node, REFUSAL_TIMEOUT).await {
             sleep(RETRY_PAUSE).await;

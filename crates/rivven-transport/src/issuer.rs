@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
 use crate::{
-    CallCtx, CallError, Caller, Class, Method, Rejection, Router, Transport,
+    CallCtx, CallError, Caller, Class, Method, Rejection, Router, TaskGroup, Transport,
     datagram::GossipKey,
     identity::{
         CertificateAuthority, CertificateName, IdentityError, IdentityWatch, MAX_REQUEST, Role, Roles,
@@ -354,7 +354,17 @@ impl Renewer {
         for node in issuers {
             let ctx = CallCtx::timeout(ATTEMPT);
             match self.transport.call::<Renew>(node, &asked, ctx).await {
-                Ok(answer) => return Ok(self.identity.install(&answer.certificate)?),
+                Ok(answer) => {
+                    // On another thread, since the disk may hang.
+                    let identity = self.identity.clone();
+                    let installed =
+                        TaskGroup::current().blocking(move || identity.install(&answer.certificate));
+                    let stopped = |_| RenewError::NoIssuer {
+                        node,
+                        source: CallError::shut_down(),
+                    };
+                    return Ok(installed.await.map_err(stopped)??);
+                }
                 Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {}
                 Err(source) => failure = Some(RenewError::NoIssuer { node, source }),
             }

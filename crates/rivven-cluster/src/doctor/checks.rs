@@ -89,6 +89,11 @@ impl Measured<'_> {
         let slow = self.each(|node, measured| {
             let disk = &measured.disk;
             let fault = |title| fault("disk-sync", HealthState::Degraded, &[node], title);
+            if let Some(failure) = disk.failure.as_ref().filter(|_| disk.hangs) {
+                let title = format!("the disk of node {node} does not answer: {failure}");
+                let message = "Repair or replace the disk. The kernel's log on that machine may tell the cause.";
+                return Some(fault(title).message(message).command("dmesg"));
+            }
             if let Some(failure) = &disk.failure {
                 let title = format!("node {node} cannot write to its data directory: {failure}");
                 let message = "Free some space, or correct the owner of the data directory.";

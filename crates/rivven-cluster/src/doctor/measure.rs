@@ -32,6 +32,9 @@ const SYNCS: usize = 20;
 const SYNC_BYTES: usize = 4 << 10;
 const SYNC_TIME: Duration = Duration::from_secs(1);
 
+/// Time limit for all of these writes.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// File for these writes. It is deleted afterwards.
 const SYNC_FILE: &str = "doctor.tmp";
 
@@ -85,6 +88,8 @@ pub(super) struct DiskSyncs {
     pub(super) election_timeout_ms: u64,
     pub(super) heartbeat_ms: u64,
     pub(super) failure: Option<String>,
+    /// Whether the failure is that the disk does not answer.
+    pub(super) hangs: bool,
 }
 
 /// Calls from one node to another.
@@ -143,10 +148,8 @@ impl Instruments {
         let _alone = self.in_use.try_lock().map_err(|_| busy())?;
         let context = &monitor.raft.context;
         let (config, local) = (&context.config, context.local.node);
-        let dir = config.data_dir.clone();
         // The disk is measured first, since busy connections would distort the result on a small machine.
-        let syncs = self.tasks.blocking(move || sync_times(&dir)).await;
-        let syncs = syncs.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let syncs = self.sync_times(monitor).await;
         let all: Vec<NodeId> = known(monitor).into_iter().filter(|node| *node != local).collect();
         let (before, after): (Vec<_>, Vec<_>) = all.into_iter().partition(|node| *node < local);
         let peers = after.into_iter().chain(before).take(MAX_PEERS);
@@ -170,6 +173,18 @@ impl Instruments {
             names: names.into_iter().collect(),
             settings: settings(config),
         })
+    }
+
+    /// Durations of small synced writes. A disk that is known to hang is left alone: it would block one more thread.
+    async fn sync_times(&self, monitor: &Monitor) -> io::Result<Vec<Duration>> {
+        let dir = monitor.raft.context.config.data_dir.clone();
+        let hangs = format!("a write to {} does not return", dir.display());
+        if monitor.raft.hung_disk().is_none()
+            && let Ok(times) = timeout(SYNC_TIMEOUT, self.tasks.blocking(move || sync_times(&dir))).await
+        {
+            return times.map_err(io::Error::other)?;
+        }
+        Err(io::Error::new(io::ErrorKind::TimedOut, hangs))
     }
 }
 
@@ -196,6 +211,7 @@ fn time_syncs(path: &Path) -> io::Result<Vec<Duration>> {
 }
 
 fn disk(config: &CheckedConfig, syncs: io::Result<Vec<Duration>>) -> DiskSyncs {
+    let hangs = matches!(&syncs, Err(error) if error.kind() == io::ErrorKind::TimedOut);
     let (times, failure) = match syncs {
         Ok(times) => (times, None),
         Err(error) => (Vec::new(), Some(error.to_string())),
@@ -207,6 +223,7 @@ fn disk(config: &CheckedConfig, syncs: io::Result<Vec<Duration>>) -> DiskSyncs {
         election_timeout_ms: config.election_timeout_ms.start,
         heartbeat_ms: config.heartbeat_interval_ms,
         failure,
+        hangs,
     }
 }
 

@@ -133,17 +133,17 @@ impl LocalRaft {
         })
     }
 
-    /// Live voters other than `leader` that keep leadership, because they are not drained.
+    /// Live voters other than `leader` that keep leadership, because they are neither drained nor unfit.
     pub(crate) fn successors(&self, leader: NodeId, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
-        let drained = |voter: NodeId| {
+        let gives_way = |voter: NodeId| {
             self.published.read(|state| {
                 let node = state.map().node(voter);
-                node.is_some_and(|node| node.status == NodeStatus::Draining)
+                node.is_some_and(|node| matches!(node.status, NodeStatus::Draining | NodeStatus::Down))
             })
         };
         let others = voters.iter().copied().filter(|voter| *voter != leader);
         others
-            .filter(|voter| self.context.may_be_alive(*voter) && !drained(*voter))
+            .filter(|voter| self.context.may_be_alive(*voter) && !gives_way(*voter))
             .collect()
     }
 }

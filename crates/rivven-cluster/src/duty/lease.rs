@@ -9,13 +9,14 @@ use std::{
 };
 
 use arc_swap::ArcSwapOption;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_partition::{LeaderEpoch, PartitionMap, Start};
-use rivven_raft::Consistency;
+use rivven_raft::{Consistency, ReadError};
 use rivven_transport::Rejection;
 use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep_until},
 };
 
 use super::replica::PartitionKey;
@@ -96,6 +97,8 @@ impl From<Lapsed> for Rejection {
 /// Result of the last renewal.
 #[derive(Debug)]
 struct LeaseGrant {
+    /// Start of the renewal.
+    asked: Instant,
     until: Instant,
     /// Assignments from the renewal's read, including everything committed before the read began.
     map: PartitionMap,
@@ -157,6 +160,21 @@ impl Lease {
         }
     }
 
+    /// Grants the lease of a renewal that started at `asked` and read `map`, unless a later one has ended first.
+    fn grant(&self, asked: Instant, map: PartitionMap) {
+        if self
+            .granted
+            .load()
+            .as_ref()
+            .is_none_or(|known| known.asked <= asked)
+        {
+            let until = asked + length(&map);
+            self.granted
+                .store(Some(Arc::new(LeaseGrant { asked, until, map })));
+            self.renewals.send_modify(|count| *count += 1);
+        }
+    }
+
     /// Requests a renewal and returns a receiver that is notified of renewals.
     pub(super) fn renew_soon(&self) -> watch::Receiver<u64> {
         let renewals = self.renewals.subscribe();
@@ -165,37 +183,44 @@ impl Lease {
     }
 }
 
-/// Renews the lease until the node stops.
+/// Renews the lease until the node stops. Renewals overlap, so that neither a long round trip nor a lost message leaves a
+/// gap; their time limit bounds their number.
 pub(super) async fn renew(raft: Arc<LocalRaft>, lease: Arc<Lease>, node_id: NodeId) {
-    let length = |map: &PartitionMap| Duration::from_millis(map.leader_lease_ms());
+    let (raft, lease) = (&*raft, &*lease);
+    let node = &raft.started().await;
+    raft.fitness.renewals.begin_lease();
+    let (mut running, mut next) = (FuturesUnordered::new(), Instant::now());
     loop {
         // Read every time: a slow quorum gets longer leases.
         let known = raft.published.read(|state| length(state.map()));
-        // Taken before the read starts, since the read may miss commands committed after this moment.
-        let asked = Instant::now();
-        // A later answer would grant nothing.
-        let read = raft.read(Consistency::Linearizable, known, |state| {
-            state.partitions.map().clone()
-        });
-        match read.await {
-            Ok(read) => {
-                let map = read.value;
-                let until = asked + length(&map);
-                lease.granted.store(Some(Arc::new(LeaseGrant { until, map })));
-                lease.renewals.send_modify(|count| *count += 1);
-            }
-            Err(error) => {
-                tracing::debug!(node_id, %error, "the leader lease was not renewed");
-                // Pause, because a read may fail immediately.
-                sleep(known / RENEWALS / 5).await;
-                continue;
-            }
-        }
         tokio::select! {
             biased;
-            () = lease.wanted.notified() => {}
-            // After a slow read the next one starts at once.
-            () = sleep_until(asked + known / RENEWALS) => {}
+            Some(renewed) = running.next() => {
+                if let Err(error) = renewed {
+                    tracing::debug!(node_id, %error, "the leader lease was not renewed");
+                    if running.is_empty() {
+                        next = next.min(Instant::now() + known / RENEWALS / 5);
+                    }
+                }
+                continue;
+            }
+            () = lease.wanted.notified(), if running.is_empty() => {}
+            () = sleep_until(next) => {}
         }
+        // Taken before the read starts, since the read may miss commands committed after this moment.
+        let asked = Instant::now();
+        next = asked + known / RENEWALS;
+        running.push(async move {
+            // A later answer would grant nothing.
+            node.read_barrier(known).await?;
+            let map = node.read(Consistency::Stale, |state| state.partitions.map().clone());
+            lease.grant(asked, map.await?.value);
+            raft.fitness.renewals.record(asked);
+            Ok::<(), ReadError>(())
+        });
     }
+}
+
+fn length(map: &PartitionMap) -> Duration {
+    Duration::from_millis(map.leader_lease_ms())
 }

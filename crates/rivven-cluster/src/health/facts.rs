@@ -42,6 +42,8 @@ pub(crate) struct Facts {
     pub(crate) revocations: usize,
     pub(crate) node: NodeId,
     pub(crate) data_dir: PathBuf,
+    /// Message about the disk, if it hangs.
+    pub(crate) hung_disk: Option<String>,
 }
 
 /// Parts of the Raft status that affect health.
@@ -116,6 +118,7 @@ impl Facts {
             revocations: 0,
             node: 1,
             data_dir: "/data/1".into(),
+            hung_disk: None,
         }
     }
 }

@@ -1,0 +1,137 @@
+//! Faults and loads for which nothing moves.
+
+use rivven_cluster::{Profile, transport::methods};
+use rivven_sim::World;
+use rivven_transport::{CallCtx, LinkProfile};
+use tokio::time::sleep;
+
+use crate::rig::{Kind, Rig, link, ms};
+
+#[test]
+fn nothing_moves_for_stalls_of_200_ms() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let before = (rig.epochs(), rig.job(), rig.node(1).status().term);
+        for host in rig.ids().map(|id| rig.host(id)) {
+            for _ in 0..2 {
+                host.hang_disk();
+                sleep(ms(200)).await;
+                host.heal_disk();
+                sleep(ms(130)).await;
+                host.pause();
+                sleep(ms(200)).await;
+                host.resume();
+                rig.throughout(500, "all is served", || rig.all_served(1)).await;
+            }
+        }
+        assert_eq!((rig.epochs(), rig.job(), rig.node(1).status().term), before);
+    });
+}
+
+#[test]
+fn nothing_moves_when_all_disks_are_slow_or_hang() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let before = rig.epochs();
+        for sync_ms in [Some(300), Some(2_000), None] {
+            for host in rig.ids().map(|id| rig.host(id)) {
+                sync_ms.map_or_else(|| host.hang_disk(), |sync_ms| host.slow_disk(ms(sync_ms)));
+            }
+            sleep(ms(8_000)).await;
+            rig.ids().for_each(|id| rig.host(id).heal_disk());
+            sleep(ms(6_000)).await;
+            assert_eq!(rig.epochs(), before, "syncs of {sync_ms:?} ms");
+            assert!(rig.all_served(1));
+        }
+    });
+}
+
+/// Loses a twentieth of all messages for so many minutes. Unlike QUIC, the simulated network repeats none of them.
+async fn lose_messages(world: World, minutes: u64) {
+    let rig = Rig::start(world, 3).await;
+    let before = rig.epochs();
+    rig.world.network().default_link(LinkProfile {
+        loss: 0.05,
+        ..link(2)
+    });
+    rig.throughout(minutes * 60_000, "nothing moves", || rig.epochs() == before)
+        .await;
+    assert!(rig.world.network().stats().lost > minutes * 100);
+}
+
+#[test]
+fn nothing_moves_at_5_percent_loss() {
+    rivven_sim::run(0, |world| lose_messages(world, 1));
+}
+
+/// Checks that leases hold at this round trip under each controller, and that a dead node is still found.
+async fn distant(world: World, profiles: [Profile; 3], round_trip_ms: u64) {
+    let rig = Rig::with_profiles(world, Kind::Data, profiles.into()).await;
+    let before = rig.epochs();
+    rig.world.network().default_link(link(round_trip_ms));
+    for controller in rig.ids() {
+        rig.node(controller).transfer_leader(controller).await.unwrap();
+        sleep(ms(2_000)).await;
+        rig.throughout(5_000, "all is served", || rig.all_served(1)).await;
+    }
+    assert_eq!(rig.epochs(), before);
+    rig.host(1).kill().await;
+    rig.within(15_000, "fail-over", || {
+        rig.has_given_way(2, 1) && rig.all_served(2) && rig.job().is_some()
+    })
+    .await;
+}
+
+#[test]
+fn leases_hold_on_the_longest_links_of_each_profile_and_between_profiles() {
+    use Profile::{Lan, Local, Wan};
+    rivven_sim::run(0..4, |world| {
+        let cases = [
+            ([Lan; 3], 150),
+            ([Local; 3], 50),
+            ([Wan; 3], 300),
+            ([Local, Wan, Lan], 50),
+        ];
+        let (profiles, round_trip_ms) = cases[usize::try_from(world.seed() % 4).unwrap()];
+        distant(world, profiles, round_trip_ms)
+    });
+}
+
+methods! {
+    /// Call of a program that is answered late.
+    Fetch = 0x8000, "fetch", Client, 16 => 16, () => ();
+    /// The same in the class of heartbeats.
+    UrgentFetch = 0x8001, "urgent-fetch", Control, 16 => 16, () => ();
+}
+
+#[test]
+fn calls_of_the_program_starve_no_lease_no_singleton_and_no_write() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let before = (rig.epochs(), rig.job(), rig.node(1).status().term);
+        for node in rig.ids().map(|id| rig.node(id)) {
+            node.router().serve(Fetch, &(), |(), ()| std::future::pending());
+            node.router()
+                .serve(UrgentFetch, &(), |(), ()| std::future::pending());
+        }
+        let mut calls = tokio::task::JoinSet::new();
+        let pairs = rig
+            .ids()
+            .flat_map(|from| [(from, from % 3 + 1), (from % 3 + 1, from)]);
+        for (from, to) in pairs.flat_map(|pair| [pair; 300]) {
+            let (node, ctx) = (rig.node(from), CallCtx::timeout(ms(60_000)));
+            calls.spawn(async move {
+                tokio::join!(
+                    node.call::<Fetch>(to, &(), ctx),
+                    node.call::<UrgentFetch>(to, &(), ctx)
+                )
+            });
+        }
+        rig.throughout(6_000, "all is served", || rig.all_served(1)).await;
+        for id in rig.ids() {
+            rig.node(id).kv().put("k", "v").await.unwrap();
+        }
+        assert!(calls.try_join_next().is_none(), "the calls are still open");
+        assert_eq!((rig.epochs(), rig.job(), rig.node(1).status().term), before);
+    });
+}

@@ -1,0 +1,108 @@
+//! Disks that hang.
+
+use rivven_cluster::{HealthState, NodeStatus};
+use rivven_types::NodeId;
+use tokio::time::sleep;
+
+use crate::rig::{Rig, ms};
+
+/// Lets the disks of `sick` hang, and checks that everything leaves them within 5 s. `well` is another node.
+async fn hang(rig: &Rig, sick: &[NodeId], well: NodeId) {
+    sick.iter().for_each(|node| rig.host(*node).hang_disk());
+    let is_elsewhere = |node: Option<NodeId>| node.is_some_and(|node| !sick.contains(&node));
+    let is_unready = |node| {
+        rig.node(node)
+            .readiness()
+            .iter()
+            .any(|check| check.name == "disk" && !check.ok)
+    };
+    rig.within(5_000, "everything has moved", || {
+        sick.iter()
+            .all(|node| rig.has_given_way(well, *node) && is_unready(*node))
+            && is_elsewhere(rig.node(well).status().controller)
+            && is_elsewhere(rig.job())
+            && rig.all_served(well)
+    })
+    .await;
+    rig.node(well).kv().put("k", "v").await.unwrap();
+}
+
+/// Provokes and resolves `disk-hung`.
+#[test]
+fn everything_leaves_a_node_whose_disk_hangs_and_returns_ever_later() {
+    rivven_sim::run(0..3, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let roles = rig.roles();
+        let sick = [roles[0], roles[1], rig.job().unwrap()][usize::try_from(rig.world.seed() % 3).unwrap()];
+        let well = sick % 3 + 1;
+        let mut delays = Vec::new();
+        for _ in 0..2 {
+            hang(&rig, &[sick], well).await;
+            for asked in [well, sick] {
+                let health = rig.node(asked).health().await;
+                let found = health.findings.iter().find(|finding| finding.code == "disk-hung");
+                assert!(
+                    found.is_some_and(|finding| finding.nodes == [sick]),
+                    "{health:#?}"
+                );
+                assert_ne!(health.state, HealthState::Healthy);
+            }
+            rig.host(sick).heal_disk();
+            delays.push(
+                rig.within(30_000, "leaders return", || rig.map(well).leaders_of(sick) > 0)
+                    .await,
+            );
+            assert_eq!(rig.problems(sick), [""; 0]);
+            sleep(ms(3_000)).await;
+        }
+        assert!(
+            delays[0] >= ms(5_000) && delays[1] >= delays[0] + ms(3_000),
+            "{delays:?}"
+        );
+    });
+}
+
+#[test]
+fn two_of_five_disks_hang_and_no_drain_or_transfer_gives_their_nodes_anything() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 5).await;
+        let roles = rig.roles();
+        let (sick, well) = ([roles[0], roles[1]], roles[2]);
+        hang(&rig, &sick, well).await;
+        let node = rig.node(well);
+        let drained = node.status().controller.unwrap();
+        let plan = node
+            .partitions()
+            .plan(&rivven_cluster::PlanOptions::default())
+            .await
+            .unwrap();
+        let operate = async {
+            node.partitions().start_rebalance(&plan).await.unwrap();
+            let status = node.drain(drained, ms(4_000)).await.unwrap();
+            assert_eq!(status.status, NodeStatus::Draining);
+            assert!(!status.is_safe_to_stop(), "the quorum needs it: {status:?}");
+        };
+        let stays_away = rig.throughout(8_000, "the sick nodes get nothing", || {
+            let controller = node.status().controller;
+            sick.iter()
+                .all(|sick| rig.has_given_way(well, *sick) && controller != Some(*sick))
+        });
+        tokio::join!(operate, stays_away);
+        assert_ne!(node.status().controller, Some(drained));
+    });
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_is_not_awaited_to_release() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (well, sick) = (rig.roles()[0], rig.roles()[1]);
+        rig.host(sick).hang_disk();
+        sleep(ms(500)).await;
+        rig.node(well).drain(sick, ms(0)).await.unwrap();
+        rig.within(4_500, "its partitions serve", || {
+            rig.has_given_way(well, sick) && rig.all_served(well)
+        })
+        .await;
+    });
+}

@@ -1,0 +1,118 @@
+//! Links that are cut, or too thin.
+
+use rivven_cluster::NodeStatus;
+use rivven_transport::LinkProfile;
+use tokio::time::sleep;
+
+use crate::rig::{Rig, link, ms};
+
+#[test]
+fn partitions_fail_over_after_the_network_was_away() {
+    rivven_sim::run(1, |world| async move {
+        let rig = Rig::start(world, 5).await;
+        let [controller, other, dies, ..] = rig.roles()[..] else {
+            panic!("five nodes")
+        };
+        let term = rig.node(controller).status().term;
+        rig.ids()
+            .for_each(|one| rig.ids().for_each(|other| rig.cut(one, other)));
+        sleep(ms(4_000)).await;
+        // The followers meet last, so that they elect nobody.
+        for follower in rig.ids() {
+            rig.world.network().heal_link(controller, follower);
+            rig.world.network().heal_link(follower, controller);
+        }
+        sleep(ms(3_000)).await;
+        rig.world.network().heal();
+        assert_eq!(rig.node(controller).status().term, term);
+        rig.host(dies).kill().await;
+        rig.within(2_000, "fail-over", || rig.has_given_way(other, dies))
+            .await;
+    });
+}
+
+#[test]
+fn a_node_that_is_cut_from_the_controller_gives_way_until_one_leads_that_reaches_it() {
+    rivven_sim::run(0..3, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let [controller, cut, bridge] = rig.roles()[..] else {
+            panic!("three nodes")
+        };
+        match rig.world.seed() % 3 {
+            0 => rig.cut(controller, cut),
+            1 => rig.world.network().cut(controller, cut),
+            _ => rig.world.network().cut(cut, controller),
+        }
+        let moved = rig
+            .within(3_000, "it gives way", || rig.has_given_way(bridge, cut))
+            .await;
+        let served = rig
+            .within(1_600, "its partitions serve", || rig.all_served(bridge))
+            .await;
+        assert!(moved + served < ms(4_000));
+        rig.within(5_000, "the bridge leads", || {
+            rig.node(cut).status().controller == Some(bridge)
+        })
+        .await;
+        rig.node(cut).kv().put("k", "v").await.unwrap();
+        let term = rig.node(bridge).status().term;
+        rig.within(15_000, "leaders return", || rig.map(bridge).leaders_of(cut) > 0)
+            .await;
+        rig.throughout(5_000, "leadership rests", || {
+            rig.node(bridge).status().term == term
+        })
+        .await;
+        assert!(rig.all_served(bridge));
+    });
+}
+
+#[test]
+fn a_node_gets_nothing_back_while_it_cannot_renew_under_any_controller() {
+    rivven_sim::run(1, |world| async move {
+        let rig = Rig::start(world, 5).await;
+        let [first, second, bridge, cut, fifth] = rig.roles()[..] else {
+            panic!("five nodes")
+        };
+        // Only the bridge reaches the node, and the bridge is no better connected than the controllers.
+        rig.world.network().partition(&[cut], &[first, second, fifth]);
+        rig.cut(bridge, fifth);
+        rig.within(3_000, "it gives way", || rig.has_given_way(second, cut))
+            .await;
+        let stays = || rig.has_given_way(second, cut);
+        rig.throughout(6_000, "under the first controller", stays).await;
+        rig.node(first).transfer_leader(second).await.unwrap();
+        rig.throughout(6_000, "under the second controller", stays).await;
+        assert!(rig.all_served(second));
+    });
+}
+
+/// Provokes and resolves `lease-not-renewed`.
+#[test]
+fn a_node_that_falls_behind_on_a_thin_link_gives_way_and_says_why() {
+    rivven_sim::run(1, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (controller, behind) = (rig.roles()[0], rig.roles()[1]);
+        let thin = LinkProfile {
+            bandwidth: Some(50_000),
+            ..link(2)
+        };
+        rig.world.network().link(controller, behind, thin);
+        rig.node(controller)
+            .kv()
+            .put("large", vec![7; 1 << 20])
+            .await
+            .unwrap();
+        rig.within(3_000, "it gives way", || rig.has_given_way(controller, behind))
+            .await;
+        rig.within(2_000, "it says why", || {
+            rig.problems(behind).contains(&"lease-not-renewed")
+        })
+        .await;
+        rig.world.network().link(controller, behind, link(2));
+        let is_active = || rig.map(controller).node(behind).unwrap().status == NodeStatus::Active;
+        rig.within(60_000, "it is back", || {
+            is_active() && rig.problems(behind).is_empty()
+        })
+        .await;
+    });
+}
