@@ -187,7 +187,7 @@ pub(crate) async fn call_repeatedly<M: Method>(
 /// Difference of the local clock to that of `member`, or the reason why it does not answer.
 async fn ask(transport: &Transport, member: NodeId) -> Result<Option<i64>, String> {
     let asked = clock::unix_ms();
-    match call_repeatedly::<Clock>(transport, member, &(), ASK_TIMEOUT)
+    match call_repeatedly::<Clock>(transport, member, &(), transport.patience(member, ASK_TIMEOUT))
         .await
         .0
     {

@@ -114,6 +114,7 @@ mod shutdown;
 #[doc(hidden)]
 pub mod simulation;
 mod singleton;
+mod slow_links;
 mod stalls;
 mod start;
 mod state;

@@ -64,7 +64,8 @@ impl Monitor {
                 sleep(OBSERVE_INTERVAL).await;
             }
         };
-        tokio::join!(self.call_members(raft), observe_stalls);
+        let slow_links = crate::slow_links::watch(&self.raft.context, raft);
+        tokio::join!(self.call_members(raft), slow_links, observe_stalls);
     }
 
     /// Calls the other members periodically, and logs problems when they appear and disappear. Never returns.

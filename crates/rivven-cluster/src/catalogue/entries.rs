@@ -68,13 +68,13 @@ catalogue! {
 
     /// The founders have not all met.
     NotFounded("not-founded", Unhealthy, "the cluster is not founded yet") {
-        remedy: "start the missing founders",
+        remedy: "start the missing founders; if they run, let UDP pass between them",
         command: Anywhere(WATCH),
         explains: &[PeerUnreachable],
     }
-    /// No node answers at an address in `raft.peers`, for example because its name does not resolve.
+    /// No node answers at an address in `raft.peers`, for example because its name does not resolve, or UDP is blocked.
     PeerUnreachable("peer-unreachable", Degraded, "`raft.peers` has an address without a node") {
-        remedy: "start the node there, or correct the address",
+        remedy: "start the node there, let UDP pass to it, or correct the address",
         command: OnNode(CHECK_CONFIG),
     }
     /// `raft.peers` or `raft.founders` names different founders on two nodes.
@@ -182,6 +182,13 @@ catalogue! {
         command: OnNode(START),
         impairs: Voting,
         explains: &[PeerUnreachable, GossipBlocked, GossipKeysUnacknowledged, LeaseNotRenewed],
+    }
+    /// The round trip from a voter to its nearest quorum exceeds three tenths of `raft.election_timeout_max_ms`.
+    LinkTooSlow("link-too-slow", Degraded, "round trips are too long for the election timeout") {
+        remedy: "set `profile: wan` or longer election timeouts on all nodes, or repair the network",
+        command: Anywhere("rivven-node doctor"),
+        impairs: Voting,
+        explains: &[NoQuorum, Election, LeaseNotRenewed],
     }
     /// A member answers over QUIC but not by gossip, so failures are detected late.
     GossipBlocked("gossip-blocked", Degraded, "gossip does not reach it") {

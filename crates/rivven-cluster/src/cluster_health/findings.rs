@@ -87,14 +87,16 @@ fn expired(survey: &Survey, now_s: u64) -> Option<HealthFinding> {
 fn not_founded(survey: &Survey) -> HealthFinding {
     let waits = survey
         .report(survey.asked)
-        .and_then(|report| report.waits.clone());
+        .and_then(|report| report.waits.clone())
+        .unwrap_or_else(|| "the founders have not met yet".to_owned());
     let nodes: Vec<NodeId> = survey.answers.keys().copied().collect();
-    let finding = survey
-        .finding(ProblemKind::NotFounded, &nodes)
-        .message(waits.unwrap_or_else(|| "the founders have not met yet".to_owned()));
+    let finding = survey.finding(ProblemKind::NotFounded, &nodes).message(&waits);
     match survey.unanswered.first() {
         Some((addr, _)) => finding
             .title(format!("the cluster is not founded: no node answers at {addr}"))
+            .message(format!(
+                "{waits}. If a node runs at {addr}, a firewall blocks UDP to this port, or the way back."
+            ))
             .remedy_of(ProblemKind::MemberUnreachable, survey.asked)
             .run_on(addr.clone()),
         None => finding,

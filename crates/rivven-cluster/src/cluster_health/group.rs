@@ -149,6 +149,9 @@ impl Group {
             let impairs = kind.entry().impairs;
             self.impaired.extend(impairs.voting().then_some(*node));
             not_leading.extend(impairs.leading().then_some(*node));
+            if kind == crate::ProblemKind::LinkTooSlow {
+                self.impaired.extend(&cause.nodes);
+            }
         }
         let members = self.voters.iter().chain(self.partitions.nodes.keys());
         for node in members.copied() {

@@ -79,7 +79,7 @@ pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
     let others = known(monitor).into_iter().filter(|node| *node != local.node);
     let asked = others.map(|node| async move {
         let limit = if monitor.is_gone(node) {
-            GONE_TIMEOUT
+            context.transport.patience(node, GONE_TIMEOUT).min(ASK_TIMEOUT)
         } else {
             ASK_TIMEOUT
         };

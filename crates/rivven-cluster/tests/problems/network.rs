@@ -95,6 +95,26 @@ async fn slow_and_lossy_links_raise_no_alarm() {
     }
 }
 
+/// Provokes and resolves `link-too-slow`.
+#[tokio::test(start_paused = true)]
+async fn round_trips_beyond_the_election_timeout_are_one_finding() {
+    let mut lab = Lab::cluster(3).await;
+    lab.network.default_link(link(225));
+    sleep(NAMED_WITHIN).await;
+    assert!(mentions(&lab.node(2).health().await, ProblemKind::LinkTooSlow));
+    let found = lab.finds(2, ProblemKind::LinkTooSlow).await;
+    assert_eq!(
+        (found.state, found.nodes),
+        (HealthState::Unhealthy, vec![1, 2, 3])
+    );
+    for node in 1..=3 {
+        lab.config(node).profile = rivven_cluster::Profile::Wan;
+        lab.restart(node).await;
+    }
+    lab.healthy().await;
+    lab.node(2).kv().put("k", "v").await.unwrap();
+}
+
 /// Provokes and resolves `gossip-blocked`.
 #[tokio::test(start_paused = true)]
 async fn gossip_that_is_blocked_later_is_named() {

@@ -16,11 +16,12 @@ const SURVEYED: [ProblemKind; 4] = [
 ];
 
 /// Problems between nodes: all that report one describe the same fault.
-const MUTUAL: [ProblemKind; 7] = [
+const MUTUAL: [ProblemKind; 8] = [
     ProblemKind::ClusterRecovered,
     ProblemKind::FoundersDiffer,
     ProblemKind::FoundersUnset,
     ProblemKind::FoundingOff,
+    ProblemKind::LinkTooSlow,
     ProblemKind::OtherFounding,
     ProblemKind::PeerUnreachable,
     ProblemKind::ReplicasDiffer,
