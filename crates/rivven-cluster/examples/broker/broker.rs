@@ -55,9 +55,10 @@ impl Broker {
         }
         if lead.acknowledge(&have) == Err(Lapsed::NotReplicated) {
             // A replica does not answer: continue without it.
-            lead.report(&have).await?;
+            lead.report(&have).await.map_err(Rejection::maybe_executed)?;
         }
-        lead.acknowledge(&have)?;
+        // The record is written, so the caller must not take a failure for "not done".
+        lead.acknowledge(&have).map_err(Rejection::maybe_executed)?;
         Ok(offset)
     }
 

@@ -18,24 +18,21 @@ mod storage;
 use std::time::Duration;
 
 use broker::{Append, Broker};
-use rivven_cluster::{Cluster, ClusterConfig, TopicId, TopicSpec, disk, transport::CallCtx};
-use tokio::time::sleep;
+use rivven_cluster::{
+    Client, ClientConfig, Cluster, ClusterConfig, Outcome, TopicSpec, disk, transport::CallCtx,
+};
 
 type Error = Box<dyn std::error::Error>;
 
 /// Appends a record through the leader, whichever node that is. After a failure the record may be there twice.
-async fn append(through: &Cluster, topic: TopicId, record: &str) -> usize {
+async fn append(client: &Client, record: &str) -> Result<usize, Error> {
+    let request = ((client.topic_id("log").await?, 0), record.to_owned());
+    let ctx = CallCtx::timeout(Duration::from_secs(30));
     loop {
-        if let Ok(leader) = through.partitions().leader("log", 0) {
-            let (request, ctx) = (
-                ((topic, 0), record.to_owned()),
-                CallCtx::timeout(Duration::from_secs(3)),
-            );
-            if let Ok(offset) = through.call::<Append>(leader.node, &request, ctx).await {
-                return offset;
-            }
+        match client.call_leader::<Append>("log", 0, &request, ctx).await {
+            Err(error) if error.outcome() == Outcome::Unknown && !ctx.remaining().is_zero() => {}
+            result => return Ok(result?),
         }
-        sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -56,18 +53,19 @@ pub(crate) async fn main() -> Result<(), Error> {
         .replication_factor(3)
         .setting("min-in-sync-replicas", "2");
     let topic = nodes[0].0.partitions().ensure_topic("log", topic).await?;
+    let client = Client::connect(ClientConfig::dev(dir.path())?).await?;
     for number in 1..=100 {
-        append(&nodes[0].0, topic, &format!("record {number}")).await;
+        append(&client, &format!("record {number}")).await?;
     }
-    let leader = nodes[0].0.partitions().leader("log", 0)?.node;
+    let leader = client.leader_of("log", 0).await?.node;
     println!("100 records acknowledged; killing node {leader}, which leads");
     let dead = nodes
         .iter()
         .position(|(node, _)| node.node_id() == leader)
         .unwrap_or(0);
     nodes.remove(dead).0.kill().await;
-    let offset = append(&nodes[0].0, topic, "record 101").await;
-    let next = nodes[0].0.partitions().leader("log", 0)?.node;
+    let offset = append(&client, "record 101").await?;
+    let next = client.leader_of("log", 0).await?.node;
     println!("node {next} acknowledged the next record at offset {offset}");
     let (_, broker) = nodes
         .iter()
@@ -77,6 +75,7 @@ pub(crate) async fn main() -> Result<(), Error> {
     let expected = (1..=101).map(|number| format!("record {number}"));
     let missing: Vec<_> = expected.filter(|record| !records.contains(record)).collect();
     assert!(missing.is_empty(), "lost: {missing:?}");
+    client.shutdown().await;
     for (node, _) in nodes {
         node.shutdown().await;
     }

@@ -19,12 +19,13 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 const REPLACED_GRACE: Duration = Duration::from_secs(1);
 
 /// Results of [`Lead::check`](crate::Lead::check): the node does not act as the leader now.
-const NOT_LEADING: [Lapsed; 5] = [
+const NOT_LEADING: [Lapsed; 6] = [
     Lapsed::NotOpen,
     Lapsed::Unconfirmed,
     Lapsed::Superseded,
     Lapsed::Released,
     Lapsed::Stopped,
+    Lapsed::Failed,
 ];
 
 impl Client {
