@@ -48,6 +48,10 @@ pub(super) struct ReplicaReport {
     pub(super) minimum: u64,
     /// Nodes that may lead the partition, alive or not.
     pub(super) candidates: Vec<NodeId>,
+    /// Node whose replica has failed and is the last copy.
+    pub(super) failed_last_copy: Option<NodeId>,
+    /// Live nodes whose replicas are unverified after a crash.
+    pub(super) unverified: Vec<NodeId>,
 }
 
 impl ReplicaReport {
@@ -108,7 +112,11 @@ impl PartitionReport {
             complete,
             in_sync,
             minimum,
-            candidates: partition.in_sync().chain(partition.eligible()).collect(),
+            candidates: (partition.in_sync().chain(partition.eligible()))
+                .chain(partition.unverified().filter(|node| !lives(node)))
+                .collect(),
+            failed_last_copy: partition.failed().find(|node| partition.is_last_copy(*node)),
+            unverified: partition.unverified().filter(lives).collect(),
         };
         if !is_led {
             self.leaderless += 1;

@@ -183,3 +183,6 @@ impl Conditions {
 pub(crate) fn batches<T: Clone>(list: &[T]) -> impl Iterator<Item = Vec<T>> {
     list.chunks(MAX_CHANGES_PER_COMMAND).map(<[T]>::to_vec)
 }
+
+#[cfg(test)]
+mod tests;

@@ -230,4 +230,4 @@ fn wait(
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

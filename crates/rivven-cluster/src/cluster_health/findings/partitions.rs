@@ -46,14 +46,26 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         .first_leaderless
         .as_ref()
         .filter(|first| first.complete == 0);
+    if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
+        let finding = finding(&[holder]).message(format!(
+            "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it, or \
+             elect another replica, which loses data: `POST /v1/unclean-elections`.",
+            first.name()
+        ));
+        return Some(survey.with_remedy(finding, ProblemKind::ReplicaFailed, holder));
+    }
     let Some((first, holder)) = first.and_then(|first| Some((first, *first.candidates.first()?))) else {
         let leaders: Vec<NodeId> = group.failed_leaders.iter().copied().collect();
         return Some(finding(&leaders).message("Other replicas take over in a moment, if they are in sync."));
     };
     let (holders, name) = (nodes(&first.candidates), first.name());
+    let (others, loses) = match first.unverified.first() {
+        Some(node) => (format!("node {node} has crashed and may lack"), "may lose"),
+        None => ("no other replica has all".to_owned(), "loses"),
+    };
     let finding = finding(&first.candidates).message(format!(
-        "Only {holders} may lead {name}, since no other replica has all acknowledged data. Start it. If its disk is lost for \
-         good, elect another replica, which loses data: `POST /v1/unclean-elections`."
+        "Only {holders} may lead {name}, since {others} acknowledged data. Start it. If its disk is lost for good, elect \
+         another replica, which {loses} data: `POST /v1/unclean-elections`."
     ));
     Some(survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder))
 }

@@ -20,7 +20,7 @@ pub(super) const POLICY: Policy = Policy {
 /// Wait for a leader with the default lease.
 const SUCCESSOR_WAIT: Duration = Duration::from_millis(2_200);
 
-pub(super) type Members = BTreeMap<NodeId, Liveness>;
+pub(in crate::duty) type Members = BTreeMap<NodeId, Liveness>;
 
 pub(super) fn registration(node: NodeId, boot_epoch: u64) -> Registration {
     let addr = |port| format!("node{node}:{port}").parse().unwrap();
@@ -57,7 +57,7 @@ pub(super) fn settle(state: &mut PartitionState, members: &Members, now_ms: u64)
 }
 
 /// Three live nodes, and a topic with `partitions` partitions on all of them.
-pub(super) fn cluster(partitions: u32) -> (PartitionState, Members) {
+pub(in crate::duty) fn cluster(partitions: u32) -> (PartitionState, Members) {
     let mut state = PartitionState::default();
     for node in 1..=3 {
         apply(&mut state, PartitionCommand::RegisterNode(registration(node, 1)));

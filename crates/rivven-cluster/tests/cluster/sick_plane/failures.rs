@@ -119,6 +119,14 @@ async fn the_last_copy_leads_again_after_a_panic_and_a_close_is_repeated() {
         .until("a repair is tried", || !plane.disk().failures.is_empty())
         .await;
     assert!(plane.disk().failures[0].is_last_copy);
+    let named = async {
+        while !format!("{:?}", node.health().await).contains("t/0 on node 1 has failed") {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(crate::common::PATIENCE, named)
+        .await
+        .unwrap();
     plane.disk().faults.remove("lead");
     group.served(1).await;
     node.partitions().delete_topic("t").await.unwrap();

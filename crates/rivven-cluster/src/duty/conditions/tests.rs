@@ -1,0 +1,65 @@
+//! Failures and repairs against a map that lags, and below the feature level.
+
+use rivven_partition::{PartitionState, TopicId};
+
+use super::*;
+use crate::duty::machine::tests::cluster;
+
+const KEY: PartitionKey = (TopicId(0), 0);
+
+fn reconcile(conditions: &mut Conditions, state: &PartitionState, can_record: bool) -> Vec<ReplicaCommand> {
+    let me = state.map().node(1).unwrap().registration.start();
+    conditions.reconcile(state.map(), (me, can_record), 0).0
+}
+
+fn repair(conditions: &mut Conditions) {
+    conditions.repair(KEY, conditions.failed()[&KEY].serial);
+}
+
+#[test]
+fn a_failure_ends_only_after_the_map_has_shown_it_and_its_repair() {
+    let (mut state, _) = cluster(1);
+    let mut conditions = Conditions::default();
+    let before = conditions.flags(KEY);
+    conditions.fail(KEY, FailureCause::Panic, "");
+    let lost = reconcile(&mut conditions, &state, true);
+    // The lost proposal could still take effect, and let a successor start while this process acts again.
+    repair(&mut conditions);
+    assert_eq!(reconcile(&mut conditions, &state, true), lost);
+    for _ in ["fail", "repaired"] {
+        assert!(conditions.flags(KEY).has_failed());
+        let command = reconcile(&mut conditions, &state, true).remove(0);
+        state.apply_replicas(state.generation() + 1, command).unwrap();
+    }
+    assert_eq!(reconcile(&mut conditions, &state, true), []);
+    assert!(conditions.is_idle() && before.has_failed() && !conditions.flags(KEY).has_failed());
+}
+
+#[test]
+fn below_the_feature_level_a_failure_stays_local_and_is_recorded_afterwards() {
+    let (state, _) = cluster(1);
+    let mut conditions = Conditions::default();
+    conditions.fail(KEY, FailureCause::Hang, "");
+    repair(&mut conditions);
+    assert_eq!(reconcile(&mut conditions, &state, false), []);
+    assert!(conditions.is_idle());
+    conditions.fail(KEY, FailureCause::Hang, "");
+    assert_eq!(reconcile(&mut conditions, &state, false), []);
+    assert!(conditions.flags(KEY).has_failed());
+    assert_eq!(reconcile(&mut conditions, &state, true).len(), 1);
+}
+
+#[test]
+fn a_report_of_the_program_outlasts_a_later_panic_and_an_earlier_repair() {
+    let (state, _) = cluster(1);
+    let mut conditions = Conditions::default();
+    conditions.fail(KEY, FailureCause::Reported, "damaged");
+    let serial = conditions.failed()[&KEY].serial;
+    conditions.fail(KEY, FailureCause::Panic, "no file");
+    conditions.fail((TopicId(9), 0), FailureCause::Reported, "not held");
+    conditions.repair(KEY, serial);
+    reconcile(&mut conditions, &state, false);
+    let failed = conditions.failed().values();
+    let failed: Vec<_> = failed.map(|failed| (failed.cause, &*failed.reason)).collect();
+    assert_eq!(failed, [(FailureCause::Reported, "damaged")]);
+}
