@@ -21,7 +21,6 @@ mod example {
 }
 
 use std::{
-    error::Error,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
@@ -30,7 +29,10 @@ use std::{
 };
 
 use example::broker::{Append, Broker};
-use rivven_cluster::{Client, Cluster, Profile, StartError, Topic, TopicId, TopicSpec, transport::CallCtx};
+use rivven_cluster::{
+    Client, Cluster, Profile, StartError, Topic, TopicId, TopicSpec,
+    transport::{CallCtx, CallError},
+};
 use rivven_sim::{Fault, Faults, Host, Node, World};
 use tokio::time::sleep;
 
@@ -58,18 +60,17 @@ async fn found(world: &World, nodes: u64, partitions: u32) -> TopicId {
     partitions.create_topic("log", spec).await.unwrap()
 }
 
-/// Sends a record to the leader of a partition once, and keeps it if it is acknowledged.
+/// Sends a record to the leader of a partition, and keeps it if it is acknowledged.
 async fn append(
     client: &Client,
     key: (TopicId, u32),
     record: String,
     acknowledged: &Acknowledged,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let leader = client.leader_of("log", key.1).await?;
+) -> Result<(), CallError> {
     // Longer than the broker waits for its silent replicas.
     let ctx = CallCtx::timeout(Duration::from_secs(3));
     client
-        .call::<Append>(leader.node, &(key, record.clone()), ctx)
+        .call_leader::<Append>("log", key.1, &(key, record.clone()), ctx)
         .await?;
     acknowledged.lock().unwrap().push((key.1, record));
     Ok(())
