@@ -10,6 +10,7 @@ use super::{
     report::{NodeReport, RaftReport},
     survey::{Answer, NoReport, Survey},
 };
+use crate::ProblemKind;
 
 /// Raft group of a founded cluster.
 #[derive(Clone, Debug)]
@@ -143,15 +144,13 @@ impl Group {
     pub(super) fn discount(&mut self, survey: &Survey, causes: &[HealthFinding]) {
         let mut not_leading = BTreeSet::new();
         for cause in causes {
-            let Some((kind, node)) = cause.kind().zip(cause.nodes.first()) else {
-                continue;
-            };
+            let Some(kind) = cause.kind() else { continue };
+            // Of the ends of cut links, the others still reach each other.
+            let is_link = kind == ProblemKind::MemberUnreachable;
+            let nodes = cause.nodes.iter().take(if is_link { 1 } else { usize::MAX });
             let impairs = kind.entry().impairs;
-            self.impaired.extend(impairs.voting().then_some(*node));
-            not_leading.extend(impairs.leading().then_some(*node));
-            if kind == crate::ProblemKind::LinkTooSlow {
-                self.impaired.extend(&cause.nodes);
-            }
+            self.impaired.extend(nodes.clone().filter(|_| impairs.voting()));
+            not_leading.extend(nodes.copied().filter(|_| impairs.leading()));
         }
         let members = self.voters.iter().chain(self.partitions.nodes.keys());
         for node in members.copied() {

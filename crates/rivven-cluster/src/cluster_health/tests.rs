@@ -44,6 +44,7 @@ fn partitions() -> PartitionReport {
         in_sync: 3,
         minimum: 1,
         candidates: vec![1, 2, 3],
+        ..ReplicaReport::default()
     };
     PartitionReport {
         generation: 9,
@@ -334,6 +335,7 @@ fn partitions_and_followers_that_are_behind_are_counted() {
         in_sync: complete,
         minimum: 1,
         candidates: candidates.to_vec(),
+        ..ReplicaReport::default()
     };
     check(
         |survey| {
