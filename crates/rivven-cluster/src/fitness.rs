@@ -27,6 +27,9 @@ use crate::{ProblemKind, local_raft::LocalRaft, state::ClusterState};
 /// Shortest fault that makes a node unfit, however short the timeouts are. Busy machines and disks stall for less.
 const MIN_LIMIT: Duration = Duration::from_millis(1_500);
 
+/// Observations of a lapsed lease in a row that are no problem: after an outage, the quorum returns before the lease.
+const LAPSES: u32 = 2;
+
 /// Durations after which a node is unfit. They follow from the replicated lease, so nodes of different profiles agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Limits {
@@ -108,11 +111,14 @@ pub(crate) async fn run(raft: Arc<LocalRaft>, tasks: TaskGroup) {
     let node = raft.started().await;
     let fitness = &raft.fitness;
     let observe = async {
+        let mut lapsed = 0_u32;
         loop {
             fitness.disk.sample(&node.log_activity());
             let problems = &raft.context.problems;
             problems.note(ProblemKind::DiskHung, raft.hung_disk());
-            problems.note(ProblemKind::LeaseNotRenewed, renewals::problem(&raft, &node));
+            let lapse = raft.lapsed_lease();
+            lapsed = lapse.as_ref().map_or(0, |_| lapsed.saturating_add(1));
+            problems.note(ProblemKind::LeaseNotRenewed, lapse.filter(|_| lapsed > LAPSES));
             sleep(Limits::current(&raft).interval()).await;
         }
     };

@@ -53,6 +53,7 @@ pub(crate) fn readiness(facts: &Facts) -> Vec<Check> {
         },
         Check::absent("raft_running", down, "running"),
         Check::absent("disk", facts.hung_disk.clone(), "answers"),
+        Check::absent("lease", facts.lapsed_lease.clone(), "renewed"),
         Check::absent(
             "raft_leader",
             no_quorum,
@@ -132,6 +133,11 @@ mod tests {
             "the disk hangs",
             |facts, _| facts.hung_disk = Some("hung".into()),
             &["disk"],
+        );
+        check(
+            "no renewals",
+            |facts, _| facts.lapsed_lease = Some("lapsed".into()),
+            &["lease"],
         );
         check("behind by little", |_, raft| raft.lag = MAX_LAG, &[]);
         check("behind", |_, raft| raft.lag = MAX_LAG + 1, &["raft_lag"]);

@@ -182,6 +182,7 @@ impl Monitor {
             node: local.node,
             data_dir: context.config.data_dir.clone(),
             hung_disk: self.raft.hung_disk(),
+            lapsed_lease: self.raft.lapsed_lease(),
         }
     }
 

@@ -29,6 +29,7 @@ fn healthy(node: NodeId) -> Measurements {
             election_timeout_ms: 150,
             heartbeat_ms: 50,
             failure: None,
+            hangs: false,
         },
         peers: peers.map(|peer| (peer, path.clone())).collect(),
         max_round_trip_ms: Some(90),

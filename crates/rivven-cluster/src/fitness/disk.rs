@@ -64,7 +64,8 @@ impl DiskWatch {
         let (writing, _) = self.latency(log);
         let mut samples = lock(&self.samples);
         samples.rotate_right(1);
-        samples[0] = writing;
+        let [latest, ..] = &mut *samples;
+        *latest = writing;
     }
 
     /// Writes to the disk while the log is idle. Never returns. A disk that hangs blocks a single thread.

@@ -75,17 +75,18 @@ pub(super) async fn rehearse(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
     }
 }
 
-/// Message about a lease that is not renewed, unless another problem of this node explains it.
-pub(super) fn problem(raft: &LocalRaft, node: &RaftNode<ClusterState>) -> Option<String> {
-    let limit = Limits::current(raft).renewal;
-    raft.fitness
-        .renewals
-        .age()
-        .filter(|age| *age >= limit + PROBLEM_DELAY)?;
-    // A node names no leader while it has no quorum, or takes no part.
-    let leader = node.status().leader.filter(|_| raft.hung_disk().is_none())?;
-    Some(format!(
-        "this node has not renewed its lease within {limit:.1?}, so it can lead no partition: it does not get or apply the \
-         log of node {leader} in time; check the link between the two, and the load of this machine"
-    ))
+impl LocalRaft {
+    /// Message about a lease that is not renewed, unless another problem of this node explains it.
+    pub(crate) fn lapsed_lease(&self) -> Option<String> {
+        let limit = Limits::current(self).renewal;
+        let is_lapsed = self.fitness.renewals.age()? >= limit + PROBLEM_DELAY;
+        // A node names no leader while it has no quorum, or takes no part.
+        let leader = self.get().filter(|_| is_lapsed)?.status().leader?;
+        self.hung_disk().is_none().then(|| {
+            format!(
+                "this node has not renewed its lease within {limit:.1?}, so it can lead no partition: it does not get or \
+                 apply the log of node {leader} in time; check the link between the two, and the load of this machine"
+            )
+        })
+    }
 }

@@ -44,6 +44,8 @@ pub(crate) struct Facts {
     pub(crate) data_dir: PathBuf,
     /// Message about the disk, if it hangs.
     pub(crate) hung_disk: Option<String>,
+    /// Message about the lease, if the node cannot renew it despite a quorum.
+    pub(crate) lapsed_lease: Option<String>,
 }
 
 /// Parts of the Raft status that affect health.
@@ -119,6 +121,7 @@ impl Facts {
             node: 1,
             data_dir: "/data/1".into(),
             hung_disk: None,
+            lapsed_lease: None,
         }
     }
 }
