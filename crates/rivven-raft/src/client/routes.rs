@@ -3,6 +3,8 @@
 //! A node counts as the leader only on its own word. A follower serves as a relay only after it has proven that it reaches
 //! the leader and applies its entries.
 
+mod question;
+mod seeds;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +13,8 @@ use std::{collections::BTreeMap, time::Duration};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
+pub(super) use self::question::Question;
+use self::{question::Asked, seeds::Seeds};
 use crate::wire::client::WireMembers;
 
 /// Maximum number of members that a client remembers: the limit of a cluster.
@@ -37,16 +41,6 @@ const PATIENCE: Duration = Duration::from_millis(200);
 
 /// Pause after a follower has failed to reach the leader.
 const RELAY_PAUSE: Duration = Duration::from_millis(500);
-
-/// Time for which only the known members are asked, before the seeds are dialled too.
-const SEED_DELAY: Duration = Duration::from_secs(1);
-
-/// Longest delay before the next seed is dialled in parallel to those that have not answered yet. The last one is dialled
-/// within [`SEED_DELAY`].
-const SEED_STAGGER: Duration = Duration::from_millis(200);
-
-/// Longest pause between two attempts at a seed. Each costs a handshake.
-const MAX_SEED_PAUSE: Duration = Duration::from_secs(3);
 
 /// Time without a waiting request after which a search has ended, and its answers no longer count.
 const SEARCH_IDLE: Duration = Duration::from_secs(2);
@@ -80,17 +74,6 @@ pub(super) enum Need {
     Member,
 }
 
-/// Question to be sent. Its result must be reported, because it is not asked again until then.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Question {
-    /// Asks which node answers at a seed; with `all`, at each IP address of its name.
-    Seed { addr: PeerAddr, all: bool },
-    /// Asks a member for the leader and the other members.
-    Leader(NodeId),
-    /// Asks a follower to prove that it can relay.
-    Relay(NodeId),
-}
-
 /// Latest answer of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Standing {
@@ -102,30 +85,6 @@ enum Standing {
     Leaderless(String),
     /// Does not answer, refuses, or has no state.
     Unusable(String),
-}
-
-/// Progress of a recurring question.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Asked {
-    #[default]
-    Never,
-    Ended(Instant),
-    InFlight,
-}
-
-impl Asked {
-    /// Begins the question, unless it is in flight or has ended less than `pause` ago.
-    fn begin(&mut self, now: Instant, pause: Duration) -> bool {
-        let is_due = match *self {
-            Self::Never => true,
-            Self::Ended(at) => now >= at + pause,
-            Self::InFlight => false,
-        };
-        if is_due {
-            *self = Self::InFlight;
-        }
-        is_due
-    }
 }
 
 #[derive(Debug, Default)]
@@ -158,15 +117,6 @@ impl Member {
     }
 }
 
-/// Address that the client was given.
-#[derive(Debug)]
-struct Seed {
-    addr: PeerAddr,
-    asked: Asked,
-    /// Result of the last attempt.
-    result: Option<Result<(), String>>,
-}
-
 /// Time in which requests wait for a route.
 #[derive(Clone, Copy, Debug)]
 struct Search {
@@ -179,7 +129,7 @@ struct Search {
 pub(super) struct Routes {
     route: Option<Route>,
     members: BTreeMap<NodeId, Member>,
-    seeds: Vec<Seed>,
+    seeds: Seeds,
     search: Option<Search>,
     /// Time of the last round of questions; `None` once an answer has changed something.
     last_round: Option<Instant>,
@@ -193,13 +143,8 @@ pub(super) struct Routes {
 
 impl Routes {
     pub(super) fn new(seeds: &[PeerAddr]) -> Self {
-        let seed = |addr: &PeerAddr| Seed {
-            addr: addr.clone(),
-            asked: Asked::Never,
-            result: None,
-        };
         Self {
-            seeds: seeds.iter().map(seed).collect(),
+            seeds: Seeds::new(seeds),
             ..Self::default()
         }
     }
@@ -215,7 +160,7 @@ impl Routes {
         }
         let searched = self.continue_search(now);
         let mut questions = self.ask_members(now, (searched / 16).clamp(MIN_PAUSE, MAX_PAUSE));
-        questions.extend(self.ask_seeds(now, searched));
+        questions.extend(self.seeds.questions(now, searched, self.has_seen_leader));
         questions
     }
 
@@ -263,10 +208,7 @@ impl Routes {
         found: &Result<Vec<NodeId>, String>,
         now: Instant,
     ) {
-        for seed in self.seeds.iter_mut().filter(|seed| seed.addr == *addr) {
-            seed.asked = Asked::Ended(now);
-            seed.result = Some(found.clone().map(drop));
-        }
+        self.seeds.answered(addr, &found.clone().map(drop), now);
         for node in found.iter().flatten() {
             self.add(*node);
         }
@@ -398,11 +340,8 @@ impl Routes {
             Standing::Names(leader) => format!("node {node} follows node {leader}"),
             Standing::Leaderless(cause) | Standing::Unusable(cause) => cause.clone(),
         });
-        let seeds = self.seeds.iter().filter_map(|seed| match &seed.result {
-            _ if self.members.values().any(|member| member.addr.is_some()) => None,
-            Some(result) => result.clone().err(),
-            None => Some(format!("no node has answered at {}", seed.addr)),
-        });
+        let has_members = self.members.values().any(|member| member.addr.is_some());
+        let seeds = self.seeds.failures().filter(|_| !has_members);
         let causes: Vec<String> = members.chain(seeds).take(MAX_EXPLAINED).collect();
         match causes.as_slice() {
             [] => "no address is given".into(),
@@ -493,25 +432,5 @@ impl Routes {
     fn ask_relay(&mut self, node: NodeId, now: Instant) -> Option<Question> {
         let asked = &mut self.members.get_mut(&node)?.relay_asked;
         asked.begin(now, RELAY_PAUSE).then_some(Question::Relay(node))
-    }
-
-    fn ask_seeds(&mut self, now: Instant, searched: Duration) -> Vec<Question> {
-        let first = if self.has_seen_leader {
-            SEED_DELAY
-        } else {
-            Duration::ZERO
-        };
-        let count = u32::try_from(self.seeds.len()).unwrap_or(u32::MAX).max(1);
-        let stagger = SEED_STAGGER.min(SEED_DELAY / count);
-        let pause = (searched / 2).clamp(MIN_PAUSE, MAX_SEED_PAUSE);
-        let due = self.seeds.iter_mut().zip(0_u32..).filter_map(|(seed, before)| {
-            let is_due = searched >= first + stagger * before && seed.asked.begin(now, pause);
-            // The first node that answers at a name may be the one that is of no use.
-            is_due.then(|| Question::Seed {
-                addr: seed.addr.clone(),
-                all: seed.result == Some(Ok(())),
-            })
-        });
-        due.collect()
     }
 }

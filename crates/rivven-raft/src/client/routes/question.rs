@@ -1,0 +1,41 @@
+//! Questions with which a client looks for the leader, and when they are repeated.
+
+use std::time::Duration;
+
+use rivven_types::{NodeId, PeerAddr};
+use tokio::time::Instant;
+
+/// Question to be sent. Its result must be reported, because it is not asked again until then.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Question {
+    /// Asks which node answers at a seed; with `all`, at each IP address of its name.
+    Seed { addr: PeerAddr, all: bool },
+    /// Asks a member for the leader and the other members.
+    Leader(NodeId),
+    /// Asks a follower to prove that it can relay.
+    Relay(NodeId),
+}
+
+/// Progress of a recurring question.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Asked {
+    #[default]
+    Never,
+    Ended(Instant),
+    InFlight,
+}
+
+impl Asked {
+    /// Begins the question, unless it is in flight or has ended less than `pause` ago.
+    pub(super) fn begin(&mut self, now: Instant, pause: Duration) -> bool {
+        let is_due = match *self {
+            Self::Never => true,
+            Self::Ended(at) => now >= at + pause,
+            Self::InFlight => false,
+        };
+        if is_due {
+            *self = Self::InFlight;
+        }
+        is_due
+    }
+}
