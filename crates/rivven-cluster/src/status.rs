@@ -142,6 +142,7 @@ impl ClusterStatus {
             (ProblemKind::DiskFull, raft.suspended),
             (ProblemKind::SnapshotNotWritten, raft.snapshot_failure),
             (ProblemKind::ReplicasDiffer, raft.divergence),
+            (ProblemKind::LogRefilling, raft.refilling),
         ];
         for (kind, cause) in problems {
             let Some(cause) = cause else { continue };

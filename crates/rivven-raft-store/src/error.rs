@@ -19,6 +19,10 @@ use crate::{
 pub(crate) const REPLACE: &str =
     "move the data directory away and rebuild this node with `rivven-node member replace`";
 
+/// Recovery advice in errors of a damaged log that its node does not refill by itself.
+const REBUILD: &str = "if other voters have a quorum, move the data directory away and rebuild this node with \
+    `rivven-node member replace`; otherwise continue with what is readable by `rivven-node recover`, or restore a backup";
+
 /// Error of opening, reading or writing the log.
 ///
 /// Any error of the log file *poisons* the store: every later call fails with [`StoreError::Poisoned`] and the first
@@ -52,7 +56,7 @@ pub enum StoreError {
     },
     /// The log existed and is missing. Nothing was created: a node that has lost its vote must not take part in
     /// elections.
-    #[error("the log {} is missing; restore it, or {REPLACE}", path.display())]
+    #[error("the log {} is missing; {REBUILD}", path.display())]
     Missing {
         /// Path of the log.
         path: PathBuf,
@@ -78,7 +82,7 @@ pub enum StoreError {
         detail: String,
     },
     /// The file has failed its integrity check. Do not use it again; a retry cannot succeed.
-    #[error("the log {} is damaged: {detail}; {REPLACE}", path.display())]
+    #[error("the log {} is damaged: {detail}; {REBUILD}", path.display())]
     Damaged {
         /// Path of the log.
         path: PathBuf,
@@ -86,7 +90,7 @@ pub enum StoreError {
         detail: String,
     },
     /// A record is damaged or missing. Do not use the file again; a retry cannot succeed.
-    #[error("{record} of the log {} is damaged: {source}; {REPLACE}", path.display())]
+    #[error("{record} of the log {} is damaged: {source}; {REBUILD}", path.display())]
     DamagedRecord {
         /// Path of the log.
         path: PathBuf,
@@ -96,7 +100,7 @@ pub enum StoreError {
         source: CodecError,
     },
     /// An entry in the middle of the log is missing. Do not use the file again; a retry cannot succeed.
-    #[error("entry {index} of the log {} is missing; {REPLACE}", path.display())]
+    #[error("entry {index} of the log {} is missing; {REBUILD}", path.display())]
     MissingEntry {
         /// Path of the log.
         path: PathBuf,
@@ -194,6 +198,24 @@ impl StoreError {
             Self::Poisoned { cause } => cause.code(),
             Self::Closed { .. } => "log-closed",
         }
+    }
+
+    /// Returns whether a file of the log is damaged or missing, so that only a [`salvage`](crate::salvage()) helps.
+    ///
+    /// Includes [`Self::OtherFormat`], which a flipped bit can cause. A release with another format also changes the
+    /// format of the vote's copy, without which there is no salvage.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(self.code(), "log-damaged" | "log-missing" | "log-other-format")
+    }
+
+    /// Message of a damage without its remedy, for a caller that has a better one.
+    #[must_use]
+    pub fn without_remedy(&self) -> String {
+        let text = self.to_string();
+        let remedy = text.rfind(REBUILD).or_else(|| text.find("; run the release"));
+        let cause = remedy.and_then(|at| text.get(..at)).unwrap_or(&text);
+        cause.trim_end_matches("; ").to_owned()
     }
 
     /// Returns whether redb only reports that an earlier operation failed.

@@ -29,8 +29,8 @@ pub use disk_usage::DiskUsage;
 pub use error::StoreError;
 pub use log::metrics::METRICS;
 pub use log::{
-    LogActivity, LogMonitor, LogOptions, LogOwner, LogReport, RedbLogReader, RedbLogStore, WriterMode,
-    inspect, verify, verify_each,
+    LogActivity, LogCondition, LogMonitor, LogOptions, LogOwner, LogReport, RedbLogReader, RedbLogStore,
+    WriterMode, inspect, is_refillable, salvage, verify, verify_each, verify_salvage,
 };
 pub use mem::MemLogStore;
 pub use membership::{get_membership, put_membership};

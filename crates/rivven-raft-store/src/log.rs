@@ -9,10 +9,15 @@ mod file;
 mod inspect;
 mod journal;
 pub(crate) mod metrics;
+mod monitor;
 mod open;
 mod options;
+mod overlay;
+mod progress;
 mod queue;
 mod reader;
+mod replay;
+mod salvage;
 mod shared;
 mod simulate;
 mod tables;
@@ -35,21 +40,22 @@ use openraft::{
 use redb::StorageBackend;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
-pub(crate) use self::open::journal_path;
 pub use self::{
     activity::LogActivity,
-    inspect::{LogReport, inspect, verify, verify_each},
+    inspect::{LogCondition, LogReport, inspect, verify, verify_each, verify_salvage},
+    monitor::LogMonitor,
     options::{LogOptions, LogOwner, WriterMode},
     reader::RedbLogReader,
-    shared::LogMonitor,
+    salvage::{is_refillable, salvage},
 };
 use self::{
     file::rewrite_unclosed,
-    open::IfEmpty,
+    open::Opening,
     queue::{Change, Completion, Op, QueueCapacity, QueueSender, Records},
     shared::Shared,
     writer::Writer,
 };
+pub(crate) use self::{open::journal_path, progress::progress_path};
 use crate::{
     codec::EntryCodec,
     error::StoreError,
@@ -115,9 +121,9 @@ where
         name: impl AsRef<Path>,
         options: LogOptions,
     ) -> Result<Self, StoreError> {
-        let (name, create) = (name.as_ref(), IfEmpty::Create);
+        let name = name.as_ref();
         let backend = rewrite_unclosed(backend, name)?;
-        let shared = open::from_backend::<C, K>(backend, (name, None), &options, create)?;
+        let (shared, _) = open::from_backend::<C, K>(backend, name, &options, Opening::Backend)?;
         Self::start(shared, options)
     }
 
@@ -240,14 +246,7 @@ where
     }
 
     fn log_id_record(record: Record, id: &LogIdOf<C>) -> Vec<u8> {
-        let mut out = Vec::new();
-        let sealed = record::seal(record, &mut out, |out| {
-            K::encode_log_id(id, out);
-            Ok::<(), std::convert::Infallible>(())
-        });
-        match sealed {
-            Ok(()) => out,
-        }
+        record::sealed(record, |out| K::encode_log_id(id, out))
     }
 }
 
@@ -294,11 +293,7 @@ where
         if rivven_types::is_planted("forgotten-vote") {
             return Ok(());
         }
-        let mut bytes = Vec::new();
-        let Ok(()) = record::seal(Record::Vote, &mut bytes, |out| {
-            K::encode_vote(vote, out);
-            Ok::<(), std::convert::Infallible>(())
-        });
+        let bytes = record::sealed(Record::Vote, |out| K::encode_vote(vote, out));
         let (done, outcome) = oneshot::channel();
         let vote = vote.clone();
         self.reserve(bytes.len())

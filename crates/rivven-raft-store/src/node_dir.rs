@@ -17,10 +17,11 @@ use openraft::RaftTypeConfig;
 use rivven_disk::File;
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 
-use self::identity::Identity;
+use self::identity::{Identity, Source};
 pub use self::{error::NodeDirError, partial::PartialDir};
 use crate::{
     EntryCodec, LogOptions, LogOwner, RedbLogStore, SimulatedDisk, SnapshotError, SnapshotStore, StoreError,
+    log::progress_path,
 };
 
 /// Names of the files in the directory.
@@ -31,9 +32,12 @@ const PROBE_FILE: &str = "room.probe";
 const LOCK_FILE: &str = "lock";
 
 /// Files that only the owner of the node may read. Those with keys are made private where they are read.
-const OWN_FILES: [&str; 6] = [
+const OWN_FILES: [&str; 9] = [
     LOCK_FILE,
     IDENTITY_FILE,
+    "identity.copy",
+    "founding.copy",
+    "log.progress",
     "log.redb",
     "log.journal",
     "founding.json",
@@ -91,8 +95,8 @@ impl Drop for DirLock {
 impl NodeDir {
     /// Opens the directory of `node` in `cluster`, or creates it.
     ///
-    /// `random` becomes the instance id of a new directory; take it from the operating system. Blocks for two syncs of
-    /// small files.
+    /// `random` becomes the instance id of a new directory; take it from the operating system. Blocks for a few syncs of
+    /// small files. A damaged or missing `identity.json` is restored from its copy.
     ///
     /// # Errors
     /// See the [`NodeDirError`] variants. The directory of another owner remains unchanged.
@@ -122,7 +126,7 @@ impl NodeDir {
         let lock = lock(&path)?;
         let identity_path = path.join(IDENTITY_FILE);
         match Identity::read(&identity_path)? {
-            Some(identity) => Ok(Self::of(path, lock, &identity)),
+            Some((identity, _)) => Ok(Self::of(path, lock, &identity)),
             None if may_exist(&path.join(LOG_FILE)) => {
                 Err(NodeDirError::IdentityMissing { path: identity_path })
             }
@@ -139,18 +143,21 @@ impl NodeDir {
         // Left by a process that ended during [`Self::has_room`].
         drop(rivven_disk::remove(&path.join(PROBE_FILE)));
         let identity_path = path.join(IDENTITY_FILE);
-        let mut identity = match Identity::read(&identity_path)? {
-            Some(identity) => identity,
+        let (mut identity, source) = match Identity::read(&identity_path)? {
+            Some(found) => found,
             None if may_exist(&path.join(LOG_FILE)) => {
                 return Err(NodeDirError::IdentityMissing { path: identity_path });
             }
-            None => Identity {
-                cluster,
-                node,
-                instance: InstanceId::from_random(random),
-                boot_epoch: BootEpoch(0),
-                has_log: false,
-            },
+            None => {
+                let identity = Identity {
+                    cluster,
+                    node,
+                    instance: InstanceId::from_random(random),
+                    boot_epoch: BootEpoch(0),
+                    has_log: false,
+                };
+                (identity, Source::File)
+            }
         };
         if identity.cluster != cluster {
             let found = identity.cluster;
@@ -167,6 +174,11 @@ impl NodeDir {
                 expected: node,
                 found,
             });
+        }
+        if source == Source::EarlierRelease {
+            // That release has changed log and vote without their progress file.
+            let progress = progress_path(&path.join(LOG_FILE));
+            rivven_disk::remove(&progress).map_err(|error| NodeDirError::not_written(&progress, error))?;
         }
         identity.boot_epoch = identity.boot_epoch.next();
         // Writes the file and syncs its name at every start, so that neither depends on an earlier sync.
@@ -221,7 +233,7 @@ impl NodeDir {
         C: RaftTypeConfig,
         K: EntryCodec<C>,
     {
-        self.check_log(!disk.is_empty())?;
+        self.check_log(may_exist(&disk.path().join(LOG_FILE)))?;
         if !self.has_log.load(Ordering::Relaxed) {
             // A power cut interrupted the creation; on a real disk, the file would not have its final name yet.
             disk.wipe();

@@ -10,7 +10,7 @@ use openraft::{RaftTypeConfig, entry::RaftEntry, type_config::alias::LogIdOf};
 
 use crate::codec::{CodecError, EntryCodec, FieldReader};
 
-/// Version of the records that this build writes, except the owner record of a log with a journal, which has version 1.
+/// Version of the records that this build writes, except the owner record: see `put_owner_version`.
 const RECORD_VERSION: u8 = 0;
 
 /// Length of version and checksum in bytes.
@@ -32,6 +32,10 @@ pub enum Record {
     Owner,
     /// Journal of the log.
     Journal,
+    /// Number of journals that the log has ended.
+    EndedJournals,
+    /// Mark of a log that lacks acknowledged entries.
+    Incomplete,
 }
 
 impl Record {
@@ -44,18 +48,18 @@ impl Record {
             Self::Committed => "committed",
             Self::Owner => "owner",
             Self::Journal => "journal",
+            Self::EndedJournals => "ended",
+            Self::Incomplete => "incomplete",
         }
     }
 }
 
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Entry(index) => write!(f, "entry {index}"),
-            Self::Vote | Self::Purged | Self::Committed | Self::Owner | Self::Journal => {
-                write!(f, "the record \"{}\"", self.key())
-            }
+        if let Self::Entry(index) = self {
+            return write!(f, "entry {index}");
         }
+        write!(f, "the record \"{}\"", self.key())
     }
 }
 
@@ -99,6 +103,16 @@ pub(crate) fn seal<E>(
     Ok(())
 }
 
+/// Creates a record whose content `write` appends.
+pub(crate) fn sealed(record: Record, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut out = Vec::new();
+    let Ok(()) = seal(record, &mut out, |out| {
+        write(out);
+        Ok::<(), std::convert::Infallible>(())
+    });
+    out
+}
+
 /// Verifies the checksum and version of a record and returns its content.
 pub(crate) fn unseal(record: Record, bytes: &[u8]) -> Result<&[u8], RecordError> {
     let mut fields = FieldReader::new(bytes);
@@ -118,11 +132,10 @@ pub(crate) fn unseal(record: Record, bytes: &[u8]) -> Result<&[u8], RecordError>
 
 /// Newest version that this build reads.
 const fn newest_version(record: Record) -> u8 {
-    match record {
-        Record::Owner => 1,
-        Record::Entry(_) | Record::Vote | Record::Purged | Record::Committed | Record::Journal => {
-            RECORD_VERSION
-        }
+    if matches!(record, Record::Owner) {
+        2
+    } else {
+        RECORD_VERSION
     }
 }
 
@@ -136,11 +149,10 @@ pub(crate) fn reseal(record: Record, bytes: &[u8], version: u8) -> Option<Vec<u8
 }
 
 fn checksum(record: Record, version: u8, body: &[u8]) -> u32 {
-    let sum = crc32c::crc32c(record.key().as_bytes());
-    let sum = match record {
-        Record::Entry(index) => crc32c::crc32c_append(sum, &index.to_le_bytes()),
-        Record::Vote | Record::Purged | Record::Committed | Record::Owner | Record::Journal => sum,
-    };
+    let mut sum = crc32c::crc32c(record.key().as_bytes());
+    if let Record::Entry(index) = record {
+        sum = crc32c::crc32c_append(sum, &index.to_le_bytes());
+    }
     crc32c::crc32c_append(crc32c::crc32c_append(sum, &[version]), body)
 }
 

@@ -216,7 +216,11 @@ impl SimulatedDisk {
     #[deprecated = "use `path`, which leads to all files of the log"]
     pub fn image(&self) -> Vec<u8> {
         let names = rivven_disk::names(self.path()).unwrap_or_default();
-        let log = names.iter().find(|name| !name.ends_with(".journal"));
+        let log = names.iter().find(|name| {
+            ![".journal", ".progress", ".damaged"]
+                .iter()
+                .any(|end| name.ends_with(end))
+        });
         log.and_then(|name| rivven_disk::read(&self.path().join(name), u64::MAX).ok())
             .unwrap_or_default()
     }

@@ -7,8 +7,10 @@ pub(crate) mod factory;
 pub(crate) mod give_way;
 pub(crate) mod hand_over;
 pub(crate) mod log_disk;
+pub(crate) mod log_upkeep;
 pub(crate) mod network;
 pub(crate) mod node_log;
+pub(crate) mod refill;
 pub(crate) mod snapshot_rate;
 pub(crate) mod snapshot_repair;
 pub(crate) mod snapshot_schedule;
@@ -31,9 +33,12 @@ use rivven_transport::TaskGroup;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::{
-    core::adapter::{FaultCell, StateMachineAdapter},
+    core::{
+        adapter::{FaultCell, StateMachineAdapter},
+        refill::Refill,
+    },
     scope::NodeScope,
-    types::{RaftMetrics, RaftServerMetrics, TypeConfig},
+    types::{LogId, RaftMetrics, RaftServerMetrics, TypeConfig},
 };
 
 /// Time limit for a core to finish its work when it is stopped.
@@ -52,13 +57,20 @@ pub(crate) struct CoreHandle {
     raft: RaftHandle,
     scope: NodeScope,
     calls: Arc<Semaphore>,
+    refill: Arc<Refill>,
 }
 
 impl CoreHandle {
     /// Creates a handle. Calls run in `scope`, which must be that of the node, because it outlives every core.
-    pub(crate) fn new(raft: RaftHandle, scope: NodeScope) -> Self {
+    pub(crate) fn new(raft: RaftHandle, scope: NodeScope, refill: Refill) -> Self {
         let calls = Arc::new(Semaphore::new(MAX_CALLS));
-        Self { raft, scope, calls }
+        let refill = Arc::new(refill);
+        Self {
+            raft,
+            scope,
+            calls,
+            refill,
+        }
     }
 
     /// Runs a call to the core in a task of the node. If the future is dropped, the call still runs to its end.
@@ -100,9 +112,24 @@ impl CoreHandle {
         self.raft.server_metrics()
     }
 
-    /// Enables or disables elections that the core starts when it hears of no leader.
+    /// Enables or disables elections that the core starts when it hears of no leader. During a refill they stay off.
     pub(crate) fn set_elections_enabled(&self, enabled: bool) {
-        self.raft.runtime_config().elect(enabled);
+        self.refill
+            .want_elections(enabled, |now| self.raft.runtime_config().elect(now));
+    }
+
+    /// Refill of the core's log; not active if the log is complete.
+    pub(crate) fn refill(&self) -> &Refill {
+        &self.refill
+    }
+
+    pub(crate) fn end_refill(&self) {
+        self.refill.end(|now| self.raft.runtime_config().elect(now));
+    }
+
+    /// Last entry that is durable and known to match the log of a leader.
+    pub(crate) fn last_synced(&self) -> Option<LogId> {
+        self.raft.watch_log_progress().get()?.last_log_id
     }
 
     /// Stops the core, and waits for it for at most [`END_GRACE`].

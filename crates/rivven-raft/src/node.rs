@@ -309,6 +309,7 @@ impl Inner {
         let heartbeat = Duration::from_millis(factory.config.heartbeat_interval);
         let limits = (factory.min_failover_time(), tolerance(heartbeat));
         let source = StatusSource::new(metrics, factory.snapshot_state.subscribe(), limits);
+        source.set_refilling(core.raft.refill().is_active());
         let source = Arc::new(source);
         let slot = Arc::new(CoreSlot::new(core.raft.clone()));
         let node = Self {
@@ -404,6 +405,10 @@ impl Inner {
             let raft = self.raft().map_err(|down| InitializeError::Stopped {
                 cause: down.to_string(),
             })?;
+            // An emptied log belongs to a group that exists.
+            if raft.refill().is_active() {
+                return Err(InitializeError::AlreadyInitialized);
+            }
             let initialized = raft.call(|raft| async move { raft.initialize(voters).await });
             initialized.await.map_err(|error| match error {
                 RaftError::APIError(openraft::errors::InitializeError::NotAllowed(_)) => {

@@ -104,6 +104,22 @@ pub enum OfflineError {
     /// The log in the data directory cannot be read or written.
     #[error(transparent)]
     Log(#[from] StoreError),
+    /// The log is damaged, and other voters can refill it. Start the node.
+    #[error(
+        "{cause}; start the node: it sets the log aside, keeps what is readable, and gets the rest from the leader"
+    )]
+    LogRefillable {
+        /// Code of the damage.
+        code: &'static str,
+        /// Description of the damage.
+        cause: String,
+    },
+    /// The log is damaged from its beginning, and there is no snapshot. Restore a backup.
+    #[error("no entry of the damaged log in {} is readable, and there is no snapshot; restore a backup", path.display())]
+    NothingReadable {
+        /// Path of the data directory.
+        path: PathBuf,
+    },
     /// The snapshots of the data directory do not reach up to its log, so the state is incomplete. Recover another
     /// surviving node, or restore a backup.
     #[error("no whole snapshot in {} reaches its log, which begins behind entry {purged}; recover another survivor, or restore a backup", path.display())]
@@ -141,7 +157,8 @@ impl OfflineError {
             Self::Dir(error) => error.code(),
             Self::Snapshot(error) => error.code(),
             Self::Log(error) => error.code(),
-            Self::NoState { .. } => "recover-no-state",
+            Self::LogRefillable { code, .. } => code,
+            Self::NoState { .. } | Self::NothingReadable { .. } => "recover-no-state",
             Self::NoMember { .. } => "recover-no-member",
             Self::NotNeeded { .. } => "recover-not-needed",
         }

@@ -1,6 +1,7 @@
 //! Handlers for requests from peers and clients.
 
 mod client;
+mod lost_entries;
 mod reject;
 mod relay;
 mod snapshot;
@@ -17,7 +18,7 @@ use std::{
 use futures_util::poll;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
 };
 use rivven_transport::{Caller, Method, Rejection, Router};
 use rivven_types::NodeId;
@@ -26,6 +27,7 @@ use tokio::time::Instant;
 use crate::{
     MemberError, MemberRefusal,
     consistency::Freshness,
+    core::refill::{AskLogEnd, LogEnd},
     node::{
         Inner, leader_exit,
         lease_read::{self, LeaseIndex},
@@ -74,6 +76,11 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
     route::<QuorumAge, _, _>(router, node, |node, _, ()| async move {
         let age = node.source.quorum_age();
         Ok(age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
+    });
+    route::<AskLogEnd, _, _>(router, node, |node, _, ()| async move {
+        let raft = node.raft().map_err(stopped)?;
+        let is_complete = !raft.refill().is_active();
+        Ok(LogEnd::of(&raft).await.map_err(stopped)?.filter(|_| is_complete))
     });
     route::<AskMembership, _, _>(router, node, membership);
     route::<RemovedNotice, _, _>(router, node, removed);
@@ -144,10 +151,15 @@ async fn vote(
     // act on a refused probe.
     request.leadership_transfer &= node.vote_lease.is_none() || node.leader() == Ok(Some(node.node_id));
     let raft = node.raft().map_err(stopped)?;
+    let request = VoteRequest::from(request);
+    if !raft.refill().admits(caller.peer.node, request.last_log_id) {
+        let message = "the node has lost entries of its log, and the candidate may lack them too";
+        return Err(Rejection::new("log-refilling", message));
+    }
     let asked = raft.call(move |raft| async move {
         match pre_vote {
-            true => raft.pre_vote(request.into()).await,
-            false => raft.vote(request.into()).await,
+            true => raft.pre_vote(request).await,
+            false => raft.vote(request).await,
         }
     });
     let response = asked.await.map_err(stopped)?;
@@ -164,6 +176,7 @@ async fn append_entries(
     node.leader_signs.hear();
     let request = AppendEntriesRequest::try_from(request).map_err(malformed)?;
     let raft = node.raft().map_err(stopped)?;
+    lost_entries::check_leader(&node, &request)?;
     let end = request.entries.last().map(|entry| entry.log_id.index);
     let committed = request.leader_commit.map(|id| id.index);
     if end.is_some() {

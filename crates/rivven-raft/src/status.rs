@@ -94,6 +94,11 @@ pub struct RaftStatus {
     /// 10 s. A node that differs from a majority of the voters stops; this field warns earlier, and also of other
     /// differences.
     pub divergence: Option<String>,
+    /// Reason why the node neither votes nor stands for election: its log was damaged, and the leader has not sent all
+    /// entries again yet. It ends by itself while the other voters have a quorum. Until then the group survives one
+    /// failure less.
+    #[serde(default)]
+    pub refilling: Option<String>,
     /// True if the node has stopped because it was removed from the group.
     pub removed: bool,
     /// Reason why the node has stopped.

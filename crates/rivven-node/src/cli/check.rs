@@ -8,7 +8,12 @@ use super::{args::LogFormat, failure::Failure, log, output::Output};
 
 pub(super) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
     log::start(LogFormat::Text)?;
-    let DirCheck { log, snapshot, .. } = offline::check(data_dir)?;
+    let DirCheck {
+        log,
+        snapshot,
+        is_refilling,
+        ..
+    } = offline::check(data_dir)?;
     out.line(format_args!(
         "log       {} bytes, {} entries, all checked; term {}",
         log.bytes, log.entries, log.term
@@ -29,6 +34,9 @@ pub(super) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
             snapshot.bytes, snapshot.crc32c, snapshot.last
         )),
         None => out.line("snapshot  none, and none is needed"),
+    }
+    if is_refilling {
+        out.line("refill    not complete: the log was damaged, and the node does not vote until the leader has refilled it");
     }
     out.line("the node can be started");
     Ok(())

@@ -18,7 +18,8 @@ use super::{
 /// Recover a cluster from the log of one survivor after a permanent loss of its quorum. The node must not run.
 ///
 /// Use this only if a majority of the voters is lost FOR GOOD: every write that the others acknowledged and this node
-/// does not have is lost. If enough of them can still be started, start them instead.
+/// does not have is lost. If enough of them can still be started, start them instead. Also for a cluster of one node whose
+/// log is damaged.
 #[derive(Clone, Debug, Args)]
 pub(super) struct RecoverArgs {
     /// Data directory of the survivor. Default: the one in its configuration.
@@ -92,6 +93,11 @@ fn show(plan: &RecoveryPlan, out: &mut Output) {
         ));
     }
     out.line("  - lost: whatever the others acknowledged that is not in this log");
+    if plan.is_incomplete {
+        out.line(
+            "  - lost: the entries after a damage of this log; prefer an intact survivor, or a newer backup",
+        );
+    }
     for lost in plan.lost() {
         out.line(format_args!(
             "  - given up: node {}, whose data directory is shut out for good",

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{
     batch_bytes::BatchBytes,
-    checkpoint::{Checkpoint, begin_journal, end_journal},
+    checkpoint::{Checkpoint, begin_journal, end_journal, put_journal},
     journal::{Frames, Journal},
     options::WriterMode,
     shared::Shared,
@@ -40,9 +40,30 @@ impl<C: RaftTypeConfig> BatchStore<C> {
         }
     }
 
-    /// Makes a batch durable. `appends` is the number of its newest append, if it has any.
-    pub(super) fn store(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Result<(), StoreError> {
+    /// Makes a batch durable, and records the progress. `appends` is the number of its newest append, if it has any, and
+    /// `vote` the record of its last vote, if that is for another term or candidate than the vote before.
+    pub(super) fn store(
+        &mut self,
+        batch: &mut BatchBytes,
+        appends: Option<u64>,
+        vote: Option<Vec<u8>>,
+    ) -> Result<(), StoreError> {
         let _write = self.shared.activity.write();
+        self.make_durable(batch, appends)?;
+        let extent = self.journal.as_ref().map(Journal::extent).unwrap_or_default();
+        self.shared.with_progress(|file| {
+            // Both are rare, and must survive a power cut.
+            let is_urgent = vote.is_some() || extent.blocks != file.progress.journal.blocks;
+            file.progress.journal = extent;
+            if let Some(vote) = vote {
+                file.progress.vote = vote;
+            }
+            file.write()?;
+            if is_urgent { file.sync() } else { Ok(()) }
+        })
+    }
+
+    fn make_durable(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Result<(), StoreError> {
         let appends = appends.unwrap_or(self.appends);
         if self.journal.is_none() && self.shared.journal.is_some() {
             self.journal = Some(Journal::new(begin_journal(&self.shared)?, self.tail_bytes));
@@ -53,8 +74,14 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             .is_some_and(|journal| journal.accepts(batch))
         {
             self.empty_journal()?;
-            let write = |txn: &redb::WriteTransaction| apply(txn, &mut txn.open_table(LOG)?, batch.changes());
-            self.shared.transact(write)?;
+            let next = self
+                .journal
+                .as_mut()
+                .map(|journal| (journal.file.id(), journal.skip()));
+            self.shared.transact(|txn| {
+                apply(txn, &mut txn.open_table(LOG)?, batch.changes())?;
+                next.map_or(Ok(()), |(id, next)| put_journal(txn, id, next))
+            })?;
             self.appends = appends;
             self.shared.state().in_redb = appends;
             return Ok(());

@@ -1,4 +1,4 @@
-//! [`Checkpoint`]: moves frames from the journal to redb. Also begins, ends and recovers a journal.
+//! [`Checkpoint`]: moves frames from the journal to redb. Also begins and ends a journal.
 //!
 //! While a log has a journal, its owner record has version 1, and the record "journal" identifies the file and the
 //! first frame that is not in redb. Both change in the transactions that move frames.
@@ -10,18 +10,14 @@ use redb::{Database, WriteTransaction};
 
 use super::{
     journal::{Frames, Journal, JournalFile, Position},
-    shared::{Shared, transact},
-    tables::{LOG, apply, put, put_owner_version, read_meta},
+    shared::Shared,
+    tables::{LOG, apply, put, put_owner_version, read_record},
 };
 use crate::{
     codec::{FieldReader, put_u64},
     error::StoreError,
-    record::{self, Record, RecordError},
+    record::{self, Record},
 };
-
-/// Versions of the owner record of a log without and with a journal. Releases without journals refuse the second.
-const OWNER_VERSION: u8 = 0;
-const OWNER_VERSION_WITH_JOURNAL: u8 = 1;
 
 /// Frames to be moved to redb in one transaction.
 pub(super) struct Checkpoint<C: RaftTypeConfig> {
@@ -38,11 +34,7 @@ impl<C: RaftTypeConfig> Checkpoint<C> {
     pub(super) fn run(self) -> Result<(), StoreError> {
         let moved = self.shared.transact(|txn| {
             apply_frames(txn, &self.file, self.frames)?;
-            put(
-                txn,
-                Record::Journal,
-                Some(&journal_record(self.file.id(), self.frames.to)),
-            )
+            put_journal(txn, self.file.id(), self.frames.to)
         });
         if let Err(error) = moved {
             let cause = self.shared.fail(error);
@@ -65,7 +57,7 @@ fn apply_frames(txn: &WriteTransaction, file: &JournalFile, frames: Frames) -> R
     Ok(())
 }
 
-fn damaged(at: Position) -> redb::Error {
+pub(super) fn damaged(at: Position) -> redb::Error {
     redb::Error::Corrupted(format!("batch {} in its journal is damaged", at.sequence))
 }
 
@@ -75,12 +67,8 @@ pub(super) fn begin_journal<C: RaftTypeConfig>(shared: &Shared<C>) -> Result<Jou
     let file =
         JournalFile::create(path).map_err(|error| StoreError::from_redb(path, redb::Error::Io(error)))?;
     shared.transact(|txn| {
-        put_owner_version(txn, OWNER_VERSION_WITH_JOURNAL)?;
-        put(
-            txn,
-            Record::Journal,
-            Some(&journal_record(file.id(), Position::FIRST)),
-        )
+        put_journal(txn, file.id(), Position::FIRST)?;
+        put_owner_version(txn)
     })?;
     Ok(file)
 }
@@ -92,64 +80,46 @@ pub(super) fn end_journal<C: RaftTypeConfig>(
 ) -> Result<(), StoreError> {
     shared.transact(|txn| {
         apply_frames(txn, &journal.file, journal.frames())?;
-        forget_journal(txn)
+        forget_journal(txn, shared.ended_journals)
     })
 }
 
-fn forget_journal(txn: &WriteTransaction) -> Result<(), redb::Error> {
-    put_owner_version(txn, OWNER_VERSION)?;
-    put(txn, Record::Journal, None)
+/// Removes the reference to the journal of a log that has `ended` journals before it.
+pub(super) fn forget_journal(txn: &WriteTransaction, ended: u64) -> Result<(), redb::Error> {
+    let ended = record::sealed(Record::EndedJournals, |out| put_u64(out, ended.saturating_add(1)));
+    put(txn, Record::EndedJournals, Some(&ended))?;
+    put(txn, Record::Journal, None)?;
+    put_owner_version(txn)
 }
 
-/// Moves the frames that an earlier process left in its journal to redb. Afterwards the log has no journal, and the file
-/// may be deleted.
-pub(super) fn recover(db: &Database, path: &Path, journal: Option<&Path>) -> Result<(), StoreError> {
-    let record = read_meta(db, Record::Journal).map_err(|error| StoreError::from_redb(path, error))?;
-    let Some(record) = record else { return Ok(()) };
-    let (id, first) = decode_journal_record(&record)
-        .map_err(|error| StoreError::from_record(path, Record::Journal, error))?;
-    let journal = journal.unwrap_or(path);
-    let file = match JournalFile::open(journal, id) {
-        Ok(Some(file)) => file,
-        Ok(None) => {
-            let detail = "it is not the journal of this log".into();
-            let path = journal.to_path_buf();
-            return Err(StoreError::Damaged { path, detail });
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let path = journal.to_path_buf();
-            return Err(StoreError::Missing { path });
-        }
-        Err(error) => return Err(StoreError::not_opened(journal, error)),
-    };
-    transact(db, path, |txn| {
-        let mut log = txn.open_table(LOG)?;
-        let (mut at, mut changes) = (first, Vec::new());
-        while let Some(next) = file.read(at, &mut changes)? {
-            apply(txn, &mut log, &changes)?;
-            at = next;
-        }
-        // An incomplete frame at the end was never acknowledged.
-        if file.has_later(at.sequence)? {
-            return Err(damaged(at));
-        }
-        forget_journal(txn)
-    })
-}
-
-fn journal_record(id: u64, first: Position) -> Vec<u8> {
-    let mut out = Vec::new();
-    let Ok(()) = record::seal(Record::Journal, &mut out, |out| {
+/// Records the journal of the log, and its first frame that is not in redb.
+pub(super) fn put_journal(txn: &WriteTransaction, id: u64, first: Position) -> Result<(), redb::Error> {
+    let record = record::sealed(Record::Journal, |out| {
         put_u64(out, id);
         first.encode(out);
-        Ok::<(), std::convert::Infallible>(())
     });
-    out
+    put(txn, Record::Journal, Some(&record))
 }
 
-fn decode_journal_record(bytes: &[u8]) -> Result<(u64, Position), RecordError> {
-    let mut fields = FieldReader::new(record::unseal(Record::Journal, bytes)?);
-    let decoded = (fields.u64()?, Position::decode(&mut fields)?);
-    fields.finish()?;
-    Ok(decoded)
+/// Journals of a log, according to redb.
+pub(super) struct JournalState {
+    /// Number of journals whose frames are all in redb.
+    pub(super) ended: u64,
+    /// Id of the journal after those, and its first frame that is not in redb.
+    pub(super) current: Option<(u64, Position)>,
+}
+
+impl JournalState {
+    pub(super) fn read(db: &Database, path: &Path) -> Result<Self, StoreError> {
+        let ended = read_record(db, path, Record::EndedJournals, |bytes| {
+            FieldReader::new(bytes).u64()
+        })?;
+        let current = read_record(db, path, Record::Journal, |bytes| {
+            let mut fields = FieldReader::new(bytes);
+            let decoded = (fields.u64()?, Position::decode(&mut fields)?);
+            fields.finish().map(|()| decoded)
+        })?;
+        let ended = ended.unwrap_or_default();
+        Ok(Self { ended, current })
+    }
 }

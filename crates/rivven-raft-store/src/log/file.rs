@@ -67,7 +67,7 @@ impl LogFile {
 /// Reads then return the newest pages although they are not on the disk. redb would build on these pages, and a power
 /// cut would lose them with everything acknowledged since. The whole log must therefore be rewritten. A cleanly closed
 /// log needs no rewrite: redb clears the bit only after it has synced everything else.
-fn is_unclosed(storage: &impl StorageBackend) -> io::Result<bool> {
+pub(super) fn is_unclosed(storage: &impl StorageBackend) -> io::Result<bool> {
     let mut head = [0; MAGIC.len() + 1];
     if storage.len()? < head.len() as u64 {
         return Ok(false);

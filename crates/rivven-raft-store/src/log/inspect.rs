@@ -1,12 +1,11 @@
 //! Read-only checks of a log file: [`verify`] and [`inspect`].
 
 use std::{
-    collections::BTreeMap,
     fmt,
     io::{self, Write},
-    ops::{Bound, RangeBounds},
+    ops::RangeBounds,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use openraft::{
@@ -14,21 +13,19 @@ use openraft::{
     entry::RaftEntry,
     type_config::alias::{LogIdOf, VoteOf},
 };
-use redb::{BackendError, StorageBackend};
-use rivven_disk::File;
+use redb::backends::InMemoryBackend;
 
 use super::{
     LogOptions, LogOwner, RedbLogReader,
-    file::{LockMode, LogFile},
-    open::{self, IfEmpty},
+    open::{self, Opening},
+    overlay::Overlay,
+    salvage::Salvage,
+    shared::Shared,
 };
 use crate::{codec::EntryCodec, error::StoreError};
 
 /// Encoded bytes of the entries read at a time.
 const CHUNK_BYTES: usize = 1 << 20;
-
-/// Upper limit for the blocks written by a repair, 256 MiB in total.
-const MAX_OVERLAY_BLOCKS: usize = (256 << 20) / 4096;
 
 /// Result of [`verify`] for an intact log.
 pub struct LogReport<C: RaftTypeConfig> {
@@ -99,7 +96,7 @@ where
     C::Entry: Clone,
     K: EntryCodec<C>,
 {
-    walk::<C, K>(path.as_ref(), .., |_| Ok(()))
+    verify_each::<C, K>(path, |_| ())
 }
 
 /// Like [`verify`], and passes every entry to `each`, oldest first.
@@ -115,10 +112,56 @@ where
     C::Entry: Clone,
     K: EntryCodec<C>,
 {
-    walk::<C, K>(path.as_ref(), .., |entry| {
+    let opened = open_read_only::<C, K>(path.as_ref(), Opening::Files)?;
+    walk::<C, K>(&opened, .., |entry| {
         each(entry);
         Ok(())
     })
+}
+
+/// Like [`verify_each`], for the log as [`salvage`](super::salvage()) would leave it if it is damaged. Reads it twice.
+///
+/// # Errors
+/// As [`verify`], but for damage only if a salvage is impossible.
+pub fn verify_salvage<C, K>(
+    path: impl AsRef<Path>,
+    mut each: impl FnMut(&C::Entry),
+) -> Result<(LogReport<C>, LogCondition), StoreError>
+where
+    C: RaftTypeConfig,
+    C::Entry: Clone,
+    K: EntryCodec<C>,
+{
+    let path = path.as_ref();
+    let (opened, condition) = match open_verified::<C, K>(path, Opening::Files) {
+        Ok(opened) if opened.0.state().is_incomplete => (opened, LogCondition::Incomplete),
+        Ok(opened) => (opened, LogCondition::Whole),
+        Err(damage) if damage.is_damage() => match Salvage::of::<C, K>(path) {
+            Ok(salvage) => (
+                open_salvaged::<C, K>(path, &salvage)?,
+                LogCondition::Damaged(damage),
+            ),
+            Err(_no_vote) => return Err(damage),
+        },
+        Err(error) => return Err(error),
+    };
+    let report = walk::<C, K>(&opened, .., |entry| {
+        each(entry);
+        Ok(())
+    })?;
+    Ok((report, condition))
+}
+
+/// Condition of a log that [`verify_salvage`] has read.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum LogCondition {
+    /// The log has all entries that it has acknowledged.
+    Whole,
+    /// The log was salvaged, and may still lack entries that it has acknowledged.
+    Incomplete,
+    /// The log cannot be opened before it is salvaged.
+    Damaged(StoreError),
 }
 
 /// Writes a readable dump of a log to `out`: one line per entry in `range`, then the report of [`verify`].
@@ -141,14 +184,58 @@ where
         path: path.to_path_buf(),
         source: error.into(),
     };
-    let report = walk::<C, K>(path, range, |entry| writeln!(out, "{entry}").map_err(at))?;
+    let report = walk::<C, K>(&open_read_only::<C, K>(path, Opening::Files)?, range, |entry| {
+        writeln!(out, "{entry}").map_err(at)
+    })?;
     write!(out, "{report}").map_err(at)?;
     Ok(report)
 }
 
-/// Opens the log through an overlay and passes its entries in `shown` to `show`; other entries are only checked.
+/// Log that is opened through an overlay, and the size of its file.
+type Opened<C> = (Arc<Shared<C>>, u64);
+
+fn open_read_only<C, K>(path: &Path, opening: Opening<'_>) -> Result<Opened<C>, StoreError>
+where
+    C: RaftTypeConfig,
+    K: EntryCodec<C>,
+{
+    let (overlay, file_bytes) = Overlay::open(path)?;
+    let (shared, _) = open::from_backend::<C, K>(overlay, path, &LogOptions::default(), opening)?;
+    Ok((Arc::new(shared), file_bytes))
+}
+
+fn open_verified<C, K>(path: &Path, opening: Opening<'_>) -> Result<Opened<C>, StoreError>
+where
+    C: RaftTypeConfig,
+    C::Entry: Clone,
+    K: EntryCodec<C>,
+{
+    let opened = open_read_only::<C, K>(path, opening)?;
+    walk::<C, K>(&opened, .., |_| Ok(()))?;
+    Ok(opened)
+}
+
+/// Opens the readable part of a damaged log, which is empty if its database is damaged.
+fn open_salvaged<C, K>(path: &Path, salvage: &Salvage) -> Result<Opened<C>, StoreError>
+where
+    C: RaftTypeConfig,
+    C::Entry: Clone,
+    K: EntryCodec<C>,
+{
+    match open_verified::<C, K>(path, Opening::Salvage(salvage)) {
+        Err(error) if error.is_damage() => {
+            let (empty, options) = (InMemoryBackend::new(), LogOptions::default());
+            let (shared, _) = open::from_backend::<C, K>(empty, path, &options, Opening::Backend)?;
+            shared.state().vote = salvage.vote::<C, K>();
+            Ok((Arc::new(shared), 0))
+        }
+        opened => opened,
+    }
+}
+
+/// Passes the entries of a log that are in `shown` to `show`; other entries are only checked.
 fn walk<C, K>(
-    path: &Path,
+    (shared, file_bytes): &Opened<C>,
     shown: impl RangeBounds<u64>,
     mut show: impl FnMut(&C::Entry) -> Result<(), StoreError>,
 ) -> Result<LogReport<C>, StoreError>
@@ -157,19 +244,13 @@ where
     C::Entry: Clone,
     K: EntryCodec<C>,
 {
-    let (overlay, file_bytes) = Overlay::open(path)?;
-    let shared = Arc::new(open::from_backend::<C, K>(
-        overlay,
-        (path, Some(&open::journal_path(path))),
-        &LogOptions::default(),
-        IfEmpty::Refuse,
-    )?);
+    let path = shared.path.as_path();
     let mut report = {
         let state = shared.state();
         let log = state.cache.log_state();
         LogReport {
             path: path.to_path_buf(),
-            file_bytes,
+            file_bytes: *file_bytes,
             owner: state.owner,
             vote: state.vote.clone(),
             committed: state.committed.clone(),
@@ -180,7 +261,7 @@ where
         }
     };
     let mut rest = shared.state().cache.clip(&(0..));
-    let reader = RedbLogReader::<C, K>::new(Arc::clone(&shared));
+    let reader = RedbLogReader::<C, K>::new(Arc::clone(shared));
     while !rest.is_empty() {
         let entries = reader.read(rest.clone(), CHUNK_BYTES)?;
         if entries.is_empty() {
@@ -199,170 +280,4 @@ where
         rest.start = rest.start.saturating_add(entries.len() as u64);
     }
     Ok(report)
-}
-
-/// Read-only file with an in-memory overlay, which takes redb's writes: repairs, and the "not closed" mark.
-#[derive(Debug)]
-struct Overlay {
-    file: LogFile,
-    writes: Mutex<Writes>,
-}
-
-#[derive(Debug)]
-struct Writes {
-    len: u64,
-    /// Number of bytes, from the start of the file, that were never truncated. Later bytes are not read from the file.
-    file_len: u64,
-    /// Content of written blocks by offset; each has [`BLOCK`] bytes.
-    blocks: BTreeMap<u64, Vec<u8>>,
-}
-
-/// Block size of the overlay in bytes.
-const BLOCK: u64 = 4096;
-
-impl Overlay {
-    fn open(path: &Path) -> Result<(Self, u64), StoreError> {
-        let at = |error| StoreError::not_opened(path, error);
-        if !rivven_disk::exists(path).map_err(at)? {
-            let path = path.to_path_buf();
-            return Err(StoreError::Missing { path });
-        }
-        // Several checks may run at once, but not while a node has the log open.
-        let file = LogFile::open(path, LockMode::Shared, File::open)?;
-        let file_len = file.len().map_err(at)?;
-        if file_len == 0 {
-            let detail = "the file is empty".into();
-            let path = path.to_path_buf();
-            return Err(StoreError::Damaged { path, detail });
-        }
-        let writes = Writes {
-            len: file_len,
-            file_len,
-            blocks: BTreeMap::new(),
-        };
-        let overlay = Self {
-            file,
-            writes: Mutex::new(writes),
-        };
-        Ok((overlay, file_len))
-    }
-
-    fn writes(&self) -> MutexGuard<'_, Writes> {
-        // No code panics in the middle of a change.
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Reads the block at `start` from the file, with zeroes after the end of the file.
-    fn block_of_file(&self, file_len: u64, start: u64) -> io::Result<Vec<u8>> {
-        let there = file_len.saturating_sub(start).min(BLOCK);
-        let mut block = vec![0; usize::try_from(there).map_err(io::Error::other)?];
-        if there > 0 {
-            self.file.read(start, &mut block)?;
-        }
-        block.resize(usize::try_from(BLOCK).map_err(io::Error::other)?, 0);
-        Ok(block)
-    }
-}
-
-/// Splits `offset..offset + len` at block boundaries. Yields block offset, offset in the block, offset in the range,
-/// length.
-fn cuts(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize, usize)> {
-    let end = offset.saturating_add(len as u64);
-    let mut at = offset;
-    std::iter::from_fn(move || {
-        if at >= end {
-            return None;
-        }
-        let block = at - at % BLOCK;
-        let next = block.saturating_add(BLOCK).min(end);
-        let to_usize = |number: u64| usize::try_from(number).ok();
-        let cut = (
-            block,
-            to_usize(at - block)?,
-            to_usize(at - offset)?,
-            to_usize(next - at)?,
-        );
-        at = next;
-        Some(cut)
-    })
-}
-
-impl StorageBackend for Overlay {
-    fn len(&self) -> Result<u64, io::Error> {
-        Ok(self.writes().len)
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
-        let writes = self.writes();
-        let end = offset.saturating_add(out.len() as u64);
-        if end > writes.len {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        if writes.blocks.is_empty() && end <= writes.file_len {
-            return self.file.read(offset, out);
-        }
-        for (start, skip, at, len) in cuts(offset, out.len()) {
-            let Some(part) = out.get_mut(at..at + len) else {
-                continue;
-            };
-            let of_file;
-            let block = match writes.blocks.get(&start) {
-                Some(block) => block,
-                None => {
-                    of_file = self.block_of_file(writes.file_len, start)?;
-                    &of_file
-                }
-            };
-            part.copy_from_slice(block.get(skip..skip + len).unwrap_or_default());
-        }
-        Ok(())
-    }
-
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
-        let mut writes = self.writes();
-        writes.len = len;
-        // Truncated bytes must read as zeroes if the storage grows again.
-        writes.file_len = writes.file_len.min(len);
-        drop(writes.blocks.split_off(&len.next_multiple_of(BLOCK)));
-        let inside = usize::try_from(len % BLOCK).map_err(io::Error::other)?;
-        if let Some(block) = writes.blocks.get_mut(&(len - len % BLOCK)) {
-            block.iter_mut().skip(inside).for_each(|byte| *byte = 0);
-        }
-        Ok(())
-    }
-
-    fn sync_data(&self) -> Result<(), io::Error> {
-        Ok(())
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
-        let mut writes = self.writes();
-        if writes.blocks.len() >= MAX_OVERLAY_BLOCKS {
-            return Err(io::Error::other(
-                "the repair needs more memory than the check permits",
-            ));
-        }
-        for (start, skip, at, len) in cuts(offset, data.len()) {
-            if !writes.blocks.contains_key(&start) {
-                let block = self.block_of_file(writes.file_len, start)?;
-                writes.blocks.insert(start, block);
-            }
-            let target = writes
-                .blocks
-                .get_mut(&start)
-                .and_then(|block| block.get_mut(skip..skip + len));
-            if let (Some(target), Some(part)) = (target, data.get(at..at + len)) {
-                target.copy_from_slice(part);
-            }
-        }
-        Ok(())
-    }
-
-    fn close(&self) -> Result<(), io::Error> {
-        self.file.close()
-    }
-
-    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.file.try_lock_range(start, end)
-    }
 }

@@ -10,7 +10,7 @@ use std::{io, sync::Arc};
 
 use self::file::{BLOCK, blocks_of};
 pub(super) use self::file::{JournalFile, Position};
-use super::batch_bytes::BatchBytes;
+use super::{batch_bytes::BatchBytes, progress::Extent};
 
 /// Limits of the journal's size in blocks: 16 KiB and 8 MiB.
 const MIN_BLOCKS: u64 = 32;
@@ -61,6 +61,23 @@ impl Journal {
         self.used = self.used.saturating_add(blocks);
         self.next = at.after(blocks);
         Ok(true)
+    }
+
+    /// Counts a batch that goes directly to redb as a frame, so that its loss shows like that of any other. The journal
+    /// must be empty. Returns the position of the next frame.
+    pub(super) const fn skip(&mut self) -> Position {
+        self.next = self.next.after(0);
+        self.oldest = self.next;
+        self.next
+    }
+
+    /// Part of the file that is synced.
+    pub(super) fn extent(&self) -> Extent {
+        Extent {
+            id: self.file.id(),
+            frames: self.next.sequence,
+            blocks: self.file.blocks(),
+        }
     }
 
     /// First block for a frame, without touching frames that are not in redb.

@@ -1,30 +1,36 @@
 //! Opens a log: creates it atomically, verifies it, and reads its first and last entry.
 
-use std::path::{Path, PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
-use openraft::{RaftTypeConfig, type_config::alias::LogIdOf};
-use redb::{Builder, Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend};
+use openraft::RaftTypeConfig;
+use redb::{
+    Builder, Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend,
+    WriteTransaction,
+};
 use rivven_disk::File;
 use rivven_types::{ClusterId, InstanceId};
 
 use super::{
-    checkpoint::recover,
-    file::{LockMode, LogFile},
+    checkpoint::JournalState,
+    file::{LockMode, LogFile, is_unclosed},
     options::{LogOptions, LogOwner},
+    progress::{Extent, Progress, ProgressFile, progress_path},
+    replay::{Leftover, replay},
+    salvage::Salvage,
     shared::{PendingCommitted, Shared, State, catch_panic, transact},
-    tables::{self, LOG},
+    tables::{self, LOG, read_record},
 };
 use crate::{
-    codec::{EntryCodec, FieldReader, put_u64},
+    codec::{CodecError, EntryCodec, FieldReader, put_u64},
     error::StoreError,
     log_cache::LogCache,
-    record::{self, Record, RecordError},
+    record::{self, Record},
 };
 
 /// Opens or creates the log file at `path`.
-///
-/// A new log is created under a temporary name and renamed when it is complete. An empty or partial file at `path` is
-/// therefore damage, not a new log.
 pub(super) fn from_path<C, K>(path: &Path, options: &LogOptions) -> Result<Shared<C>, StoreError>
 where
     C: RaftTypeConfig,
@@ -32,31 +38,72 @@ where
 {
     let at = |error| StoreError::not_opened(path, error);
     if !rivven_disk::exists(path).map_err(at)? {
-        let unfinished = path.with_extension("new");
-        rivven_disk::remove(&unfinished).map_err(at)?;
-        let file = LogFile::open(&unfinished, LockMode::Exclusive, |path| {
-            File::create_new(path, 0o600)
-        })?;
-        catch_panic(path, || {
-            let created = builder(options).create_with_backend(file);
-            let db = created.map_err(|error| StoreError::from_open(path, error))?;
-            initialise(&db, path, options)?;
-            db.close().map_err(|error| StoreError::from_open(path, error))
-        })?;
-        rivven_disk::rename(&unfinished, path).map_err(at)?;
+        // They belong to an earlier log at this path.
+        rivven_disk::remove(&progress_path(path)).map_err(at)?;
+        set_aside(&journal_path(path)).map_err(at)?;
+        create(path, options, |_| Ok(()))?;
     }
-    let file = LogFile::open(path, LockMode::Exclusive, File::change)?;
+    let (shared, leftover) = from_backend::<C, K>(
+        existing_file(path, LockMode::Exclusive)?,
+        path,
+        options,
+        Opening::Files,
+    )?;
+    let vote = shared.state().vote.clone();
+    let vote = vote.map(|vote| record::sealed(Record::Vote, |out| K::encode_vote(&vote, out)));
+    let progress = Progress {
+        ended_journals: shared.ended_journals,
+        journal: Extent::default(),
+        is_replicated: Progress::read(path).is_some_and(|before| before.is_replicated),
+        vote: vote.unwrap_or_default(),
+    };
+    *shared.progress() = Some(ProgressFile::begin(path, progress).map_err(at)?);
+    leftover.remove(path).map_err(at)?;
+    Ok(shared)
+}
+
+/// Creates a log with the records that `fill` adds.
+///
+/// It is created under a temporary name and renamed when it is complete. An empty or partial file at `path` is therefore
+/// damage, not a new log.
+pub(super) fn create(
+    path: &Path,
+    options: &LogOptions,
+    fill: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
+) -> Result<(), StoreError> {
+    let at = |error| StoreError::not_opened(path, error);
+    let unfinished = path.with_extension("new");
+    rivven_disk::remove(&unfinished).map_err(at)?;
+    let file = LogFile::open(&unfinished, LockMode::Exclusive, |path| {
+        File::create_new(path, 0o600)
+    })?;
+    catch_panic(path, || {
+        let created = builder(options).create_with_backend(file);
+        let db = created.map_err(|error| StoreError::from_open(path, error))?;
+        transact(&db, path, |txn| initialise(txn, options).and_then(|()| fill(txn)))?;
+        db.close().map_err(|error| StoreError::from_open(path, error))
+    })?;
+    rivven_disk::rename(&unfinished, path).map_err(at)
+}
+
+/// Opens the file of a log that must exist.
+pub(super) fn existing_file(path: &Path, mode: LockMode) -> Result<LogFile, StoreError> {
+    let at = |error| StoreError::not_opened(path, error);
+    if !rivven_disk::exists(path).map_err(at)? {
+        let path = path.to_path_buf();
+        return Err(StoreError::Missing { path });
+    }
+    let file = match mode {
+        LockMode::Exclusive => LogFile::open(path, mode, File::change)?,
+        LockMode::Shared => LogFile::open(path, mode, File::open)?,
+    };
     if file.len().map_err(at)? == 0 {
         return Err(StoreError::Damaged {
             path: path.to_path_buf(),
             detail: "the file is empty".into(),
         });
     }
-    let journal = journal_path(path);
-    let shared = from_backend::<C, K>(file, (path, Some(&journal)), options, IfEmpty::Refuse)?;
-    // Left by a process that was killed.
-    rivven_disk::remove(&journal).map_err(at)?;
-    Ok(shared)
+    Ok(file)
 }
 
 /// Path of the journal of the log at `path`.
@@ -64,39 +111,72 @@ pub(crate) fn journal_path(path: &Path) -> PathBuf {
     path.with_extension("journal")
 }
 
-/// Action for an empty storage backend.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IfEmpty {
-    Create,
-    Refuse,
+/// Gives a file the suffix `.damaged`, if it exists. It replaces the file that was set aside before.
+pub(super) fn set_aside(path: &Path) -> io::Result<()> {
+    if !rivven_disk::exists(path)? {
+        return Ok(());
+    }
+    let mut aside = path.as_os_str().to_owned();
+    aside.push(".damaged");
+    rivven_disk::rename(path, Path::new(&aside))
 }
 
-/// Opens or creates the log in `backend`. `path` is that of the log and of its journal, if it has one.
+/// Kind of log that is opened.
+#[derive(Clone, Copy)]
+pub(super) enum Opening<'a> {
+    /// Log in a custom backend, without a journal. An empty backend becomes a new log.
+    Backend,
+    /// Log with a journal and a progress file beside it.
+    Files,
+    /// As `Files`, but the log continues without the frames from a damage on.
+    Salvage(&'a Salvage),
+}
+
+/// Opens the log in `backend`.
 pub(super) fn from_backend<C, K>(
     backend: impl StorageBackend,
-    (path, journal): (&Path, Option<&Path>),
+    path: &Path,
     options: &LogOptions,
-    if_empty: IfEmpty,
-) -> Result<Shared<C>, StoreError>
+    opening: Opening<'_>,
+) -> Result<(Shared<C>, Leftover), StoreError>
 where
     C: RaftTypeConfig,
     K: EntryCodec<C>,
 {
+    let is_unclosed = is_unclosed(&backend).map_err(|error| StoreError::not_opened(path, error))?;
     catch_panic(path, || {
         let opened = builder(options).create_with_backend(backend);
         let db = opened.map_err(|error| StoreError::from_open(path, error))?;
-        let txn = db
-            .begin_read()
-            .map_err(|error| StoreError::from_redb(path, error))?;
-        let tables = txn
-            .list_tables()
-            .map_err(|error| StoreError::from_redb(path, error))?;
-        if tables.count() == 0 && if_empty == IfEmpty::Create {
-            initialise(&db, path, options)?;
+        let tables = || Ok::<_, redb::Error>(db.begin_read()?.list_tables()?.count());
+        let is_backend = matches!(opening, Opening::Backend);
+        if is_backend && tables().map_err(|error| StoreError::from_redb(path, error))? == 0 {
+            transact(&db, path, |txn| initialise(txn, options))?;
         }
-        drop(txn);
-        load::<C, K>(db, (path, journal), options)
+        let owner = check_owner(&db, path, options.owner.as_ref())?;
+        let leftover = match opening {
+            Opening::Backend => refuse_journal(&db, path).map(|()| Leftover::Applied)?,
+            Opening::Files => replay(&db, path, is_unclosed)?,
+            Opening::Salvage(salvage) => salvage.keep_readable(&db, path).map(|()| Leftover::Unexplained)?,
+        };
+        let state = load::<C, K>(&db, path, owner)?;
+        let (journal, ended) = (
+            (!is_backend).then(|| journal_path(path)),
+            JournalState::read(&db, path)?.ended,
+        );
+        Ok((
+            Shared::new(path.to_path_buf(), journal, ended, db, state),
+            leftover,
+        ))
     })
+}
+
+/// Returns an error if a part of the log is in a journal, which a custom backend does not have.
+fn refuse_journal(db: &Database, path: &Path) -> Result<(), StoreError> {
+    if JournalState::read(db, path)?.current.is_some() {
+        let path = journal_path(path);
+        return Err(StoreError::Missing { path });
+    }
+    Ok(())
 }
 
 /// redb does not verify pages when it reads them, and silently rolls back a damaged newest transaction. Only the
@@ -109,45 +189,23 @@ fn builder(options: &LogOptions) -> Builder {
 }
 
 /// Creates the tables and the owner record of an empty log.
-fn initialise(db: &Database, path: &Path, options: &LogOptions) -> Result<(), StoreError> {
-    let owner = owner_record(options.owner.as_ref());
-    transact(db, path, |txn| {
-        drop(txn.open_table(LOG)?);
-        tables::put(txn, Record::Owner, Some(&owner))
-    })
+fn initialise(txn: &WriteTransaction, options: &LogOptions) -> Result<(), redb::Error> {
+    drop(txn.open_table(LOG)?);
+    tables::put(txn, Record::Owner, Some(&owner_record(options.owner.as_ref())))
 }
 
 /// Loads the first and last entry, the vote, and the committed and purged ids.
-fn load<C, K>(
-    db: Database,
-    (path, journal): (&Path, Option<&Path>),
-    options: &LogOptions,
-) -> Result<Shared<C>, StoreError>
+fn load<C, K>(db: &Database, path: &Path, owner: Option<LogOwner>) -> Result<State<C>, StoreError>
 where
     C: RaftTypeConfig,
     K: EntryCodec<C>,
 {
-    let from = |record| move |error: RecordError| StoreError::from_record(path, record, error);
-    let owner = read_meta(&db, path, Record::Owner)?.ok_or_else(|| StoreError::Damaged {
-        path: path.to_path_buf(),
-        detail: "it is a redb file, but not a Raft log".into(),
-    })?;
-    let owner = check_owner(&owner, path, options.owner.as_ref())?;
-    recover(&db, path, journal)?;
+    let purged = read_record(db, path, Record::Purged, K::decode_log_id)?;
+    let committed = read_record(db, path, Record::Committed, K::decode_log_id)?;
+    let vote = read_record(db, path, Record::Vote, K::decode_vote)?;
+    let is_incomplete = read_record(db, path, Record::Incomplete, |_| Ok(()))?.is_some();
 
-    let log_id = |record: Record| -> Result<Option<LogIdOf<C>>, StoreError> {
-        let bytes = read_meta(&db, path, record)?;
-        let decode = |bytes: Vec<u8>| Ok(K::decode_log_id(record::unseal(record, &bytes)?)?);
-        bytes.map(decode).transpose().map_err(from(record))
-    };
-    let purged = log_id(Record::Purged)?;
-    let committed = log_id(Record::Committed)?;
-    let vote = read_meta(&db, path, Record::Vote)?
-        .map(|bytes| Ok(K::decode_vote(record::unseal(Record::Vote, &bytes)?)?))
-        .transpose()
-        .map_err(from(Record::Vote))?;
-
-    let cache = match read_edges(&db, path)? {
+    let cache = match read_edges(db, path)? {
         None => LogCache::new(
             purged.clone(),
             purged.map_or(0, |id| id.index.saturating_add(1)),
@@ -166,27 +224,22 @@ where
                 let path = path.to_path_buf();
                 return Err(StoreError::Damaged { path, detail });
             }
-            let (last, _) =
-                record::split_entry::<C, K>(last, &last_record).map_err(from(Record::Entry(last)))?;
+            let (last, _) = record::split_entry::<C, K>(last, &last_record)
+                .map_err(|error| StoreError::from_record(path, Record::Entry(last), error))?;
             LogCache::new(purged, first, Some(last))
         }
     };
-    let state = State {
+    Ok(State {
         cache,
         vote,
         committed,
         owner,
+        is_incomplete,
         appends: 0,
         in_redb: 0,
         spare: Vec::new(),
         pending_committed: PendingCommitted::default(),
-    };
-    let journal = journal.map(Path::to_path_buf);
-    Ok(Shared::new(path.to_path_buf(), journal, db, state))
-}
-
-fn read_meta(db: &Database, path: &Path, record: Record) -> Result<Option<Vec<u8>>, StoreError> {
-    tables::read_meta(db, record).map_err(|error| StoreError::from_redb(path, error))
+    })
 }
 
 struct Edges {
@@ -215,8 +268,7 @@ fn read_edges(db: &Database, path: &Path) -> Result<Option<Edges>, StoreError> {
 
 /// Encodes the owner record; its content is empty for a log without an owner.
 fn owner_record(owner: Option<&LogOwner>) -> Vec<u8> {
-    let mut out = Vec::new();
-    let Ok(()) = record::seal(Record::Owner, &mut out, |out| {
+    record::sealed(Record::Owner, |out| {
         if let Some(LogOwner {
             cluster,
             node,
@@ -227,18 +279,16 @@ fn owner_record(owner: Option<&LogOwner>) -> Vec<u8> {
             put_u64(out, *node);
             out.extend_from_slice(&instance.to_bytes());
         }
-        Ok::<(), std::convert::Infallible>(())
-    });
-    out
+    })
 }
 
 fn check_owner(
-    bytes: &[u8],
+    db: &Database,
     path: &Path,
     expected: Option<&LogOwner>,
 ) -> Result<Option<LogOwner>, StoreError> {
-    let decode = || -> Result<Option<LogOwner>, RecordError> {
-        let mut fields = FieldReader::new(record::unseal(Record::Owner, bytes)?);
+    let decode = |bytes: &[u8]| -> Result<Option<LogOwner>, CodecError> {
+        let mut fields = FieldReader::new(bytes);
         if fields.rest().is_empty() {
             return Ok(None);
         }
@@ -250,7 +300,10 @@ fn check_owner(
         fields.finish()?;
         Ok(Some(owner))
     };
-    let found = decode().map_err(|error| StoreError::from_record(path, Record::Owner, error))?;
+    let found = read_record(db, path, Record::Owner, decode)?.ok_or_else(|| StoreError::Damaged {
+        path: path.to_path_buf(),
+        detail: "it is a redb file, but not a Raft log".into(),
+    })?;
     match (expected, found) {
         (Some(expected), Some(found)) if *expected != found => Err(StoreError::Foreign {
             path: path.to_path_buf(),

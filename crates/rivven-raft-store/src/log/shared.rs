@@ -1,7 +1,7 @@
 //! State shared by the store, its readers and its writer thread.
 
 use std::{
-    fmt,
+    io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, mpsc::Receiver},
 };
@@ -16,6 +16,7 @@ use super::{
     activity::LogActivity,
     metrics::LogMetrics,
     options::LogOwner,
+    progress::{ProgressFile, progress_path},
     queue::{Queued, Records},
 };
 use crate::{error::StoreError, log_cache::LogCache};
@@ -24,6 +25,10 @@ pub(super) struct Shared<C: RaftTypeConfig> {
     pub(super) path: PathBuf,
     /// Path of the journal; `None` if the log has none.
     pub(super) journal: Option<PathBuf>,
+    /// Number of journals that the log had ended when it was opened.
+    pub(super) ended_journals: u64,
+    /// `None` if the log has no journal, is only read, or is closed.
+    progress: Mutex<Option<ProgressFile>>,
     /// `None` once the store is closed. Readers hold the lock while they use the database, but never across an await.
     db: RwLock<Option<Database>>,
     state: Mutex<State<C>>,
@@ -41,6 +46,8 @@ pub(super) struct State<C: RaftTypeConfig> {
     pub(super) committed: Option<LogIdOf<C>>,
     /// Owner of the log, if it has one.
     pub(super) owner: Option<LogOwner>,
+    /// True if the log may lack entries that it has acknowledged.
+    pub(super) is_incomplete: bool,
     /// Number of the newest append.
     pub(super) appends: u64,
     /// Number of the newest append that redb has. Later entries must stay in memory.
@@ -100,10 +107,18 @@ impl<C: RaftTypeConfig> State<C> {
 }
 
 impl<C: RaftTypeConfig> Shared<C> {
-    pub(super) fn new(path: PathBuf, journal: Option<PathBuf>, db: Database, state: State<C>) -> Self {
+    pub(super) fn new(
+        path: PathBuf,
+        journal: Option<PathBuf>,
+        ended_journals: u64,
+        db: Database,
+        state: State<C>,
+    ) -> Self {
         Self {
             path,
             journal,
+            ended_journals,
+            progress: Mutex::default(),
             db: RwLock::new(Some(db)),
             state: Mutex::new(state),
             metrics: LogMetrics::new(),
@@ -116,6 +131,20 @@ impl<C: RaftTypeConfig> Shared<C> {
     pub(super) fn state(&self) -> MutexGuard<'_, State<C>> {
         // No code panics in the middle of a state change.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Progress file, if the log has one.
+    pub(super) fn progress(&self) -> MutexGuard<'_, Option<ProgressFile>> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the progress file, if the log has one.
+    pub(super) fn with_progress(
+        &self,
+        change: impl FnOnce(&mut ProgressFile) -> io::Result<()>,
+    ) -> Result<(), StoreError> {
+        let changed = self.progress().as_mut().map_or(Ok(()), change);
+        changed.map_err(|error| StoreError::from_redb(&progress_path(&self.path), redb::Error::Io(error)))
     }
 
     /// Removes the oldest entries from memory until at most `tail_bytes` remain, but only entries that redb has.
@@ -148,6 +177,8 @@ impl<C: RaftTypeConfig> Shared<C> {
 
     /// Takes the database out for closing; later callers of [`Self::db`] get `None`.
     pub(super) fn take_db(&self) -> Option<Database> {
+        // The next store of this log owns the file from now on.
+        *self.progress() = None;
         self.db.write().unwrap_or_else(PoisonError::into_inner).take()
     }
 
@@ -237,41 +268,4 @@ pub(super) fn catch_panic<T>(
             detail: format!("redb panicked: {}", text.as_deref().unwrap_or("no message")),
         })
     })
-}
-
-/// Reports whether a store works, and if not, why. Can outlive the store.
-pub struct LogMonitor<C: RaftTypeConfig> {
-    shared: Arc<Shared<C>>,
-}
-
-impl<C: RaftTypeConfig> LogMonitor<C> {
-    pub(super) const fn new(shared: Arc<Shared<C>>) -> Self {
-        Self { shared }
-    }
-
-    /// Writes in progress, to notice a disk that does not answer.
-    #[must_use]
-    pub fn activity(&self) -> LogActivity {
-        self.shared.activity.clone()
-    }
-
-    /// Error that has stopped the store, if any.
-    #[must_use]
-    pub fn failure(&self) -> Option<Arc<StoreError>> {
-        self.shared.failure()
-    }
-}
-
-impl<C: RaftTypeConfig> Clone for LogMonitor<C> {
-    fn clone(&self) -> Self {
-        Self::new(Arc::clone(&self.shared))
-    }
-}
-
-impl<C: RaftTypeConfig> fmt::Debug for LogMonitor<C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogMonitor")
-            .field("failure", &self.failure())
-            .finish_non_exhaustive()
-    }
 }

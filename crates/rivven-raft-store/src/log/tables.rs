@@ -1,11 +1,15 @@
 //! Tables of the redb file, and how the changes of a batch are applied to them.
 
-use std::ops::Bound;
+use std::{ops::Bound, path::Path};
 
 use redb::{Database, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 
 use super::batch_bytes::{Changes, StoredChange, StoredEntries};
-use crate::record::{Record, reseal};
+use crate::{
+    codec::CodecError,
+    error::StoreError,
+    record::{Record, reseal, unseal},
+};
 
 /// Entry records by index.
 pub(super) const LOG: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("log");
@@ -13,8 +17,21 @@ pub(super) const LOG: TableDefinition<'static, u64, &[u8]> = TableDefinition::ne
 /// Records of single values; the keys are those of [`Record`].
 pub(super) const META: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("meta");
 
-/// Reads a single value.
-pub(super) fn read_meta(db: &Database, record: Record) -> Result<Option<Vec<u8>>, redb::Error> {
+/// Reads a single value, verifies it and decodes its content.
+pub(super) fn read_record<T>(
+    db: &Database,
+    path: &Path,
+    record: Record,
+    decode: impl FnOnce(&[u8]) -> Result<T, CodecError>,
+) -> Result<Option<T>, StoreError> {
+    let bytes = read_meta(db, record).map_err(|error| StoreError::from_redb(path, error))?;
+    let decoded = bytes
+        .map(|bytes| Ok(decode(unseal(record, &bytes)?)?))
+        .transpose();
+    decoded.map_err(|error| StoreError::from_record(path, record, error))
+}
+
+fn read_meta(db: &Database, record: Record) -> Result<Option<Vec<u8>>, redb::Error> {
     let meta = match db.begin_read()?.open_table(META) {
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
         other => other?,
@@ -32,9 +49,13 @@ pub(super) fn put(txn: &WriteTransaction, record: Record, bytes: Option<&[u8]>) 
     Ok(())
 }
 
-/// Changes the version of the owner record. Releases that do not support the version refuse the whole log.
-pub(super) fn put_owner_version(txn: &WriteTransaction, version: u8) -> Result<(), redb::Error> {
+/// Sets the version of the owner record: 2 for an incomplete log, 1 for one with a journal, otherwise 0. Releases that do
+/// not support the version refuse the whole log, as they must: they would vote without some of its entries.
+pub(super) fn put_owner_version(txn: &WriteTransaction) -> Result<(), redb::Error> {
     let mut meta = txn.open_table(META)?;
+    let has_journal = meta.get(Record::Journal.key())?.is_some();
+    let is_incomplete = meta.get(Record::Incomplete.key())?.is_some();
+    let version = if is_incomplete { 2 } else { u8::from(has_journal) };
     let owner = meta
         .get(Record::Owner.key())?
         .and_then(|owner| reseal(Record::Owner, owner.value(), version));

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use openraft::RaftTypeConfig;
+use openraft::{RaftTypeConfig, vote::RaftVote};
 use tokio::time::Instant;
 
 use super::{
@@ -13,6 +13,7 @@ use super::{
     batch_bytes::BatchBytes,
     batch_store::BatchStore,
     options::LogOptions,
+    progress::ProgressFile,
     queue::{self, Change, Completion, Next, Op, Queued, Records},
     shared::{Shared, catch_panic},
 };
@@ -126,17 +127,24 @@ impl<C: RaftTypeConfig> Writer<C> {
         let mut batch = Batch::new(first, queue, self.limits, &shared);
         let begin = Instant::now();
         self.bytes.clear(self.limits.bytes);
+        let mut vote = None;
         while let Some(change) = batch.next() {
             self.bytes.push(&change);
-            if let Change::Append(records) = change {
-                batch.taken.spent.push(records);
+            match change {
+                Change::Append(records) => batch.taken.spent.push(records),
+                Change::Vote(record) => vote = Some(record),
+                Change::Truncate { .. } | Change::Purge { .. } | Change::Committed(_) => {}
             }
         }
         let mut taken = batch.taken;
         if let Some(committed) = taken.committed.take().or(self.committed.take()) {
             self.bytes.push(&Change::Committed(committed));
         }
-        match self.store.store(&mut self.bytes, taken.last_append()) {
+        let vote = vote.filter(|_| {
+            let before = shared.state().vote.clone();
+            last_vote(&taken).map(RaftVote::leader_id) != before.as_ref().map(RaftVote::leader_id)
+        });
+        match self.store.store(&mut self.bytes, taken.last_append(), vote) {
             Ok(()) => {
                 self.limits.expected = taken.appends;
                 let took = begin.elapsed();
@@ -174,32 +182,27 @@ impl<C: RaftTypeConfig> Writer<C> {
         }
     }
 
-    /// Writes a pending committed id in a batch of its own.
+    /// Writes a pending committed id in a batch of its own, and syncs the progress. For an idle or closing log.
     pub(super) fn flush_committed(&mut self) {
-        let Some(bytes) = self.committed.take() else {
-            return;
-        };
+        let committed = self.committed.take();
         if self.shared.failure().is_some() {
             return;
         }
-        self.bytes.clear(self.limits.bytes);
-        self.bytes.push(&Change::Committed(bytes));
-        if let Err(error) = self.store.store(&mut self.bytes, None) {
+        let stored = committed.map_or(Ok(()), |bytes| {
+            self.bytes.clear(self.limits.bytes);
+            self.bytes.push(&Change::Committed(bytes));
+            self.store.store(&mut self.bytes, None, None)
+        });
+        let _write = self.shared.activity.write();
+        if let Err(error) = stored.and_then(|()| self.shared.with_progress(ProgressFile::sync)) {
             self.shared.fail(error);
         }
     }
 
     fn acknowledge(&self, taken: Taken<C>) {
-        let votes = taken
-            .completions
-            .iter()
-            .filter_map(|completion| match completion {
-                Completion::Vote { vote, .. } => Some(vote),
-                Completion::Append { .. } | Completion::None => None,
-            });
         {
             let mut state = self.shared.state();
-            if let Some(vote) = votes.last() {
+            if let Some(vote) = last_vote(&taken) {
                 state.vote = Some(vote.clone());
             }
             Records::reuse(taken.spent, &mut state.spare);
@@ -217,6 +220,17 @@ impl<C: RaftTypeConfig> Writer<C> {
         // Last, because no caller waits for it.
         self.shared.evict(self.tail_bytes);
     }
+}
+
+fn last_vote<C: RaftTypeConfig>(taken: &Taken<C>) -> Option<&C::Vote> {
+    taken
+        .completions
+        .iter()
+        .rev()
+        .find_map(|completion| match completion {
+            Completion::Vote { vote, .. } => Some(vote),
+            Completion::Append { .. } | Completion::None => None,
+        })
 }
 
 fn fail_all<C: RaftTypeConfig>(completions: Vec<Completion<C>>, cause: &Arc<StoreError>) {

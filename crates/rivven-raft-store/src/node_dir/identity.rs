@@ -1,8 +1,8 @@
-//! `identity.json`: owner of a data directory.
+//! `identity.json`: owner of a data directory. `identity.copy` has the same content, and replaces it after a damage.
 
 use std::{
     io::{self, ErrorKind},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
@@ -12,6 +12,19 @@ use super::error::{IDENTITY_VERSION, NodeDirError};
 
 /// Upper limit for the size of `identity.json`; a normal file has about 250 bytes.
 const MAX_IDENTITY_BYTES: u64 = 64 * 1024;
+
+/// Number of starts that are skipped if only the copy is left: earlier releases count theirs without it, and a boot
+/// epoch must never be used twice.
+const SKIPPED_EPOCHS: u64 = 1024;
+
+/// Origin of an identity that was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    File,
+    /// The file, whose last writer was a release without the copy.
+    EarlierRelease,
+    Copy,
+}
 
 /// Content of `identity.json`.
 pub(super) struct Identity {
@@ -60,7 +73,27 @@ struct VersionOnly {
 }
 
 impl Identity {
-    pub(super) fn read(path: &Path) -> Result<Option<Self>, NodeDirError> {
+    /// Reads the file at `path`, or its copy if it is damaged or missing.
+    pub(super) fn read(path: &Path) -> Result<Option<(Self, Source)>, NodeDirError> {
+        let copy = Self::read_one(&copy_path(path)).ok().flatten();
+        match (Self::read_one(path), copy) {
+            // The copy is written first, so it is never behind a file of this release.
+            (Ok(Some(file)), Some(copy)) if copy.boot_epoch < file.boot_epoch => {
+                Ok(Some((file, Source::EarlierRelease)))
+            }
+            (Ok(Some(file)), _) => Ok(Some((file, Source::File))),
+            (Err(error @ NodeDirError::NotReadable { .. }), _) => Err(error),
+            // Also for an unknown version, which a flipped bit can cause: a newer release changes both files.
+            (_, Some(mut copy)) => {
+                tracing::warn!(path = %path.display(), "the identity is damaged or missing; its copy is used");
+                copy.boot_epoch = BootEpoch(copy.boot_epoch.0.saturating_add(SKIPPED_EPOCHS));
+                Ok(Some((copy, Source::Copy)))
+            }
+            (lost, None) => lost.map(|_| None),
+        }
+    }
+
+    fn read_one(path: &Path) -> Result<Option<Self>, NodeDirError> {
         match rivven_disk::read(path, MAX_IDENTITY_BYTES) {
             Ok(text) => Self::parse(&text, path).map(Some),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -108,6 +141,12 @@ impl Identity {
             crc32c: String::new(),
         };
         file.crc32c = file.checksum();
-        rivven_disk::replace(path, &serde_json::to_vec_pretty(&file)?, 0o600)
+        let text = serde_json::to_vec_pretty(&file)?;
+        rivven_disk::replace(&copy_path(path), &text, 0o600)?;
+        rivven_disk::replace(path, &text, 0o600)
     }
+}
+
+fn copy_path(path: &Path) -> PathBuf {
+    path.with_extension("copy")
 }

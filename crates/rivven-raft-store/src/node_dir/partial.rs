@@ -228,6 +228,7 @@ mod tests {
         assert_eq!((dir.node(), dir.instance(), dir.boot_epoch()), known);
         drop(dir);
         fs::remove_file(path.join("identity.json")).unwrap();
+        fs::remove_file(path.join("identity.copy")).unwrap();
         assert_eq!(code(NodeDir::open_existing(&path)), "data-dir-empty");
         fs::write(path.join("log.redb"), "").unwrap();
         assert_eq!(code(NodeDir::open_existing(&path)), "data-dir-identity-missing");

@@ -136,8 +136,47 @@ fn every_flipped_bit_of_the_identity_is_noticed() {
             }
         }
     }
-    fs::write(&path, &intact[..intact.len() / 2]).unwrap();
+    for name in ["identity.json", "identity.copy"] {
+        fs::write(parent.path().join(name), &intact[..intact.len() / 2]).unwrap();
+    }
     assert_eq!(refused(open(parent.path())).0, "data-dir-identity-damaged");
+}
+
+#[test]
+fn a_damaged_identity_is_restored_from_its_copy_and_no_boot_epoch_repeats() {
+    let parent = tempfile::tempdir().unwrap();
+    let first = open(parent.path()).unwrap();
+    let (instance, mut epoch) = (first.instance(), first.boot_epoch());
+    drop(first);
+    for content in [None, Some(""), Some("\0\0\0"), Some(r#"{"version": 1}"#)] {
+        for path in ["identity.json", "identity.copy"].map(|name| parent.path().join(name)) {
+            content
+                .map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text))
+                .unwrap();
+            assert_eq!(
+                NodeDir::open_existing(parent.path()).unwrap().instance(),
+                instance
+            );
+            let dir = NodeDir::open(parent.path(), OURS, 1, [3; 16]).unwrap();
+            assert_eq!(dir.instance(), instance);
+            assert!(std::mem::replace(&mut epoch, dir.boot_epoch()) < epoch);
+        }
+    }
+}
+
+#[test]
+fn the_progress_of_the_log_is_dropped_after_a_start_of_an_earlier_release() {
+    let parent = tempfile::tempdir().unwrap();
+    let [copy, progress] = ["identity.copy", "log.progress"].map(|name| parent.path().join(name));
+    drop(open(parent.path()).unwrap());
+    let first = fs::read(&copy).unwrap();
+    fs::write(&progress, "outdated").unwrap();
+    drop(open(parent.path()).unwrap());
+    assert!(progress.exists());
+    // An earlier release counts its start in `identity.json` alone.
+    fs::write(&copy, first).unwrap();
+    assert_eq!(open(parent.path()).unwrap().boot_epoch(), BootEpoch(3));
+    assert!(!progress.exists());
 }
 
 #[test]

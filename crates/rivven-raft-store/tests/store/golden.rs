@@ -55,6 +55,7 @@ async fn the_records_of_the_log() {
             "committed",
             "00 838a433d 0100000000000000 0100000000000000 0200000000000000",
         ),
+        ("ended", "00 ad906b66 0100000000000000"),
         (
             "owner",
             "00 29b2835f aaaaaaaaaaaa4aaaaaaaaaaaaaaaaaaa 0100000000000000 55555555555545559555555555555555",

@@ -35,6 +35,8 @@ mod reopen;
 #[cfg(test)]
 mod repair;
 #[cfg(test)]
+mod salvage;
+#[cfg(test)]
 mod simulated;
 #[cfg(test)]
 mod snapshots;

@@ -154,7 +154,6 @@ impl Settings {
                 cluster_name: self.cluster_name,
                 timing,
                 snapshots: self.snapshots,
-                durable,
                 lease_reads: self.lease_reads,
             };
             let (disk, snapshots) = match self.dir {

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use openraft::{Config, Raft, SnapshotPolicy, storage::RaftLogStorage};
-use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotGap, SnapshotStore};
+use openraft::{Config, Raft, RaftLogReader, SnapshotPolicy, storage::RaftLogStorage};
+use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotGap, SnapshotStore, StoreError};
 use rivven_transport::Transport;
 use rivven_types::NodeId;
 use tokio::sync::watch;
@@ -18,8 +18,10 @@ use crate::{
         elections::pace_elections,
         give_way::{Silence, give_way},
         log_disk::LogDisk,
+        log_upkeep::LogUpkeep,
         network::PeerFactory,
         node_log::{NodeLog, Store},
+        refill::Refill,
         snapshot_rate::SnapshotRate,
         snapshot_repair::SnapshotRepair,
         snapshot_schedule::maintain_snapshots,
@@ -56,7 +58,6 @@ pub(crate) struct CoreConfig {
     pub(crate) cluster_name: String,
     pub(crate) timing: Timing,
     pub(crate) snapshots: SnapshotRule,
-    pub(crate) durable: bool,
     pub(crate) lease_reads: bool,
 }
 
@@ -85,9 +86,8 @@ impl CoreConfig {
             enable_pre_vote: Some(true),
             // With lease reads, `pace_elections` enables elections once earlier leases have expired.
             enable_elect: !self.lease_reads,
-            // A node without a disk restarts empty and has to receive the log again. A node that has lost the log
-            // on its disk must not, because it has lost its vote too.
-            allow_log_reversion: Some(!self.durable),
+            // A node without a disk restarts empty, and a damaged log is refilled: both receive entries again.
+            allow_log_reversion: Some(true),
             backoff: BACKOFF.into(),
             ..Config::default()
         };
@@ -140,11 +140,39 @@ impl CoreFactory {
         )
     }
 
-    /// Opens the log and starts a core with it.
+    /// Opens the log and starts a core with it. A damaged log is salvaged first, if other voters can refill it.
     ///
     /// # Errors
     /// [`StartError::Storage`] with code `disk-full` can be retried once the disk has space.
     pub(crate) async fn start(&self) -> Result<Core, StartError> {
+        match self.start_once().await {
+            Err(error) if store_error(&error).is_some_and(StoreError::is_damage) => {
+                self.start_salvaged(error).await
+            }
+            started => started,
+        }
+    }
+
+    /// Salvages a log with this `damage` and starts a core with it. Returns the damage if no refill is possible.
+    pub(crate) async fn start_salvaged(&self, damage: StartError) -> Result<Core, StartError> {
+        let Disk::Dir { log, .. } = &self.disk else {
+            return Err(damage);
+        };
+        let log = log.clone();
+        let salvaged = self.scope.group().blocking(move || log.salvage()).await;
+        if !salvaged.map_err(ended)?.map_err(of_store)? {
+            return Err(damage);
+        }
+        let cause = store_error(&damage).map(StoreError::without_remedy);
+        tracing::error!(
+            node_id = self.node_id,
+            cause,
+            "the damaged log is set aside; the leader refills it"
+        );
+        self.start_once().await
+    }
+
+    async fn start_once(&self) -> Result<Core, StartError> {
         let scope = self.scope.child();
         let started = Box::pin(self.start_in(&scope)).await;
         if started.is_err() {
@@ -164,10 +192,7 @@ impl CoreFactory {
             Disk::Dir { log, snapshots } => {
                 let (disk, group) = (log.clone(), scope.group().clone());
                 let opened = self.scope.group().blocking(move || disk.open_log(&group)).await;
-                let mut log = opened.map_err(ended)?.map_err(|error| StartError::Storage {
-                    code: error.code(),
-                    cause: error.into(),
-                })?;
+                let mut log = opened.map_err(ended)?.map_err(of_store)?;
                 let at = self.restore_state(&mut log, snapshots).await?;
                 let monitor = log.monitor();
                 *self.write_metrics.log() = monitor.activity();
@@ -242,14 +267,19 @@ impl CoreFactory {
         if let Some(vote_lease) = &self.vote_lease {
             vote_lease.restart();
         }
-        let log = NodeLog::new(log, Arc::clone(&self.write_metrics));
-        let starting = Raft::new(self.node_id, Arc::clone(&self.config), peers, log, machine);
+        let mut log = NodeLog::new(log, Arc::clone(&self.write_metrics));
+        let vote = log.get_log_reader().await.read_vote().await.map_err(storage)?;
+        let is_incomplete = monitor.as_ref().is_some_and(LogMonitor::is_incomplete);
+        let refill = Refill::new(is_incomplete.then(|| vote.map_or(0, |vote| vote.leader_id.term)));
+        let mut config = Config::clone(&self.config);
+        config.enable_elect &= !is_incomplete;
+        let starting = Raft::new(self.node_id, Arc::new(config), peers, log, machine);
         let started = scope.run(starting).await;
         let raft = started.map_err(|fatal| not_started(monitor.as_ref(), &fatal))?;
         let giving_way = give_way(raft.metrics(), self.transport.clone(), self.timing, silence);
         drop(scope.group().spawn(giving_way));
         Ok(Core {
-            raft: CoreHandle::new(raft, self.scope.clone()),
+            raft: CoreHandle::new(raft, self.scope.clone(), refill),
             group: scope.group().clone(),
             log: monitor,
             fault,
@@ -277,6 +307,18 @@ impl CoreFactory {
             self.scope.clone(),
         );
         drop(core.group.spawn(elections));
+        if let Some(log) = core.log.clone() {
+            let upkeep = LogUpkeep {
+                node_id: self.node_id,
+                raft: raft.clone(),
+                log,
+                transport: self.transport.clone(),
+                peers: self.peers.clone(),
+                source: Arc::clone(source),
+                group: core.group.clone(),
+            };
+            drop(core.group.spawn(upkeep.run()));
+        }
         let ticks = propose_ticks(self.node_id, raft, Arc::clone(&self.shared), Arc::clone(source));
         drop(core.group.spawn(ticks));
     }
@@ -313,10 +355,23 @@ fn ended(error: tokio::task::JoinError) -> StartError {
 }
 
 fn storage(cause: io::Error) -> StartError {
+    let of_log = cause.get_ref().and_then(|inner| inner.downcast_ref());
     StartError::Storage {
-        code: "log-io",
+        code: of_log.map_or("log-io", StoreError::code),
         cause,
     }
+}
+
+pub(crate) fn of_store(error: StoreError) -> StartError {
+    storage(error.into())
+}
+
+/// Error of the log that has made a start fail.
+fn store_error(error: &StartError) -> Option<&StoreError> {
+    let StartError::Storage { cause, .. } = error else {
+        return None;
+    };
+    cause.get_ref()?.downcast_ref()
 }
 
 /// Error of a failed start. The error of the log is more precise than that of the core.
@@ -325,10 +380,7 @@ fn not_started(
     fatal: &openraft::errors::Fatal<TypeConfig>,
 ) -> StartError {
     match monitor.and_then(LogMonitor::failure) {
-        Some(failure) => StartError::Storage {
-            code: failure.code(),
-            cause: io::Error::other(failure),
-        },
+        Some(cause) => of_store(StoreError::Poisoned { cause }),
         None => StartError::Core {
             cause: fatal.to_string(),
         },

@@ -2,7 +2,9 @@
 
 use std::{io, sync::Arc};
 
-use rivven_raft_store::{LogOptions, NodeDir, RedbLogStore, SimulatedDisk, StoreError, WriterMode};
+use rivven_raft_store::{
+    LogOptions, NodeDir, RedbLogStore, SimulatedDisk, StoreError, WriterMode, is_refillable, salvage,
+};
 use rivven_transport::TaskGroup;
 
 use crate::{codec::LogCodec, types::TypeConfig};
@@ -17,7 +19,7 @@ pub(crate) struct LogDisk {
 
 impl LogDisk {
     /// Opens the log. The data directory refuses to create a second log, because a node that forgot its vote could
-    /// elect a second leader.
+    /// elect a second leader: see [`Self::salvage`].
     pub(crate) fn open_log(
         &self,
         group: &TaskGroup,
@@ -32,6 +34,23 @@ impl LogDisk {
         let (log, owner) = self.dir.open_simulated_log(disk, options)?;
         drop(group.spawn(owner));
         Ok(log)
+    }
+
+    /// Salvages the damaged log for a refill. Returns `false`, and changes nothing, if the node is the only voter or has
+    /// lost the copy of its vote too. Blocks.
+    pub(crate) fn salvage(&self) -> Result<bool, StoreError> {
+        let mut path = self.dir.log_path();
+        if let Some(disk) = &self.simulated {
+            path = disk.path().join(path.file_name().unwrap_or_default());
+        }
+        if self.simulated.as_ref().is_some_and(SimulatedDisk::is_off) || !is_refillable(&path) {
+            return Ok(false);
+        }
+        let options = LogOptions {
+            owner: Some(self.dir.owner()),
+            ..LogOptions::default()
+        };
+        salvage::<TypeConfig, LogCodec>(path, &options).map(|()| true)
     }
 
     /// Returns whether `bytes` can be written. Blocks.

@@ -1,5 +1,5 @@
-//! Supervisor of a node's core: restarts it after a full disk or a useless snapshot, and stops the node after any
-//! other failure.
+//! Supervisor of a node's core: restarts it after a full disk, a damaged log or a useless snapshot, and stops the node
+//! after any other failure.
 
 #[cfg(test)]
 mod tests;
@@ -15,7 +15,7 @@ use crate::{
     core::{
         Core, CoreSlot,
         adapter::Fault,
-        factory::{CoreFactory, Disk},
+        factory::{CoreFactory, Disk, of_store},
     },
     state::membership::SenderCheck,
     status::{Down, StatusSource},
@@ -30,6 +30,9 @@ pub(crate) const MIN_FREE_BYTES: u64 = 8 << 20;
 
 /// Number of received snapshots in a row that may fail to restore before the node stops.
 const MAX_NOT_RESTORED: u32 = 3;
+
+/// Number of damages of the log that a running node outlives. A disk that has more needs to be replaced.
+const MAX_DAMAGES: u32 = 3;
 
 /// Decision after the end of a core.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,7 +53,7 @@ pub(crate) async fn supervise(
     mut core: Core,
 ) {
     let node_id = factory.node_id;
-    let mut not_restored = 0;
+    let (mut not_restored, mut damages) = (0, 0);
     loop {
         factory.spawn_core_tasks(&core, &source);
         publish_leader(&core, &source, factory.shared.sender_check()).await;
@@ -64,7 +67,14 @@ pub(crate) async fn supervise(
             Some(Fault::NotRestored(_)) => not_restored + 1,
             Some(Fault::Full(_)) | None => 0,
         };
-        let next = decide(log.as_deref(), fault, not_restored, || core.final_error());
+        let damage = log
+            .clone()
+            .filter(|error| error.is_damage() && damages < MAX_DAMAGES);
+        damages += u32::from(damage.is_some());
+        let next = match &damage {
+            Some(damage) => Next::Restart(damage.to_string()),
+            None => decide(log.as_deref(), fault, not_restored, || core.final_error()),
+        };
         // Callers are told before the cleanup, which may take a while.
         slot.set(None);
         match &next {
@@ -89,14 +99,15 @@ pub(crate) async fn supervise(
         core.end().await;
         let started = match next {
             Next::Stop(_) => return,
-            Next::AwaitDiskSpace(_) => restart(&factory, true).await,
-            Next::Restart(_) => restart(&factory, false).await,
+            Next::AwaitDiskSpace(_) => restart(&factory, true, None).await,
+            Next::Restart(_) => restart(&factory, false, damage).await,
         };
         match started {
             Ok(new) => core = new,
             Err(error) => return stop(node_id, &source, error.to_string()),
         }
         slot.set(Some(core.raft.clone()));
+        source.set_refilling(core.raft.refill().is_active());
         source.resume(core.raft.metrics());
         tracing::info!(node_id, "the node takes part again");
     }
@@ -167,8 +178,12 @@ async fn publish_leader(core: &Core, source: &StatusSource, sender_check: &Sende
     }
 }
 
-/// Starts a new core, after waiting for free disk space if necessary.
-async fn restart(factory: &CoreFactory, mut wait: bool) -> Result<Core, StartError> {
+/// Starts a new core, after waiting for free disk space if necessary, and with a salvaged log after a `damage`.
+async fn restart(
+    factory: &CoreFactory,
+    mut wait: bool,
+    damage: Option<Arc<StoreError>>,
+) -> Result<Core, StartError> {
     loop {
         if wait {
             await_disk_space(factory)
@@ -178,7 +193,15 @@ async fn restart(factory: &CoreFactory, mut wait: bool) -> Result<Core, StartErr
                     cause,
                 })?;
         }
-        match factory.start().await {
+        let started = match damage.clone() {
+            Some(cause) => {
+                factory
+                    .start_salvaged(of_store(StoreError::Poisoned { cause }))
+                    .await
+            }
+            None => factory.start().await,
+        };
+        match started {
             Err(error) if error.code() == "disk-full" => wait = true,
             started => return started,
         }

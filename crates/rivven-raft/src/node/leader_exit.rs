@@ -139,8 +139,9 @@ fn last_index(node: &Inner) -> u64 {
     node.source.metrics().borrow_watched().last_log_index.unwrap_or(0)
 }
 
-/// Leader that this node follows as a voter.
+/// Leader that this node follows as a voter that takes part in elections.
 fn leader(node: &Inner) -> Option<ExitedLeader> {
+    node.raft().ok().filter(|raft| !raft.refill().is_active())?;
     let metrics = node.source.metrics();
     let metrics = metrics.borrow_watched();
     let voter = metrics

@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use rivven_raft_store::{EntryCodec as _, NodeDir, SnapshotStore, verify_each};
+use rivven_raft_store::{
+    EntryCodec as _, LogCondition, LogReport, NodeDir, SnapshotStore, is_refillable, verify_each,
+    verify_salvage,
+};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{BackupReport, LogPosition, OfflineError, verify_backup};
@@ -49,7 +52,11 @@ pub fn verify_log(path: &Path, mut each: impl FnMut(LogPosition, u128)) -> Resul
         }
     })?;
     debug_assert!(unwritten.is_none(), "{unwritten:?}");
-    Ok(LogCheck {
+    Ok(summary(&report))
+}
+
+fn summary(report: &LogReport<TypeConfig>) -> LogCheck {
+    LogCheck {
         bytes: report.file_bytes,
         term: report.vote.as_ref().map_or(0, |vote| vote.leader_id().term),
         purged: report.purged.as_ref().map(LogPosition::of),
@@ -57,7 +64,24 @@ pub fn verify_log(path: &Path, mut each: impl FnMut(LogPosition, u128)) -> Resul
         last: report.last.as_ref().map(LogPosition::of),
         committed: report.committed.as_ref().map(LogPosition::of),
         entries: report.entries,
-    })
+    }
+}
+
+/// Verifies the log of `dir` and passes its entries to `each`; of a damaged log that no leader can refill, the readable
+/// ones.
+pub(super) fn read_log(
+    dir: &NodeDir,
+    each: impl FnMut(&LogEntry),
+) -> Result<(LogReport<TypeConfig>, LogCondition), OfflineError> {
+    match verify_salvage::<TypeConfig, LogCodec>(dir.log_path(), each)? {
+        (_, LogCondition::Damaged(damage)) if is_refillable(dir.log_path()) => {
+            Err(OfflineError::LogRefillable {
+                code: damage.code(),
+                cause: damage.without_remedy(),
+            })
+        }
+        read => Ok(read),
+    }
 }
 
 /// Content of an intact data directory, from which a node can be started.
@@ -68,6 +92,8 @@ pub struct DirCheck {
     pub log: LogCheck,
     /// Newest intact snapshot, if there is one. It has the format of a backup.
     pub snapshot: Option<BackupReport>,
+    /// True if the log was damaged earlier, and the leader has not refilled it yet.
+    pub is_refilling: bool,
 }
 
 /// Verifies all data that the node in `dir` needs to start: the log, the newest snapshot, and that no entry is
@@ -76,7 +102,10 @@ pub struct DirCheck {
 /// # Errors
 /// [`OfflineError`] describes the damage; [`OfflineError::NoState`] means missing entries.
 pub fn check_dir(dir: &NodeDir) -> Result<DirCheck, OfflineError> {
-    let log = verify_log(&dir.log_path(), |_, _| ())?;
+    let (log, is_refilling) = match read_log(dir, |_| ())? {
+        (_, LogCondition::Damaged(damage)) => return Err(damage.into()),
+        (log, condition) => (summary(&log), !matches!(condition, LogCondition::Whole)),
+    };
     let newest = SnapshotStore::<TypeConfig, LogCodec>::newest(dir.snapshots_path(), dir.cluster())?;
     let snapshot = newest.map(|newest| verify_backup(&newest.path())).transpose()?;
     let reached = snapshot.as_ref().map(|snapshot| snapshot.last.index);
@@ -85,6 +114,10 @@ pub fn check_dir(dir: &NodeDir) -> Result<DirCheck, OfflineError> {
             path: dir.path().to_path_buf(),
             purged: purged.index,
         }),
-        None => Ok(DirCheck { log, snapshot }),
+        None => Ok(DirCheck {
+            log,
+            snapshot,
+            is_refilling,
+        }),
     }
 }

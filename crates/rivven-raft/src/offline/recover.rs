@@ -2,11 +2,15 @@
 
 use openraft::{EntryPayload, entry::RaftEntry, storage::RaftLogStorage};
 use rivven_raft_store::{
-    LogOptions, LogReport, NodeDir, RedbLogStore, SnapshotError, SnapshotStore, WriterMode, verify_each,
+    LogCondition, LogOptions, LogReport, NodeDir, RedbLogStore, SnapshotError, SnapshotStore, WriterMode,
+    salvage,
 };
 use rivven_types::{ClusterId, InstanceId, NodeId};
 
-use super::{LogPosition, MemberEntry, OfflineError, SoleMember, append_refounding, report::members, voters};
+use super::{
+    LogPosition, MemberEntry, OfflineError, SoleMember, append_refounding, log::read_log, report::members,
+    voters,
+};
 use crate::{
     Refounding, RefoundingCause,
     codec::LogCodec,
@@ -32,6 +36,8 @@ pub struct RecoveryPlan {
     pub term: u64,
     /// Members of the group according to the node's log.
     pub members: Vec<MemberEntry>,
+    /// True if the log is or was damaged, so that it may lack entries that this node has acknowledged itself.
+    pub is_incomplete: bool,
 }
 
 impl RecoveryPlan {
@@ -59,6 +65,7 @@ impl RecoveryPlan {
 /// Data that the plan is based on.
 struct Survey {
     log: LogReport<TypeConfig>,
+    condition: LogCondition,
     /// Newest membership in the log, or in the snapshot if the log has none.
     membership: StoredMembership,
     /// Last entry in the newest snapshot.
@@ -74,7 +81,8 @@ pub fn plan_recovery(dir: &NodeDir) -> Result<RecoveryPlan, OfflineError> {
 }
 
 /// Makes the node in `dir` the only member of its group, with its log as the valid history. Only for a majority of
-/// the voters that is lost **permanently**: entries that were committed without this node are lost.
+/// the voters that is lost **permanently**: entries that were committed without this node are lost. Also for the only voter
+/// of a group whose log is damaged: it continues with the readable entries.
 ///
 /// The complete log is kept, including entries that may not be committed. After its start the node leads alone. The
 /// data directories of all other members are excluded; these nodes can join again, under any id, with an empty one.
@@ -106,8 +114,12 @@ pub async fn recover(dir: &NodeDir, at_ms: u64) -> Result<Refounding, OfflineErr
     };
     let options = LogOptions {
         writer: WriterMode::Inline,
+        owner: Some(dir.owner()),
         ..LogOptions::default()
     };
+    if matches!(survey.condition, LogCondition::Damaged(_)) {
+        salvage::<TypeConfig, LogCodec>(dir.log_path(), &options)?;
+    }
     let mut log: RedbLogStore<TypeConfig, LogCodec> = dir.open_log(options)?;
     let last = crate::types::log_id(plan.last.term, plan.last.index);
     let appended = async {
@@ -122,6 +134,10 @@ pub async fn recover(dir: &NodeDir, at_ms: u64) -> Result<Refounding, OfflineErr
         path: dir.log_path(),
         source,
     })?;
+    if plan.is_incomplete {
+        log.monitor().mark_complete()?;
+    }
+    log.monitor().set_replicated(false)?;
     tracing::warn!(
         cluster = %record.cluster,
         node_id = record.node,
@@ -139,7 +155,7 @@ fn survey(dir: &NodeDir) -> Result<Survey, OfflineError> {
     let newest = SnapshotStore::<TypeConfig, LogCodec>::newest(dir.snapshots_path(), dir.cluster())?;
     let meta = newest.map(|snapshot| snapshot.meta().clone()).unwrap_or_default();
     let mut membership = meta.last_membership;
-    let log = verify_each::<TypeConfig, LogCodec>(dir.log_path(), |entry: &LogEntry| {
+    let (log, condition) = read_log(dir, |entry: &LogEntry| {
         // A received snapshot may have a newer membership than the log.
         if let EntryPayload::Membership(newer) = &entry.payload
             && membership.log_id().as_ref() < Some(&entry.log_id())
@@ -149,6 +165,7 @@ fn survey(dir: &NodeDir) -> Result<Survey, OfflineError> {
     })?;
     Ok(Survey {
         log,
+        condition,
         membership,
         snapshot: meta.last_log_id,
     })
@@ -158,6 +175,7 @@ fn survey(dir: &NodeDir) -> Result<Survey, OfflineError> {
 fn decide(dir: &NodeDir, survey: &Survey) -> Result<RecoveryPlan, OfflineError> {
     let Survey {
         log,
+        condition,
         membership,
         snapshot,
     } = survey;
@@ -172,11 +190,16 @@ fn decide(dir: &NodeDir, survey: &Survey) -> Result<RecoveryPlan, OfflineError> 
         });
     }
     let last = log.last.max(log.purged).max(*snapshot);
+    let is_incomplete = !matches!(condition, LogCondition::Whole);
+    if is_incomplete && last.is_none() {
+        let path = dir.path().to_path_buf();
+        return Err(OfflineError::NothingReadable { path });
+    }
     let members = members(membership);
     let (Some(last), true) = (last, members.iter().any(|member| member.node == node)) else {
         return Err(OfflineError::NoMember { node });
     };
-    if voters(membership).into_iter().eq([node]) {
+    if !is_incomplete && voters(membership).into_iter().eq([node]) {
         return Err(OfflineError::NotNeeded { node });
     }
     let committed = log.committed.max(*snapshot);
@@ -192,5 +215,6 @@ fn decide(dir: &NodeDir, survey: &Survey) -> Result<RecoveryPlan, OfflineError> 
             .map_or(0, |vote| vote.leader_id().term)
             .max(term_of(&last)),
         members,
+        is_incomplete,
     })
 }

@@ -43,7 +43,7 @@ pub(crate) async fn call<M: Method>(
 async fn vote_requests_in_the_name_of_another_node_are_refused() {
     let (_node, peer) = node_and_peer().await;
     let request = |node| {
-        let request = openraft::raft::VoteRequest::new(vote(5, node, false), None);
+        let request = VoteRequest::new(vote(5, node, false), None);
         WireVoteRequest::from(request)
     };
     for claimed in [1, 3] {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::{Leadership, RaftStatus, Role, quorum::LastQuorum};
 use crate::{
     ProposeError, ReadError,
+    core::refill::REFILLING,
     state::{
         membership::{Exclusion, MemberRefusal},
         snapshot_state::SnapshotState,
@@ -89,6 +90,7 @@ pub(crate) type Metrics = TokioWatchReceiver<RaftMetrics>;
 pub(super) struct Life {
     down: Option<Down>,
     divergence: Option<String>,
+    is_refilling: bool,
 }
 
 /// Leader that this node follows, and the start of that leadership.
@@ -281,6 +283,12 @@ impl StatusSource {
         });
     }
 
+    /// Records whether the log is being refilled.
+    pub(crate) fn set_refilling(&self, now: bool) {
+        self.life
+            .send_if_modified(|life| std::mem::replace(&mut life.is_refilling, now) != now);
+    }
+
     /// Switches to the metrics of a new core.
     pub(crate) fn resume(&self, metrics: Metrics) {
         *self.metrics.write().unwrap_or_else(PoisonError::into_inner) = metrics;
@@ -381,6 +389,7 @@ impl StatusSource {
             _ if !runs => Role::Suspended,
             state => role(state, lost_quorum),
         };
+        let is_refilling = self.life.borrow().is_refilling;
         RaftStatus {
             node_id: metrics.id,
             role,
@@ -400,6 +409,7 @@ impl StatusSource {
             suspended,
             snapshot_failure: self.snapshots.borrow().failure(),
             divergence: self.life.borrow().divergence.clone(),
+            refilling: is_refilling.then(|| REFILLING.to_owned()),
             stopped,
         }
     }

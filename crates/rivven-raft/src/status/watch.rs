@@ -221,6 +221,8 @@ pub enum StatusChange {
     Removed(bool),
     /// See [`RaftStatus::stopped`].
     Stopped(Option<String>),
+    /// See [`RaftStatus::refilling`].
+    Refilling(Option<String>),
 }
 
 impl RaftStatus {
@@ -244,6 +246,7 @@ impl RaftStatus {
             suspended,
             snapshot_failure,
             divergence,
+            refilling,
             removed,
             stopped,
         } = self.clone();
@@ -264,6 +267,7 @@ impl RaftStatus {
             (snapshot_failure != before.snapshot_failure)
                 .then_some(StatusChange::SnapshotFailure(snapshot_failure)),
             (divergence != before.divergence).then_some(StatusChange::Divergence(divergence)),
+            (refilling != before.refilling).then_some(StatusChange::Refilling(refilling)),
             (removed != before.removed).then_some(StatusChange::Removed(removed)),
             (stopped != before.stopped).then_some(StatusChange::Stopped(stopped)),
         ];
@@ -289,6 +293,7 @@ impl RaftStatus {
             StatusChange::Suspended(cause) => self.suspended = cause,
             StatusChange::SnapshotFailure(cause) => self.snapshot_failure = cause,
             StatusChange::Divergence(cause) => self.divergence = cause,
+            StatusChange::Refilling(cause) => self.refilling = cause,
             StatusChange::Removed(removed) => self.removed = removed,
             StatusChange::Stopped(cause) => self.stopped = cause,
         }
@@ -306,7 +311,7 @@ mod tests {
             role in prop_oneof![Just(Role::Leader), Just(Role::Follower), Just(Role::Stopped)],
             numbers in any::<[Option<bool>; 5]>(),
             flags in any::<[bool; 2]>(),
-            texts in any::<[Option<bool>; 5]>(),
+            texts in any::<[Option<bool>; 6]>(),
             members in any::<[bool; 2]>(),
         ) -> RaftStatus {
             let number = |at: usize| numbers[at].map(u64::from);
@@ -328,6 +333,7 @@ mod tests {
                 suspended: text(0),
                 snapshot_failure: text(1),
                 divergence: text(2),
+                refilling: text(5),
                 removed: flags[1],
                 stopped: text(3),
             }

@@ -1,5 +1,6 @@
 //! Nodes with a data directory: restart, snapshots, catch-up and damage.
 
+mod damaged;
 mod interrupted;
 mod snapshot_faults;
 mod throttled;

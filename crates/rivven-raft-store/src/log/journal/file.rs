@@ -99,17 +99,24 @@ impl JournalFile {
         Ok(file)
     }
 
-    /// Opens the file for reading its frames. `None` if it is not the journal with this id.
-    pub(crate) fn open(path: &Path, id: u64) -> io::Result<Option<Self>> {
+    /// Opens the file for reading its frames. `None` if it does not start like a journal.
+    pub(crate) fn open(path: &Path) -> io::Result<Option<Self>> {
         let file = File::open(path)?;
-        let (mut head, mut expected) = ([0; 16], MAGIC.to_vec());
-        put_u64(&mut expected, id);
+        let mut head = [0; 16];
         let allocated = AtomicU64::new(file.size()? / BLOCK);
         match file.read_exact_at(&mut head, 0) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
             other => other?,
         }
-        Ok((head.as_slice() == expected).then_some(Self { file, id, allocated }))
+        let id = head
+            .strip_prefix(&MAGIC)
+            .and_then(|id| FieldReader::new(id).u64().ok());
+        Ok(id.map(|id| Self { file, id, allocated }))
+    }
+
+    /// Length of the file in blocks.
+    pub(crate) fn blocks(&self) -> u64 {
+        self.allocated.load(Ordering::Relaxed)
     }
 
     /// Id that the log records, to recognise its journal.

@@ -75,7 +75,7 @@ fn every_frame_that_is_not_in_redb_is_found_after_a_power_cut() {
             wrapped += u64::from(journal.next.block < journal.oldest.block);
         }
         disk.cut_power();
-        let file = JournalFile::open(&path, journal.file.id()).unwrap().unwrap();
+        let file = JournalFile::open(&path).unwrap().unwrap();
         let (found, end) = read_from(&file, recorded);
         assert!(
             expected == found,
@@ -99,17 +99,14 @@ fn an_interrupted_frame_is_no_damage_but_a_damaged_one_before_another_is() {
     let damage = |block: u64| {
         let file = rivven_disk::File::change(&path).unwrap();
         file.write_all_at(b"damaged", block * BLOCK + 100).unwrap();
-        let file = JournalFile::open(&path, journal.file.id()).unwrap().unwrap();
+        let file = JournalFile::open(&path).unwrap().unwrap();
         let (found, end) = read_from(&file, Position::FIRST);
         (found.len(), file.has_later(end.sequence).unwrap())
     };
     // Each frame has three blocks.
     assert_eq!(damage(1 + 3 + 3 + 2), (2, false));
     assert_eq!(damage(1 + 1), (0, true));
-    assert!(
-        JournalFile::open(&path, 5).unwrap().is_none(),
-        "another log has another journal"
-    );
+    assert_eq!(JournalFile::open(&path).unwrap().unwrap().id(), journal.file.id());
 }
 
 /// A value of a user can contain the bytes of a frame, also at the start of a block, but not those of this journal.
