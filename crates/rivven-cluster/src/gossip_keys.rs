@@ -8,7 +8,8 @@ use rivven_transport::{
     CallCtx, CallError, PeerStatus, Rejection, Router, TaskGroup,
     datagram::{GossipKey, GossipKeyError},
     gossip_keys::{
-        CallerMembership, KeyDemand, KeyRingStore, KeyRotation, KeyStep, RotationInput, RotationPolicy,
+        CallerMembership, KeyDemand, KeyFileError, KeyRingStore, KeyRotation, KeyStep, RotationInput,
+        RotationPolicy,
     },
     identity::GOSSIP_KEY_FILE,
     methods,
@@ -20,7 +21,8 @@ use tokio::{
 };
 
 use crate::{
-    ProblemKind, RotateError, StartError, clock, context::Context, local_raft::LocalRaft, problems::Problems,
+    ProblemKind, RotateError, StartError, clock, context::Context, local_raft::LocalRaft,
+    node::discard_damaged, problems::Problems,
 };
 
 /// Code of the problem that a live member does not acknowledge the keys.
@@ -71,8 +73,17 @@ impl GossipKeys {
         tasks: &TaskGroup,
     ) -> Result<Arc<Self>, StartError> {
         let path = data_dir.join(FILE);
+        let open = || KeyRingStore::open(Some(path.clone()), first.clone(), tasks.clone());
+        let keyring = match open() {
+            // A peer has the keys.
+            Err(KeyFileError::Malformed { .. }) => {
+                discard_damaged(&path)?;
+                open()?
+            }
+            opened => opened?,
+        };
         Ok(Arc::new(Self {
-            keyring: KeyRingStore::open(Some(path), first, tasks.clone())?,
+            keyring,
             requests: watch::Sender::new(0),
         }))
     }

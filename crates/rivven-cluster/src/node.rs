@@ -11,8 +11,8 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_raft::NodeDir;
 use rivven_swim::{SwimBuilder, SwimConfig, SwimNode};
 use rivven_transport::{
-    LocalIdentity, QuicKeys, QuicTransport, Router, TaskGroup, Transport, gossip_keys::KeyRingStore,
-    identity::IdentityWatch, random_bytes,
+    LocalIdentity, QuicKeys, QuicKeysError, QuicTransport, Router, TaskGroup, Transport,
+    gossip_keys::KeyRingStore, identity::IdentityWatch, random_bytes,
 };
 use tokio::{sync::watch, time::timeout};
 
@@ -288,6 +288,12 @@ async fn take_part(monitor: Arc<Monitor>, keys: Arc<GossipKeys>, plane: DataPlan
     );
 }
 
+/// Removes a damaged file that the node can do without.
+pub(crate) fn discard_damaged(path: &Path) -> Result<(), StartError> {
+    tracing::warn!(path = %path.display(), "the file is damaged, and is replaced");
+    rivven_disk::remove(path).map_err(|cause| StartError::file(path, cause))
+}
+
 /// Opens the QUIC endpoint and starts gossip.
 async fn connect(
     config: &CheckedConfig,
@@ -296,7 +302,14 @@ async fn connect(
     keyring: &KeyRingStore,
     data_dir: &Path,
 ) -> Result<(Transport, SwimNode), StartError> {
-    let keys = QuicKeys::load_or_create(&data_dir.join("quic.key"))?;
+    let path = data_dir.join("quic.key");
+    let keys = match QuicKeys::load_or_create(&path) {
+        Err(QuicKeysError::Malformed { .. }) => {
+            discard_damaged(&path)?;
+            QuicKeys::load_or_create(&path)?
+        }
+        loaded => loaded?,
+    };
     let transport = QuicTransport::builder(identity.clone(), local.clone())
         .keys(keys)
         .bind(config.bind_address)

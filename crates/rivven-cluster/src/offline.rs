@@ -299,8 +299,8 @@ pub(crate) fn finish_recovery(dir: &NodeDir) -> Result<(), StartError> {
     }
     let settled = match rivven_raft::plan_recovery(dir) {
         // This node is the only voter in the log, so the log was changed.
-        Err(rivven_raft::OfflineError::NotNeeded { .. }) => rivven_disk::rename(&next, &path),
-        Ok(_) => rivven_disk::remove(&next),
+        Err(rivven_raft::OfflineError::NotNeeded { .. }) => file::rename(&next, &path),
+        Ok(_) => file::remove(&next),
         Err(error) => Err(io::Error::other(error)),
     };
     settled.map_err(failed)

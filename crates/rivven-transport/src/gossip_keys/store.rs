@@ -5,10 +5,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use zeroize::Zeroizing;
+
 use crate::{
+    Sha256,
     datagram::KeyRing,
     secret_file::{self, ReadError},
 };
+
+/// Extension of the file with the SHA-256 of the ring's file, whose own format earlier releases must be able to read.
+const CHECKSUM_EXTENSION: &str = "sha256";
 
 /// Error of the key ring file. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -64,8 +70,8 @@ pub(super) fn read(path: &Path) -> Result<Option<KeyRing>, KeyFileError> {
     let path_buf = || path.to_path_buf();
     match secret_file::read_own_secret(path) {
         Ok(text) => match KeyRing::from_text(&text) {
-            Ok(ring) => write(path, &ring).map(|()| Some(ring)),
-            Err(_) => Err(KeyFileError::Malformed { path: path_buf() }),
+            Ok(ring) if matches_checksum(path, &text) => write(path, &ring).map(|()| Some(ring)),
+            Ok(_) | Err(_) => Err(KeyFileError::Malformed { path: path_buf() }),
         },
         Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(ReadError::Io(source)) => Err(KeyFileError::Io {
@@ -77,9 +83,30 @@ pub(super) fn read(path: &Path) -> Result<Option<KeyRing>, KeyFileError> {
     }
 }
 
-/// Replaces the file atomically and durably.
+/// Returns `false` if the checksum beside the file is that of another text: a flipped bit can turn a key into another one.
+fn matches_checksum(path: &Path, text: &str) -> bool {
+    let stored = secret_file::read_text(&path.with_extension(CHECKSUM_EXTENSION));
+    stored.ok().is_none_or(|stored| stored == checksum(text))
+}
+
+fn checksum(text: &str) -> Zeroizing<String> {
+    let mut digest = Sha256::default();
+    digest.update(text.as_bytes());
+    secret_file::to_hex(&digest.finish())
+}
+
+/// Replaces the file atomically and durably. It has no checksum meanwhile.
 pub(super) fn write(path: &Path, ring: &KeyRing) -> Result<(), KeyFileError> {
-    secret_file::replace_secret(path, &ring.to_text()).map_err(|source| {
+    let (text, sum) = (ring.to_text(), path.with_extension(CHECKSUM_EXTENSION));
+    let write = || {
+        rivven_disk::remove(&sum)?;
+        path.parent()
+            .filter(|dir| rivven_disk::is_dir(dir))
+            .map_or(Ok(()), rivven_disk::renew_names)?;
+        secret_file::replace_secret(path, &text)?;
+        secret_file::replace_secret(&sum, &checksum(&text))
+    };
+    write().map_err(|source| {
         let path = path.to_path_buf();
         if rivven_disk::is_full(&source) {
             return KeyFileError::Full { path, source };

@@ -51,6 +51,22 @@ async fn an_acceptance_survives_a_restart_and_belongs_to_its_directory() {
     assert_eq!(open(other_node).unwrap_err().code(), "foreign-founding");
 
     let text = std::fs::read_to_string(&path).unwrap();
+    let copy = path.with_extension("copy");
+    for bit in (0..text.len() * 8).step_by(5) {
+        let mut damaged = text.clone().into_bytes();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        std::fs::write(&path, damaged).unwrap();
+        assert_eq!(
+            file::read(&path, &local()).unwrap(),
+            Some(founding(7, THREE)),
+            "bit {bit}"
+        );
+    }
+    std::fs::remove_file(&path).unwrap();
+    drop(open(local()).unwrap());
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
+
+    std::fs::write(&copy, "damaged too").unwrap();
     for damaged in [
         &text[..text.len() / 2],
         "{}",
