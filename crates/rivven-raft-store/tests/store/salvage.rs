@@ -49,8 +49,11 @@ impl Log {
     }
 
     fn salvage(&self) -> Store {
-        let error = Store::open(&self.path, self.options.clone()).unwrap_err();
-        assert!(error.is_damage(), "{error}");
+        // Only a data directory knows that a missing log must not be created.
+        if rivven_disk::exists(&self.path).unwrap() {
+            let error = Store::open(&self.path, self.options.clone()).unwrap_err();
+            assert!(error.is_damage(), "{error}");
+        }
         salvage::<Types, Codec>(&self.path, &self.options).unwrap();
         self.open()
     }

@@ -3,6 +3,7 @@
 use std::{
     io,
     sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -28,6 +29,9 @@ use crate::{
 
 /// Maximum number of entries applied under one lock. Between batches readers get access and responses are sent.
 const APPLY_BATCH: usize = 256;
+
+/// Shortest interval at which a snapshot is verified while followers need it.
+pub(crate) const VERIFICATION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reason why the adapter ended the core. The core itself keeps only a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +78,8 @@ pub(crate) struct StateMachineAdapter {
     /// further while a restarted core replays the log.
     pub(crate) at: AppliedPosition,
     pub(crate) fault: FaultCell,
+    /// Time from which on the newest snapshot is verified again before it is sent.
+    pub(crate) next_verification: Instant,
 }
 
 impl StateMachineAdapter {
@@ -86,6 +92,32 @@ impl StateMachineAdapter {
             .blocking(work)
             .await
             .map_err(io::Error::other)?
+    }
+
+    /// Writes another snapshot if the newest one was damaged on the disk. A follower would otherwise refuse it again and
+    /// again.
+    async fn replace_damaged_snapshot(&mut self) -> io::Result<()> {
+        let (snapshots, begin) = (self.snapshots.clone(), Instant::now());
+        let damaged = self.blocking(move || Ok(snapshots.damaged_latest())).await?;
+        // A large snapshot takes at most a twentieth of the time.
+        self.next_verification = Instant::now() + VERIFICATION_INTERVAL.max(begin.elapsed() * 20);
+        let Some((data, cause)) = damaged else {
+            return Ok(());
+        };
+        let Some(mut task) = self.try_create_snapshot_builder(false).await else {
+            return Ok(());
+        };
+        tracing::error!(cause, "the newest snapshot is damaged; another one replaces it");
+        task.build_snapshot().await?;
+        let snapshots = self.snapshots.clone();
+        let set_aside = move || {
+            // Errors are ignored: the file may be gone, and the next start looks again.
+            if snapshots.damaged_latest().is_none() {
+                drop(snapshots.set_aside(&data, &cause));
+            }
+            Ok(())
+        };
+        self.blocking(set_aside).await
     }
 
     async fn builder(&self) -> SnapshotTask {
@@ -172,6 +204,9 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<SnapshotData>>, io::Error> {
+        if Instant::now() >= self.next_verification {
+            self.replace_damaged_snapshot().await?;
+        }
         let snapshots = self.snapshots.clone();
         let latest = self.blocking(move || Ok(snapshots.latest())).await?;
         Ok(latest.map(|(meta, snapshot)| Snapshot { meta, snapshot }))

@@ -6,7 +6,7 @@ use openraft::{Config, Raft, RaftLogReader, SnapshotPolicy, storage::RaftLogStor
 use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotGap, SnapshotStore, StoreError};
 use rivven_transport::Transport;
 use rivven_types::NodeId;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
     StartError,
@@ -14,7 +14,9 @@ use crate::{
     config::Timing,
     core::{
         Core, CoreHandle, END_GRACE,
-        adapter::{AppliedPosition, FaultCell, StateMachineAdapter, decode_or_set_aside},
+        adapter::{
+            AppliedPosition, FaultCell, StateMachineAdapter, VERIFICATION_INTERVAL, decode_or_set_aside,
+        },
         elections::pace_elections,
         give_way::{Silence, give_way},
         log_disk::LogDisk,
@@ -254,6 +256,7 @@ impl CoreFactory {
             scope: scope.clone(),
             at,
             fault: Arc::clone(&fault),
+            next_verification: Instant::now() + VERIFICATION_INTERVAL,
         };
         let silence = Arc::<Silence>::default();
         let peers = PeerFactory {

@@ -94,6 +94,14 @@ impl Snapshots {
         self.kept().into_iter().next()
     }
 
+    /// Reads the file of the newest snapshot again. Returns the snapshot and the reason if it is no longer intact.
+    pub(crate) fn damaged_latest(&self) -> Option<(SnapshotData, String)> {
+        let Self::Files(store) = self else { return None };
+        let file = store.latest()?;
+        let error = SnapshotFile::<TypeConfig>::open::<LogCodec>(&file.path()).err()?;
+        Some((SnapshotData::File(file), error.to_string()))
+    }
+
     /// All stored snapshots, newest first.
     pub(crate) fn kept(&self) -> Vec<(SnapshotMeta, SnapshotData)> {
         match self {

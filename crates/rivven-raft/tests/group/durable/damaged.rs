@@ -276,7 +276,22 @@ async fn a_log_that_is_damaged_while_its_node_runs_is_refilled() {
     group.write(1).await;
 }
 
-/// Damages that cannot be detected: the progress file is lost too.
+#[tokio::test(start_paused = true)]
+async fn a_leader_replaces_a_damaged_snapshot_that_a_follower_needs() {
+    let mut group = Group::new(8, 3, 10).await;
+    let [leader, _, outdated] = group.roles().await;
+    group.stop(outdated).await;
+    group.write(40).await;
+    sleep(ELECTION).await;
+    let snapshots = group.dir(leader).join("snapshots");
+    let newest = rivven_disk::names(&snapshots).unwrap().into_iter().max().unwrap();
+    change(&snapshots.join(newest), |bytes| bytes[100] ^= 1);
+    group.start(outdated).await;
+    sleep(WAIT).await;
+    group.assert_whole().await;
+}
+
+/// Causes a loss that cannot be detected: the progress file is lost too.
 fn lose_entries_unnoticed(group: &Group, id: NodeId) {
     change(&group.dir(id).join("log.journal"), |bytes| bytes[PAGE..].fill(0));
     rivven_disk::remove(&group.dir(id).join("log.progress")).unwrap();
@@ -403,8 +418,8 @@ async fn no_damage_of_one_file_loses_an_acknowledged_write() {
     let first = std::env::var("RIVVEN_TEST_SEED").map_or(0, |seed| seed.parse().unwrap());
     let (count, mut refills) = (rounds(24, 10_000), 0);
     for seed in first..first + count {
-        let run = tokio::spawn(damage_one(seed)).await;
-        refills += u64::from(run.unwrap_or_else(|_| panic!("replay with RIVVEN_TEST_SEED={seed}")));
+        println!("RIVVEN_TEST_SEED={seed}");
+        refills += u64::from(Box::pin(damage_one(seed)).await);
     }
     assert!(
         refills >= count / 4,
