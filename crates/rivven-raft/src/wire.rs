@@ -56,6 +56,8 @@ methods! {
     pub(crate) LeaseHeartbeat = 0x0150, "raft.lease-heartbeat", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireAppend => (WireAppendResponse, u32);
     /// TimeoutNow (Raft dissertation, section 3.10).
     pub(crate) TransferLeader = 0x0107, "raft.transfer-leader", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireTransfer => WireTransferResponse;
+    /// Time since a quorum confirmed the asked node as the leader, in milliseconds; `None` if it does not lead.
+    pub(crate) QuorumAge = 0x0109, "raft.quorum-age", Control, 16 => 16, () => Option<u64>;
     /// Index that a linearizable read must wait for (Raft dissertation, section 6.4).
     pub(crate) ReadIndex = 0x0111, "raft.read-index", Client, MAX_SMALL_BYTES => MAX_SMALL_BYTES, Freshness => WireReadIndexResponse;
     /// Empty request that establishes the connection.

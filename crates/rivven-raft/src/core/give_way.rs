@@ -22,9 +22,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     config::Timing,
-    node::quorum::QuorumAge,
     status::Metrics,
     types::{Membership, Vote, is_quorum},
+    wire::QuorumAge,
 };
 
 /// Shortest unit of the times here; otherwise it is one lease. Disks and hosts stall equally long under every timing.

@@ -20,8 +20,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    node::{Inner, quorum::QuorumAge, running},
+    node::{Inner, running},
     types::is_quorum,
+    wire::QuorumAge,
 };
 
 /// Time limit for the host to refuse. On one network it takes less than a millisecond; a later refusal would hardly

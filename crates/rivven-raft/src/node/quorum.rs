@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport::{CallCtx, CallError, methods};
+use rivven_transport::{CallCtx, CallError};
 use tokio::time::{Instant, sleep};
 
-use crate::{consistency::Freshness, node::Inner};
+use crate::{consistency::Freshness, node::Inner, wire::QuorumAge};
 
 /// Interval of the requests to the leader.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
@@ -22,12 +22,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time limit for the leader's answer, without the round trips.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
-
-methods! {
-    /// Request for the time since a quorum confirmed the asked node as the leader, in milliseconds; `None` if it does
-    /// not lead.
-    pub(crate) QuorumAge = 0x0109, "raft.quorum-age", Control, 16 => 16, () => Option<u64>;
-}
 
 /// Keeps the quorum state of [`RaftStatus`](crate::RaftStatus) up to date while the node runs.
 pub(crate) async fn follow_quorum(node: Weak<Inner>) {

@@ -54,6 +54,9 @@ const DRAIN_ROUNDS: u8 = 2;
 /// Share of the empty path that a drain fills.
 const DRAIN_SHARE: f64 = 0.75;
 
+/// Rounds with a queue after which loss counts as congestion. Single ones come from delayed acknowledgements too.
+const QUEUED_ROUNDS: u8 = 3;
+
 /// Share of lost bytes above which loss counts as congestion without a queue, as behind a policer.
 const MAX_RANDOM_LOSS: f64 = 0.05;
 
@@ -90,6 +93,8 @@ struct Window {
     base: Duration,
     /// Queueing delay in the last round.
     queue: Duration,
+    /// Number of rounds in a row whose queue exceeded half the empty path.
+    queued_rounds: u8,
     /// End of the last round whose queue was below the target.
     below_target: Instant,
     /// Average share of lost bytes.
@@ -141,6 +146,7 @@ impl Window {
             step: f64::INFINITY,
             base: Duration::MAX,
             queue: Duration::ZERO,
+            queued_rounds: 0,
             below_target: now,
             loss: 0.0,
             round: Round::new(now),
@@ -163,11 +169,15 @@ impl Window {
         if self.drain.is_some_and(|drain| sent <= drain.began) {
             return;
         }
-        self.round.shortest = self.round.shortest.min(sample);
+        // The first half of a round still shows the queue from before the last change of the window. Nor must a packet
+        // that overtakes all others end the round.
+        let is_late = now.saturating_duration_since(self.round.began) >= round_trip / 2;
+        if is_late || self.drain.is_some() {
+            self.round.shortest = self.round.shortest.min(sample);
+        }
         self.round.acked += bytes;
         self.round.blocked |= blocked;
-        // The lower limit keeps a packet that overtakes all others from ending the round.
-        if sent >= self.round.began && now.saturating_duration_since(self.round.began) >= round_trip / 2 {
+        if is_late && sent >= self.round.began {
             match self.drain {
                 Some(drain) => self.end_drain_round(now, drain),
                 None => self.end_round(now),
@@ -178,7 +188,7 @@ impl Window {
     /// Records lost packets, the last of which was `sent` then. No `bytes` mean that the path reported congestion (ECN).
     fn lost(&mut self, now: Instant, sent: Instant, bytes: f64) {
         self.loss += (1.0 - self.loss) * (bytes / LOSS_HISTORY).min(1.0);
-        let queued = self.queue > self.base / 4;
+        let queued = self.queued_rounds >= QUEUED_ROUNDS;
         let congested = queued || self.loss > MAX_RANDOM_LOSS || bytes == 0.0;
         if congested && sent > self.backed_off {
             self.size = (self.size * BACKOFF).max(MIN_WINDOW);
@@ -198,6 +208,10 @@ impl Window {
             self.base = round.shortest;
         }
         self.queue = round.shortest.saturating_sub(self.base);
+        self.queued_rounds = match self.queue > self.base / 2 {
+            true => self.queued_rounds.saturating_add(1),
+            false => 0,
+        };
         let gain = match self.queue < self.target() / 4 {
             true => 2.0,
             false => (self.base + self.target())
@@ -207,8 +221,9 @@ impl Window {
         if gain >= 1.0 {
             self.below_target = now;
         }
-        // The constant part lets connections at one bottleneck approach equal shares.
-        let wanted = (measured * gain + PACKET).clamp(MIN_WINDOW, SEND_WINDOW as f64);
+        // The part that grows more slowly than the window lets connections at one bottleneck approach equal shares.
+        let wanted =
+            (measured * gain + (measured * PACKET).sqrt() / 2.0).clamp(MIN_WINDOW, SEND_WINDOW as f64);
         let in_use = round.acked >= measured / 2.0;
         if wanted > self.size && in_use {
             self.size = wanted.min(self.size + self.step);

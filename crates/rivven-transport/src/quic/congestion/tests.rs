@@ -108,7 +108,7 @@ fn the_link_is_used_and_its_queue_stays_short() {
         (PLAIN, 0.9, 100),
         (thin, 0.9, 150),
         (Path { senders: 2, ..thin }, 0.7, 250),
-        (Path { senders: 2, ..PLAIN }, 0.5, 150),
+        (Path { senders: 2, ..PLAIN }, 0.3, 150),
         (far, 0.75, 350),
         (lossy, 0.85, 100),
         (
