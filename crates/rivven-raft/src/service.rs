@@ -31,7 +31,6 @@ use crate::{
     node::{
         Inner, leader_exit,
         lease_read::{self, LeaseIndex},
-        quorum::QuorumAge,
         running,
     },
     service::{
@@ -43,9 +42,10 @@ use crate::{
         wire::{WireAnswer, WireAsk},
     },
     wire::{
-        AppendEntries, DigestUpTo, Heartbeat, LeaseHeartbeat, Ping, ReadIndex, RequestPreVote, RequestVote,
-        SupportedLevels, TransferLeader, TransferTo, WireAppend, WireAppendResponse, WireReadIndexResponse,
-        WireTransfer, WireTransferResponse, WireTransferToResponse, WireVoteRequest, WireVoteResponse,
+        AppendEntries, DigestUpTo, Heartbeat, LeaseHeartbeat, Ping, QuorumAge, ReadIndex, RequestPreVote,
+        RequestVote, SupportedLevels, TransferLeader, TransferTo, WireAppend, WireAppendResponse,
+        WireReadIndexResponse, WireTransfer, WireTransferResponse, WireTransferToResponse, WireVoteRequest,
+        WireVoteResponse,
         client::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery},
     },
 };

@@ -35,6 +35,14 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     causes.extend(certificates::of(survey, now_s));
     causes.extend(network::of(survey, group));
     causes.extend(replication::of(survey, group));
+    // A leader that is too far from its quorum refuses writes, although it stays in office.
+    let holds_leader = |cause: &&mut HealthFinding| {
+        cause.kind() == Some(ProblemKind::LinkTooSlow)
+            && group.leader.is_some_and(|leader| cause.nodes.contains(&leader))
+    };
+    for cause in causes.iter_mut().filter(holds_leader) {
+        cause.state = HealthState::Unhealthy;
+    }
     group.discount(survey, &causes);
     let mut findings: Vec<HealthFinding> = quorum::of(survey, group, &causes).into_iter().collect();
     findings.extend(causes);

@@ -19,6 +19,7 @@ use crate::{
         },
         elections::pace_elections,
         give_way::{Silence, give_way},
+        leader_lease::renew_heartbeats,
         log_disk::LogDisk,
         log_upkeep::LogUpkeep,
         network::PeerFactory,
@@ -322,6 +323,8 @@ impl CoreFactory {
             };
             drop(core.group.spawn(upkeep.run()));
         }
+        let renewals = renew_heartbeats(raft.clone(), Arc::clone(source), self.timing);
+        drop(core.group.spawn(renewals));
         let ticks = propose_ticks(self.node_id, raft, Arc::clone(&self.shared), Arc::clone(source));
         drop(core.group.spawn(ticks));
     }

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::{
     FinalizeError, ProposeError, ProposeOptions, RaftNode, Refusal, StateMachine,
     client_command::{CLIENT_COMMANDS_LEVEL, Sender},
+    core::leader_lease::await_renewal,
     error::leader_replaced,
     node::{
         Inner,
@@ -165,6 +166,7 @@ impl Inner {
                 Err(refused) => responses.push(Some(refused)),
             }
         }
+        await_renewal(&self.source, self.timing.lease(), deadline).await;
         let proposed = Instant::now();
         let written = raft.call(|raft| async move { raft.client_write_many(commands).await });
         let written = match timeout_at(deadline, written).await {
