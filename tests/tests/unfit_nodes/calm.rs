@@ -7,6 +7,9 @@ use tokio::time::sleep;
 
 use crate::rig::{Kind, Rig, link, ms};
 
+/// Id of all clients on the simulated network.
+const CLIENTS: u64 = 0;
+
 #[test]
 fn nothing_moves_for_stalls_of_200_ms() {
     rivven_sim::run(0, |world| async move {
@@ -46,22 +49,23 @@ fn nothing_moves_when_all_disks_are_slow_or_hang() {
     });
 }
 
-/// Loses a twentieth of all messages for so many minutes. Unlike QUIC, the simulated network repeats none of them.
-async fn lose_messages(world: World, minutes: u64) {
-    let rig = Rig::start(world, 3).await;
-    let before = rig.epochs();
-    rig.world.network().default_link(LinkProfile {
-        loss: 0.05,
-        ..link(2)
-    });
-    rig.throughout(minutes * 60_000, "nothing moves", || rig.epochs() == before)
-        .await;
-    assert!(rig.world.network().stats().lost > minutes * 100);
-}
-
+/// Unlike QUIC, the simulated network repeats no message, so a lost append keeps a follower behind for a second, and its
+/// lease does lapse. So the clients write nothing here.
 #[test]
-fn nothing_moves_at_5_percent_loss() {
-    rivven_sim::run(0, |world| lose_messages(world, 1));
+fn nothing_moves_while_5_percent_of_renewals_and_heartbeats_are_lost() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let before = rig.epochs();
+        rig.ids().for_each(|id| rig.cut(CLIENTS, id));
+        rig.world.network().default_link(LinkProfile {
+            loss: 0.05,
+            ..link(2)
+        });
+        rig.throughout(60_000, "nothing moves", || rig.epochs() == before)
+            .await;
+        assert!(rig.world.network().stats().lost > 100);
+        rig.world.settle().await;
+    });
 }
 
 /// Checks that leases hold at this round trip under each controller, and that a dead node is still found.
