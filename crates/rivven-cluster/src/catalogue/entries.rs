@@ -343,6 +343,7 @@ catalogue! {
         remedy: "start a member that issues certificates, or issue one and replace `node.pem`",
         command: OnAuthority(ISSUE),
         impairs: Voting,
+        explains: &[NotFounded, PeerUnreachable],
     }
     /// A certificate expires within 14 days, and nothing has renewed it.
     CertificateExpiring("certificate-expiring", Degraded, "its certificate expires soon") {

@@ -27,7 +27,8 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
         return vec![cut_off];
     }
     let Some(group) = group else {
-        return [vec![not_founded(survey)], reported::of(survey)].concat();
+        let causes = [reported::of(survey), certificates::of(survey, now_s)];
+        return [vec![not_founded(survey)], causes.concat()].concat();
     };
     let mut causes = stopping(survey);
     causes.extend(silent(survey));

@@ -226,7 +226,10 @@ async fn a_certificate_that_ends_is_named_until_a_new_one_is_issued() {
     ] {
         certify(&nodes, 1, validity);
         let node = [nodes.start(1).await];
-        ready(&node).await;
+        // With an expired certificate the node founds nothing.
+        if codes != ["certificate-expired"] {
+            ready(&node).await;
+        }
         let findings = node[0].health().await.findings;
         assert!(
             findings.iter().map(|found| &found.code).eq(codes),
