@@ -159,9 +159,10 @@ impl LocalRaft {
         }
     }
 
-    /// Whether Raft has a membership, so that the founding is complete.
+    /// Whether Raft has a membership, or had one before its log was damaged, so that the founding is complete.
     pub(crate) fn is_initialized(&self) -> bool {
-        self.get().is_some_and(|raft| raft.status().initialized)
+        let status = self.get().map(RaftNode::status);
+        status.is_some_and(|status| status.initialized || status.refilling.is_some())
     }
 
     /// Whether an issuer renews the certificate of `node`: it is a member, or there is no membership yet.

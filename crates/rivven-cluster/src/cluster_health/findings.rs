@@ -27,8 +27,14 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
         return vec![cut_off];
     }
     let Some(group) = group else {
-        let causes = [reported::of(survey), certificates::of(survey, now_s)];
-        return [vec![not_founded(survey)], causes.concat()].concat();
+        let mut causes = [reported::of(survey), certificates::of(survey, now_s)].concat();
+        // A node whose log was emptied knows no members, although the cluster is founded.
+        let is_refill = |cause: &&mut HealthFinding| cause.kind() == Some(ProblemKind::LogRefilling);
+        match causes.iter_mut().find(is_refill) {
+            Some(refill) => refill.state = HealthState::Unhealthy,
+            None => causes.insert(0, not_founded(survey)),
+        }
+        return causes;
     };
     let mut causes = stopping(survey);
     causes.extend(silent(survey));

@@ -15,19 +15,16 @@ async fn a_node_with_a_damaged_log_says_so_until_the_other_voters_have_refilled_
         node.shutdown().await;
     }
     fs::write(nodes.path().join("data-1/log.redb"), "damaged").unwrap();
-    let mut all = vec![nodes.start(1).await, nodes.start(2).await];
+    let mut all = vec![nodes.start(1).await];
     assert!(
         problem(&all[0], "log-refilling").is_some(),
         "{:?}",
         all[0].status()
     );
-    let health = all[1].health().await;
-    let mut findings = health.findings.iter();
-    assert!(
-        findings.any(|found| found.code == "log-refilling" && found.nodes == [1]),
-        "{health:?}"
-    );
+    let health = all[0].health().await;
+    assert_eq!(health.findings[0].code, "log-refilling", "{health:?}");
 
+    all.push(nodes.start(2).await);
     all.push(nodes.start(3).await);
     ready(&all).await;
     eventually(&all, "refilled", || problem(&all[0], "log-refilling").is_none()).await;
