@@ -42,10 +42,10 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     causes.extend(certificates::of(survey, now_s));
     causes.extend(network::of(survey, group));
     causes.extend(replication::of(survey, group));
-    // A leader that is too far from its quorum refuses writes, although it stays in office.
+    // A leader that is too far from its quorum refuses writes, and so does any if most voters are that far.
     let holds_leader = |cause: &&mut HealthFinding| {
-        cause.kind() == Some(ProblemKind::LinkTooSlow)
-            && group.leader.is_some_and(|leader| cause.nodes.contains(&leader))
+        let leads = group.leader.is_some_and(|leader| cause.nodes.contains(&leader));
+        cause.kind() == Some(ProblemKind::LinkTooSlow) && (leads || cause.nodes.len() >= group.needed)
     };
     for cause in causes.iter_mut().filter(holds_leader) {
         cause.state = HealthState::Unhealthy;

@@ -20,7 +20,8 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval after a failed request, so that the node serves requests soon after the quorum is back.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time limit for the leader's answer, without the round trips.
+/// Time limit for the leader's answer, unless the round trip needs more. Short, so that lost requests are repeated
+/// before the quorum counts as lost.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Keeps the quorum state of [`RaftStatus`](crate::RaftStatus) up to date while the node runs.
@@ -65,7 +66,7 @@ async fn ask(node: &Inner) -> Result<Instant, String> {
         let age = node.source.quorum_age();
         return ago(age.ok_or("this node does not lead any more")?);
     }
-    let timeout = node.transport.patience(leader, ASK_TIMEOUT);
+    let timeout = node.transport.patience(leader, RETRY_INTERVAL).max(ASK_TIMEOUT);
     let ctx = CallCtx::timeout(timeout);
     match node.transport.call::<QuorumAge>(leader, &(), ctx).await {
         Ok(Some(age)) => ago(Duration::from_millis(age)),
