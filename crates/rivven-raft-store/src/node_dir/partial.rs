@@ -194,7 +194,7 @@ mod tests {
         fs::write(left.join("snapshots/1.tmp"), "half").unwrap();
         create(&target).unwrap().finish().unwrap();
         assert_eq!(names(root.path()), ["data"]);
-        assert_eq!(names(&target), ["identity.json", "lock"]);
+        assert_eq!(names(&target), ["identity.copy", "identity.json", "lock"]);
     }
 
     #[test]
