@@ -195,7 +195,7 @@ async fn run(
         let mut options = HarnessOptions::new(first);
         options.nodes = args.nodes;
         options.keep = args.keep;
-        prepare(capability, options)
+        prepare(capability, scenario.disk_mb(), options)
     });
     let (failure, logs) = match prepared {
         Err(error) => (Some(error), String::new()),
@@ -217,11 +217,15 @@ async fn run(
     }
 }
 
-fn prepare(capability: Capability, options: HarnessOptions) -> anyhow::Result<(Harness, Option<Network>)> {
+fn prepare(
+    capability: Capability,
+    disk_mb: u64,
+    options: HarnessOptions,
+) -> anyhow::Result<(Harness, Option<Network>)> {
     if capability == Capability::Loopback {
         return Ok((Harness::prepare(options)?, None));
     }
-    let network = Network::new(capability)?;
+    let network = Network::new(capability, disk_mb)?;
     let harness = Harness::prepare_on(Box::new(network.clone()), options)?;
     Ok((harness, Some(network)))
 }

@@ -3,7 +3,10 @@
 use clap::ValueEnum;
 
 use super::{
-    addresses, client, clocks, context::Context, cuts, disks, fail_over, foreign_nodes, hosts::Capability,
+    addresses, client, clocks,
+    context::Context,
+    cuts, disks, fail_over, foreign_nodes,
+    hosts::{Capability, DISK_MB},
     idle_strangers, kill_leader, members, nemesis, pods, restart, smoke, upgrade,
 };
 
@@ -85,6 +88,14 @@ impl Scenario {
     /// Returns `false` if the scenario runs only when it is named, because it builds or needs further programs.
     pub(super) const fn runs_by_default(self) -> bool {
         self.earlier_release().is_none() && !matches!(self, Self::Nemesis | Self::BesideEtcd)
+    }
+
+    /// Size of each disk. Long runs write many large values, and etcd preallocates 128 MB.
+    pub(super) const fn disk_mb(self) -> u64 {
+        match matches!(self, Self::Nemesis | Self::BesideEtcd) {
+            true => 4 * DISK_MB,
+            false => DISK_MB,
+        }
     }
 
     /// Commit of the release with which the scenario starts.

@@ -16,11 +16,8 @@ use super::{
     namespaces::{command, run},
 };
 
-/// Size of a disk. Only written data uses memory.
-const SIZE_MB: u64 = 512;
-/// Size of the memory that stores the disk's blocks. It is larger than the disk, so that the file system fills up
-/// first.
-const MEDIUM_MB: u64 = 544;
+/// Size of the memory that stores the disk's blocks, beyond that of the disk, so that the file system fills up first.
+const MEDIUM_SPARE_MB: u64 = 32;
 /// Sizes of the writes that fill a file system: large ones first, then single blocks.
 const CHUNKS: [usize; 2] = [1 << 20, 4 << 10];
 
@@ -44,12 +41,12 @@ impl Drop for HungDisk {
 }
 
 impl Disk {
-    /// Creates an empty disk below `home`.
-    pub(super) fn new(home: &Path, capability: Capability) -> anyhow::Result<Self> {
+    /// Creates an empty disk below `home`. Only written data uses memory.
+    pub(super) fn new(home: &Path, capability: Capability, size_mb: u64) -> anyhow::Result<Self> {
         let mounted = home.join("disk");
         fs::create_dir(&mounted)?;
         if capability < Capability::Disks {
-            mount_memory(&mounted, SIZE_MB)?;
+            mount_memory(&mounted, size_mb)?;
             return Ok(Self {
                 mounted,
                 medium: None,
@@ -57,9 +54,9 @@ impl Disk {
         }
         let medium = home.join("medium");
         fs::create_dir(&medium)?;
-        mount_memory(&medium, MEDIUM_MB)?;
+        mount_memory(&medium, size_mb + MEDIUM_SPARE_MB)?;
         let image = medium.join("image");
-        File::create(&image)?.set_len(SIZE_MB << 20)?;
+        File::create(&image)?.set_len(size_mb << 20)?;
         // No blocks are reserved for root, because the nodes run as root.
         run(command("mkfs.ext4 -q -b 4096 -m 0 -E lazy_itable_init=0,lazy_journal_init=0").arg(&image))?;
         let disk = Self {

@@ -16,7 +16,6 @@ use rivven_node::harness::Machine;
 use tokio::net::TcpSocket;
 
 use super::{
-    Capability,
     disk::Disk,
     namespaces::{Namespaces, command},
 };
@@ -42,8 +41,7 @@ pub(crate) struct Host {
 
 impl Host {
     /// Creates a host without a network, with its files in `home`.
-    pub(super) fn new(name: &str, port: String, home: &Path, capability: Capability) -> anyhow::Result<Self> {
-        let disk = Disk::new(home, capability)?;
+    pub(super) fn new(name: &str, port: String, home: &Path, disk: Disk) -> anyhow::Result<Self> {
         let host = Self {
             name: name.to_owned(),
             port,

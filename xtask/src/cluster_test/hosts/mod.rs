@@ -34,6 +34,9 @@ pub(crate) use self::{
     links::{DelayLine, require_link_programs},
 };
 
+/// Usual size of a disk, which a scenario fills quickly.
+pub(super) const DISK_MB: u64 = 192;
+
 /// Last byte of the first host's addresses.
 const FIRST: u8 = 11;
 
@@ -56,7 +59,7 @@ pub(super) fn prepare() -> (Capability, Option<anyhow::Error>) {
     if let Err(reason) = namespaces::enter_own_mounts() {
         return (Capability::Loopback, Some(reason));
     }
-    let attempt = |capability| Network::new(capability)?.add_host("trial").map(drop);
+    let attempt = |capability| Network::new(capability, DISK_MB)?.add_host("trial").map(drop);
     let Err(reason) = attempt(Capability::Disks) else {
         return (Capability::Disks, None);
     };
@@ -73,6 +76,8 @@ pub(crate) struct Network(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     capability: Capability,
+    /// Size of the disk of each host.
+    disk_mb: u64,
     switch: Namespaces,
     hosts: Mutex<Vec<Arc<Host>>>,
     /// Additional names, with their addresses.
@@ -85,9 +90,10 @@ struct Inner {
 
 impl Network {
     /// Creates a network without hosts.
-    pub(super) fn new(capability: Capability) -> anyhow::Result<Self> {
+    pub(super) fn new(capability: Capability, disk_mb: u64) -> anyhow::Result<Self> {
         let network = Self(Arc::new(Inner {
             capability,
+            disk_mb,
             switch: Namespaces::new()?,
             hosts: Mutex::default(),
             aliases: Mutex::default(),
@@ -109,7 +115,8 @@ impl Network {
         let port = format!("port{}", self.hosts().len());
         let home = self.0.dir.path().join(name);
         fs::create_dir(&home)?;
-        let host = Arc::new(Host::new(name, port.clone(), &home, self.0.capability)?);
+        let disk = disk::Disk::new(&home, self.0.capability, self.0.disk_mb)?;
+        let host = Arc::new(Host::new(name, port.clone(), &home, disk)?);
         self.switch(&format!(
             "ip link add {port} type veth peer name eth0 netns {}",
             host.network()

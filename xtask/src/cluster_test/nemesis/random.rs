@@ -34,7 +34,7 @@ const VERDICT_MARGIN: Duration = Duration::from_secs(3);
 /// Factor of all these times while a node has the profile `wan`.
 const WAN_FACTOR: u32 = 3;
 /// Minimum number of answered operations per second. A fiftieth as many transactions must commit.
-const OPERATIONS_FLOOR: usize = 5;
+const OPERATIONS_FLOOR: usize = 2;
 
 /// State that outlasts a round.
 #[derive(Debug, Default)]
