@@ -129,6 +129,21 @@ pub const fn max_body(class: Class) -> usize {
     max_frame(class) - HEAD_ROOM
 }
 
+/// Whether `id` belongs to a handler of another name, which is logged.
+pub(crate) fn is_taken(id: u16, name: &str, served: Option<&str>) -> bool {
+    let other = served.filter(|served| *served != name);
+    if let Some(served) = other {
+        let id = format!("{id:#06x}");
+        tracing::error!(
+            id,
+            served,
+            refused = name,
+            "two methods have the same id, so the second is not served; give it another id"
+        );
+    }
+    other.is_some()
+}
+
 /// Constants of a [`Method`] as a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MethodSpec {

@@ -20,6 +20,7 @@ use crate::{
     CallError, Caller, Class, Method, MethodSpec, Offered, Rejection, Transfer, TransferPipe,
     call::encode_answer,
     identity::Role,
+    method::is_taken,
     metrics::{CallInProgress, CallMetrics, CallSide},
     refused::{RefusalObserver, Refused},
     stream::{Handlers, TransferCheck},
@@ -275,21 +276,6 @@ impl Future for Handling {
         }
         Poll::Ready(answer)
     }
-}
-
-/// Whether `id` belongs to a handler of another name, which is logged.
-pub(crate) fn is_taken(id: u16, name: &str, served: Option<&str>) -> bool {
-    let other = served.filter(|served| *served != name);
-    if let Some(served) = other {
-        let id = format!("{id:#06x}");
-        error!(
-            id,
-            served,
-            refused = name,
-            "two methods have the same id, so the second is not served; give it another id"
-        );
-    }
-    other.is_some()
 }
 
 fn unknown_method(id: u16) -> Rejection {

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
-pub(super) use self::question::Question;
+pub(super) use self::question::{MIN_PAUSE, Question};
 use self::{question::Asked, seeds::Seeds};
 use crate::wire::client::WireMembers;
 
@@ -25,9 +25,6 @@ const ASKED_PER_ROUND: usize = 8;
 
 /// Maximum number of members named in an error.
 const MAX_EXPLAINED: usize = 5;
-
-/// Shortest pause between two questions to a member during a search. The pause grows with the time searched.
-pub(super) const MIN_PAUSE: Duration = Duration::from_millis(10);
 
 /// Longest pause between two questions to a member during a search.
 const MAX_PAUSE: Duration = Duration::from_millis(250);

@@ -14,8 +14,8 @@ use crate::{
     Caller, Class, Rejection,
     call::encode_answer,
     identity::Role,
+    method::is_taken,
     metrics::{CallMetrics, Direction, TransferMetrics, refused},
-    router::is_taken,
 };
 
 type Handler =

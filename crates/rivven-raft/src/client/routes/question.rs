@@ -5,6 +5,9 @@ use std::time::Duration;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
+/// Shortest pause between two questions to a member during a search. The pause grows with the time searched.
+pub(crate) const MIN_PAUSE: Duration = Duration::from_millis(10);
+
 /// Question to be sent. Its result must be reported, because it is not asked again until then.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Question {

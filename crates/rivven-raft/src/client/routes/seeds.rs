@@ -5,10 +5,7 @@ use std::time::Duration;
 use rivven_types::PeerAddr;
 use tokio::time::Instant;
 
-use super::{
-    MIN_PAUSE,
-    question::{Asked, Question},
-};
+use super::question::{Asked, MIN_PAUSE, Question};
 
 /// Time for which only the known members are asked, before the seeds are dialled too.
 const SEED_DELAY: Duration = Duration::from_secs(1);
