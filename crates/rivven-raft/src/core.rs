@@ -36,7 +36,7 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::{
     core::{
         adapter::{FaultCell, StateMachineAdapter},
-        refill::Refill,
+        refill::{LogEnd, Refill},
     },
     scope::NodeScope,
     types::{LogId, RaftMetrics, RaftServerMetrics, TypeConfig},
@@ -122,6 +122,12 @@ impl CoreHandle {
     /// Refill of the core's log; not active if the log is complete.
     pub(crate) fn refill(&self) -> &Refill {
         &self.refill
+    }
+
+    /// End of the core's log; `None` if it is empty.
+    pub(crate) async fn log_end(&self) -> Result<Option<LogEnd>, Fatal<TypeConfig>> {
+        self.call(|raft| async move { raft.with_raft_state(LogEnd::of).await })
+            .await
     }
 
     pub(crate) fn end_refill(&self) {

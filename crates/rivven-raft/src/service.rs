@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use crate::{
     MemberError, MemberRefusal,
     consistency::Freshness,
-    core::refill::{AskLogEnd, LogEnd},
+    core::refill::AskLogEnd,
     node::{
         Inner, leader_exit,
         lease_read::{self, LeaseIndex},
@@ -80,7 +80,7 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
     route::<AskLogEnd, _, _>(router, node, |node, _, ()| async move {
         let raft = node.raft().map_err(stopped)?;
         let is_complete = !raft.refill().is_active();
-        Ok(LogEnd::of(&raft).await.map_err(stopped)?.filter(|_| is_complete))
+        Ok(raft.log_end().await.map_err(stopped)?.filter(|_| is_complete))
     });
     route::<AskMembership, _, _>(router, node, membership);
     route::<RemovedNotice, _, _>(router, node, removed);

@@ -48,7 +48,7 @@ impl LogUpkeep {
     /// Runs until the core or its log ends. The supervisor reports why.
     pub(crate) async fn run(self) -> Option<()> {
         if self.raft.refill().is_active() {
-            let own = LogEnd::of(&self.raft).await.ok()?.map(|end| end.last());
+            let own = self.raft.log_end().await.ok()?.map(|end| end.last());
             let is_refilled = async {
                 while !self.raft.refill().is_covered_by(own.max(self.raft.last_synced())) {
                     sleep(INTERVAL).await;

@@ -20,13 +20,12 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use openraft::errors::Fatal;
+use openraft::RaftState;
 use rivven_transport::methods;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    core::CoreHandle,
     types::{LogId, TypeConfig, Vote, log_id},
     wire::{WireLogId, WireVote},
 };
@@ -52,19 +51,13 @@ pub(crate) struct LogEnd {
 
 impl LogEnd {
     /// Reads the state of a core; `None` if its log is empty.
-    pub(crate) async fn of(raft: &CoreHandle) -> Result<Option<Self>, Fatal<TypeConfig>> {
-        raft.call(|raft| async move {
-            let read = raft.with_raft_state(|state| {
-                let membership = state.membership_state.effective().membership();
-                Some(Self {
-                    vote: (*state.vote_ref()).into(),
-                    last: state.log_ids.last().copied()?.into(),
-                    configs: membership.get_joint_config().clone(),
-                })
-            });
-            read.await
+    pub(crate) fn of(state: &RaftState<TypeConfig>) -> Option<Self> {
+        let membership = state.membership_state.effective().membership();
+        Some(Self {
+            vote: (*state.vote_ref()).into(),
+            last: state.log_ids.last().copied()?.into(),
+            configs: membership.get_joint_config().clone(),
         })
-        .await
     }
 
     pub(crate) fn last(&self) -> LogId {
