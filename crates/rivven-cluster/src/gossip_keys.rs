@@ -21,8 +21,8 @@ use tokio::{
 };
 
 use crate::{
-    ProblemKind, RotateError, StartError, clock, context::Context, local_raft::LocalRaft,
-    node::discard_damaged, problems::Problems,
+    ProblemKind, RotateError, StartError, clock, context::Context, damaged_file::discard_damaged,
+    local_raft::LocalRaft, problems::Problems,
 };
 
 /// Code of the problem that a live member does not acknowledge the keys.

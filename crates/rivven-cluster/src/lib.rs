@@ -73,6 +73,7 @@ mod config;
 mod contacts;
 mod context;
 mod controller;
+mod damaged_file;
 mod data_plane;
 mod doctor;
 mod drain;

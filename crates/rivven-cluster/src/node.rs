@@ -25,6 +25,7 @@ use crate::{
     contacts,
     context::Context,
     controller,
+    damaged_file::discard_damaged,
     data_plane::{AnyPlane, PlaneHost},
     doctor::Instruments,
     drain::local as draining,
@@ -286,12 +287,6 @@ async fn take_part(monitor: Arc<Monitor>, keys: Arc<GossipKeys>, plane: DataPlan
         api_token_watch::run(raft),
         compare_foundings(raft),
     );
-}
-
-/// Removes a damaged file that the node can do without.
-pub(crate) fn discard_damaged(path: &Path) -> Result<(), StartError> {
-    tracing::warn!(path = %path.display(), "the file is damaged, and is replaced");
-    rivven_disk::remove(path).map_err(|cause| StartError::file(path, cause))
 }
 
 /// Opens the QUIC endpoint and starts gossip.

@@ -257,7 +257,7 @@ impl File {
         write_chunks(len, &read, &|at, bytes| copy.write_all_at(bytes, at))?;
         #[cfg(unix)]
         if let (Some(from), Some(to)) = (self.real(), copy.real()) {
-            crate::access::copy_access(from, to)?;
+            crate::owner::copy_access(from, to)?;
         }
         copy.sync()?;
         Ok(copy)

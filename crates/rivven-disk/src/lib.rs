@@ -16,6 +16,8 @@
 mod access;
 mod file;
 mod names;
+#[cfg(unix)]
+mod owner;
 mod paced;
 mod pages;
 mod simulated;

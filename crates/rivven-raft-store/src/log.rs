@@ -13,9 +13,11 @@ mod monitor;
 mod open;
 mod options;
 mod overlay;
+mod paths;
 mod progress;
 mod queue;
 mod reader;
+mod remains;
 mod replay;
 mod salvage;
 mod shared;
@@ -55,7 +57,7 @@ use self::{
     shared::Shared,
     writer::Writer,
 };
-pub(crate) use self::{open::journal_path, progress::progress_path};
+pub(crate) use self::{paths::journal_path, progress::progress_path};
 use crate::{
     codec::EntryCodec,
     error::StoreError,

@@ -19,7 +19,7 @@ use super::{
     LogOptions, LogOwner, RedbLogReader,
     open::{self, Opening},
     overlay::Overlay,
-    salvage::Salvage,
+    remains::Salvage,
     shared::Shared,
 };
 use crate::{codec::EntryCodec, error::StoreError};

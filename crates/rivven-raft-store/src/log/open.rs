@@ -1,9 +1,6 @@
 //! Opens a log: creates it atomically, verifies it, and reads its first and last entry.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::path::Path;
 
 use openraft::RaftTypeConfig;
 use redb::{
@@ -17,9 +14,10 @@ use super::{
     checkpoint::JournalState,
     file::{LockMode, LogFile, is_unclosed},
     options::{LogOptions, LogOwner},
+    paths::{journal_path, set_aside},
     progress::{Extent, Progress, ProgressFile, progress_path},
+    remains::Salvage,
     replay::{Leftover, replay},
-    salvage::Salvage,
     shared::{PendingCommitted, Shared, State, catch_panic, transact},
     tables::{self, LOG, read_record},
 };
@@ -104,21 +102,6 @@ pub(super) fn existing_file(path: &Path, mode: LockMode) -> Result<LogFile, Stor
         });
     }
     Ok(file)
-}
-
-/// Path of the journal of the log at `path`.
-pub(crate) fn journal_path(path: &Path) -> PathBuf {
-    path.with_extension("journal")
-}
-
-/// Gives a file the suffix `.damaged`, if it exists. It replaces the file that was set aside before.
-pub(super) fn set_aside(path: &Path) -> io::Result<()> {
-    if !rivven_disk::exists(path)? {
-        return Ok(());
-    }
-    let mut aside = path.as_os_str().to_owned();
-    aside.push(".damaged");
-    rivven_disk::rename(path, Path::new(&aside))
 }
 
 /// Kind of log that is opened.

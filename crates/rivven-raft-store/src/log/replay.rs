@@ -7,7 +7,7 @@ use redb::{Database, WriteTransaction};
 use super::{
     checkpoint::{JournalState, damaged, forget_journal},
     journal::{JournalFile, Position},
-    open::{journal_path, set_aside},
+    paths::{journal_path, set_aside},
     progress::{Extent, Progress},
     shared::transact,
     tables::{LOG, apply},
