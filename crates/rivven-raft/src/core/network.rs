@@ -1,5 +1,6 @@
 //! Connection of the consensus core to its peers through the transport.
 
+mod append;
 mod heartbeat;
 mod link;
 mod overlap;
@@ -191,7 +192,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         mut request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
-        let fitting = pipeline::fitting(&request.entries, MAX_APPEND_BYTES);
+        let fitting = append::fitting(&request.entries, MAX_APPEND_BYTES);
         let cut: Option<LogId> = (fitting < request.entries.len())
             .then(|| {
                 request.entries.truncate(fitting);

@@ -8,8 +8,8 @@ use futures_util::future::try_join3;
 use openraft::raft::StreamAppendError;
 
 use super::{
+    append::{Append, Appended, bytes_of},
     link::SMALL_APPEND_BYTES,
-    pipeline::{Append, Appended, bytes_of},
 };
 
 /// Returns `request` without the leading entries that the follower has, but for at most [`SMALL_APPEND_BYTES`].

@@ -19,24 +19,21 @@ use futures_util::{
     stream::{self, Fuse, FuturesOrdered},
 };
 use openraft::{
-    EntryPayload, OptionalSend,
+    OptionalSend,
     base::BoxStream,
     errors::{NetworkError, RPCError},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError},
 };
 
 use rivven_transport::LinkEstimate;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
+    append::{Append, Appended, bytes_of, fitting},
     link::{APPEND_TIMEOUT, SMALL_APPEND_BYTES, append_bytes, append_timeout},
     overlap::trim,
 };
-use crate::{
-    clock::NodeInstant,
-    types::{LogEntry, TypeConfig},
-    wire::ENTRY_OVERHEAD_BYTES,
-};
+use crate::{clock::NodeInstant, types::TypeConfig};
 
 /// Maximum number of requests in flight to one follower. Each contains everything appended since the previous one, so a
 /// few are enough even if the follower's disk is slow.
@@ -46,35 +43,6 @@ const DEPTH: usize = 8;
 /// under load entries follow at once. An idle follower applies this much later; a linearizable read transmits the
 /// commit index itself.
 const COMMIT_HOLD: Duration = Duration::from_millis(2);
-
-pub(super) type Append = AppendEntriesRequest<TypeConfig>;
-
-pub(super) type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
-
-/// Number of `entries` that fit into a request of `limit` bytes; at least one, since no entry is larger than a frame.
-pub(super) fn fitting(entries: &[LogEntry], limit: usize) -> usize {
-    let mut bytes = ENTRY_OVERHEAD_BYTES;
-    let fits = entries.iter().take_while(|entry| {
-        bytes = bytes.saturating_add(entry_bytes(entry));
-        bytes <= limit
-    });
-    fits.count().max(1)
-}
-
-/// Size of `entries` in a request.
-pub(super) fn bytes_of(entries: &[LogEntry]) -> usize {
-    entries.iter().map(entry_bytes).sum()
-}
-
-fn entry_bytes(entry: &LogEntry) -> usize {
-    let body = match &entry.payload {
-        EntryPayload::Blank => 0,
-        EntryPayload::Normal(command) => command.body.len(),
-        // Ids, addresses and data directories; a host name has at most 253 bytes.
-        EntryPayload::Membership(membership) => membership.nodes().count() * 512,
-    };
-    body + ENTRY_OVERHEAD_BYTES
-}
 
 /// Sends requests as they arrive and returns their results in the same order, up to the first failure. `link`
 /// returns the present estimate of the link.
