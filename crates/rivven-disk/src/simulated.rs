@@ -15,7 +15,7 @@ use std::{
 
 pub(crate) use self::state::Access;
 pub use self::state::DiskCounts;
-use self::state::State;
+use self::{guard::Guard, state::State};
 
 /// First byte of the path of a simulated disk. Real paths cannot contain it, so code that bypasses this crate fails
 /// at its first call.
@@ -162,6 +162,17 @@ impl SimulatedFiles {
     #[must_use]
     pub fn counts(&self) -> DiskCounts {
         self.state().counts
+    }
+
+    /// Calls `guard` before every change and every sync, with the path as the caller has spelled it. An error of the
+    /// guard becomes the error of that call, which then has no effect.
+    pub fn guard_writes(&self, guard: impl Fn(&Path) -> io::Result<()> + Send + Sync + 'static) {
+        self.state().guard = Some(Guard(Arc::new(guard)));
+    }
+
+    fn check_guard(&self, path: &Path) -> io::Result<()> {
+        let guard = self.state().guard.clone();
+        guard.map_or(Ok(()), |Guard(check)| check(path))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
