@@ -1,5 +1,6 @@
-//! Kinds of faults, and their random sequence.
+//! Random faults.
 
+mod kind;
 mod lasting;
 mod passing;
 
@@ -10,73 +11,9 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
+pub use self::kind::Fault;
 pub(crate) use self::{lasting::Sickness, passing::pass};
-use crate::{Chance, World, machine::Machine};
-
-/// Kind of fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Fault {
-    /// A machine loses its power and starts again.
-    PowerCut,
-    /// A machine loses its power in the middle of a write, and starts again.
-    TornWrite,
-    /// All machines lose their power at once.
-    Blackout,
-    /// A node is suspended.
-    Pause,
-    /// A machine is cut off from all others.
-    Cut,
-    /// A machine can send to no other, or receive from none.
-    OneWayCut,
-    /// Messages are lost, delayed, duplicated and reordered.
-    Loss,
-    /// Syncs of a disk take up to a fifth of a second.
-    SlowDisk,
-    /// An operator drains a node and resumes it, or gives it the weight 0 and later its weight back.
-    Drain,
-    /// A new machine joins the cluster, up to two in a world.
-    Join,
-    /// Writes of the Raft log do not return.
-    HungDisk,
-    /// Syncs of a disk take from a fifth of a second to two seconds.
-    StalledDisk,
-    /// A node is killed, and starts again with a [damaged](crate::Damage) file. No second file is damaged until the
-    /// cluster has settled.
-    DamagedFile,
-    /// A random set of a machine's links is cut, each in one direction or both.
-    CutLinks,
-    /// A firewall refuses the port probes on some links of a machine, and in every second case all other packets too.
-    Reject,
-    /// The links of a machine have a round trip of 20 to 300 ms.
-    Delay,
-    /// The links of a machine reorder a third of the messages, by up to 40 ms.
-    Reorder,
-    /// The links of a machine carry 2 to 20 Mbit/s.
-    ThinLink,
-    /// All links between the machines are cut at once.
-    Outage,
-    /// A node starts again with another profile than the others.
-    OtherProfile,
-    /// A value of the maximum size is written.
-    LargeValue,
-}
-
-impl Fault {
-    /// Whether the fault concerns one machine, and can stay in place for any time.
-    pub(crate) const fn can_last(self) -> bool {
-        !matches!(
-            self,
-            Self::TornWrite
-                | Self::Blackout
-                | Self::Loss
-                | Self::Drain
-                | Self::Join
-                | Self::Outage
-                | Self::LargeValue
-        )
-    }
-}
+use crate::{Chance, World};
 
 /// Faults to cause, and how often.
 #[derive(Clone, Debug)]
@@ -225,13 +162,6 @@ async fn cause(world: World, fault: Fault, mut chance: Chance) -> bool {
     sleep(time).await;
     sickness.end(&world).await;
     true
-}
-
-/// Records the start of a fault.
-fn announce(world: &World, fault: Fault, machine: &Machine) {
-    let trace = world.trace();
-    trace.event(format_args!("fault {fault:?} of node {}", machine.id()));
-    trace.count(&format!("{fault:?}"));
 }
 
 /// Fails a run that had too few faults to mean anything.

@@ -1,58 +1,11 @@
 //! [`Host`]: a simulated machine, and the program that runs on it.
 
-use std::{fmt, marker::PhantomData, path::PathBuf, sync::Arc, time::Duration};
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
-use rivven_cluster::{Cluster, ClusterConfig, Profile};
-use rivven_raft::TaskGroup;
+use rivven_cluster::{Cluster, Profile};
 use rivven_types::NodeId;
-use tokio::task::JoinHandle;
 
 use crate::{Damage, machine::Machine};
-
-/// Node that a program starts: its configuration, its disk and its tasks.
-#[derive(Clone, Debug)]
-pub struct Node {
-    pub(crate) config: ClusterConfig,
-    pub(crate) dir: PathBuf,
-    pub(crate) tasks: TaskGroup,
-}
-
-impl Node {
-    /// Configuration for [`Cluster::start`]. Change what the program needs, but no address and no directory.
-    #[must_use]
-    pub fn config(&self) -> ClusterConfig {
-        self.config.clone()
-    }
-
-    /// Id of the node.
-    #[must_use]
-    pub const fn id(&self) -> NodeId {
-        self.config.node_id
-    }
-
-    /// Directory for files of the program, on the simulated disk of this machine: `rivven_disk` reads and writes them.
-    /// It survives the program, except for unsynced writes.
-    ///
-    /// Writes through this path fail while the node is paused, and for ever once it has lost its power, so ask again
-    /// after each boot. The scenario itself may always write.
-    ///
-    /// `std::fs` finds a real temporary directory here, whose files `rivven_disk` does not see. No power cut can be
-    /// simulated for them, so a power cut of a machine that has such files fails the run.
-    #[must_use]
-    pub fn dir(&self) -> PathBuf {
-        self.dir.clone()
-    }
-
-    /// Starts a task of the program, which is suspended and killed together with its node; the result is then `None`.
-    /// A task of `tokio::spawn` goes on instead.
-    pub fn spawn<F>(&self, task: F) -> JoinHandle<Option<F::Output>>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
-        self.tasks.spawn(task)
-    }
-}
 
 /// Simulated machine with a program of type `T`.
 pub struct Host<T>(Machine, PhantomData<fn() -> T>);
@@ -131,7 +84,7 @@ impl<T> Host<T> {
         self.0.damage(damage).await;
     }
 
-    /// Sets the profile in [`Node::config`] from the next boot on.
+    /// Sets the profile in [`Node::config`](crate::Node::config) from the next boot on.
     pub fn set_profile(&self, profile: Profile) {
         self.0.set_profile(Some(profile));
     }

@@ -5,7 +5,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use crate::{program_disk::REFUSED, scene::lock};
+use crate::mutex::lock;
+
+/// Part of the error of every write that the disk of a program refuses.
+pub(crate) const REFUSED: &str = "this task should not run: start it with `Node::spawn`";
 
 /// Maximum number of panics that wait for their report.
 const MAX_WAITING: usize = 100;

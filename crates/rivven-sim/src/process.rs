@@ -14,7 +14,7 @@ use std::{
 
 use tokio::runtime::Builder;
 
-use crate::{Trace, World, entropy, scene::lock};
+use crate::{Trace, World, entropy, mutex::lock, scene::NOTE};
 
 /// Variable with the seed and the [`Call`] that a process simulates.
 const CHILD: &str = "RIVVEN_SIM_CHILD";
@@ -27,9 +27,6 @@ const MAX_FAILURE: usize = 16_000;
 
 /// Line by which the process of a seed proves that it has run the scenario.
 const PASSED: &str = "the seed has passed";
-
-/// Start of the lines that the process of a seed addresses to the user, also if it passes.
-pub(crate) const NOTE: &str = "rivven-sim: ";
 
 /// Calls of [`run`] so far, by the name of the test: `None` for one that has passed, or its failure.
 static CALLS: Mutex<BTreeMap<Option<String>, Vec<Option<String>>>> = Mutex::new(BTreeMap::new());

@@ -13,10 +13,7 @@ use rivven_disk::SimulatedFiles;
 use rivven_types::NodeId;
 use tokio::task;
 
-use crate::scene::{Scene, lock};
-
-/// Part of the error of every write that the disk refuses.
-pub(crate) const REFUSED: &str = "this task should not run: start it with `Node::spawn`";
+use crate::{mutex::lock, panics::REFUSED, scene::Scene};
 
 /// Name of the program's directory.
 const DIR: &str = "program";

@@ -4,7 +4,7 @@ use std::{
     fmt::Display,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock},
 };
 
 use rivven_cluster::Profile;
@@ -12,7 +12,10 @@ use rivven_disk::SimulatedFiles;
 use rivven_raft::MemoryNetwork;
 use rivven_types::NodeId;
 
-use crate::{Trace, panics::Panics};
+use crate::{Trace, mutex::lock, panics::Panics};
+
+/// Start of the lines that the process of a seed addresses to the user, also if it passes.
+pub(crate) const NOTE: &str = "rivven-sim: ";
 
 /// Seed, record and network of a world, and the certificates of its nodes. Clones share them.
 #[derive(Clone, Debug)]
@@ -48,11 +51,6 @@ impl Scene {
     pub(crate) fn tls_dir(&self, node: NodeId) -> PathBuf {
         self.certificates.path().join(format!("certs/node-{node}"))
     }
-}
-
-/// Locks state that remains usable after a panic.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Text of a panic that ended a task.

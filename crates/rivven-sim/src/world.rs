@@ -19,10 +19,10 @@ use crate::{
     Chance, Host, Node, Trace,
     keys::Keys,
     machine::{Machine, Program},
+    mutex::lock,
     oracle::Oracle,
     panics::Panics,
-    process::NOTE,
-    scene::{Scene, lock, panic_text, quic_addr},
+    scene::{NOTE, Scene, panic_text, quic_addr},
 };
 
 /// Maximum number of founders of a cluster.

@@ -266,7 +266,7 @@ fn a_partition_that_stops_acknowledging_refutes_progress_and_every_good_verdict(
             partitions.create_topic("log", spec).await.unwrap();
             let trace = world.trace().clone();
             let write = move |_, _, partition| {
-                let has_begun = trace.counts().contains_key("SlowDisk");
+                let has_begun = trace.counts().get("SlowDisk") > Some(&0);
                 async move { (partition == 0 || !has_begun).then_some(()).ok_or("broken") }
             };
             world

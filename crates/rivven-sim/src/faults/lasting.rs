@@ -6,7 +6,7 @@ use rivven_cluster::Profile;
 use rivven_transport::LinkProfile;
 use rivven_types::NodeId;
 
-use super::{Fault, announce};
+use super::kind::{Fault, announce};
 use crate::{Chance, Damage, World, machine::Machine, world::CALM};
 
 /// Link from one node to another.

@@ -7,7 +7,7 @@ use rivven_transport::LinkProfile;
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
-use super::{Fault, announce};
+use super::kind::{Fault, announce};
 use crate::{Chance, World, keys::LARGE_KEY, machine::Machine, world::CALM};
 
 /// Causes a fault that cannot [last](Fault::can_last), and returns when it is over.
