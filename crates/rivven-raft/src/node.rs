@@ -7,6 +7,7 @@ pub(crate) mod cut_off;
 pub(crate) mod divergence;
 pub(crate) mod features;
 pub(crate) mod leader_exit;
+mod leader_signs;
 pub(crate) mod lease_read;
 pub(crate) mod membership;
 pub(crate) mod propose;
@@ -45,7 +46,8 @@ use crate::{
     },
     node::{
         append_order::AppendOrder, client_load::ClientLoads, divergence::compare_replicas,
-        leader_exit::LeaderSigns, membership::Driver, read_index::ReadIndexBatchers, reply_cache::ReplyCache,
+        leader_signs::LeaderSigns, membership::Driver, read_index::ReadIndexBatchers,
+        reply_cache::ReplyCache,
     },
     scope::NodeScope,
     state::{

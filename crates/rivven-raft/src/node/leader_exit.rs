@@ -8,7 +8,7 @@
 //! that has them enabled takes no part.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -16,11 +16,10 @@ use futures_util::future::join_all;
 use openraft::{async_runtime::watch::WatchReceiver, raft::TransferLeaderRequest};
 use rivven_transport::{CallCtx, Rejection, Router, methods};
 use rivven_types::NodeId;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    node::{Inner, running},
+    node::{Inner, leader_signs::ExitedLeader, running},
     types::is_quorum,
     wire::QuorumAge,
 };
@@ -38,50 +37,6 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(50);
 /// Minimum time between two elections that this node starts because of a hint, so that a host that refuses by
 /// mistake does not cause constant elections.
 const MIN_ELECTION_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Leader whose process may have ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExitedLeader {
-    node: NodeId,
-    term: u64,
-}
-
-/// Signs that the leader's process runs.
-#[derive(Debug)]
-pub(crate) struct LeaderSigns(Mutex<Signs>);
-
-#[derive(Debug)]
-struct Signs {
-    /// Arrival of the last heartbeat or append; the start of this node before the first.
-    heard: Instant,
-    /// Leader that has answered although its host refuses. Further refusals say nothing about it.
-    behind_firewall: Option<ExitedLeader>,
-}
-
-impl Default for LeaderSigns {
-    fn default() -> Self {
-        Self(Mutex::new(Signs {
-            heard: Instant::now(),
-            behind_firewall: None,
-        }))
-    }
-}
-
-impl LeaderSigns {
-    /// Records the arrival of a heartbeat or append.
-    pub(crate) fn hear(&self) {
-        self.lock().heard = Instant::now();
-    }
-
-    /// Arrival of the last heartbeat or append.
-    pub(crate) fn heard(&self) -> Instant {
-        self.lock().heard
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Signs> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 methods! {
     /// Request to another voter: is it refused by the leader's host too? Returns its last log index if so.
@@ -112,8 +67,7 @@ fn overdue_after(node: &Inner) -> Duration {
 /// Returns whether the leader's host refuses, the leader answers no call, and no heartbeat arrives when it is due.
 async fn has_exited(node: &Inner, leader: ExitedLeader) -> bool {
     let (signs, transport) = (&node.leader_signs, &node.transport);
-    if signs.lock().behind_firewall == Some(leader) || !transport.refused(leader.node, REFUSAL_TIMEOUT).await
-    {
+    if signs.is_behind_firewall(leader) || !transport.refused(leader.node, REFUSAL_TIMEOUT).await {
         return false;
     }
     let heard = signs.heard();
@@ -129,7 +83,7 @@ async fn has_exited(node: &Inner, leader: ExitedLeader) -> bool {
             "the leader runs although its host refuses port probes, as a firewall does; its end will be noticed by the \
              election timeout only"
         );
-        signs.lock().behind_firewall = Some(leader);
+        signs.set_behind_firewall(leader);
         return false;
     }
     sleep_until(until).await;
