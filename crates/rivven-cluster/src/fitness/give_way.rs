@@ -7,7 +7,7 @@ use rivven_transport::{CallCtx, Rejection, Router, methods};
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
-use super::{Limits, survey::registered};
+use super::{limits::Limits, survey::registered};
 use crate::{local_raft::LocalRaft, probe};
 
 methods! {

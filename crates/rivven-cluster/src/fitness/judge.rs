@@ -13,7 +13,7 @@ use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Limits;
+use super::limits::Limits;
 
 /// Factor by which most voters' disks must be faster than a disk that counts against its node.
 const FASTER: u32 = 4;

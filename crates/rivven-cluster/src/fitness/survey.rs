@@ -16,9 +16,10 @@ use tokio::{
 };
 
 use super::{
-    Limits, Verdict, Verdicts,
+    Verdict, Verdicts,
     give_way::{self, Reason},
     judge::{Judge, Report},
+    limits::Limits,
 };
 use crate::local_raft::LocalRaft;
 

@@ -1,3 +1,5 @@
+//! Tests of the verdicts on the fitness of nodes.
+
 use rivven_types::{BootEpoch, InstanceId};
 
 use super::{Verdict::*, *};

@@ -1,0 +1,96 @@
+//! Probe of an idle disk, and the message about a disk that hangs.
+
+use std::{io, path::Path};
+
+use rivven_disk::File;
+use rivven_raft::RaftNode;
+use rivven_transport::TaskGroup;
+use tokio::time::{Instant, sleep};
+
+use super::DiskWatch;
+use crate::{fitness::limits::Limits, local_raft::LocalRaft, state::ClusterState, sync::lock};
+
+/// File of the probe. It is deleted as soon as it is open.
+const PROBE_FILE: &str = "probe.tmp";
+
+/// Content of the probe. Not zeroes, because some file systems store zeroes as a hole.
+const PROBE: [u8; 4 << 10] = [0xa5; 4 << 10];
+
+/// Probes within the limit for one write.
+const PROBES: u32 = 3;
+
+impl DiskWatch {
+    /// Writes to the disk while the log is idle. Never returns. A disk that hangs blocks a single thread.
+    pub(in crate::fitness) async fn probe(
+        &self,
+        raft: &LocalRaft,
+        node: &RaftNode<ClusterState>,
+        tasks: &TaskGroup,
+    ) {
+        let mut file = None;
+        loop {
+            let interval = Limits::current(raft).disk / PROBES;
+            if let Some(idle) = node.log_activity().idle_for().filter(|idle| *idle < interval) {
+                sleep(interval.saturating_sub(idle)).await;
+                continue;
+            }
+            *lock(&self.probing) = Some(Instant::now());
+            if let Some(disk) = &self.simulated {
+                disk.responds().await;
+            } else {
+                let (dir, open) = (self.dir.clone(), file.take());
+                // An error is an answer too. The log reports its own errors.
+                file = tasks
+                    .blocking(move || write(&dir, open).ok())
+                    .await
+                    .ok()
+                    .flatten();
+            }
+            *lock(&self.probing) = None;
+            sleep(interval).await;
+        }
+    }
+}
+
+/// Writes and syncs the probe, and returns its file for the next call. Blocks.
+fn write(dir: &Path, open: Option<File>) -> io::Result<File> {
+    let create = || {
+        let path = dir.join(PROBE_FILE);
+        let file = File::update(&path, 0o600)?;
+        rivven_disk::remove(&path).map(|()| file)
+    };
+    let file = open.map_or_else(create, Ok)?;
+    file.write_all_at(&PROBE, 0)?;
+    file.sync_data().map(|()| file)
+}
+
+impl LocalRaft {
+    /// Message about the disk, if it hangs or did so in the last seconds.
+    pub(crate) fn hung_disk(&self) -> Option<String> {
+        let (disk, limit) = (&self.fitness.disk, Limits::current(self).disk);
+        let (_, slowest) = disk.latency(&self.get()?.log_activity());
+        (slowest >= limit).then(|| {
+            format!(
+                "a write to the disk of {} has not returned within {limit:.1?}; repair or replace the disk, or move other \
+                 load off it. The node resumes by itself",
+                disk.dir.display()
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_probe_leaves_no_file_and_reuses_its_space() {
+        let dir = tempfile::tempdir().unwrap();
+        // Left by a crash.
+        std::fs::write(dir.path().join(PROBE_FILE), "x").unwrap();
+        let file = write(dir.path(), None).unwrap();
+        let file = write(dir.path(), Some(file)).unwrap();
+        assert_eq!(file.size().unwrap(), 4 << 10);
+        assert_eq!(rivven_disk::names(dir.path()).unwrap(), [""; 0]);
+    }
+}
