@@ -108,5 +108,5 @@ pub(crate) fn vote(term: u64, node: NodeId, committed: bool) -> Vote {
 /// Returns whether the voters that `counts` accepts are a majority; during a change, of both sets of voters.
 pub(crate) fn is_quorum(membership: &Membership, counts: impl Fn(NodeId) -> bool) -> bool {
     let mut sets = membership.get_joint_config().iter();
-    sets.all(|voters| crate::QuorumState::of(voters, &counts).is_live())
+    sets.all(|voters| voters.iter().filter(|voter| counts(**voter)).count() > voters.len() / 2)
 }
