@@ -1,10 +1,26 @@
 //! [`Cell`]: the stored form of a partition. Takes 64 bytes with up to three replicas and no move.
 
-mod marks;
-
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{LeaderEpoch, PartitionEpoch, condition::Mark};
+use crate::{LeaderEpoch, PartitionEpoch, Position};
+
+/// Statement of one start of a node about its replica of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    pub(crate) by: Replica,
+    pub(crate) condition: Condition,
+}
+
+/// Content of a [`Mark`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Condition {
+    /// Position after a crash. Holds while the replica is unverified, until the next crash.
+    Stored(Position),
+    /// Holds until the repair, or until the node restarts.
+    Failed { at_ms: u64 },
+    /// Other replicas are preferred as leaders. Holds until this one leads again, or until the node restarts.
+    Resigned,
+}
 
 /// Index of a node in the node table; never reused for another node.
 pub(crate) type Slot = u16;
@@ -146,7 +162,7 @@ pub(crate) struct Cell {
     leader: u8,
     /// Whether the previous leader has released the partition, or its process is known to have ended.
     pub(crate) cleared: bool,
-    extra: Option<Box<Extra>>,
+    pub(crate) extra: Option<Box<Extra>>,
 }
 
 /// Value of `leader` without a leader.
@@ -263,7 +279,7 @@ impl Cell {
         }
     }
 
-    fn change_extra(&mut self, change: impl FnOnce(&mut Extra)) {
+    pub(crate) fn change_extra(&mut self, change: impl FnOnce(&mut Extra)) {
         let mut extra = self.extra.take().unwrap_or_default();
         change(&mut extra);
         self.extra = Some(extra).filter(|extra| **extra != Extra::default());

@@ -4,29 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{LeaderEpoch, Start, TopicId, cell::Replica};
-
-/// End of the data that a replica has stored. Of two replicas, the one with the greater position has all acknowledged
-/// data that the other has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Position {
-    /// Epoch of the leader that accepted the last record; not that of a later leader that only copied it.
-    pub epoch: LeaderEpoch,
-    /// Offset after the last record, in any unit that all replicas share.
-    pub offset: u64,
-}
-
-impl Position {
-    /// Position of a replica without data.
-    pub const EMPTY: Self = Self::new(LeaderEpoch(0), 0);
-
-    /// Position at `offset`, after a record that was accepted in `epoch`.
-    #[must_use]
-    pub const fn new(epoch: LeaderEpoch, offset: u64) -> Self {
-        Self { epoch, offset }
-    }
-}
+use crate::{LeaderEpoch, Position, Start, TopicId, cell::Replica};
 
 /// Report of a node about its own replicas, for [`PartitionState::apply_replicas`](crate::PartitionState::apply_replicas).
 ///
@@ -89,22 +67,4 @@ impl Crash {
     pub(crate) const fn affects(self, replica: Replica) -> bool {
         replica.instance == self.restart.instance && replica.boot < self.restart.boot
     }
-}
-
-/// Statement of one start of a node about its replica of a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
-    pub(crate) by: Replica,
-    pub(crate) condition: Condition,
-}
-
-/// Content of a [`Mark`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Condition {
-    /// Position after a crash. Holds while the replica is unverified, until the next crash.
-    Stored(Position),
-    /// Holds until the repair, or until the node restarts.
-    Failed { at_ms: u64 },
-    /// Other replicas are preferred as leaders. Holds until this one leads again, or until the node restarts.
-    Resigned,
 }

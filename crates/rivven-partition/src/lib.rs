@@ -12,12 +12,14 @@ mod ids;
 mod level2;
 mod limits;
 mod map;
+mod marks;
 mod node;
 mod nodes;
 mod partition;
 mod place;
 mod plan;
 mod policy;
+mod position;
 mod rebalance;
 mod reconcile;
 mod settings;
@@ -32,7 +34,7 @@ pub use command::{
     Applied, InSyncReport, PartitionChange, PartitionCommand, PartitionResponse, PlannedMove,
     RebalanceCommand, Step, UncleanElection,
 };
-pub use condition::{Position, ReplicaCommand};
+pub use condition::ReplicaCommand;
 pub use error::{PartitionError, Rule};
 pub use history::{Changes, Compacted};
 pub use ids::{LeaderEpoch, PartitionEpoch, TopicId};
@@ -44,6 +46,7 @@ pub use partition::Partition;
 pub use place::{TopicSpec, grow, grow_with, place, place_with};
 pub use plan::{Imbalance, Plan, PlanOptions, PlanSummary, plan};
 pub use policy::{InSyncRule, Liveness, Policy};
+pub use position::Position;
 pub use rebalance::{Rebalance, RebalanceStatus};
 pub use reconcile::{Reconciler, reconcile};
 pub use settings::quotas::Quotas;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::{Effect, PartitionState};
 use crate::{
     LeaderEpoch, NodeStatus, PartitionError, Position, ReplicaCommand, Start, TopicId,
+    cell::Condition,
     cell::{Cell, HandOver, Replica},
-    condition::{Condition, Crash},
+    condition::Crash,
     history::Changed,
     ids::PartitionKey,
 };

@@ -10,7 +10,8 @@ use serde::{
 use super::PartitionState;
 use crate::{
     Node, PartitionError, PartitionMap, Rebalance, Settings, Topic, TopicId, UncleanElection,
-    condition::{Crash, Mark},
+    cell::Mark,
+    condition::Crash,
     history::History,
     ids::PartitionKey,
     level2::Level2,

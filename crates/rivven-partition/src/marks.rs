@@ -2,10 +2,9 @@
 
 use std::mem::discriminant;
 
-use super::{Cell, Replica, Slot, all};
 use crate::{
     Position,
-    condition::{Condition, Mark},
+    cell::{Cell, Condition, Mark, Replica, Slot, all},
     nodes::Nodes,
 };
 
