@@ -10,12 +10,14 @@ mod watchdog;
 
 use std::time::Duration;
 
+use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_partition::{Position, TopicId};
 
+use self::erased::Call;
 pub(crate) use self::{driver::Driver, erased::AnyPlane, host::PlaneHost, restart::Restart};
 use crate::{
     WeakCluster,
-    duty::{Failure, FailureCause, Follow, Lead, Release, Replica},
+    duty::{Duty, Failure, FailureCause, Follow, Lead, PartitionKey, Release, Replica},
 };
 
 /// Default of [`DataPlane::duty_timeout`].
@@ -157,4 +159,38 @@ impl DataPlane for MetadataOnly {
     async fn release(&self, _: &Release) {}
 
     async fn close(&self, _: &Replica) {}
+}
+
+impl<D: DataPlane> AnyPlane for D {
+    fn call<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, bool> {
+        async move {
+            match call {
+                Call::Duty(Duty::Lead(lead)) => self.lead(lead).await,
+                Call::Duty(Duty::Follow(follow)) => self.follow(follow).await,
+                Call::Duty(Duty::Release(release)) => self.release(release).await,
+                Call::Duty(Duty::Close(replica)) => self.close(replica).await,
+                Call::Repair(failure) => return self.repair(failure).await,
+            }
+            true
+        }
+        .boxed()
+    }
+
+    fn positions(&self) -> BoxFuture<'_, Option<Vec<(PartitionKey, Position)>>> {
+        async move {
+            let mut stored = self.stored().await?;
+            stored.sort_unstable();
+            stored.dedup_by_key(|(key, _)| *key);
+            Some(stored)
+        }
+        .boxed()
+    }
+
+    fn flush(&self) -> BoxFuture<'_, ()> {
+        self.stopping().boxed()
+    }
+
+    fn time_limit(&self) -> Duration {
+        self.duty_timeout()
+    }
 }
