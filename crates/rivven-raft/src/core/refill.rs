@@ -30,11 +30,6 @@ use crate::{
     wire::{WireLogId, WireVote},
 };
 
-/// Cause and remedy in the status of a node during a refill.
-pub(crate) const REFILLING: &str = "its log was damaged and may lack acknowledged entries, so it takes no part in \
-    elections until the leader has sent them again; keep the other voters running. If they are lost for good, stop the \
-    node and run `rivven-node recover`";
-
 methods! {
     /// Request for the end of a node's log; `None` if that log is empty or being refilled.
     pub(crate) AskLogEnd = 0x0122, "raft.log-end", Control, 16 => 64 << 10, () => Option<LogEnd>;

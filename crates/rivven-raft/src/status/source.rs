@@ -18,7 +18,6 @@ use tokio::time::Instant;
 use super::{Leadership, RaftStatus, Role, quorum::LastQuorum};
 use crate::{
     ProposeError, ReadError,
-    core::refill::REFILLING,
     state::{
         membership::{Exclusion, MemberRefusal},
         snapshot_state::SnapshotState,
@@ -26,6 +25,11 @@ use crate::{
     types::RaftMetrics,
     wire::ProposeResponse,
 };
+
+/// Cause and remedy in the status of a node during a refill.
+const REFILLING: &str = "its log was damaged and may lack acknowledged entries, so it takes no part in \
+    elections until the leader has sent them again; keep the other voters running. If they are lost for good, stop the \
+    node and run `rivven-node recover`";
 
 /// Reason why a node has no core.
 #[derive(Clone, Debug, PartialEq, Eq)]
