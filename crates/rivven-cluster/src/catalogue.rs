@@ -5,9 +5,11 @@
 //! row in `docs/errors.md`, and a test that provokes it and follows its remedy.
 
 mod entries;
+mod entry;
 
-pub use self::entries::ProblemKind;
-use crate::{HealthState, status::Problem};
+pub(crate) use self::entry::{Command, Impairs};
+pub use self::{entries::ProblemKind, entry::HealthState};
+use crate::status::Problem;
 
 /// Problems that follow from any problem that impairs a node. Each can also follow from those before it.
 const SYMPTOMS: [ProblemKind; 7] = [
@@ -19,52 +21,6 @@ const SYMPTOMS: [ProblemKind; 7] = [
     ProblemKind::PartitionsBelowMinimum,
     ProblemKind::PartitionsUnderReplicated,
 ];
-
-/// Data of a [`ProblemKind`].
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
-    code: &'static str,
-    state: HealthState,
-    title: &'static str,
-    cause: &'static str,
-    remedy: &'static str,
-    pub(crate) command: Command,
-    pub(crate) impairs: Impairs,
-    /// Problems of the same node that this one causes, besides the [`SYMPTOMS`].
-    explains: &'static [ProblemKind],
-}
-
-/// Command that resolves a problem, or shows more of it. `{node}`, `{data_dir}`, `{audit_dir}`, `{backup_dir}` and
-/// `{ca_key}` stand for the id and the paths of the node concerned.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Command {
-    Anywhere(&'static str),
-    /// Runs on the machine of the node concerned.
-    OnNode(&'static str),
-    /// Runs on the machine with the key of the certificate authority.
-    OnAuthority(&'static str),
-}
-
-/// Service that a node with a problem cannot be relied on for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Impairs {
-    Nothing,
-    /// The node cannot stand in for one that fails, as a voter or as a replica.
-    Voting,
-    /// The partitions that the node leads accept no writes.
-    Leading,
-    Both,
-}
-
-impl Impairs {
-    pub(crate) const fn voting(self) -> bool {
-        matches!(self, Self::Voting | Self::Both)
-    }
-
-    pub(crate) const fn leading(self) -> bool {
-        matches!(self, Self::Leading | Self::Both)
-    }
-}
 
 impl ProblemKind {
     /// Entry with this code. `None` for a code of a later release, and for that of an error which a node reports as a

@@ -1,11 +1,10 @@
 //! Entries of the catalogue. The doc comment of an entry is its cause.
 
-use super::{
+use super::entry::{
     Command::{Anywhere, OnAuthority, OnNode},
-    Entry,
+    Entry, HealthState,
     Impairs::{Both, Leading, Nothing, Voting},
 };
-use crate::HealthState;
 
 macro_rules! catalogue {
     ($(
@@ -36,7 +35,7 @@ macro_rules! catalogue {
             /// All entries of this release.
             pub const ALL: &[Self] = &[$(Self::$kind),+];
 
-            pub(crate) const fn entry(self) -> Entry {
+            pub(crate) const fn entry(self) -> Entry<Self> {
                 match self {
                     $(Self::$kind => Entry {
                         code: $code,
