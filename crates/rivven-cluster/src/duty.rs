@@ -227,8 +227,12 @@ impl DutySource {
     }
 
     pub(crate) fn assignments(&self) -> &Arc<Assignments> {
-        self.assignments
-            .get_or_init(|| Assignments::open(&self.raft, &self.tasks))
+        self.assignments.get_or_init(|| {
+            let assignments = Assignments::open(&self.raft, &self.tasks);
+            let recorder = recorder::run(Arc::clone(&self.raft), Arc::clone(&assignments));
+            self.tasks.spawn(recorder);
+            assignments
+        })
     }
 
     /// Whether a replica of this node has failed and is not repaired.

@@ -1,6 +1,6 @@
 //! Result of [`Cluster::health`](crate::Cluster::health). Also the JSON of the admin API, so fields are only added.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
 
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};

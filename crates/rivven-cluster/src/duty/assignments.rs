@@ -10,7 +10,6 @@ use super::{
     FailureCause,
     conditions::{Conditions, Flags},
     lease::{self, Lease},
-    recorder,
     replica::PartitionKey,
     report::{self, Report},
 };
@@ -44,7 +43,7 @@ impl Assignments {
         let lease = Arc::new(Lease::new());
         tasks.spawn(lease::renew(Arc::clone(raft), Arc::clone(&lease), me.node));
         tasks.spawn(report::run(Arc::clone(raft), me, asked));
-        let assignments = Arc::new(Self {
+        Arc::new(Self {
             me,
             lease,
             reports,
@@ -52,9 +51,7 @@ impl Assignments {
             stage: raft.stage(),
             conditions: watch::Sender::default(),
             raft: Arc::downgrade(raft),
-        });
-        tasks.spawn(recorder::run(Arc::clone(raft), Arc::clone(&assignments)));
-        assignments
+        })
     }
 
     pub(crate) fn fail(&self, key: PartitionKey, cause: FailureCause, reason: &str) {
