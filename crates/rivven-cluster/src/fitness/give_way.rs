@@ -3,11 +3,12 @@
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use rivven_partition::{NodeStatus, Start};
 use rivven_transport::{CallCtx, Rejection, Router, methods};
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
-use super::{limits::Limits, survey::registered};
+use super::limits::Limits;
 use crate::{local_raft::LocalRaft, probe};
 
 methods! {
@@ -89,4 +90,15 @@ async fn count_links(raft: &LocalRaft) -> u64 {
 /// Time for a node to call back. One that needs longer could hardly renew its lease.
 fn patience(raft: &LocalRaft) -> Duration {
     Limits::current(raft).disk / 2
+}
+
+/// Processes of the nodes that were not removed.
+pub(super) fn registered(raft: &LocalRaft) -> Vec<Start> {
+    raft.published.read(|state| {
+        let nodes = state
+            .map()
+            .nodes()
+            .filter(|node| node.status != NodeStatus::Removed);
+        nodes.map(|node| node.registration.start()).collect()
+    })
 }

@@ -7,7 +7,6 @@ use futures_util::{
     future::{Fuse, FusedFuture as _},
     stream::FuturesUnordered,
 };
-use rivven_partition::{NodeStatus, Start};
 use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};
 use rivven_types::NodeId;
 use tokio::{
@@ -17,7 +16,7 @@ use tokio::{
 
 use super::{
     Verdict, Verdicts,
-    give_way::{self, Reason},
+    give_way::{self, Reason, registered},
     judge::{Judge, Report},
     limits::Limits,
 };
@@ -75,17 +74,6 @@ pub(crate) async fn survey(raft: &LocalRaft, verdicts: &watch::Sender<Verdicts>)
             }
         }
     }
-}
-
-/// Processes of the nodes that were not removed.
-pub(super) fn registered(raft: &LocalRaft) -> Vec<Start> {
-    raft.published.read(|state| {
-        let nodes = state
-            .map()
-            .nodes()
-            .filter(|node| node.status != NodeStatus::Removed);
-        nodes.map(|node| node.registration.start()).collect()
-    })
 }
 
 /// Report of `node`, and the time at which it was asked for.

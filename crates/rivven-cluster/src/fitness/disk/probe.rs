@@ -21,12 +21,7 @@ const PROBES: u32 = 3;
 
 impl DiskWatch {
     /// Writes to the disk while the log is idle. Never returns. A disk that hangs blocks a single thread.
-    pub(in crate::fitness) async fn probe(
-        &self,
-        raft: &LocalRaft,
-        node: &RaftNode<ClusterState>,
-        tasks: &TaskGroup,
-    ) {
+    pub(crate) async fn probe(&self, raft: &LocalRaft, node: &RaftNode<ClusterState>, tasks: &TaskGroup) {
         let mut file = None;
         loop {
             let interval = Limits::current(raft).disk / PROBES;

@@ -13,7 +13,7 @@ use crate::{fitness::limits::Limits, local_raft::LocalRaft, state::ClusterState}
 const PROBLEM_DELAY: Duration = Duration::from_millis(1_500);
 
 /// Rehearses renewals until the node has a lease. They overlap, so that a slow one delays no other.
-pub(in crate::fitness) async fn rehearse(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
+pub(crate) async fn rehearse(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
     let renewals = &raft.fitness.renewals;
     let (mut running, mut next) = (FuturesUnordered::new(), Instant::now());
     while !renewals.is_leased.load(Ordering::Relaxed) {
