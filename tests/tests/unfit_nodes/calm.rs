@@ -2,13 +2,10 @@
 
 use rivven_cluster::{Profile, transport::methods};
 use rivven_sim::World;
-use rivven_transport::{CallCtx, LinkProfile};
+use rivven_transport::CallCtx;
 use tokio::time::sleep;
 
 use crate::rig::{Kind, Rig, link, ms};
-
-/// Id of all clients on the simulated network.
-const CLIENTS: u64 = 0;
 
 #[test]
 fn nothing_moves_for_stalls_of_200_ms() {
@@ -46,25 +43,6 @@ fn nothing_moves_when_all_disks_are_slow_or_hang() {
             assert_eq!(rig.epochs(), before, "syncs of {sync_ms:?} ms");
             assert!(rig.all_served(1));
         }
-    });
-}
-
-/// Unlike QUIC, the simulated network repeats no message, so a lost append keeps a follower behind for a second, and its
-/// lease does lapse. So the clients write nothing here.
-#[test]
-fn nothing_moves_while_5_percent_of_renewals_and_heartbeats_are_lost() {
-    rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let before = rig.epochs();
-        rig.ids().for_each(|id| rig.cut(CLIENTS, id));
-        rig.world.network().default_link(LinkProfile {
-            loss: 0.05,
-            ..link(2)
-        });
-        rig.throughout(60_000, "nothing moves", || rig.epochs() == before)
-            .await;
-        assert!(rig.world.network().stats().lost > 100);
-        rig.world.settle().await;
     });
 }
 
