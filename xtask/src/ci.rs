@@ -41,7 +41,7 @@ macro_rules! nemesis {
     };
 }
 
-/// Checks of every change. They take less than fifteen minutes on two cores with nothing built. The checks that find
+/// Checks of every change. They take half an hour to an hour on two cores with nothing built. The checks that find
 /// most faults per minute come first. All commands of the README are included word for word.
 const STEPS: &[Step] = &[
     cargo("format", &["fmt", "--all", "--check"]),
