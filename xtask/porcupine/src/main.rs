@@ -118,7 +118,12 @@ mod tests {
     fn a_write_of_unknown_outcome_takes_effect_late_or_never_but_only_once() {
         assert!(linearizable(&[put(1, false), get(0, 0), get(0, 1)]));
         assert!(linearizable(&[put(1, false), get(0, 0)]));
-        assert!(!linearizable(&[put(1, false), get(0, 1), put(2, true), get(0, 1)]));
+        assert!(!linearizable(&[
+            put(1, false),
+            get(0, 1),
+            put(2, true),
+            get(0, 1)
+        ]));
     }
 
     #[test]
