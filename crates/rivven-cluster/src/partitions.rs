@@ -7,12 +7,15 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_partition::{
-    Applied, Changes, Compacted, LeaderEpoch, PartitionCommand, PartitionError, PartitionMap, PartitionState,
-    Topic, TopicId, TopicSpec, place_with,
+    Applied, Changes, Compacted, LeaderEpoch, NodeStatus, PartitionCommand, PartitionError, PartitionMap,
+    PartitionState, Topic, TopicId, TopicSpec, place_with,
 };
 use rivven_raft::Consistency;
 use rivven_types::{NodeId, PeerAddr};
-use tokio::sync::watch;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use crate::{
     WriteError,
@@ -20,6 +23,12 @@ use crate::{
     local_raft::LocalRaft,
     published::Published,
 };
+
+/// Longest wait for voters that are starting, when a topic is created. One node can be ready before the others.
+const STARTING_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Interval of the attempts during that wait.
+const STARTING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Topics and the leaders of their partitions. From [`Cluster::partitions`](crate::Cluster::partitions).
 ///
@@ -168,6 +177,17 @@ impl AssignmentWatch {
     }
 }
 
+/// Whether there are at least `wanted` voters, and one of them has not yet registered, become active, or met gossip.
+fn voters_are_starting(raft: &LocalRaft, map: &PartitionMap, wanted: usize) -> bool {
+    let voters = raft.get().map(|node| node.status().voters).unwrap_or_default();
+    let is_starting = |id: &NodeId| match map.node(*id).map(|node| node.status) {
+        None | Some(NodeStatus::Joining) => true,
+        Some(NodeStatus::Active) => *id != raft.context.local.node && raft.context.swim.member(*id).is_none(),
+        Some(NodeStatus::Draining | NodeStatus::Down | NodeStatus::Removed) => false,
+    };
+    voters.len() >= wanted && voters.iter().any(is_starting)
+}
+
 impl PartitionManager {
     pub(crate) fn new(duties: &Arc<DutySource>, timeout: Duration) -> Self {
         Self {
@@ -179,7 +199,8 @@ impl PartitionManager {
 
     /// Creates a topic and places its partitions on live nodes. Returns once this is durable on a quorum.
     ///
-    /// The replication factor defaults to that of the configuration.
+    /// The replication factor defaults to that of the configuration. If too few nodes are live because voters are still
+    /// starting, waits up to 5 s for them.
     ///
     /// Cancel safety: if the future is dropped, the topic may still be created.
     ///
@@ -191,10 +212,20 @@ impl PartitionManager {
         let mut spec = spec;
         spec.replication_factor
             .get_or_insert(context.config.replication_factor);
-        let state = self.newest(&raft).await?;
-        let (virtual_nodes, members) = (context.config.virtual_nodes, context.liveness(&state));
-        let command =
-            place_with(virtual_nodes, &state, &members, name, &spec).map_err(WriteError::Partition)?;
+        let deadline = Instant::now() + self.timeout.min(STARTING_PATIENCE);
+        let command = loop {
+            let state = self.newest(&raft).await?;
+            let (virtual_nodes, members) = (context.config.virtual_nodes, context.liveness(&state));
+            match place_with(virtual_nodes, &state, &members, name, &spec) {
+                Err(PartitionError::NotEnoughNodes { wanted, .. })
+                    if Instant::now() < deadline
+                        && voters_are_starting(&raft, state.map(), wanted.into()) =>
+                {
+                    sleep(STARTING_INTERVAL).await;
+                }
+                placed => break placed.map_err(WriteError::Partition)?,
+            }
+        };
         match self.propose(command).await? {
             Applied::TopicCreated { topic, .. } => Ok(topic),
             other @ (Applied::Changed { .. } | Applied::Unchanged { .. }) => {
