@@ -13,7 +13,7 @@ use rivven_types::{NodeId, PeerAddr};
 use tokio::time::sleep;
 
 use crate::{
-    catalogue, client_quotas,
+    ProblemKind, catalogue, client_quotas,
     contacts::Contacts,
     context::Context,
     health::{self, Facts, GOSSIP_GRACE},
@@ -87,8 +87,13 @@ impl Monitor {
         let context = &self.raft.context;
         let local = &context.local;
         let founding = context.founders.accepted();
+        let facts = self.facts();
+        // The controller may have acted on the disk since the last sample.
+        context
+            .problems
+            .note(ProblemKind::DiskHung, facts.hung_disk.clone());
         let mut problems = context.problems();
-        problems.extend(health::problems(&self.facts()));
+        problems.extend(health::problems(&facts));
         let mut status = ClusterStatus {
             cluster_id: local.cluster.to_string(),
             node_id: local.node,
