@@ -164,13 +164,18 @@ impl Judge {
     }
 
     /// Nodes that might renew their leases with another controller. A single node gets time to recover first.
-    pub(super) fn cut_off(&self) -> impl Iterator<Item = NodeId> {
+    ///
+    /// A node that answers and `is_behind` on the log is left out: it needs time, and a new leader would send it the
+    /// entries in flight again.
+    pub(super) fn cut_off(&self, is_behind: impl Fn(NodeId) -> bool) -> impl Iterator<Item = NodeId> {
         let limit = self.limits.renewal * if self.is_lapse_widespread() { 1 } else { 2 };
         let lapsed = self
             .nodes
             .iter()
             .filter(move |(_, observed)| self.lapse(observed) >= limit);
-        lapsed.map(|(node, _)| *node)
+        lapsed
+            .filter(move |(node, observed)| !is_behind(**node) || self.recent_report(observed).is_none())
+            .map(|(node, _)| *node)
     }
 
     /// Other voters that answer and whose disks are fast, those with the latest renewal first.

@@ -97,8 +97,14 @@ fn reason_to_give_way(raft: &LocalRaft, judge: &Judge, verdicts: &Verdicts) -> O
     if own.is_some_and(|(_, verdict)| *verdict == Verdict::DiskHung) {
         return Some(Reason::DiskHung);
     }
+    let is_behind = |node| {
+        raft.get().is_some_and(|raft| {
+            let stored = raft.stored_indexes().get(&node).copied();
+            stored < raft.status().commit_index
+        })
+    };
     judge
-        .cut_off()
+        .cut_off(is_behind)
         .any(|node| context.may_be_alive(node))
         .then_some(Reason::LinksCut)
 }

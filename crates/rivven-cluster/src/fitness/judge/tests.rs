@@ -99,10 +99,16 @@ fn a_lapse_that_the_controller_or_most_voters_share_counts_against_nobody() {
 
 #[test]
 fn another_controller_is_sought_sooner_if_most_voters_cannot_renew() {
-    let cut_off = |nodes: &[Node], ms| judge(nodes, ms).cut_off().collect::<Vec<_>>();
+    let cut_off = |nodes: &[Node], ms| judge(nodes, ms).cut_off(|_| false).collect::<Vec<_>>();
     assert_eq!(cut_off(&[Well, Lapsed, Lapsed], 1_900), [2, 3]);
     assert_eq!(cut_off(&[Well, Silent, Well], 3_700), [0; 0]);
     assert_eq!(cut_off(&[Well, Silent, Well], 3_800), [2]);
+}
+
+#[test]
+fn no_other_controller_is_sought_for_a_node_that_catches_up() {
+    let judge = judge(&[Well, Lapsed, Silent, Lapsed, Well], 9_000);
+    assert_eq!(judge.cut_off(|node| node != 4).collect::<Vec<_>>(), [3, 4]);
 }
 
 #[test]
