@@ -5,12 +5,13 @@ use std::{
     fmt::Write as _,
     future::{Future, Ready, ready},
     sync::Arc,
+    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, Response, StatusCode, body::Body as HttpBody, service::Service};
-use rivven_cluster::{Check, Cluster};
-use tokio::net::TcpListener;
+use rivven_cluster::{Check, Cluster, Consistency};
+use tokio::{net::TcpListener, time::timeout};
 
 use crate::{
     MetricsRecorder,
@@ -24,6 +25,12 @@ use crate::{
 const TEXT: &str = "text/plain; charset=utf-8";
 /// Media type of the Prometheus text format.
 pub(crate) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Header that makes `/readyz` of the admin API ask a quorum.
+pub(crate) const CONFIRM: &str = "rivven-confirm";
+
+/// Time limit for the answer of that quorum.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Valid request to the health endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,6 +161,24 @@ pub(crate) fn answer(
             )
         }
     }
+}
+
+/// Readiness that a quorum has confirmed. Without that, a node stays ready for some seconds after it was cut off, so that
+/// an election does not take it out of service.
+pub(crate) async fn confirmed(cluster: &Cluster) -> Response<Body> {
+    let mut all = cluster.readiness();
+    if all.iter().all(|check| check.ok) {
+        let kv = cluster.kv();
+        let read = timeout(CONFIRM_TIMEOUT, kv.get("readyz", Consistency::Linearizable)).await;
+        let ok = matches!(read, Ok(Ok(_)));
+        let verb = if ok { "has confirmed" } else { "did not confirm" };
+        all.push(Check {
+            name: "quorum",
+            ok,
+            detail: format!("a quorum {verb} a read within {CONFIRM_TIMEOUT:?}"),
+        });
+    }
+    checks("readyz", &all, None)
 }
 
 /// Result of the checks in the format of Kubernetes and etcd: one line per check, and status 503 if one fails.

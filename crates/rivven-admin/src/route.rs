@@ -62,6 +62,11 @@ fn handler(
     }
     let Some(path) = path.strip_prefix("/v1/") else {
         let route = HealthRoute::find(path).filter(|_| method == "GET")?;
+        if route == HealthRoute::Readyz(None) && headers.contains_key(health::CONFIRM) {
+            return Some(Ok(Handler::read(async |api| {
+                Ok(health::confirmed(&api.cluster).await)
+            })));
+        }
         return Some(Ok(Handler::read(async move |api| {
             Ok(health::answer(&api.cluster, api.metrics.as_ref(), &route))
         })));

@@ -149,12 +149,13 @@ async fn fittest_at(
     }
 }
 
-/// Asks `node` whether it is ready.
+/// Asks `node` whether it is ready, and reaches a quorum at this moment.
 async fn fitness(transport: &Transport, node: NodeId, ctx: CallCtx) -> Fitness {
     let request = RemoteRequest {
         method: "GET".to_owned(),
         target: "/readyz".to_owned(),
-        headers: Vec::new(),
+        // Earlier releases ignore it.
+        headers: vec![("rivven-confirm".to_owned(), Bytes::from_static(b"quorum"))],
         body: Bytes::new(),
     };
     match transport.call::<AdminRequest>(node, &request, ctx).await {

@@ -1,5 +1,7 @@
 //! Commands whose first address is a node that answers, but cannot speak for the cluster.
 
+use std::process::Command;
+
 use rivven_cluster::{ClusterConfig, PeerAddr};
 
 use crate::{
@@ -42,6 +44,11 @@ async fn commands_pass_over_a_hung_or_empty_node_and_a_watch_without_a_quorum_en
     for id in [1, 2] {
         harness.node_mut(id).unwrap().kill().unwrap();
     }
+    // The question of the commands fails at once, although the node is ready for some seconds more.
+    let readyz = format!("http://{}/readyz", harness.node(3).unwrap().spec().admin);
+    let checks =
+        prints(Command::new("curl").args(["--silent", "--header", "Rivven-Confirm: quorum", &readyz]));
+    assert!(checks.contains("readyz check failed"), "{checks}");
     let mut seen = Vec::new();
     while let Some(bytes) = tokio::time::timeout(LIMIT, watch.next()).await.unwrap().unwrap() {
         seen.extend(bytes);
