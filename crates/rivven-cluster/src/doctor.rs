@@ -43,9 +43,10 @@ impl Cluster {
     /// synced steps, and makes 10 small calls to each of up to 16 other nodes. A node refuses further measurements
     /// meanwhile.
     pub async fn doctor(&self) -> Diagnosis {
-        let answers = self.measure_all().boxed().await;
+        let (answers, health) = tokio::join!(self.measure_all().boxed(), self.health());
         let asked = self.node_id();
         let mut checks = checks::of(&answers, clock::unix_ms() / 1_000);
+        checks.extend(checks::gossip(health));
         // Checks of the same state keep their order.
         checks.sort_by_key(|check| (std::cmp::Reverse(check.state), check.command.is_empty()));
         let measured = answers.iter().filter(|(_, answer)| answer.is_ok());

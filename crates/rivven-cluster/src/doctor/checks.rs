@@ -6,7 +6,7 @@ use rivven_types::NodeId;
 
 use super::measure::Measurements;
 use crate::{
-    HealthFinding, HealthState,
+    ClusterHealth, HealthFinding, HealthState, ProblemKind,
     cluster_health::{certificate_finding, nodes, remaining},
 };
 
@@ -36,6 +36,20 @@ pub(super) fn of(answers: &Answers, now_s: u64) -> Vec<HealthFinding> {
     checks.extend(measured.names());
     checks.extend(measured.settings());
     checks
+}
+
+/// Fault if gossip is blocked. Gossip probes its port all the time, so the verdict already has that measurement.
+pub(super) fn gossip(health: ClusterHealth) -> Option<HealthFinding> {
+    let mut findings = health.findings.into_iter();
+    let blocked = findings.find(|found| found.kind() == Some(ProblemKind::GossipBlocked))?;
+    let fault = fault("gossip", HealthState::Degraded, &blocked.nodes, blocked.title);
+    let machines = nodes(&blocked.nodes);
+    Some(
+        fault
+            .message(blocked.message)
+            .command("nft list ruleset")
+            .run_on(machines),
+    )
 }
 
 fn unmeasured(answers: &Answers) -> Vec<HealthFinding> {
@@ -96,7 +110,7 @@ impl Measured<'_> {
             }
             if let Some(failure) = &disk.failure {
                 let title = format!("node {node} cannot write to its data directory: {failure}");
-                let message = "Free some space, or correct the owner of the data directory.";
+                let message = "Check that the data directory exists, belongs to the user of the node, and has space.";
                 return Some(fault(title).message(message).command("df -h"));
             }
             let is_slow =

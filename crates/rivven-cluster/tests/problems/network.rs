@@ -131,6 +131,9 @@ async fn gossip_that_is_blocked_later_is_named() {
         health.summary
     );
     assert_eq!(lab.finds(2, ProblemKind::GossipBlocked).await.nodes, [3]);
+    let checks = lab.node(1).doctor().await.checks;
+    let gossip = checks.iter().find(|check| check.code == "gossip");
+    assert!(gossip.is_some_and(|check| check.nodes == [3]), "{checks:#?}");
     lab.network.heal();
     lab.healthy().await;
 }
