@@ -1,9 +1,11 @@
 //! Problems of partitions, and the failures that they survive.
 
+use std::time::Duration;
+
 use rivven_cluster::{DataPlane, HealthState, Lead, ProblemKind, Release, Replica, TopicChange};
 use tokio::time::sleep;
 
-use crate::lab::{Lab, NAMED_WITHIN, mentions};
+use crate::lab::{Lab, NAMED_WITHIN, link, mentions};
 
 async fn change(lab: &Lab, change: TopicChange) {
     lab.node(1)
@@ -98,4 +100,19 @@ async fn a_node_without_a_data_plane_is_harmless_with_the_weight_0() {
     lab.node(3).wait_ready(NAMED_WITHIN).await.unwrap();
     lab.node(1).partitions().set_weight(3, Some(0)).await.unwrap();
     lab.healthy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_waits_for_a_voter_that_is_still_starting() {
+    let mut lab = Lab::new(3);
+    for peer in [1, 2] {
+        lab.network.link(peer, 3, link(50));
+    }
+    for node in 1..=3 {
+        lab.start(node).await;
+    }
+    lab.node(1).wait_ready(Duration::from_secs(30)).await.unwrap();
+    let registered = lab.node(1).partitions().assignments().nodes().count();
+    assert!(registered < 3, "the test needs a voter that is late");
+    lab.topic(3, 1).await;
 }
