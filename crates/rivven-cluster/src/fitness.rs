@@ -1,10 +1,11 @@
 //! Fitness: whether a node that runs can also serve. It cannot if its disk hangs, or if it cannot renew its lease.
 //!
-//! Each node observes itself (`disk`, `renewals`). The controller asks all nodes for their observations (`survey`) and
+//! Each node observes itself (`disk`, `files`, `renewals`). The controller asks all nodes for their observations (`survey`) and
 //! compares them (`judge`). It treats an unfit node like a dead one, and hands over Raft leadership if the fault is its
 //! own (`give_way`). None of this needs a disk.
 
 mod disk;
+mod files;
 mod give_way;
 mod judge;
 mod limits;
@@ -68,8 +69,13 @@ pub(crate) async fn run(raft: Arc<LocalRaft>, tasks: TaskGroup) {
             sleep(Limits::current(&raft).interval()).await;
         }
     };
+    let is_open = || {
+        let status = node.status();
+        status.stopped.is_none() && status.suspended.is_none()
+    };
     tokio::join!(
         observe,
+        files::watch(&raft.context, &tasks, is_open),
         fitness.disk.probe(&raft, &node, &tasks),
         renewals::rehearsal::rehearse(&raft, &node)
     );

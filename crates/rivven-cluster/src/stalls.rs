@@ -1,6 +1,9 @@
-//! [`Stalls`]: finds the steps of replication that have work waiting and do none of it.
+//! [`Stalls`]: finds the steps of replication that have work waiting and do none of it, or do it late.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use rivven_raft::{RaftStatus, Role};
 use rivven_types::NodeId;
@@ -50,11 +53,20 @@ pub(crate) struct StallReport {
     pub(crate) apply: Option<Stall>,
     /// Members that do not store the entries of this leader.
     pub(crate) members: BTreeMap<NodeId, Stall>,
+    /// Entries that this leader appended some seconds ago and has not applied, whether or not it applies others.
+    pub(crate) overdue: Option<Stall>,
 }
 
-/// Steps that had work waiting at the last observation.
+/// Observations of this node's replication.
 #[derive(Debug, Default)]
-pub(crate) struct Stalls(BTreeMap<Step, Waiting>);
+pub(crate) struct Stalls {
+    /// Steps that had work waiting at the last observation.
+    waiting: BTreeMap<Step, Waiting>,
+    /// End of the log at the latest observations as the leader, the oldest first. At most [`STALLED_AFTER`].
+    log_ends: VecDeque<u64>,
+    /// Number of entries from before these observations that are not applied.
+    overdue: u64,
+}
 
 impl Stalls {
     /// Records one observation. `stored` has the last index of each other member if this node leads.
@@ -71,13 +83,28 @@ impl Stalls {
         let members = stored.iter();
         steps.extend(members.map(|(node, at)| (Step::Store(*node), *at, last.saturating_sub(*at))));
         self.record(steps);
+        self.record_log_end((raft.role == Role::Leader).then_some(last), applied);
+    }
+
+    /// Records the `last` index of the log, which is `None` unless this node leads.
+    fn record_log_end(&mut self, last: Option<u64>, applied: u64) {
+        match last {
+            Some(last) => self.log_ends.push_back(last),
+            None => self.log_ends.clear(),
+        }
+        let is_full = self.log_ends.len() > STALLED_AFTER as usize;
+        let due = is_full.then(|| self.log_ends.pop_front()).flatten();
+        self.overdue = due.unwrap_or(0).saturating_sub(applied);
     }
 
     /// Records the position of each step, and the number of entries that wait for it.
     fn record(&mut self, steps: Vec<(Step, u64, u64)>) {
         let waiting = steps.into_iter().filter(|(_, _, entries)| *entries > 0);
         let waiting = waiting.map(|(step, position, entries)| {
-            let before = self.0.get(&step).filter(|before| before.position == position);
+            let before = self
+                .waiting
+                .get(&step)
+                .filter(|before| before.position == position);
             let observations = before.map_or(0, |before| before.observations.saturating_add(1));
             (
                 step,
@@ -88,12 +115,18 @@ impl Stalls {
                 },
             )
         });
-        self.0 = waiting.collect();
+        self.waiting = waiting.collect();
     }
 
     pub(crate) fn report(&self) -> StallReport {
-        let mut report = StallReport::default();
-        for (step, waiting) in &self.0 {
+        let mut report = StallReport {
+            overdue: (self.overdue > 0).then(|| Stall {
+                entries: self.overdue,
+                seconds: OBSERVE_INTERVAL.saturating_mul(STALLED_AFTER).as_secs(),
+            }),
+            ..StallReport::default()
+        };
+        for (step, waiting) in &self.waiting {
             if waiting.observations < STALLED_AFTER {
                 continue;
             }
@@ -136,5 +169,26 @@ mod tests {
         );
         assert_eq!(after(|at| (7, at + 1)), stall(17, 4));
         assert_eq!(after(|at| (at / 16, 1)), None, "it has resumed");
+    }
+
+    #[test]
+    fn entries_are_overdue_after_three_seconds_although_others_are_applied() {
+        // Ten entries are appended between two observations, and applied `delay` observations later.
+        let overdue = |delay: u64, leads_from: u64| {
+            let mut stalls = Stalls::default();
+            for at in 0..=20 {
+                stalls.record_log_end(
+                    (at >= leads_from).then_some(at * 10),
+                    at.saturating_sub(delay) * 10,
+                );
+            }
+            stalls
+                .report()
+                .overdue
+                .map(|stall| (stall.entries, stall.seconds))
+        };
+        assert_eq!(overdue(12, 0), None);
+        assert_eq!(overdue(14, 0), Some((20, 3)));
+        assert_eq!(overdue(14, 10), None, "it has only just been elected");
     }
 }

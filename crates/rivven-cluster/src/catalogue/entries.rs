@@ -212,6 +212,11 @@ catalogue! {
         remedy: "repair the disks or the links of the nodes that the message names",
         command: Anywhere("rivven-node doctor"),
     }
+    /// The Raft leader commits entries, but needs more than 3 s for each, and no other finding says why.
+    WritesSlow("writes-slow", Degraded, "writes take seconds") {
+        remedy: "write less, or give the nodes faster disks or links, or more CPU time",
+        command: Anywhere("rivven-node doctor"),
+    }
     /// A member hears no leader, or has lacked committed entries for 3 s and has stored or applied none.
     FollowerStalled("follower-stalled", Degraded, "it makes no progress") {
         remedy: "repair its disk, or its link to the leader; wait if it receives a snapshot",
@@ -252,7 +257,14 @@ catalogue! {
         remedy: "keep the other voters running until it has ended, and check the disk",
         command: Anywhere(WATCH),
         impairs: Voting,
-        explains: &[LeaseNotRenewed],
+        // Without its log a node does not know which addresses belong to members.
+        explains: &[LeaseNotRenewed, PeerUnreachable],
+    }
+    /// A file of the data directory was deleted while the node runs, so its next start lacks what it writes now.
+    FilesMissing("files-missing", Degraded, "files of its data directory are gone") {
+        remedy: "restart the node while the others are healthy: it restores single files; if all are gone, replace it",
+        command: OnNode("ls -la {data_dir}"),
+        impairs: Voting,
     }
     /// The disk has no space for a snapshot, so the log is not purged and grows.
     SnapshotNotWritten("snapshot-not-written", Degraded, "it cannot write snapshots") {

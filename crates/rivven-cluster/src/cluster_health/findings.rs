@@ -55,6 +55,9 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     findings.extend(causes);
     findings.extend(partitions::of(survey, group));
     findings.extend(releases::of(survey));
+    if findings.iter().all(|found| found.state == HealthState::Healthy) {
+        findings.extend(replication::writes_slow(survey, group));
+    }
     findings
 }
 
@@ -149,10 +152,13 @@ fn silent(survey: &Survey) -> Vec<HealthFinding> {
                 .remedy_of(ProblemKind::CertificateExpired, node);
         }
         let left = |(_, report): (NodeId, &NodeReport)| report.gossip.get(&node).is_some_and(|state| state == "left");
-        let state = if survey.reports().any(left) { "is stopped" } else { "does not answer" };
+        let (state, advice) = if survey.reports().any(left) {
+            ("is stopped", "If nobody stopped it, the end of its log has the cause, such as a failed disk. Start the node")
+        } else {
+            ("does not answer", "Start the node, or repair the network")
+        };
         finding.title(format!("node {node} {state}")).message(format!(
-            "{cause}. Start the node, or repair the network. If its machine is lost for good: `rivven-node member remove \
-             {node}`."
+            "{cause}. {advice}. If its machine is lost for good: `rivven-node member remove {node}`."
         ))
     });
     findings.collect()

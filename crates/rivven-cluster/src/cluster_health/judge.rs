@@ -3,7 +3,8 @@
 use rivven_types::NodeId;
 
 use super::{
-    ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthState, NodeHealth, PartitionHealth,
+    ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, HealthState, NodeHealth,
+    PartitionHealth,
     finding::{counted, fold},
     findings,
     group::Group,
@@ -175,9 +176,14 @@ fn with_report(row: NodeHealth, report: &NodeReport, group: Option<&Group>) -> N
     let lag = group
         .zip(report.member())
         .map(|(group, raft)| group.committed.saturating_sub(raft.applied));
+    // A node whose log was emptied takes itself for a learner.
+    let is_refill = |problem: &HealthProblem| problem.kind() == Some(ProblemKind::LogRefilling);
+    let known_role = row
+        .role
+        .filter(|_| report.member().is_none() && report.problems.iter().any(is_refill));
     NodeHealth {
         address: row.address.or_else(|| report.address.clone()),
-        role: raft.map(|raft| raft.role.clone()),
+        role: known_role.or_else(|| raft.map(|raft| raft.role.clone())),
         lag,
         version: Some(report.version.clone()),
         feature_levels: report.features.clone(),

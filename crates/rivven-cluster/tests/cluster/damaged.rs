@@ -24,7 +24,16 @@ async fn a_node_with_a_damaged_log_says_so_until_the_other_voters_have_refilled_
     let health = all[0].health().await;
     assert_eq!(health.findings[0].code, "log-refilling", "{health:?}");
 
+    // The intact node names the damage, and does not suspect itself.
     all.push(nodes.start(2).await);
+    eventually(&all, "no quorum", || problem(&all[1], "no-quorum").is_some()).await;
+    let health = all[1].health().await;
+    let message = &health.findings[0].message;
+    assert!(
+        message.contains("Node 1: its damaged log is being refilled") && !message.contains("cut off"),
+        "{health:#?}"
+    );
+
     all.push(nodes.start(3).await);
     ready(&all).await;
     eventually(&all, "refilled", || problem(&all[0], "log-refilling").is_none()).await;

@@ -100,6 +100,42 @@ async fn a_leader_whose_heartbeats_alone_arrive_is_not_healthy() {
     lab.healthy().await;
 }
 
+/// Provokes and resolves `files-missing`.
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_files_are_deleted_is_not_counted() {
+    let mut lab = Lab::cluster(3).await;
+    rivven_cluster::disk::remove(&lab.disks[&3].data_dir().join("identity.json")).unwrap();
+    sleep(NAMED_WITHIN).await;
+    assert_eq!(lab.node(2).health().await.tolerance.failures, Some(0));
+    assert_eq!(lab.finds(2, ProblemKind::FilesMissing).await.nodes, [3]);
+    lab.restart(3).await;
+    lab.healthy().await;
+}
+
+/// Provokes and resolves `writes-slow`.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_commits_too_late_is_not_healthy() {
+    let lab = Lab::cluster(3).await;
+    for follower in [2, 3] {
+        let bandwidth = Some(200_000);
+        lab.network
+            .link(1, follower, LinkProfile { bandwidth, ..link(1) });
+    }
+    let kv = lab.node(1).kv();
+    let writer = |at: u64| {
+        let kv = &kv;
+        async move {
+            sleep(Duration::from_millis(at * 20)).await;
+            // Some writes miss their time limit.
+            let _ = kv.put("k", vec![b'v'; 8_000]).await;
+        }
+    };
+    let named = lab.until(2, |health| mentions(health, ProblemKind::WritesSlow));
+    let (_, health) = tokio::join!(join_all((0..250).map(writer)), named);
+    assert!(health.summary.starts_with("DEGRADED · writes take more than 3 s"));
+    lab.healthy().await;
+}
+
 /// Provokes and resolves `follower-behind`.
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_catches_up_is_not_counted() {

@@ -13,7 +13,7 @@ pub(super) fn of(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> Op
     let mut finding = match (group.has_quorum(), group.leader) {
         (true, Some(_)) => return None,
         (true, None) => no_leader(survey, group),
-        (false, _) => too_few(survey, group),
+        (false, _) => too_few(survey, group, causes),
     };
     let impairs = |cause: &&HealthFinding| {
         let node = cause.nodes.first().filter(|node| finding.nodes.contains(node));
@@ -30,20 +30,25 @@ pub(super) fn of(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> Op
     Some(finding)
 }
 
-fn too_few(survey: &Survey, group: &Group) -> HealthFinding {
+fn too_few(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> HealthFinding {
     let missing: Vec<NodeId> = group.voters.difference(&group.live).copied().collect();
     let verb = if missing.len() == 1 { "does" } else { "do" };
     let title = format!("no quorum: {} {verb} not take part", nodes(&missing));
     let data_dir = survey
         .report(survey.asked)
         .map_or("DIR", |report| &report.data_dir);
-    let cut_off = if group.live.iter().all(|node| *node == survey.asked) && missing.len() > 1 {
+    let is_alone = |voter: &NodeId| *voter == survey.asked || !survey.answers(*voter);
+    let cut_off = if group.voters.iter().all(is_alone) && missing.len() > 1 {
         " The asked node reaches no other voter, so it may be the one that is cut off: ask another one too."
     } else {
         ""
     };
     let causes = survey.answers.iter().filter_map(|(node, answer)| {
-        let cause = answer.report.as_ref().err()?;
+        let cause = match &answer.report {
+            Err(cause) => cause.to_string(),
+            Ok(_) if missing.contains(node) => abstention(*node, causes)?.title().to_owned(),
+            Ok(_) => return None,
+        };
         Some(format!(" Node {node}: {cause}."))
     });
     let causes: String = causes.collect();
@@ -63,10 +68,20 @@ fn too_few(survey: &Survey, group: &Group) -> HealthFinding {
         .message(message)
 }
 
+/// Problem that keeps a voter from voting, although it answers.
+fn abstention(node: NodeId, causes: &[HealthFinding]) -> Option<ProblemKind> {
+    let own = causes.iter().filter(|cause| cause.nodes.first() == Some(&node));
+    own.filter_map(HealthFinding::kind)
+        .find(|kind| kind.entry().impairs.voting())
+}
+
 /// Finding about a quorum without a leader: an election, or voters that elect none.
 fn no_leader(survey: &Survey, group: &Group) -> HealthFinding {
-    let members = survey.reports().filter_map(|(_, report)| report.member());
-    let Some(cause) = members.filter_map(|raft| raft.no_quorum.as_ref()).next() else {
+    let lacks_quorum = |node: &NodeId| survey.report(*node)?.member()?.no_quorum.as_ref();
+    let lacking: Vec<&String> = group.live.iter().filter_map(lacks_quorum).collect();
+    // A sick minority has had no quorum for long, and does not hinder the election.
+    let is_hindered = group.live.len().saturating_sub(lacking.len()) < group.needed;
+    let Some(cause) = lacking.first().filter(|_| is_hindered) else {
         let voters: Vec<NodeId> = group.voters.iter().copied().collect();
         return survey
             .finding(ProblemKind::Election, &voters)
