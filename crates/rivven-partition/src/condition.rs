@@ -68,3 +68,11 @@ impl Crash {
         replica.instance == self.restart.instance && replica.boot < self.restart.boot
     }
 }
+
+/// Last failure of a replica while it was the leader, of any partition of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FailedLead {
+    /// Node under the start that has failed.
+    pub(crate) by: Replica,
+    pub(crate) at_ms: u64,
+}

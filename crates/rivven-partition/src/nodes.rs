@@ -7,7 +7,7 @@ use rivven_types::NodeId;
 use crate::{
     Node, Start,
     cell::{Cell, Replica, Slot},
-    condition::Crash,
+    condition::{Crash, FailedLead},
 };
 
 /// Nodes in order of their first registration, which determines their permanent slots.
@@ -19,6 +19,8 @@ pub(crate) struct Nodes {
     slots: BTreeMap<NodeId, Slot>,
     /// Last crash of each node that has reported one.
     crashes: BTreeMap<Slot, Crash>,
+    /// Last failure of a leader on each node that has had one.
+    failed_leads: BTreeMap<Slot, FailedLead>,
 }
 
 impl Nodes {
@@ -92,6 +94,18 @@ impl Nodes {
 
     pub(crate) fn crash(&self, slot: Slot) -> Option<Crash> {
         self.crashes.get(&slot).copied()
+    }
+
+    pub(crate) fn set_failed_lead(&mut self, failed: FailedLead) {
+        self.failed_leads.insert(failed.by.slot, failed);
+    }
+
+    pub(crate) fn failed_lead(&self, slot: Slot) -> Option<FailedLead> {
+        self.failed_leads.get(&slot).copied()
+    }
+
+    pub(crate) fn failed_leads(&self) -> impl Iterator<Item = FailedLead> {
+        self.failed_leads.values().copied()
     }
 
     pub(crate) fn crashes(&self) -> impl Iterator<Item = Crash> {

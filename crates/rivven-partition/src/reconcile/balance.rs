@@ -185,7 +185,7 @@ fn move_leader(view: &View<'_>, key: PartitionKey, cell: &Cell, at: usize) -> Ch
     }
 }
 
-/// Whether balancing may give leaders to a node: it is alive, active, and has been back for long enough.
+/// Whether balancing may give leaders to a node: it is alive, active, and has been back and able to lead for long enough.
 fn is_recipient(view: &View<'_>, slot: Slot) -> bool {
     let node = view.map.nodes.at(slot);
     let settled = |node: &Node| {
@@ -195,5 +195,6 @@ fn is_recipient(view: &View<'_>, slot: Slot) -> bool {
         up.is_none_or(|up| up >= hold_ms)
     };
     view.of(slot).availability == Availability::Available
+        && !view.has_failed_to_lead(slot)
         && node.is_some_and(|node| node.status == NodeStatus::Active && settled(node))
 }

@@ -212,13 +212,14 @@ impl View<'_> {
     }
 
     /// Index of the intact replica in `among` with the given state and the fewest leaderships for its weight. One that has
-    /// resigned comes last.
+    /// resigned comes later, and one on a node that has failed to lead last.
     pub(super) fn least(&self, cell: &Cell, among: u32, wanted: Availability) -> Option<usize> {
         let places = 0..cell.replicas().len();
         let able = places.filter(|at| self.can_lead(cell, *at, among, wanted));
         able.min_by_key(|at| {
             cell.replicas().get(*at).map(|replica| {
                 (
+                    self.has_failed_to_lead(replica.slot),
                     cell.has_resigned(replica.slot, &self.map.nodes),
                     self.leader_load(replica.slot),
                 )

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rivven_types::NodeId;
 
 use crate::{
-    InSyncRule, Liveness, MAX_REBUILD_FLAPS, Node, NodeStatus, PartitionMap, Policy,
+    InSyncRule, Liveness, MAX_FLAPS, MAX_REBUILD_FLAPS, Node, NodeStatus, PartitionMap, Policy,
     cell::{Cell, Replica, Slot},
     condition::Crash,
 };
@@ -138,6 +138,18 @@ impl<'a> View<'a> {
     pub(super) fn is_lost(&self, cell: &Cell, slot: Slot) -> bool {
         let is_due = |at_ms| self.now_ms.saturating_sub(at_ms) >= self.map.effective().rebuild_hold_ms();
         self.of(slot).lost || cell.failed_at_ms(slot, &self.map.nodes).is_some_and(is_due)
+    }
+
+    /// Whether a leader has recently failed in the running process of a node. Its next one may fail too, so it waits as long
+    /// as a node that flaps most.
+    pub(super) fn has_failed_to_lead(&self, slot: Slot) -> bool {
+        let failed = self.map.nodes.failed_lead(slot);
+        // A time far in the future comes from a wrong clock; waiting for it could take forever.
+        failed.is_some_and(|failed| {
+            self.is_current(failed.by)
+                && self.now_ms.abs_diff(failed.at_ms)
+                    < self.map.effective().leader_return_hold_ms() << MAX_FLAPS
+        })
     }
 
     /// Whether a node may be recorded as in sync under its current start.

@@ -7,7 +7,7 @@ use crate::{
     LeaderEpoch, NodeStatus, PartitionError, Position, ReplicaCommand, Start, TopicId,
     cell::Condition,
     cell::{Cell, HandOver, Replica},
-    condition::Crash,
+    condition::{Crash, FailedLead},
     history::Changed,
     ids::PartitionKey,
 };
@@ -20,7 +20,7 @@ impl PartitionState {
                 start,
                 at_ms,
                 replicas,
-            } => self.change_own(start, &replicas, |state, cell, own| state.fail(cell, own, at_ms)),
+            } => self.fail_all(start, &replicas, at_ms),
             ReplicaCommand::Repaired { start, replicas } => self.change_own(start, &replicas, Self::repaired),
             ReplicaCommand::Resign { start, replicas } => self.change_own(start, &replicas, Self::resign),
         }
@@ -113,6 +113,21 @@ impl PartitionState {
             next.partition_epoch = next.partition_epoch.next();
             (key, next)
         })
+    }
+
+    fn fail_all(
+        &mut self,
+        start: Start,
+        replicas: &[(TopicId, u32, LeaderEpoch)],
+        at_ms: u64,
+    ) -> Result<Effect, PartitionError> {
+        let led = self.map.leaders_of(start.node);
+        let effect = self.change_own(start, replicas, |state, cell, own| state.fail(cell, own, at_ms))?;
+        if self.map.leaders_of(start.node) < led {
+            let by = self.map.nodes.current_replica(self.check_start(start)?);
+            Arc::make_mut(&mut self.map.nodes).set_failed_lead(FailedLead { by, at_ms });
+        }
+        Ok(effect)
     }
 
     fn fail(&self, cell: &mut Cell, Own { by, bit }: Own, at_ms: u64) {

@@ -11,7 +11,7 @@ use super::PartitionState;
 use crate::{
     Node, PartitionError, PartitionMap, Rebalance, Settings, Topic, TopicId, UncleanElection,
     cell::Mark,
-    condition::Crash,
+    condition::{Crash, FailedLead},
     history::History,
     ids::PartitionKey,
     level2::Level2,
@@ -58,6 +58,7 @@ struct Tail {
 /// Reports of nodes about their own replicas.
 #[derive(Default, Serialize, Deserialize)]
 struct Conditions {
+    failed_leads: Vec<FailedLead>,
     crashes: Vec<Crash>,
     /// Partitions with marks: topic, number, and the marks.
     marks: Vec<(TopicId, u32, Vec<Mark>)>,
@@ -67,12 +68,22 @@ impl Conditions {
     fn of(map: &PartitionMap) -> Option<Self> {
         let marked = map.topics.cells().filter(|(_, cell)| !cell.marks().is_empty());
         let marks = marked.map(|(key, cell)| (key.topic(), key.partition(), cell.marks().to_vec()));
-        let (crashes, marks): (Vec<_>, Vec<_>) = (map.nodes.crashes().collect(), marks.collect());
-        (!crashes.is_empty() || !marks.is_empty()).then_some(Self { crashes, marks })
+        let all = Self {
+            failed_leads: map.nodes.failed_leads().collect(),
+            crashes: map.nodes.crashes().collect(),
+            marks: marks.collect(),
+        };
+        (all.failed_leads.len() + all.crashes.len() + all.marks.len() > 0).then_some(all)
     }
 
     fn restore(self, nodes: &mut Nodes, topics: &mut Topics) -> Result<(), PartitionError> {
         self.crashes.into_iter().for_each(|crash| nodes.set_crash(crash));
+        for failed in self.failed_leads {
+            nodes
+                .at(failed.by.slot)
+                .ok_or_else(|| damaged("failed leaders"))?;
+            nodes.set_failed_lead(failed);
+        }
         for (topic, partition, marks) in self.marks {
             let cell = PartitionKey::new(topic, partition).and_then(|key| topics.cell_mut(key));
             let cell = cell.ok_or_else(|| damaged("conditions of replicas"))?;

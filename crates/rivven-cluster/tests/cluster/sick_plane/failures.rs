@@ -19,6 +19,11 @@ async fn followers_may_loop_in_any_number_of_partitions() {
     };
     group.until("every follower loops", || following() == 1_200).await;
     group.nodes[2].shutdown().await;
+    assert_eq!(
+        group.planes[2].disk().following,
+        0,
+        "every loop has run to its end"
+    );
     group.served(600).await;
 }
 
@@ -36,6 +41,16 @@ async fn a_panic_fails_the_replica_until_its_cause_is_gone() {
     group.until("the status names the panic", names_cause).await;
     group.planes[0].disk().faults.clear();
     group.whole().await;
+    assert!(
+        group.planes[0].serving().is_empty(),
+        "it gets no leaders for a while"
+    );
+    let no_hold = [("leader-return-hold-ms".to_owned(), Some("0".to_owned()))];
+    group.nodes[1]
+        .partitions()
+        .configure(no_hold.into())
+        .await
+        .unwrap();
     group
         .until("it leads again", || !group.planes[0].serving().is_empty())
         .await;

@@ -369,6 +369,38 @@ fn a_leader_that_resigns_stays_in_sync_and_balancing_does_not_bring_it_back() {
 }
 
 #[test]
+fn a_node_whose_leader_has_failed_gets_no_other_partitions_for_minutes() {
+    let mut world = World::new(
+        "2",
+        &[
+            &[1, 2, 3][..],
+            &[2, 3, 1],
+            &[3, 1, 2],
+            &[2, 1, 3],
+            &[3, 2, 1],
+            &[2, 3, 1],
+            &[3, 1, 2],
+        ],
+    );
+    world.now_ms = LATER;
+    world.fail(1);
+    world.repair(1);
+    let bytes = postcard::to_allocvec(&world.state).unwrap();
+    world.state = postcard::from_bytes(&bytes).unwrap();
+    let leads_after = |world: &mut World, ms| {
+        for ms in [ms, POLICY.release_ms] {
+            world.now_ms += ms;
+            world.settle();
+        }
+        leaders(&world.state).contains(&1)
+    };
+    assert!(!leads_after(&mut world, 300_000), "by balancing");
+    world.kill(&[2]);
+    assert!(!leads_after(&mut world, 0), "by an election");
+    assert!(leads_after(&mut world, 20_000));
+}
+
+#[test]
 fn a_snapshot_ends_with_crashes_and_marks() {
     let mut world = World::three("2");
     world.restart(2, Some(&[50]));
