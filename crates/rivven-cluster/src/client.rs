@@ -361,6 +361,7 @@ impl Client {
     /// finish; later ones fail.
     pub async fn shutdown(&self) {
         self.guards.release_dropped().await;
+        self.topics.stop();
         self.endpoint.0.shutdown(SHUTDOWN_GRACE).await;
     }
 }

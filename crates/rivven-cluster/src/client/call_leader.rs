@@ -69,6 +69,7 @@ impl Client {
         let (mut pause, mut is_fresh) = (MIN_PAUSE, false);
         let id = watch.current().id();
         loop {
+            self.topics.check_running().map_err(not_called)?;
             let known = watch.current();
             let leader = known.leader(partition);
             let error = match leader.clone() {

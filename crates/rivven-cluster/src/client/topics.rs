@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -173,7 +176,9 @@ impl LeaderWatch {
         Arc::clone(&self.0.borrow())
     }
 
-    /// Waits until the leaders change and returns them; `None` once the client was dropped.
+    /// Waits until the leaders change and returns them; `None` once the client was dropped or shut down.
+    ///
+    /// Without a quorum no leader changes, so the watch stays silent and resumes by itself.
     ///
     /// Cancel safety: no change is lost.
     pub async fn changed(&mut self) -> Option<Arc<TopicLeaders>> {
@@ -184,7 +189,7 @@ impl LeaderWatch {
     /// Completes when the leader of `partition` is no longer `known`.
     pub(super) async fn until_other(&self, partition: u32, known: &Result<PartitionLeader, LeaderError>) {
         let mut leaders = self.0.clone();
-        // The client that waits here keeps the sender running.
+        // Without the sender the client is shut down, and the caller finds that out.
         let _ = leaders.wait_for(|now| now.leader(partition) != *known).await;
     }
 }
@@ -194,6 +199,7 @@ impl LeaderWatch {
 pub(super) struct Topics {
     tasks: TaskGroup,
     watches: Mutex<BTreeMap<String, Followed>>,
+    is_stopped: AtomicBool,
 }
 
 /// Topic that a task follows while it has a watch.
@@ -216,7 +222,24 @@ impl Topics {
         Self {
             tasks: TaskGroup::current(),
             watches: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
         }
+    }
+
+    /// Ends all watches, for good.
+    pub(super) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        self.tasks.abort();
+        lock(&self.watches).clear();
+    }
+
+    /// Fails after [`Self::stop`].
+    pub(super) fn check_running(&self) -> Result<(), LeaderError> {
+        if self.is_stopped.load(Ordering::Relaxed) {
+            let cause = "the client is shut down".into();
+            return Err(LeaderError::NoAnswer { cause });
+        }
+        Ok(())
     }
 
     /// Watch of a topic, which begins with the first call.
@@ -243,6 +266,7 @@ impl Topics {
         topic: &str,
         within: Duration,
     ) -> Result<LeaderWatch, LeaderError> {
+        self.check_running()?;
         let request = (topic.to_owned(), None);
         let answer = client.call_any::<AskLeaders>(&request, within).await;
         let answer = answer.map_err(|error| no_answer(&error))?;

@@ -158,6 +158,10 @@ async fn a_client_follows_the_leaders_of_a_topic() {
     };
     timeout(Duration::from_secs(5), deleted).await.unwrap();
     client.shutdown().await;
+    let ended = async { while watch.changed().await.is_some() {} };
+    timeout(Duration::from_secs(5), ended).await.unwrap();
+    let error = client.leader_of("orders", 3).await.unwrap_err();
+    assert!(error.to_string().contains("shut down"), "{error}");
 }
 
 /// Each followed topic has a call in flight, and a connection carries a limited number of them.
