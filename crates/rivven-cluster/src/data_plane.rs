@@ -82,6 +82,9 @@ pub trait DataPlane: Send + Sync + 'static {
     /// which loses no data only if every acknowledged write was synced and no disk is damaged.
     ///
     /// Listed replicas that belong to other nodes by now are [closed](Self::close).
+    ///
+    /// The first call is part of [`Cluster::start_with`](crate::Cluster::start_with): it has no time limit, and a panic
+    /// reaches the caller.
     fn stored(&self) -> impl Future<Output = Option<Vec<((TopicId, u32), Position)>>> + Send {
         async { None }
     }
@@ -96,12 +99,16 @@ pub trait DataPlane: Send + Sync + 'static {
     /// Starts leading a partition: opens it for writing. On return, the partition counts as open ([`Lead::ready`]).
     ///
     /// Keep a clone of `lead` while the partition is led, to check the leadership and to report replicas.
+    ///
+    /// Called again without a `release` when the epoch changes and this node still leads, as after the repair of another
+    /// replica. The earlier `Lead` lapses then.
     fn lead(&self, lead: &Lead) -> impl Future<Output = ()> + Send;
 
     /// Follows another leader: stops leading if necessary, truncates data that the leader does not have, and copies the
     /// rest from it. By default does nothing, for leaders that send everything themselves ([`Lead::late`]).
     ///
-    /// May copy in a loop as long as [`Follow::is_current`], for any number of partitions at once.
+    /// May copy in a loop as long as [`Follow::is_current`], for any number of partitions at once. A shutdown waits 5 s
+    /// for the loops to end.
     fn follow(&self, follow: &Follow) -> impl Future<Output = ()> + Send {
         let _ = follow;
         async {}
@@ -128,6 +135,8 @@ pub trait DataPlane: Send + Sync + 'static {
     /// Flushes all replicas. Called at the end of [`Cluster::shutdown`](crate::Cluster::shutdown), when no duty is running
     /// and no call of another node arrives any more. If it returns within [`Self::duty_timeout`], the next start trusts the
     /// data. By default does nothing, for programs that sync before they acknowledge.
+    ///
+    /// A duty that blocks its thread cannot be cancelled, and may overlap. The next start then counts as one after a crash.
     fn stopping(&self) -> impl Future<Output = ()> + Send {
         async {}
     }

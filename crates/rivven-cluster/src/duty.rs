@@ -89,11 +89,13 @@ pub struct Follow {
 }
 
 impl Follow {
-    /// Whether the partition still has this leader and epoch, and neither this replica has failed nor the node stopped. A
+    /// Whether the partition still has this leader and epoch, and neither this replica has failed nor the node stops. A
     /// loop that copies from the leader ends when it is `false`; the next duty waits for that.
     #[must_use]
     pub fn is_current(&self) -> bool {
-        if self.flags.has_failed() || self.assignments.lease.has_ended() {
+        let stops =
+            self.assignments.follows_ended.load(Ordering::Acquire) || self.assignments.lease.has_ended();
+        if stops || self.flags.has_failed() {
             return false;
         }
         let (topic, partition) = self.replica.key();

@@ -203,11 +203,11 @@ impl LocalNode {
                     .warnings
                     .push("the members did not acknowledge in time that this node leaves".into());
             }
-            self.stop(&mut report).await;
+            let have_tasks_ended = self.stop(&mut report).await;
             if let Some(plane) = plane {
-                report
-                    .warnings
-                    .extend(plane.stop(!self.duties.has_failures()).await);
+                // A duty that blocks its thread may still write.
+                let is_intact = have_tasks_ended && !self.duties.has_failures();
+                report.warnings.extend(plane.stop(is_intact).await);
             }
             lock(&self.plane).take();
             tracing::info!(node_id, ?report, "shut down");
@@ -233,8 +233,8 @@ impl LocalNode {
         lock(&self.plane).clone()
     }
 
-    /// Stops Raft, gossip, tasks and transport, and releases the data directory.
-    async fn stop(&self, report: &mut ShutdownReport) {
+    /// Stops Raft, gossip, tasks and transport, and releases the data directory. Returns whether all tasks have ended.
+    async fn stop(&self, report: &mut ShutdownReport) -> bool {
         self.duties.end_lease();
         self.tasks.abort();
         if let Some(raft) = self.raft.get() {
@@ -243,12 +243,14 @@ impl LocalNode {
         self.raft.context.swim.shutdown().await;
         self.raft.context.transport.shutdown(TRANSPORT_GRACE).await;
         self.router.clear();
-        if !self.tasks.join(TASK_GRACE).await {
+        let have_ended = self.tasks.join(TASK_GRACE).await;
+        if !have_ended {
             report.warnings.push("some tasks did not end in time".into());
         }
         drop(self.raft.take_dir());
         self.raft.context.audit.flush().await;
         self.stage.send_replace(Stage::Stopped);
+        have_ended
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Driver {
     replicas: BTreeMap<PartitionKey, Held>,
     calls: FuturesUnordered<BoxFuture<'static, (PartitionKey, Outcome)>>,
     leftovers: Leftovers,
-    /// From the shutdown on: partitions that are not released yet.
+    /// From the shutdown on: partitions that are not released yet, or still followed.
     releasing: Option<BTreeSet<PartitionKey>>,
     observed: Option<Arc<Observed>>,
 }
@@ -154,13 +154,24 @@ impl Driver {
         }
     }
 
-    /// Releases the partitions that no other node has taken over.
+    /// Releases the partitions that no other node has taken over, and ends the calls of `follow`.
     fn release_all(&mut self) {
         let leads = self.replicas.values().filter_map(|held| held.lead.as_ref());
         let releases: Vec<Duty> = leads
             .map(|lead| Duty::Release(lead.release_at_shutdown()))
             .collect();
-        self.releasing = Some(releases.iter().map(|duty| duty.replica().key()).collect());
+        let follows = |held: &Held| matches!(held.running, Some((Method::Follow, _)));
+        let following = self
+            .replicas
+            .iter()
+            .filter(|(_, held)| follows(held))
+            .map(|(key, _)| *key);
+        self.releasing = Some(
+            following
+                .chain(releases.iter().map(|duty| duty.replica().key()))
+                .collect(),
+        );
+        self.watchdog.assignments.end_follows();
         releases.into_iter().for_each(|duty| self.enqueue(duty));
         for key in self.leftovers.take_closed(None) {
             self.forget(key);

@@ -25,7 +25,7 @@ use super::{
 /// Minimum interval between writes of the inventory.
 const SAVE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Time limit for releasing the partitions that no other node has taken over.
+/// Time limit for releasing the partitions that no other node has taken over, and for the calls of `follow` to return.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Progress of a shutdown, between the node and the driver.
@@ -107,7 +107,9 @@ impl PlaneHost {
         let mut phase = self.phase.subscribe();
         let released = timeout(RELEASE_TIMEOUT, phase.wait_for(|phase| *phase == Phase::Released));
         let is_late = released.await.is_err();
-        is_late.then(|| format!("the data plane has not released its partitions within {RELEASE_TIMEOUT:?}"))
+        is_late.then(|| {
+            format!("the data plane has not returned from `release` or `follow` within {RELEASE_TIMEOUT:?}")
+        })
     }
 
     /// Lets the plane flush after its last call, and records a clean stop if `is_intact`. Returns a warning if that fails.

@@ -1,6 +1,9 @@
 //! [`Assignments`]: state shared by all duties of one node.
 
-use std::sync::{Arc, Weak};
+use std::sync::{
+    Arc, Weak,
+    atomic::{AtomicBool, Ordering},
+};
 
 use rivven_partition::{PartitionMap, Start};
 use rivven_transport::TaskGroup;
@@ -26,6 +29,8 @@ pub(crate) struct Assignments {
     pub(super) stage: watch::Receiver<Stage>,
     /// Notifies of failures, repairs and resignations.
     pub(crate) conditions: watch::Sender<Conditions>,
+    /// Set when a shutdown asks the followers to end.
+    pub(super) follows_ended: AtomicBool,
     /// Weak, because programs keep duties after the node has ended.
     pub(super) raft: Weak<LocalRaft>,
 }
@@ -50,6 +55,7 @@ impl Assignments {
             published: Arc::clone(&raft.published),
             stage: raft.stage(),
             conditions: watch::Sender::default(),
+            follows_ended: AtomicBool::new(false),
             raft: Arc::downgrade(raft),
         })
     }
@@ -57,6 +63,12 @@ impl Assignments {
     pub(crate) fn fail(&self, key: PartitionKey, cause: FailureCause, reason: &str) {
         self.conditions
             .send_modify(|conditions| conditions.fail(key, cause, reason));
+    }
+
+    /// Ends every [`Follow`](super::Follow), and wakes the calls that wait for that.
+    pub(crate) fn end_follows(&self) {
+        self.follows_ended.store(true, Ordering::Release);
+        self.conditions.send_modify(|_| {});
     }
 
     /// Changes the conditions without a notification.

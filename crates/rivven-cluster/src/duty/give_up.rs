@@ -12,7 +12,8 @@ use crate::WeakCluster;
 
 impl Lead {
     /// Gives the leadership to another in-sync replica, which starts at once. This replica stays in sync, and balancing
-    /// does not make it the leader again. Without another one, this node gets a new duty to lead.
+    /// does not make it the leader again. Without another one, this node gets a new duty to lead. A replica that
+    /// cannot lead at all must [fail](WeakCluster::fail_replica) instead: if all resign, they take turns without a pause.
     ///
     /// Flush first: [`DataPlane::release`](crate::DataPlane::release) is not called. Every [`Self::check`] fails before the
     /// successor starts.
