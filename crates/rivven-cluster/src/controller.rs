@@ -308,8 +308,11 @@ const fn serving(seen: Liveness, verdict: Verdict, (status, leads): (NodeStatus,
         (Liveness::Dead | Liveness::Left, ..) | (_, Verdict::Fit, _) => seen,
         // A drained node renews nothing while it restarts.
         (_, Verdict::LeaseLapsed, NodeStatus::Draining) if !leads => Liveness::Suspect,
-        (_, Verdict::LeaseLapsed | Verdict::DiskHung, _) | (_, _, NodeStatus::Down) => Liveness::Dead,
-        (_, Verdict::Doubtful, _) => Liveness::Suspect,
+        (_, Verdict::LeaseLapsed | Verdict::DiskHung, _) | (_, Verdict::Doubtful, NodeStatus::Down) => {
+            Liveness::Dead
+        }
+        // A node that has just returned gets no leaders yet, but stays in sync where a leader has admitted it.
+        (_, Verdict::Doubtful, _) | (_, Verdict::Unknown, NodeStatus::Down) => Liveness::Suspect,
         (_, Verdict::Unknown, _) => seen,
     }
 }

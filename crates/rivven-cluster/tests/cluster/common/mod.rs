@@ -126,6 +126,17 @@ pub(crate) async fn eventually(nodes: &[Cluster], what: &str, mut holds: impl Fn
             for node in nodes {
                 eprintln!("{:?}\n{:?}", node.status(), node.members().list());
             }
+            if let Some(map) = nodes.first().map(|node| node.partitions().assignments()) {
+                map.nodes().for_each(|node| eprintln!("{node:?}"));
+                for partition in map.topics().flat_map(|topic| topic.partitions()).take(12) {
+                    let in_sync: Vec<_> = partition.in_sync().collect();
+                    eprintln!(
+                        "leader {:?}, {:?}, in sync {in_sync:?}",
+                        partition.leader(),
+                        partition.leader_epoch()
+                    );
+                }
+            }
             panic!("not in time: {what}");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
