@@ -23,6 +23,9 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// slow link that loses packets.
 const SILENT_AFTER: u32 = 3;
 
+/// Time without an answer after which one failed call less suffices. Calls over a long link have long time limits.
+const SILENT_TIME: Duration = Duration::from_millis(3_500);
+
 /// Largest cluster in which all members call each other. In a larger one only the voters do.
 const MAX_CALLING_MEMBERS: usize = 16;
 
@@ -57,10 +60,11 @@ impl Contact {
         }
     }
 
-    /// Last error, if the member counts as silent.
-    fn silence(&self) -> Option<&str> {
+    /// Last error, if a member that was `unheard` for so long counts as silent.
+    fn silence(&self, unheard: Duration) -> Option<&str> {
+        let needed = SILENT_AFTER - u32::from(unheard >= SILENT_TIME);
         match self {
-            Self::Silent { times, cause } if *times >= SILENT_AFTER => Some(cause),
+            Self::Silent { times, cause } if *times >= needed => Some(cause),
             Self::Silent { .. } | Self::Answers { .. } => None,
         }
     }
@@ -132,9 +136,9 @@ impl Contacts {
     /// Members that do not answer, with their last errors.
     pub(crate) fn silent(&self) -> BTreeMap<NodeId, String> {
         let known = lock(&self.known);
-        let silent = known
-            .iter()
-            .filter_map(|(node, (contact, _))| Some((*node, contact.silence()?.to_owned())));
+        let silent = known.iter().filter_map(|(node, (contact, heard))| {
+            Some((*node, contact.silence(heard.elapsed())?.to_owned()))
+        });
         silent.collect()
     }
 
@@ -221,7 +225,7 @@ mod tests {
             (Ok(None), None),
         ] {
             let after = Contact::after(contact.as_ref(), answer.map_err(str::to_owned));
-            assert_eq!(after.silence(), silent, "{after:?}");
+            assert_eq!(after.silence(Duration::ZERO), silent, "{after:?}");
             contact = Some(after);
         }
     }
