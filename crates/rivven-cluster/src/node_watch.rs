@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_partition::NodeStatus;
-use rivven_raft::Role;
+use rivven_raft::{Leadership, RaftWatch, Role};
 use rivven_types::NodeId;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout},
 };
 
 use crate::{
@@ -35,11 +35,10 @@ pub(crate) async fn run(
     let mut now = status.leadership();
     let mut predecessor = None;
     loop {
-        let changed = status.leadership_changed(now);
         if now.role == Role::Leader {
             now = tokio::select! {
                 biased;
-                changed = changed => changed,
+                changed = end_of_lead(&status, now, config.suspect_timeout / 2) => changed,
                 () = detect(raft, judged, FailureDetector::new(timing, predecessor.take()), &timing) => now,
                 () = fitness::survey(raft, verdicts) => now,
             };
@@ -47,7 +46,25 @@ pub(crate) async fn run(
             verdicts.send_replace(Verdicts::new());
         } else {
             predecessor = now.leader.or(predecessor);
-            now = changed.await;
+            now = status.leadership_changed(now).await;
+        }
+    }
+}
+
+/// Waits until this node no longer leads as in `led`, unless its quorum returns within `grace`.
+///
+/// A quorum that needs a slow disk is lost and regained with every sync. Checks that began anew each time would never end.
+async fn end_of_lead(status: &RaftWatch, led: Leadership, grace: Duration) -> Leadership {
+    loop {
+        let now = status.leadership_changed(led).await;
+        if now.term != led.term || now.role != Role::Follower {
+            return now;
+        }
+        let next = timeout(grace, status.leadership_changed(now))
+            .await
+            .unwrap_or(now);
+        if next != led {
+            return next;
         }
     }
 }

@@ -106,3 +106,25 @@ fn a_leader_whose_disk_hangs_is_not_awaited_to_release() {
         .await;
     });
 }
+
+#[test]
+fn partitions_fail_over_while_the_quorum_needs_a_slow_disk() {
+    rivven_sim::run(1, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let roles = rig.roles();
+        rig.host(roles[1]).slow_disk(ms(770));
+        rig.host(roles[2]).kill().await;
+        let node = rig.node(roles[0]);
+        let write = async {
+            loop {
+                // Keeps the disk busy, whatever the outcome.
+                let _ = node.kv().put("k", "v").await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = rig.within(10_000, "the dead node leads nothing", || rig.map(roles[0]).leaders_of(roles[2]) == 0) => {}
+            () = write => {}
+        }
+    });
+}
