@@ -6,6 +6,7 @@ mod host;
 mod inventory;
 mod leftovers;
 mod restart;
+mod stranded;
 mod watchdog;
 
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Links that are cut, or too thin.
 
-use rivven_cluster::NodeStatus;
+use rivven_cluster::{NodeStatus, TopicChange};
 use rivven_transport::LinkProfile;
 use tokio::time::sleep;
 
-use crate::rig::{Rig, link, ms};
+use crate::rig::{PARTITIONS, Rig, link, ms};
 
 #[test]
 fn partitions_fail_over_after_the_network_was_away() {
@@ -114,5 +114,44 @@ fn a_node_that_falls_behind_on_a_thin_link_gives_way_and_says_why() {
             is_active() && rig.problems(behind).is_empty()
         })
         .await;
+    });
+}
+
+#[test]
+fn a_leader_that_is_cut_from_its_replicas_but_not_from_the_controller_gives_way() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 5).await;
+        let controller = rig.roles()[0];
+        let change = TopicChange {
+            settings: [("min-in-sync-replicas".to_owned(), Some("2".to_owned()))].into(),
+            ..TopicChange::default()
+        };
+        rig.node(controller)
+            .partitions()
+            .change_topic("t", change)
+            .await
+            .unwrap();
+        let map = rig.map(controller);
+        let is_apart = |number: &u32| {
+            map.partition("t", *number)
+                .unwrap()
+                .replicas()
+                .all(|node| node != controller)
+        };
+        let number = (0..PARTITIONS).find(is_apart).unwrap();
+        let partition = map.partition("t", number).unwrap();
+        let leader = partition.leader().unwrap();
+        let others: Vec<_> = partition.replicas().filter(|node| *node != leader).collect();
+        rig.strand((number, leader), &others).await;
+        let is_taken_over = || {
+            let map = rig.map(controller);
+            map.partition("t", number)
+                .unwrap()
+                .in_sync()
+                .eq(others.iter().copied())
+        };
+        rig.within(10_000, "the others serve", is_taken_over).await;
+        rig.throughout(8_000, "they keep the partition", is_taken_over)
+            .await;
     });
 }

@@ -30,22 +30,26 @@ pub(crate) fn link(round_trip_ms: u64) -> LinkProfile {
     }
 }
 
-/// Data plane without data, whose leaders admit every replica on a running node.
+/// Data plane without data, whose leaders admit every replica on a running node that they reach.
 #[derive(Clone)]
 struct Plane {
     node: Node,
     leads: Arc<Mutex<BTreeMap<u32, Lead>>>,
+    unreached: Arc<Mutex<Vec<NodeId>>>,
 }
 
 impl DataPlane for Plane {
+    const KEEPS_MINIMUM: bool = true;
+
     async fn lead(&self, lead: &Lead) {
         self.leads
             .lock()
             .unwrap()
             .insert(lead.replica().partition, lead.clone());
-        let lead = lead.clone();
+        let (lead, unreached) = (lead.clone(), Arc::clone(&self.unreached));
         self.node.spawn(async move {
-            while let Some(late) = lead.late().await {
+            while let Some(mut late) = lead.late().await {
+                late.retain(|start| !unreached.lock().unwrap().contains(&start.node));
                 let _ = lead.report(&[lead.in_sync(), late].concat()).await;
             }
         });
@@ -80,6 +84,7 @@ async fn start(node: Node, kind: Kind, profile: Profile) -> Result<Program, Star
     let plane = Plane {
         node,
         leads: Arc::default(),
+        unreached: Arc::default(),
     };
     let cluster = match kind {
         Kind::Data => Cluster::start_with(config, plane.clone()).await?,
@@ -206,6 +211,18 @@ impl Rig {
 
     pub(crate) fn cut(&self, one: NodeId, other: NodeId) {
         self.world.network().partition(&[one], &[other]);
+    }
+
+    /// Cuts the leader of `partition` from `others`. It continues without them, as a program does.
+    pub(crate) async fn strand(&self, (partition, leader): (u32, NodeId), others: &[NodeId]) {
+        self.world.network().partition(&[leader], others);
+        let plane = |node| self.host(node).program().unwrap().plane.clone();
+        plane(leader).unreached.lock().unwrap().extend(others);
+        for other in others {
+            plane(*other).unreached.lock().unwrap().push(leader);
+        }
+        let lead = plane(leader).leads.lock().unwrap()[&partition].clone();
+        lead.report(&[lead.me()]).await.unwrap();
     }
 
     /// Waits until `holds`, and returns the time that this took.

@@ -8,6 +8,7 @@ use std::{
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use rivven_partition::{PartitionMap, TopicRef};
+use rivven_transport::PeerStatus;
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval, timeout},
@@ -16,6 +17,7 @@ use tokio::{
 use super::{
     host::{Phase, PlaneHost},
     leftovers::Leftovers,
+    stranded::Stranded,
     watchdog::{Method, Outcome, Watchdog, is_set},
 };
 use crate::{
@@ -43,6 +45,7 @@ pub(crate) struct Driver {
     replicas: BTreeMap<PartitionKey, Held>,
     calls: FuturesUnordered<BoxFuture<'static, (PartitionKey, Outcome)>>,
     leftovers: Leftovers,
+    stranded: Stranded,
     /// From the shutdown on: partitions that are not released yet, or still followed.
     releasing: Option<BTreeSet<PartitionKey>>,
     observed: Option<Arc<Observed>>,
@@ -73,6 +76,7 @@ impl Driver {
             replicas: BTreeMap::new(),
             calls: FuturesUnordered::new(),
             leftovers,
+            stranded: Stranded::default(),
             releasing: None,
             observed,
         }
@@ -102,7 +106,10 @@ impl Driver {
             tokio::select! {
                 biased;
                 true = phase.wait_for(stops).map(|stops| stops.is_ok()), if serves => self.release_all(),
-                _ = tick.tick(), if serves => self.tick(),
+                _ = tick.tick(), if serves => {
+                    self.tick();
+                    self.leave_stranded().await;
+                }
                 _ = conditions.changed() => self.note_failures(),
                 Some((key, outcome)) = self.calls.next() => self.finish(key, outcome),
                 Some(duty) = self.duties.next(), if serves => {
@@ -142,6 +149,27 @@ impl Driver {
         for key in self.leftovers.take_closed(Some(Instant::now())) {
             self.forget(key);
         }
+    }
+
+    /// Gives up the leaderships that are cut from their replicas.
+    async fn leave_stranded(&mut self) {
+        let Watchdog {
+            raft, assignments, ..
+        } = &*self.watchdog;
+        let led = self.replicas.iter().filter(|(_, held)| held.lead.is_some());
+        let is_cut = |node| raft.context.transport.status(node) == PeerStatus::Down;
+        let due = self.stranded.observe(
+            (&assignments.map(), Instant::now()),
+            led.map(|(key, _)| *key),
+            is_cut,
+        );
+        if due.is_empty() || !raft.records_replicas().await {
+            return;
+        }
+        let reason = "its leader does not reach the other replicas, which take over";
+        assignments.conditions.send_modify(|conditions| {
+            due.into_iter().for_each(|key| conditions.step_aside(key, reason));
+        });
     }
 
     fn note_failures(&mut self) {

@@ -94,7 +94,9 @@ impl Watchdog {
             reason: failed.reason,
             is_last_copy: !self.is_dispensable(key),
         };
-        if let Err(outcome) = self.call(&replica, Call::Repair(failure), superseded).await {
+        if !failed.is_intact
+            && let Err(outcome) = self.call(&replica, Call::Repair(failure), superseded).await
+        {
             return outcome;
         }
         let (serial, mut changes) = (failed.serial, conditions.subscribe());

@@ -39,6 +39,8 @@ pub(crate) struct Failed {
     pub(crate) reason: String,
     /// Number of the latest report. A repair that began before it does not count.
     pub(crate) serial: u64,
+    /// Whether the data needs no repair, because the leader has only stepped aside.
+    pub(crate) is_intact: bool,
     repaired: bool,
     /// Whether the map has shown the failure since it was last proposed. Until then a proposal may be under way.
     recorded: bool,
@@ -66,11 +68,13 @@ impl Conditions {
             cause,
             reason: printable.take(MAX_REASON_CHARS).collect(),
             serial: self.serial,
+            is_intact: false,
             repaired: false,
             recorded: false,
         };
         // A panic or hang that follows does not hide what the program has reported.
-        let reported = |known: &Failed| known.cause == FailureCause::Reported && !known.repaired;
+        let reported =
+            |known: &Failed| known.cause == FailureCause::Reported && !known.repaired && !known.is_intact;
         if let Some(known) = self.failed.remove(&key).filter(reported) {
             (failed.cause, failed.reason) = (known.cause, known.reason);
         }
@@ -78,6 +82,16 @@ impl Conditions {
         self.unseen.insert(key);
         if let Some(flags) = self.flags.get(&key) {
             flags.failed.store(true, Ordering::Release);
+        }
+    }
+
+    /// Fails an intact replica for a moment, so that an eligible one takes over.
+    pub(crate) fn step_aside(&mut self, key: PartitionKey, reason: &str) {
+        if !self.failed.contains_key(&key) {
+            self.fail(key, FailureCause::Reported, reason);
+            self.failed
+                .entry(key)
+                .and_modify(|failed| failed.is_intact = true);
         }
     }
 
