@@ -29,8 +29,9 @@ pub(crate) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Header that makes `/readyz` of the admin API ask a quorum.
 pub(crate) const CONFIRM: &str = "rivven-confirm";
 
-/// Time limit for the answer of that quorum.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit for the answer of that quorum. It outlasts an election, or a healthy follower would look no better than
+/// its leader that was just cut off.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Valid request to the health endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -44,7 +44,7 @@ async fn commands_pass_over_a_hung_or_empty_node_and_a_watch_without_a_quorum_en
     for id in [1, 2] {
         harness.node_mut(id).unwrap().kill().unwrap();
     }
-    // The question of the commands fails at once, although the node is ready for some seconds more.
+    // The question of the commands fails, although the node is ready for some seconds more.
     let readyz = format!("http://{}/readyz", harness.node(3).unwrap().spec().admin);
     let checks =
         prints(Command::new("curl").args(["--silent", "--header", "Rivven-Confirm: quorum", &readyz]));
