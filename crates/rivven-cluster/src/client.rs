@@ -361,7 +361,8 @@ impl Client {
     /// finish; later ones fail.
     pub async fn shutdown(&self) {
         self.guards.release_dropped().await;
-        self.topics.stop();
         self.endpoint.0.shutdown(SHUTDOWN_GRACE).await;
+        // Not earlier: an open call would take the end of its watch for a change of the leader.
+        self.topics.stop();
     }
 }
