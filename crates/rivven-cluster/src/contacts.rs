@@ -229,4 +229,13 @@ mod tests {
             contact = Some(after);
         }
     }
+
+    #[test]
+    fn two_failed_calls_suffice_if_they_took_long() {
+        let silence = |times| {
+            let cause = String::new();
+            Contact::Silent { times, cause }.silence(SILENT_TIME).is_some()
+        };
+        assert_eq!([1, 2].map(silence), [false, true]);
+    }
 }

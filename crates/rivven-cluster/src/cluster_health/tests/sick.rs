@@ -86,6 +86,24 @@ fn a_follower_without_a_leader_serves_none_of_its_partitions() {
 }
 
 #[test]
+fn a_sick_minority_does_not_turn_an_election_into_a_lost_quorum() {
+    let mut survey = healthy();
+    survey.change_all(|report| report.raft.as_mut().unwrap().leader = None);
+    survey.change(3, |report| {
+        report.raft.as_mut().unwrap().no_quorum = Some("no leader answers".into())
+    });
+    let findings = judge(&survey, NOW_S).findings;
+    let all = findings
+        .iter()
+        .flat_map(|found| found.effects.iter().chain([found]));
+    let codes: Vec<&str> = all.map(|found| found.code.as_str()).collect();
+    assert!(
+        codes.contains(&"election") && !codes.contains(&"no-quorum"),
+        "{codes:?}"
+    );
+}
+
+#[test]
 fn a_dead_node_is_not_blamed_for_the_stall_of_another() {
     check(
         |survey| {
