@@ -112,19 +112,28 @@ fn partitions_fail_over_while_the_quorum_needs_a_slow_disk() {
     rivven_sim::run(1, |world| async move {
         let rig = Rig::start(world, 3).await;
         let roles = rig.roles();
-        rig.host(roles[1]).slow_disk(ms(770));
-        rig.host(roles[2]).kill().await;
+        rig.host(roles[1]).slow_disk(ms(1_000));
         let node = rig.node(roles[0]);
-        let write = async {
+        // Overlapping writes keep the disk busy, whatever their outcome.
+        let writer = async |delay_ms| {
+            sleep(ms(delay_ms)).await;
             loop {
-                // Keeps the disk busy, whatever the outcome.
                 let _ = node.kv().put("k", "v").await;
+                sleep(ms(100)).await;
             }
+        };
+        let write = async { tokio::join!(writer(0), writer(200), writer(400), writer(600)) };
+        let fail_over = async {
+            sleep(ms(2_000)).await;
+            rig.host(roles[2]).kill().await;
+            let leads_nothing = || rig.map(roles[0]).leaders_of(roles[2]) == 0;
+            rig.within(10_000, "the dead node leads nothing", leads_nothing)
+                .await;
         };
         tokio::select! {
             biased;
-            _ = rig.within(10_000, "the dead node leads nothing", || rig.map(roles[0]).leaders_of(roles[2]) == 0) => {}
-            () = write => {}
+            () = fail_over => {}
+            _ = write => {}
         }
     });
 }
