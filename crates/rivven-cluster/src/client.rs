@@ -5,6 +5,7 @@ mod topics;
 
 use std::{
     fmt, io,
+    panic::{RefUnwindSafe, UnwindSafe},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -54,6 +55,10 @@ pub struct ClientConfig {
     /// Replaces the certificate in `tls_dir`.
     identity: Option<NodeIdentity>,
 }
+
+// The identity has trait objects of rustls, which are never changed.
+impl UnwindSafe for ClientConfig {}
+impl RefUnwindSafe for ClientConfig {}
 
 impl ClientConfig {
     /// Configuration with the certificate in `tls_dir`, the addresses `nodes`, and defaults for the rest.

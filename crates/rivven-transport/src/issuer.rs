@@ -92,8 +92,8 @@ pub struct Issuer {
     authority: CertificateAuthority,
     life: Duration,
     admission: Option<Admission>,
-    renews: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
-    observe: Box<issuance::Observe>,
+    renews: Option<Box<dyn Fn(NodeId) -> bool + Send + Sync>>,
+    observe: Option<Box<issuance::Observe>>,
 }
 
 impl fmt::Debug for Issuer {
@@ -109,27 +109,27 @@ impl fmt::Debug for Issuer {
 impl Issuer {
     /// Creates an issuer that signs with `authority` for [`ONLINE_LIFE`].
     #[must_use]
-    pub fn new(authority: CertificateAuthority) -> Self {
+    pub const fn new(authority: CertificateAuthority) -> Self {
         Self {
             authority,
             life: ONLINE_LIFE,
             admission: None,
-            renews: Box::new(|_| true),
-            observe: Box::new(|_| ()),
+            renews: None,
+            observe: None,
         }
     }
 
     /// Renews only the certificates of nodes for which `renews` returns `true` at that time. Default: all.
     #[must_use]
     pub fn renew_only(mut self, renews: impl Fn(NodeId) -> bool + Send + Sync + 'static) -> Self {
-        self.renews = Box::new(renews);
+        self.renews = Some(Box::new(renews));
         self
     }
 
     /// Reports each answered request to `observe`, which must be fast.
     #[must_use]
     pub fn observe(mut self, observe: impl Fn(Issuance<'_>) + Send + Sync + 'static) -> Self {
-        self.observe = Box::new(observe);
+        self.observe = Some(Box::new(observe));
         self
     }
 
@@ -179,7 +179,7 @@ impl Issuer {
                     let token = TokenId::of(issuer.authority.cluster(), &asked.secret);
                     let issued = answer.as_ref().map(|answer| &*answer.certificate);
                     let asked = (Subject::Node(asked.node), Some(token));
-                    issuance::report(&*issuer.observe, asked, issued);
+                    issuance::report(issuer.observer(), asked, issued);
                     answer
                 }
             });
@@ -208,14 +208,18 @@ impl Issuer {
         };
         let renewed = self.renew_for(node, subject.clone(), asked);
         let certificate = renewed.as_deref();
-        issuance::report(&*self.observe, (subject, None), certificate);
+        issuance::report(self.observer(), (subject, None), certificate);
         let certificate = renewed?;
         info!(node, "renewed a certificate");
         Ok(RenewResponse { certificate })
     }
 
+    fn observer(&self) -> &issuance::Observe {
+        self.observe.as_deref().unwrap_or(&|_| ())
+    }
+
     fn renew_for(&self, node: NodeId, subject: Subject, asked: &RenewRequest) -> Result<String, Rejection> {
-        if !(self.renews)(node) {
+        if self.renews.as_ref().is_some_and(|renews| !renews(node)) {
             let text = format!("node {node} is not a member, and only certificates of members are renewed");
             return Err(Rejection::new("not-a-member", text));
         }

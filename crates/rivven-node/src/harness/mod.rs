@@ -12,8 +12,9 @@ mod wait;
 
 use std::{
     collections::BTreeMap,
+    panic::{RefUnwindSafe, UnwindSafe},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -74,11 +75,16 @@ impl HarnessOptions {
 pub struct Harness {
     // Fields are dropped in this order: processes end before their machines and directories are removed.
     nodes: BTreeMap<NodeId, NodeProcess>,
-    machines: Box<dyn Machines>,
+    /// Never locked: the mutex makes the harness `Sync`, so that the futures of its methods are `Send`.
+    machines: Mutex<Box<dyn Machines>>,
     dir: TempDir,
     founders: Vec<Arc<dyn Machine>>,
     options: HarnessOptions,
 }
+
+// A panic in a method of a machine leaves the harness as an error does.
+impl UnwindSafe for Harness {}
+impl RefUnwindSafe for Harness {}
 
 impl Harness {
     /// Creates directories, certificates and configurations, and starts every node.
@@ -108,7 +114,7 @@ impl Harness {
             .context("cannot make certificates")?;
         let mut harness = Self {
             nodes: BTreeMap::new(),
-            machines,
+            machines: Mutex::new(machines),
             dir,
             founders: Vec::new(),
             options,
@@ -128,7 +134,8 @@ impl Harness {
     fn machine(&mut self, name: &str) -> anyhow::Result<Arc<dyn Machine>> {
         let home = self.dir.path().join(name);
         std::fs::create_dir(&home)?;
-        self.machines.add(name, &home)
+        let machines = self.machines.get_mut().unwrap_or_else(PoisonError::into_inner);
+        machines.add(name, &home)
     }
 
     fn tls_dir(&self, id: NodeId) -> PathBuf {

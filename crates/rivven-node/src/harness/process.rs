@@ -4,6 +4,7 @@ use std::{
     fs::File,
     io,
     net::SocketAddr,
+    panic::{RefUnwindSafe, UnwindSafe},
     path::{Path, PathBuf},
     process::{Child, ChildStdin, Command, ExitStatus, Stdio},
     sync::{Arc, Mutex},
@@ -61,6 +62,10 @@ pub struct NodeProcess {
     machine: Option<Arc<dyn Machine>>,
     running: Option<Running>,
 }
+
+// A panic in a method of the machine leaves the node stopped or running, as an error does.
+impl UnwindSafe for NodeProcess {}
+impl RefUnwindSafe for NodeProcess {}
 
 #[derive(Debug)]
 struct Running {
