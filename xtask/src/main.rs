@@ -13,6 +13,7 @@ mod kubernetes;
 mod manifests;
 mod program;
 mod providers;
+mod released_api;
 mod sim;
 mod tidy;
 
@@ -49,6 +50,8 @@ enum Command {
     Kubernetes(kubernetes::Args),
     /// Test the cryptography providers that need a C compiler against the default one. Skipped without a compiler.
     Providers(providers::Args),
+    /// Write the checks that keep the public API of a released commit, into tests/released.
+    ReleasedApi(released_api::Args),
     /// Run scenarios with real rivven-node processes.
     ClusterTest(cluster_test::Args),
     /// Simulate whole clusters with random faults, and check all answers to clients.
@@ -99,6 +102,7 @@ fn main() -> ExitCode {
         Command::Manifests(args) => manifests::main(root, args).map(|()| true),
         Command::Kubernetes(args) => kubernetes::main(root, &args).map(|()| true),
         Command::Providers(args) => providers::main(root, args).map(|()| true),
+        Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
         Command::ClusterTest(args) => cluster_test::main(root, &args),
         Command::Sim(args) => sim::main(root, &args),
         Command::Fuzz(args) => fuzz::main(&args),

@@ -34,9 +34,24 @@ pub(crate) fn build_with(root: &Path, name: &str, profile: Option<&str>, more: &
 /// Builds the program `name` of an earlier commit, and returns its path. Its source and builds are kept in the target
 /// directory.
 pub(crate) fn build_commit(root: &Path, commit: &str, name: &str) -> Result<PathBuf> {
+    let source = check_out(root, commit)?;
+    let status = Command::new("cargo")
+        .args(["build", "--quiet", "--locked", "--bin", name])
+        .env("CARGO_TARGET_DIR", source.join("target"))
+        .env("CARGO_PROFILE_DEV_DEBUG", "false")
+        .current_dir(&source)
+        .status()
+        .context("cannot run cargo; is it in PATH?")?;
+    ensure!(status.success(), "{name} of commit {commit} does not build");
+    let file = format!("{name}{}", std::env::consts::EXE_SUFFIX);
+    Ok(source.join("target").join("debug").join(file))
+}
+
+/// Checks out an earlier commit below the target directory, unless it is there, and returns its root.
+pub(crate) fn check_out(root: &Path, commit: &str) -> Result<PathBuf> {
     let source = target_directory(root)?.join("releases").join(commit);
     if !source.join("Cargo.toml").exists() {
-        println!("building {name} of commit {commit}");
+        println!("checking out and building commit {commit}");
         let git = |arguments: &[&str], paths: &[&Path]| {
             let status = Command::new("git").args(arguments).args(paths).status();
             let done = status.context("cannot run git; is it in PATH?")?.success();
@@ -55,16 +70,7 @@ pub(crate) fn build_commit(root: &Path, commit: &str, name: &str) -> Result<Path
             &[],
         )?;
     }
-    let status = Command::new("cargo")
-        .args(["build", "--quiet", "--locked", "--bin", name])
-        .env("CARGO_TARGET_DIR", source.join("target"))
-        .env("CARGO_PROFILE_DEV_DEBUG", "false")
-        .current_dir(&source)
-        .status()
-        .context("cannot run cargo; is it in PATH?")?;
-    ensure!(status.success(), "{name} of commit {commit} does not build");
-    let file = format!("{name}{}", std::env::consts::EXE_SUFFIX);
-    Ok(source.join("target").join("debug").join(file))
+    Ok(source)
 }
 
 /// Directory in which cargo builds the workspace at `root`.

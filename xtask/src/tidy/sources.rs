@@ -3,17 +3,19 @@
 use std::path::Path;
 
 use super::{Files, Finding};
+use crate::released_api;
 
 /// Length in lines above which a file causes a warning.
 const WARN_LINES: usize = 500;
 /// Maximum length of a file, in lines.
 const MAX_LINES: usize = 800;
 
-/// Checks every Rust file.
+/// Checks every Rust file that is not generated.
 pub(super) fn check(files: &Files) -> Vec<Finding> {
     files
         .rust
         .iter()
+        .filter(|(path, _)| !path.starts_with(released_api::DIRECTORY))
         .flat_map(|(path, text)| check_file(path, text))
         .collect()
 }
