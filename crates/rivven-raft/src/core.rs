@@ -6,6 +6,7 @@ pub(crate) mod elections;
 pub(crate) mod factory;
 pub(crate) mod give_way;
 pub(crate) mod hand_over;
+pub(crate) mod later_commit;
 pub(crate) mod leader_lease;
 pub(crate) mod log_disk;
 pub(crate) mod log_upkeep;

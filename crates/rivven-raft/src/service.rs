@@ -175,6 +175,7 @@ async fn append_entries(
     let leader = request.vote;
     node.leader_signs.hear();
     let request = AppendEntriesRequest::try_from(request).map_err(malformed)?;
+    let request = crate::core::later_commit::remove(request);
     let raft = node.raft().map_err(stopped)?;
     lost_entries::check_leader(&node, &request)?;
     let end = request.entries.last().map(|entry| entry.log_id.index);

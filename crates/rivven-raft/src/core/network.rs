@@ -301,6 +301,7 @@ impl Peer {
         if self.silence.applies_to(&request.vote) {
             return Err(Unreachable::from_string("this leader reaches no quorum and gives way").into());
         }
+        let request = super::later_commit::remove(request);
         let starts_the_log = request.prev_log_id.is_none();
         let response = if matches!(self.stream, CallStream::Heartbeat) && request.entries.is_empty() {
             self.heartbeat(&request.into(), option.soft_ttl()).await?
