@@ -2,11 +2,16 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{ServerState, async_runtime::watch::WatchReceiver, errors::RaftError, raft::VoteRequest};
 use rivven_types::NodeId;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::{clock::NodeInstant, core::CoreHandle, state::membership::MAX_LAG};
+use crate::{
+    clock::NodeInstant,
+    core::CoreHandle,
+    state::membership::MAX_LAG,
+    types::{TypeConfig, log_id, vote},
+};
 
 /// Time that the leader waits for a moment in which the next leader lacks no entries. A node that lacks entries has
 /// to sync them before its election. On a slow disk another voter could become a candidate before it.
@@ -14,6 +19,9 @@ const FULL_CATCH_UP_WAIT: Duration = Duration::from_millis(300);
 
 /// Longest interval between two checks of the followers' progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Time after which a leader gives up a hand-over, in leases. Usually the target or another voter is elected long before.
+const GIVE_UP_LEASES: u32 = 8;
 
 /// Transfers leadership from `from`, the node of this core, to `to` once it has caught up. Returns `false` if it
 /// has not by the deadline; then nothing was changed.
@@ -25,6 +33,9 @@ pub(crate) async fn hand_over(
     (from, to): (NodeId, NodeId),
     deadline: Instant,
 ) -> Result<bool, String> {
+    if to == from {
+        return Ok(true);
+    }
     let begun = <NodeInstant as openraft::Instant>::now();
     let content = Instant::now() + FULL_CATCH_UP_WAIT;
     // Only an answer to this heartbeat proves that `to` is reachable now.
@@ -54,8 +65,49 @@ pub(crate) async fn hand_over(
             return Err("the node was stopped".into());
         }
     }
-    let triggered = raft.call(move |raft| async move { raft.trigger().transfer_leader(to).await });
+    let (core, group) = (raft.clone(), raft.scope.group().clone());
+    let triggered = raft.call(move |raft| async move {
+        raft.trigger().transfer_leader(to).await?;
+        drop(group.spawn(step_down_if_not_replaced(core, to)));
+        Ok::<_, RaftError<TypeConfig>>(())
+    });
     triggered.await.map(|()| true).map_err(|fatal| fatal.to_string())
+}
+
+/// Ends the term of a leader whose hand-over to `to` has started no election.
+///
+/// The core refuses proposals until its term ends, and never stands for election while it leads. If no other voter
+/// can win, the group would stay without a leader. The core has no call to step down, so it is given the vote request
+/// that `to` would have sent. That vote elects no node by itself: a real request of `to` is still checked against the log.
+async fn step_down_if_not_replaced(core: CoreHandle, to: NodeId) -> Result<(), RaftError<TypeConfig>> {
+    let read = core.call(|raft| async move { raft.with_raft_state(|state| *state.vote_ref()).await });
+    let handing_over = read.await?;
+    let mut servers = core.server_metrics();
+    let replaced = async {
+        loop {
+            let leads = {
+                let server = servers.borrow_and_update();
+                server.state == ServerState::Leader && server.vote == handing_over
+            };
+            if !leads || servers.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    let lease = Duration::from_millis(core.raft.config().election_timeout_max);
+    if timeout(lease * GIVE_UP_LEASES, replaced).await.is_ok() {
+        return Ok(());
+    }
+    let (node_id, term) = (handing_over.leader_id.voted_for, handing_over.leader_id.term);
+    tracing::warn!(node_id, term, to, "no node has taken over; stepping down");
+    let mut request = VoteRequest::new(
+        vote(term.saturating_add(1), to, false),
+        Some(log_id(term, u64::MAX)),
+    );
+    request.leadership_transfer = true;
+    core.call(|raft| async move { raft.vote(request).await })
+        .await
+        .map(drop)
 }
 
 /// Returns whether a follower whose log matches up to `matched` lacks at most `most` entries of a log up to `last`.
