@@ -58,7 +58,13 @@ impl RaftLogReader<TypeConfig> for NodeLogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        either!(NodeLogReader, self, log => log.limited_get_log_entries(start, end).await)
+        let mut entries = either!(NodeLogReader, self, log => log.limited_get_log_entries(start, end).await)?;
+        // The core may purge entries that a closed replication stream is about to read. The stream would send the
+        // rest as if it began at `start`. It copes with an empty result.
+        if entries.first().is_some_and(|first| first.log_id.index != start) {
+            entries.clear();
+        }
+        Ok(entries)
     }
 
     async fn entries_stream<RB>(
