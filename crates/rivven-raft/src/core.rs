@@ -13,6 +13,7 @@ pub(crate) mod log_upkeep;
 pub(crate) mod network;
 pub(crate) mod node_log;
 pub(crate) mod refill;
+pub(crate) mod snapshot_install;
 pub(crate) mod snapshot_rate;
 pub(crate) mod snapshot_repair;
 pub(crate) mod snapshot_schedule;
@@ -60,6 +61,8 @@ pub(crate) struct CoreHandle {
     scope: NodeScope,
     calls: Arc<Semaphore>,
     refill: Arc<Refill>,
+    /// Held while the core installs a snapshot.
+    installing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl CoreHandle {
@@ -72,6 +75,7 @@ impl CoreHandle {
             scope,
             calls,
             refill,
+            installing: Arc::default(),
         }
     }
 

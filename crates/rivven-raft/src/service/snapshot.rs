@@ -83,10 +83,8 @@ async fn receive(
     let node = running(&node)?;
     let snapshot = Snapshot { meta, snapshot };
     let raft = node.raft().map_err(stopped)?;
-    let vote = offer.vote.into();
-    let installed = raft.call(move |raft| async move { raft.install_full_snapshot(vote, snapshot).await });
-    let installed = installed.await.map_err(stopped)?;
-    Ok(WireSnapshotReceipt::Installed(installed.vote.into()))
+    let installed = raft.install_snapshot(offer.vote.into(), snapshot).await;
+    Ok(WireSnapshotReceipt::Installed(installed.map_err(stopped)?.into()))
 }
 
 impl Attempt {
