@@ -19,6 +19,7 @@ pub(crate) mod snapshot_repair;
 pub(crate) mod snapshot_schedule;
 pub(crate) mod supervise;
 pub(crate) mod tick;
+pub(crate) mod timer_pause;
 pub(crate) mod vote_lease;
 pub(crate) mod write_metrics;
 

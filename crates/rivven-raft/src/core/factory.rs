@@ -301,6 +301,10 @@ impl CoreFactory {
         );
         drop(core.group.spawn(maintenance));
         drop(core.group.spawn(report_lag(raft.metrics())));
+        drop(
+            core.group
+                .spawn(super::timer_pause::pause_while_blocked(raft.clone())),
+        );
         // Leases that this node granted before have to expire first.
         let bound = self.vote_lease.as_ref().map(|vote_lease| vote_lease.duration());
         let timeout = Duration::from_millis(self.config.election_timeout_max);
