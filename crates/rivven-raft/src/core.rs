@@ -18,6 +18,8 @@ pub(crate) mod snapshot_rate;
 pub(crate) mod snapshot_repair;
 pub(crate) mod snapshot_schedule;
 pub(crate) mod supervise;
+#[cfg(test)]
+mod tests;
 pub(crate) mod tick;
 pub(crate) mod timer_pause;
 pub(crate) mod vote_lease;

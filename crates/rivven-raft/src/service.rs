@@ -6,7 +6,7 @@ mod reject;
 mod relay;
 mod snapshot;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::{
     future::Future,
