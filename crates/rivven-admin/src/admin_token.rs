@@ -2,6 +2,7 @@
 
 use std::{fmt, io, path::Path};
 
+use data_encoding::HEXLOWER;
 use rivven_cluster::identity::ApiSecret;
 
 /// Number of random bytes in a token.
@@ -20,7 +21,7 @@ impl AdminToken {
     /// Creates a token from random bytes.
     #[must_use]
     pub fn from_random(random: [u8; TOKEN_BYTES]) -> Self {
-        Self(random.iter().map(|byte| format!("{byte:02x}")).collect())
+        Self(HEXLOWER.encode(&random))
     }
 
     /// Reads the token file at `path`.

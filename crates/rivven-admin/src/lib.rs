@@ -8,7 +8,6 @@
 mod admin_token;
 mod api;
 mod audit;
-mod base64;
 mod browser;
 mod conditions;
 mod error;

@@ -37,11 +37,11 @@ pub(crate) fn show() -> Response<Body> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use data_encoding::BASE64;
     use rivven_cluster::{ClusterHealth, NodeHealth};
     use sha2::{Digest as _, Sha256};
 
     use super::*;
-    use crate::base64;
 
     /// Content of the only element `tag`.
     fn element(tag: &str) -> &'static str {
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn the_policy_allows_the_script_and_the_style_of_the_page_alone() {
         for tag in ["script", "style"] {
-            let hash = base64::encode(&Sha256::digest(element(tag)));
+            let hash = BASE64.encode(&Sha256::digest(element(tag)));
             let source = format!("{tag}-src 'sha256-{hash}'");
             assert!(POLICY.contains(&source), "page.rs needs: {source}");
         }

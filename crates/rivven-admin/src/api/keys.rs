@@ -1,9 +1,8 @@
 //! Bodies of the key-value store.
 
+use data_encoding::BASE64;
 use rivven_cluster::{KvEntry, KvEvent};
 use serde::{Deserialize, Serialize};
-
-use crate::base64;
 
 /// Answer of `GET /v1/kv`, and part of the snapshot at the start of a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +39,7 @@ impl KeyBody {
     pub fn new(key: &str, entry: &KvEntry) -> Self {
         Self {
             key: key.to_owned(),
-            value_base64: base64::encode(&entry.value),
+            value_base64: BASE64.encode(&entry.value),
             create_revision: entry.create_revision,
             mod_revision: entry.mod_revision,
             version: entry.version,

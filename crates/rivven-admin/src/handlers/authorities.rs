@@ -1,5 +1,6 @@
 //! Authorities that members trust, and their change by `rivven-node cert rotate-ca`.
 
+use data_encoding::HEXLOWER;
 use hyper::StatusCode;
 use rivven_cluster::{MemberTrust, NodeId, transport::CallError};
 use serde_json::json;
@@ -67,5 +68,5 @@ fn refusal(error: CallError) -> ApiError {
 }
 
 fn hex(fingerprint: &[u8; 32]) -> String {
-    fingerprint.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(fingerprint)
 }
