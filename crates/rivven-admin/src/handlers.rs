@@ -8,6 +8,7 @@ mod errors;
 pub(crate) mod keys;
 pub(crate) mod members;
 pub(crate) mod nodes;
+pub(crate) mod page;
 pub(crate) mod partitions;
 pub(crate) mod quotas;
 pub(crate) mod snapshot;
@@ -24,10 +25,9 @@ use tokio::sync::Semaphore;
 
 use crate::{
     MetricsRecorder,
+    access::{check::AccessCheck, permission::Permission},
     conditions::Revisions,
     error::{Answer, ApiError, ok},
-    guard::AccessCheck,
-    permission::Permission,
 };
 
 /// Node, settings and limits of the API.

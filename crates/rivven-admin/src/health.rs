@@ -15,10 +15,10 @@ use tokio::{net::TcpListener, time::timeout};
 
 use crate::{
     MetricsRecorder,
+    access::permission::Permission,
     error::{ApiError, Body, plain, without_body},
     handlers::Api,
     metrics,
-    permission::Permission,
     server::{self, Accepted, Connect, ConnectionPolicy},
 };
 

@@ -5,19 +5,14 @@
 //! errors are an [`ErrorBody`]. [`AdminService::with_remote_operators`] serves the same requests over QUIC.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
-mod admin_token;
+mod access;
 mod api;
 mod audit;
-mod browser;
 mod conditions;
 mod error;
-mod guard;
 mod handlers;
 mod health;
-mod host_check;
 mod metrics;
-mod page;
-mod permission;
 mod query;
 mod remote;
 mod route;
@@ -25,7 +20,7 @@ mod server;
 mod service;
 mod startup;
 
-pub use admin_token::{AdminToken, TOKEN_BYTES};
+pub use access::admin_token::{AdminToken, TOKEN_BYTES};
 pub use api::{
     APPLIED_INDEX_HEADER, AssignmentsBody, BackupStatusBody, ChangeTopicBody, ChangedBody, ChangesBody,
     ConfigureBody, CreateTopicBody, CreatedTopicBody, DiagnosisBody, DrainBody, DrainWaitBody, FeatureBody,

@@ -3,7 +3,7 @@
 //! [`AdminRequest`] carries one HTTP request to the same handlers that serve HTTP. An answer that is long or never ends,
 //! such as a backup or a watch, arrives in parts: the caller requests each further part with [`ContinueAnswer`].
 
-mod unfinished;
+mod partial_responses;
 mod wire;
 
 use std::sync::{Arc, Weak};
@@ -11,9 +11,9 @@ use std::sync::{Arc, Weak};
 use hyper::Response;
 use rivven_cluster::transport::Rejection;
 
-use self::unfinished::UnfinishedAnswers;
+use self::partial_responses::PartialResponses;
 pub use self::{
-    unfinished::MAX_UNFINISHED_ANSWERS,
+    partial_responses::MAX_UNFINISHED_ANSWERS,
     wire::{AdminRequest, AnswerPart, ContinueAnswer, MAX_PART_BYTES, RemoteAnswer, RemoteRequest},
 };
 use crate::{
@@ -32,8 +32,8 @@ impl AdminService {
         let router = self.0.cluster.router();
         // Weak, because the node owns the router: a strong reference would keep the node running.
         let api = Arc::downgrade(&self.0);
-        let unfinished = Arc::new(UnfinishedAnswers::default());
-        let answers = Arc::clone(&unfinished);
+        let partial = Arc::new(PartialResponses::default());
+        let answers = Arc::clone(&partial);
         router.register::<AdminRequest, _, _>(move |caller, request| {
             let (api, answers) = (Weak::clone(&api), Arc::clone(&answers));
             async move {
@@ -42,7 +42,7 @@ impl AdminService {
             }
         });
         router.register::<ContinueAnswer, _, _>(move |caller, number| {
-            let answers = Arc::clone(&unfinished);
+            let answers = Arc::clone(&partial);
             async move {
                 let part = answers.next(caller.peer.instance, number).await;
                 part.ok_or_else(unknown_answer)

@@ -4,14 +4,13 @@ use hyper::{HeaderMap, Method};
 use rivven_cluster::{MemberChange, RebalanceAction};
 
 use crate::{
+    access::permission::Permission,
     error::{ApiError, ok},
     handlers::{
-        Handler, authorities, certificates, cluster, drain, keys, members, nodes, partitions, quotas,
+        Handler, authorities, certificates, cluster, drain, keys, members, nodes, page, partitions, quotas,
         snapshot, tokens, watch,
     },
     health::{self, HealthRoute},
-    page,
-    permission::Permission,
     query::Query,
 };
 

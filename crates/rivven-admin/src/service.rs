@@ -11,15 +11,17 @@ use tokio::{net::TcpListener, sync::Semaphore};
 
 use crate::{
     MetricsRecorder,
-    admin_token::AdminToken,
+    access::{
+        admin_token::AdminToken,
+        check::{AccessCheck, Invalid, Sender, name_of},
+        host_check::check_host,
+        site_check,
+    },
     audit::Audited,
-    browser,
     conditions::{self, Conditions, Revisions},
     error::{Answer, ApiError, Body, without_body},
-    guard::{AccessCheck, Invalid, Sender, name_of},
     handlers::{Api, Handler, Input, snapshot::MAX_BACKUPS, watch},
     health::HealthService,
-    host_check::check_host,
     route,
     server::{self, Accepted, BODY_TIMEOUT, Connect, Connection, ConnectionPolicy},
 };
@@ -194,7 +196,7 @@ where
     let sender = api.access.check(&request, sender, needed)?;
     if let Some(connection) = request.extensions().get::<Connection>() {
         if handler.needs.acts() {
-            browser::check_site(connection, headers)?;
+            site_check::check_site(connection, headers)?;
         }
         if let Some(principal) = &sender.principal {
             connection.authenticated(&principal.name);

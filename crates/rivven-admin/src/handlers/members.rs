@@ -9,12 +9,12 @@ use rivven_cluster::{
 
 use super::Handler;
 use crate::{
+    access::permission::Permission,
     api::{
         MemberChangedBody, MemberPlanBody, MemberStepBody, MemberWaitBody, MembershipBody,
         MembershipMemberBody, QuorumBody,
     },
     error::{ApiError, ok},
-    permission::Permission,
     query::Query,
 };
 

@@ -9,7 +9,7 @@ use rivven_cluster::transport::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{MAX_BODY_BYTES, MAX_HEADER_BYTES, guard::OverQuic};
+use crate::{MAX_BODY_BYTES, MAX_HEADER_BYTES, access::check::OverQuic};
 
 /// Maximum size of one part of an answer: 1 MiB.
 pub const MAX_PART_BYTES: usize = 1 << 20;

@@ -19,13 +19,13 @@ use tokio::{
 use super::wire::{AnswerPart, MAX_PART_BYTES, RemoteAnswer, header_list};
 use crate::error::{ApiError, Body};
 
-/// Maximum number of unfinished answers of a node: the watches and backups that it serves, and some more.
+/// Maximum number of partly sent answers of a node: the watches and backups that it serves, and some more.
 pub const MAX_UNFINISHED_ANSWERS: usize = 96;
 
-/// Maximum number of unfinished answers per caller.
+/// Maximum number of partly sent answers per caller.
 const MAX_PER_CALLER: usize = 8;
 
-/// Time after which an unfinished answer is dropped if its next part is not requested.
+/// Time after which a partly sent answer is dropped if its next part is not requested.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longest wait for the next bytes of an answer. Then the part is empty, and the caller requests another one.
@@ -34,17 +34,17 @@ const PART_TIMEOUT: Duration = Duration::from_secs(10);
 /// Process that requested an answer, and the number of the answer.
 type Key = (InstanceId, u64);
 
-/// Unfinished answers of a node.
+/// Answers of a node that were sent in part.
 #[derive(Default)]
-pub(super) struct UnfinishedAnswers(Mutex<Table>);
+pub(super) struct PartialResponses(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    answers: BTreeMap<Key, Unfinished>,
+    answers: BTreeMap<Key, PartialResponse>,
     last_number: u64,
 }
 
-struct Unfinished {
+struct PartialResponse {
     rest: Rest,
     /// Task that removes the answer after [`IDLE_TIMEOUT`]. Ends with the answer.
     _expiry: JoinSet<()>,
@@ -57,7 +57,7 @@ struct Rest {
     body: Body,
 }
 
-impl UnfinishedAnswers {
+impl PartialResponses {
     /// Returns the head of an answer with the bytes that are available at once, and keeps the rest.
     pub(super) async fn begin(
         self: &Arc<Self>,
@@ -86,8 +86,8 @@ impl UnfinishedAnswers {
     ///
     /// The answer ends if the future is dropped.
     pub(super) async fn next(self: &Arc<Self>, caller: InstanceId, number: u64) -> Option<AnswerPart> {
-        let unfinished = self.table().answers.remove(&(caller, number))?;
-        let (bytes, rest) = unfinished.rest.next_part(Instant::now() + PART_TIMEOUT).await;
+        let partial = self.table().answers.remove(&(caller, number))?;
+        let (bytes, rest) = partial.rest.next_part(Instant::now() + PART_TIMEOUT).await;
         let next = rest.map(|rest| {
             self.insert(&mut self.table(), (caller, number), rest);
             number
@@ -118,11 +118,11 @@ impl UnfinishedAnswers {
                 let _expired = answers.table().answers.remove(&key);
             }
         });
-        let unfinished = Unfinished {
+        let partial = PartialResponse {
             rest,
             _expiry: expiry,
         };
-        table.answers.insert(key, unfinished);
+        table.answers.insert(key, partial);
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -209,7 +209,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_short_answer_has_one_part_and_a_long_one_several() {
-        let answers = Arc::new(UnfinishedAnswers::default());
+        let answers = Arc::new(PartialResponses::default());
         for len in [0, 5, MAX_PART_BYTES, 2 * MAX_PART_BYTES + 7] {
             let body: Vec<u8> = (0..len).map(|at| u8::try_from(at % 251).unwrap()).collect();
             let answer = answers
@@ -238,7 +238,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_endless_answer_continues_as_long_as_its_caller_asks() {
-        let answers = Arc::new(UnfinishedAnswers::default());
+        let answers = Arc::new(PartialResponses::default());
         let answer = answers.begin(CALLER, endless(2 * PART_TIMEOUT)).await;
         let number = answer.part.next.unwrap();
         assert_eq!(answer.part.bytes, ".");
@@ -254,7 +254,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_caller_keeps_few_answers_and_ends_one_by_giving_up() {
-        let answers = Arc::new(UnfinishedAnswers::default());
+        let answers = Arc::new(PartialResponses::default());
         for _ in 0..MAX_PER_CALLER {
             let answer = answers.begin(CALLER, endless(IDLE_TIMEOUT)).await;
             assert!(answer.part.next.is_some());

@@ -209,7 +209,7 @@ mod tests {
     /// The guide lists the role of each request that needs one.
     #[test]
     fn the_guide_names_every_request() {
-        let guide = include_str!("../../../docs/operating/admin-api.md");
+        let guide = include_str!("../../../../docs/operating/admin-api.md");
         for (method, pattern, _) in REQUESTS {
             let first = pattern.split("/*").next().unwrap_or(pattern);
             assert!(

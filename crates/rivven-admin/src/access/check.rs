@@ -14,10 +14,8 @@ use rivven_cluster::{
     identity::{Access, ApiSecret, Principal},
 };
 
-use crate::{
-    admin_token::AdminToken, api::TOKEN_FILE_HEADER, error::ApiError, permission::Permission,
-    server::Connection,
-};
+use super::{admin_token::AdminToken, permission::Permission};
+use crate::{api::TOKEN_FILE_HEADER, error::ApiError, server::Connection};
 
 /// Beginning of the name of a principal with a named token.
 const TOKEN: &str = "token/";

@@ -3,7 +3,7 @@
 use rivven_cluster::identity::{AccessRole, KeyGrant};
 
 use super::*;
-use crate::admin_token::TOKEN_BYTES;
+use crate::access::admin_token::TOKEN_BYTES;
 
 fn token(byte: u8) -> AdminToken {
     AdminToken::from_random([byte; TOKEN_BYTES])
@@ -20,9 +20,9 @@ fn request(authorization: Option<&str>) -> Request<()> {
 
 #[test]
 fn only_the_whole_token_passes() {
-    let guard = AccessCheck::new(token(7));
+    let access_check = AccessCheck::new(token(7));
     let check = |value: Option<&str>| {
-        let sender = guard.identify(&request(value), |_| PresentedToken::Unknown)?;
+        let sender = access_check.identify(&request(value), |_| PresentedToken::Unknown)?;
         let principal = sender.principal.unwrap();
         assert_eq!(principal.access, Access::ADMIN);
         Ok(principal.name.clone())
@@ -42,7 +42,7 @@ fn only_the_whole_token_passes() {
     }
     assert_eq!(check(None), Err(Invalid::Missing));
 
-    guard.replace(token(8));
+    access_check.replace(token(8));
     assert_eq!(check(Some(&format!("Bearer {text}"))), Err(Invalid::Unknown));
     let next = format!("Bearer {}", token(8).reveal());
     assert_eq!(check(Some(&next)), own());
@@ -55,22 +55,22 @@ fn requests_without_a_credential_may_do_what_the_setting_says() {
         (AnonymousAccess::Metrics, Permission::Metrics),
         (AnonymousAccess::Health, Permission::Open),
     ] {
-        let guard = AccessCheck::new(token(7));
-        guard.allow_anonymous(access);
-        assert_eq!(guard.anonymous(&Request::new(())), highest);
+        let access_check = AccessCheck::new(token(7));
+        access_check.allow_anonymous(access);
+        assert_eq!(access_check.anonymous(&Request::new(())), highest);
     }
 }
 
 #[test]
 fn a_refusal_names_the_role_and_how_to_get_it() {
-    let guard = AccessCheck::new(token(7));
+    let access_check = AccessCheck::new(token(7));
     for (invalid, code, challenge) in [
         (Invalid::Missing, "token-missing", false),
         (Invalid::Unknown, "wrong-token", true),
         (Invalid::Expired("ci".into()), "token-expired", true),
         (Invalid::Revoked("ci".into()), "wrong-token", true),
     ] {
-        let refusal = guard.unauthorized(Permission::Manage, &invalid);
+        let refusal = access_check.unauthorized(Permission::Manage, &invalid);
         assert!(refusal.body.remedy.contains("token create NAME --role manager"));
         assert_eq!(refusal.body.code, code);
         let answer = refusal.into_response();

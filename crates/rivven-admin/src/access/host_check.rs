@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use hyper::{Request, StatusCode, Version, header::HOST, http::uri::Authority};
 
-use crate::{error::ApiError, guard::OverQuic, server::Connection};
+use super::check::OverQuic;
+use crate::{error::ApiError, server::Connection};
 
 /// Refuses a request whose `Host` is a name that is not configured. Requests over QUIC need no `Host`, and a caller with a
 /// client certificate has checked the certificate of this node.
