@@ -1,19 +1,25 @@
 //! Arguments that several commands share, and requests to the node that they name.
 
+mod admin_address;
+pub(crate) mod server;
+
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use clap::{Args, ValueEnum};
 use rivven_admin::AdminToken;
 use rivven_transport::identity::{CertificateRecord, NodeIdentity};
 
-use super::{
+use self::{
     admin_address::AdminAddress,
+    server::{ServerArgs, Target},
+};
+use super::{
     failure::{Failure, unusable_certificate},
     runtime::block_on,
-    server::{ServerArgs, Target},
 };
 use crate::client::{AdminClient, ClientError, may_name_token};
 
@@ -22,7 +28,7 @@ const LOCAL_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST),
 
 /// Cluster to ask.
 #[derive(Clone, Debug, Args)]
-pub(super) struct AskArgs {
+pub(crate) struct AskArgs {
     /// Admin address of the node to ask over HTTP, or https://ADDR with the certificate chosen below. Default:
     /// 127.0.0.1:9640, unless a cluster is chosen below or by `rivven-node context`.
     #[arg(long, value_name = "ADDR", conflicts_with = "server")]
@@ -37,14 +43,14 @@ pub(super) struct AskArgs {
 
 /// Cluster to ask for a change.
 #[derive(Clone, Debug, Args)]
-pub(super) struct ChangeArgs {
+pub(crate) struct ChangeArgs {
     #[command(flatten)]
     asked: AskArgs,
 }
 
 impl AskArgs {
     /// Runs `ask` with a client of the chosen cluster.
-    pub(super) fn ask<T>(
+    pub(crate) fn ask<T>(
         &self,
         ask: impl AsyncFnOnce(&mut AdminClient) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
@@ -53,7 +59,7 @@ impl AskArgs {
 
     /// Returns a client for requests that change nothing. It reads the token file that the node names only if the node
     /// wants a token. Call it in a runtime.
-    pub(super) fn client(&self) -> Result<AdminClient, Failure> {
+    pub(crate) fn client(&self) -> Result<AdminClient, Failure> {
         match (self.target()?, &self.admin_token) {
             (Target::Http(address), None) => Ok(AdminClient::new(address).with_named_token()),
             (Target::Http(address), Some(path)) => Ok(AdminClient::new(address).with_token(token(path)?)),
@@ -98,7 +104,7 @@ impl AskArgs {
 
 impl ChangeArgs {
     /// Runs `ask` with a client that may change the chosen cluster.
-    pub(super) fn ask<T>(
+    pub(crate) fn ask<T>(
         &self,
         ask: impl AsyncFnOnce(&mut AdminClient) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
@@ -106,17 +112,17 @@ impl ChangeArgs {
     }
 
     /// Returns a client for requests that change nothing. Call it in a runtime.
-    pub(super) fn reader(&self) -> Result<AdminClient, Failure> {
+    pub(crate) fn reader(&self) -> Result<AdminClient, Failure> {
         self.asked.client()
     }
 
     /// Certificate with which the cluster is asked, in the form of the cluster's list.
-    pub(super) fn certificate(&self) -> Option<CertificateRecord> {
+    pub(crate) fn certificate(&self) -> Option<CertificateRecord> {
         self.identity()?.record()
     }
 
     /// Certificate and key with which the cluster is asked. `None` over plain HTTP, and if they are not usable.
-    pub(super) fn identity(&self) -> Option<NodeIdentity> {
+    pub(crate) fn identity(&self) -> Option<NodeIdentity> {
         if let Target::Http(_) = self.asked.target().ok()? {
             return None;
         }
@@ -124,7 +130,7 @@ impl ChangeArgs {
     }
 
     /// Returns a client like [`Self::client`] that presents `identity`. `None` over plain HTTP.
-    pub(super) fn client_as(&self, identity: NodeIdentity) -> Result<Option<AdminClient>, Failure> {
+    pub(crate) fn client_as(&self, identity: NodeIdentity) -> Result<Option<AdminClient>, Failure> {
         let (target, config) = (self.asked.target()?, self.asked.server.config()?);
         let Some(config) = config.map(|config| config.with_identity(identity)) else {
             return Ok(None);
@@ -141,7 +147,7 @@ impl ChangeArgs {
 
     /// Returns a client that may change the cluster: with an operator certificate, or with the admin token. Without
     /// `--admin-token`, it reads the token file that the node names.
-    pub(super) async fn client(&self) -> Result<AdminClient, Failure> {
+    pub(crate) async fn client(&self) -> Result<AdminClient, Failure> {
         let address = match self.asked.target()? {
             Target::Http(address) => address,
             Target::Https(address, tls) => return Ok(AdminClient::https(address, tls)),
@@ -186,39 +192,87 @@ async fn finish<T>(
 
 /// Settings of a node. Flags override the environment, which overrides the configuration file.
 #[derive(Clone, Debug, Default, Args)]
-pub(super) struct RunArgs {
+pub(crate) struct RunArgs {
     /// Configuration file (YAML).
     #[arg(long, value_name = "FILE", required_unless_present = "dev")]
-    pub(super) config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// Id of this node, as in its certificate.
     #[arg(long, value_name = "ID")]
-    pub(super) node_id: Option<String>,
+    pub(crate) node_id: Option<String>,
     /// Directory with ca.pem, node.pem, node.key and gossip.key. Default: `tls` in the data directory.
     #[arg(long, value_name = "DIR")]
-    pub(super) tls_dir: Option<PathBuf>,
+    pub(crate) tls_dir: Option<PathBuf>,
     /// Directory for all data of the node. Default: ./rivven-data/ID.
     #[arg(long, value_name = "DIR")]
-    pub(super) data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// Run a cluster of one node on loopback, with a certificate authority of its own. Without --data-dir, all data
     /// is deleted when the process ends.
     #[arg(long)]
-    pub(super) dev: bool,
+    pub(crate) dev: bool,
     /// Print the effective configuration, and exit.
     #[arg(long)]
-    pub(super) print_config: bool,
+    pub(crate) print_config: bool,
     /// Format of log lines. RIVVEN_LOG selects which lines are written, such as `info,rivven_raft=debug`.
     #[arg(long, value_enum, default_value_t)]
-    pub(super) log_format: LogFormat,
+    pub(crate) log_format: LogFormat,
     /// Stop when standard input is closed, which happens when the parent process ends.
     #[arg(long, hide = true)]
-    pub(super) end_with_stdin: bool,
+    pub(crate) end_with_stdin: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum LogFormat {
+pub(crate) enum LogFormat {
     /// Plain text.
     #[default]
     Text,
     /// One JSON object per line.
     Json,
+}
+
+/// Parses a duration such as `90s`, `30m`, `1h` or `7d`.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let wrong = || format!("`{text}` is not a duration; write one such as 30m, 1h or 7d");
+    let (number, unit) = text
+        .split_at_checked(text.len().saturating_sub(1))
+        .ok_or_else(wrong)?;
+    let seconds = match unit {
+        "s" => 1,
+        "m" => 60,
+        "h" => 3_600,
+        "d" => 24 * 3_600,
+        _ => return Err(wrong()),
+    };
+    let number: u64 = number.parse().map_err(|_| wrong())?;
+    number
+        .checked_mul(seconds)
+        .map(Duration::from_secs)
+        .ok_or_else(wrong)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_life_is_a_number_and_a_unit() {
+        let check = |text, seconds: Option<u64>| {
+            assert_eq!(duration(text).ok(), seconds.map(Duration::from_secs), "{text}");
+        };
+        check("90s", Some(90));
+        check("30m", Some(1_800));
+        check("1h", Some(3_600));
+        check("7d", Some(604_800));
+        for wrong in [
+            "",
+            "h",
+            "1",
+            "-1h",
+            "1 h",
+            "1é",
+            "99999999999999999999d",
+            "999999999999999999d",
+        ] {
+            check(wrong, None);
+        }
+    }
 }

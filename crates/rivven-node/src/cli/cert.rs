@@ -1,5 +1,10 @@
 //! `rivven-node cert`: creates certificates.
 
+pub(crate) mod holder;
+mod join;
+mod revoke;
+mod rotate;
+
 use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueEnum};
@@ -12,18 +17,20 @@ use rivven_transport::{
     },
 };
 
+use self::{
+    holder::{HolderArgs, key_prefix},
+    join::JoinTokenArgs,
+    revoke::RevokeArgs,
+    rotate::RotateArgs,
+};
 use super::{
     args::{AskArgs, ChangeArgs},
     failure::Failure,
-    holder::{HolderArgs, key_prefix},
-    join::{self, JoinTokenArgs},
     output::Output,
-    revoke::{self, RevokeArgs},
-    rotate::{self, RotateArgs},
 };
 
 #[derive(Debug, Subcommand)]
-pub(super) enum CertCommand {
+pub(crate) enum CertCommand {
     /// Create a new cluster: its certificate authority, and a certificate and keys for each node.
     Init {
         /// Ids of the nodes, separated by commas.
@@ -94,7 +101,7 @@ pub(super) enum CertCommand {
 
 /// Kind of a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Key {
+pub(crate) enum Key {
     /// Ed25519.
     Ed25519,
     /// ECDSA over P-256, for programs that do not support Ed25519.
@@ -110,7 +117,7 @@ impl From<Key> for KeyKind {
     }
 }
 
-pub(super) fn run(command: CertCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: CertCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         CertCommand::Init {
             nodes,

@@ -17,7 +17,7 @@ use super::{
 };
 
 #[derive(Debug, Subcommand)]
-pub(super) enum ContextCommand {
+pub(crate) enum ContextCommand {
     /// List saved clusters. Commands use the one with an asterisk by default.
     List,
     /// Use a saved cluster by default.
@@ -40,7 +40,7 @@ pub(super) enum ContextCommand {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct SetArgs {
+pub(crate) struct SetArgs {
     /// Name of the context, of your choice.
     name: String,
     /// QUIC addresses of one or more nodes, separated by commas. Default: unchanged.
@@ -86,7 +86,7 @@ impl<'a> ContextBody<'a> {
     }
 }
 
-pub(super) fn run(command: ContextCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: ContextCommand, out: &mut Output) -> Result<(), Failure> {
     let mut contexts = Contexts::load()?;
     match command {
         ContextCommand::List => {

@@ -29,7 +29,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
 const MORE: &str = "More";
 
 /// Examples by command.
-pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
+pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     ("run", &["run --config node1.yaml", "run --dev"]),
     ("config check", &["config check node1.yaml"]),
     ("cert init", &["cert init --nodes 1,2,3 --out certs"]),
@@ -166,7 +166,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
 ];
 
 /// Adds examples to the commands of `command`, and groups them in its help.
-pub(super) fn explained(mut command: Command) -> Command {
+pub(crate) fn explained(mut command: Command) -> Command {
     for (path, examples) in EXAMPLES {
         let names: Vec<&str> = path.split(' ').collect();
         command = with_examples(command, &names, examples);

@@ -2,13 +2,14 @@
 
 mod connection;
 mod lease;
+pub(crate) mod lock;
 mod read;
 mod txn;
 mod write;
 
 use clap::Subcommand;
 
-pub(super) use self::{
+pub(crate) use self::{
     connection::{ConnectArgs, with_kv},
     read::shown,
 };
@@ -21,7 +22,7 @@ use self::{
 use super::{failure::Failure, output::Output, runtime::block_on};
 
 #[derive(Debug, Subcommand)]
-pub(super) enum KvCommand {
+pub(crate) enum KvCommand {
     /// Write the value of a key to standard output, unchanged.
     Get(GetArgs),
     /// Set a key. The write is applied exactly once, even if requests have to be repeated.
@@ -39,7 +40,7 @@ pub(super) enum KvCommand {
     Lease(LeaseCommand),
 }
 
-pub(super) fn run(command: KvCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: KvCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         KvCommand::Get(args) => read::get(&args, out),
         KvCommand::Put(args) => write::put(args, out),

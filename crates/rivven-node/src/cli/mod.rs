@@ -1,43 +1,20 @@
 //! Command line of `rivven-node`.
 
-mod admin_address;
 mod args;
 mod cert;
-mod check;
-mod config;
+mod cluster;
 mod context;
 mod demo;
-mod dev;
-mod doctor;
-mod drain;
 mod failure;
-mod feature;
-mod gossip_keys;
 mod help;
-mod hold;
-mod holder;
-mod join;
 mod kv;
-mod leader;
-mod log;
-mod member;
 mod output;
 mod partitions;
-mod progress;
-mod quota;
-mod recover;
-mod reload;
-mod revoke;
-mod rotate;
 mod run;
 mod runtime;
-mod server;
-mod settings;
 mod snapshot;
 mod status;
-mod style;
 mod token;
-mod topic;
 
 use std::{
     io::{self, Write as _},
@@ -51,24 +28,35 @@ use clap_complete::Shell;
 use self::{
     args::{AskArgs, RunArgs},
     cert::CertCommand,
+    cluster::{
+        feature::{self, FeatureCommand},
+        gossip_keys::{self, GossipKeysCommand},
+        leader::{self, LeaderCommand},
+        member::{self, MemberCommand},
+        quota::{self, QuotaCommand},
+        settings::{self, SettingsCommand},
+    },
     context::ContextCommand,
-    doctor::DoctorArgs,
     failure::Failure,
-    feature::FeatureCommand,
-    gossip_keys::GossipKeysCommand,
-    hold::{ElectionArgs, LockArgs},
-    kv::KvCommand,
-    leader::LeaderCommand,
-    member::MemberCommand,
+    kv::{
+        KvCommand,
+        lock::{self, ElectionArgs, LockArgs},
+    },
     output::{Format, Output},
-    partitions::{NodeCommand, RebalanceCommand},
-    quota::QuotaCommand,
-    recover::RecoverArgs,
-    settings::SettingsCommand,
-    snapshot::SnapshotCommand,
-    status::StatusArgs,
+    partitions::{
+        NodeCommand, RebalanceCommand,
+        topic::{self, TopicCommand},
+    },
+    run::config,
+    snapshot::{
+        SnapshotCommand, check,
+        recover::{self, RecoverArgs},
+    },
+    status::{
+        StatusArgs,
+        doctor::{self, DoctorArgs},
+    },
     token::TokenCommand,
-    topic::TopicCommand,
 };
 
 /// One node of a rivven cluster, and the tools to administer it.
@@ -215,8 +203,8 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Status(args) => status::run(&args, out),
         Command::Doctor(args) => doctor::run(&args, out),
         Command::Kv(command) => kv::run(command, out),
-        Command::Lock(args) => hold::lock(&args, out),
-        Command::Election(args) => hold::election(&args, out),
+        Command::Lock(args) => lock::lock(&args, out),
+        Command::Election(args) => lock::election(&args, out),
         Command::Completions { shell } => {
             let (mut script, mut command) = (Vec::new(), help::explained(Cli::command()));
             clap_complete::generate(shell, &mut command, "rivven-node", &mut script);

@@ -1,6 +1,9 @@
 //! Standard output: tables or JSON, to a terminal, a file on a disk that may be full, or a pipe that its reader may have
 //! closed.
 
+pub(crate) mod progress;
+mod style;
+
 use std::{
     fmt,
     io::{self, IsTerminal as _, Write as _},
@@ -10,7 +13,7 @@ use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets::NOTHING};
 use serde::Serialize;
 
-use super::style::Style;
+use self::style::Style;
 
 /// Version of the JSON of all commands. Fields may be added without changing it.
 const FORMAT_VERSION: u32 = 1;

@@ -1,5 +1,8 @@
 //! `rivven-node rebalance`, `node` and `ring`: placement of partitions.
 
+mod drain;
+pub(crate) mod topic;
+
 use std::path::Path;
 
 use clap::{Args, Subcommand};
@@ -7,9 +10,9 @@ use comfy_table::Table;
 use rivven_admin::PlanBody;
 use rivven_cluster::NodeId;
 
+use self::drain::{DrainArgs, ResumeArgs};
 use super::{
     args::{AskArgs, ChangeArgs},
-    drain::{self, DrainArgs, ResumeArgs},
     failure::{Failure, not_written},
     output::{Output, joined, table},
 };
@@ -17,7 +20,7 @@ use crate::client::percent_encoded;
 
 /// Goal of a rebalance.
 #[derive(Clone, Debug, Args)]
-pub(super) struct GoalArgs {
+pub(crate) struct GoalArgs {
     /// Ids of nodes that are to hold no partitions, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "ID,…")]
     exclude: Vec<NodeId>,
@@ -30,7 +33,7 @@ pub(super) struct GoalArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum RebalanceCommand {
+pub(crate) enum RebalanceCommand {
     /// Show the moves of a rebalance and the balance before and after. Changes nothing.
     Plan {
         #[command(flatten)]
@@ -60,7 +63,7 @@ pub(super) enum RebalanceCommand {
 
 /// Running rebalance.
 #[derive(Clone, Debug, Args)]
-pub(super) struct ControlArgs {
+pub(crate) struct ControlArgs {
     /// Id of the rebalance.
     id: u64,
     #[command(flatten)]
@@ -68,7 +71,7 @@ pub(super) struct ControlArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum NodeCommand {
+pub(crate) enum NodeCommand {
     /// List registered nodes with status, zone, weight, endpoints, and their numbers of replicas and leaders.
     List {
         #[command(flatten)]
@@ -94,7 +97,7 @@ pub(super) enum NodeCommand {
     },
 }
 
-pub(super) fn rebalance(command: RebalanceCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn rebalance(command: RebalanceCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         RebalanceCommand::Plan { goal, ask } => {
             let query = query(&goal);
@@ -159,7 +162,7 @@ fn control(args: &ControlArgs, action: &str, out: &mut Output) -> Result<(), Fai
     Ok(())
 }
 
-pub(super) fn node(command: NodeCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn node(command: NodeCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         NodeCommand::Drain(args) => drain::drain(&args, out)?,
         NodeCommand::Resume(args) => drain::resume(&args, out)?,

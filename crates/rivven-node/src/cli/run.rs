@@ -1,5 +1,10 @@
 //! `rivven-node run`: runs one node from its configuration to a clean shutdown.
 
+pub(crate) mod config;
+mod dev;
+pub(crate) mod log;
+mod reload;
+
 use std::{io::ErrorKind, path::Path, time::Duration};
 
 use rivven_admin::{
@@ -15,9 +20,8 @@ use tokio::{
 };
 use tracing::{error, info, warn};
 
-use super::{
-    args::RunArgs, config, dev, failure::Failure, log, output::Output, reload::Reload, runtime::block_on,
-};
+use self::reload::Reload;
+use super::{args::RunArgs, failure::Failure, output::Output, runtime::block_on};
 use crate::{
     harness::token_path,
     signal::{Hangup, Stop},

@@ -1,5 +1,8 @@
 //! `rivven-node snapshot`: saves and verifies backups, and restores them as a new cluster.
 
+pub(crate) mod check;
+pub(crate) mod recover;
+
 use std::{
     collections::BTreeMap,
     ffi::OsString,
@@ -19,11 +22,9 @@ use tempfile::NamedTempFile;
 
 use super::{
     args::{ChangeArgs, LogFormat, RunArgs},
-    config,
     failure::{Failure, not_written},
-    log,
-    output::Output,
-    progress::Progress,
+    output::{Output, progress::Progress},
+    run::{config, log},
     runtime::block_on,
 };
 
@@ -32,7 +33,7 @@ use super::{
 const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
 
 #[derive(Debug, Subcommand)]
-pub(super) enum SnapshotCommand {
+pub(crate) enum SnapshotCommand {
     /// Save all replicated data of a running cluster to a file, and verify the file.
     ///
     /// The file contains all values unencrypted, and no keys or certificates. The cluster keeps running.
@@ -61,7 +62,7 @@ pub(super) enum SnapshotCommand {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct OriginArgs {
+pub(crate) struct OriginArgs {
     /// Accept only a backup that a node of its cluster has signed. Names the ca.pem of that cluster, or a directory that
     /// contains it.
     #[arg(long, value_name = "PATH")]
@@ -69,7 +70,7 @@ pub(super) struct OriginArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// Backup to restore.
     file: PathBuf,
     /// Configuration file (YAML) of the first node of the new cluster.
@@ -86,7 +87,7 @@ pub(super) struct RestoreArgs {
     origin: OriginArgs,
 }
 
-pub(super) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         SnapshotCommand::Save { file, force, ask } => save(&file, force, &ask, out),
         SnapshotCommand::Verify { file, origin } => {
@@ -325,7 +326,7 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
 }
 
 /// One line about a member of the backup.
-pub(super) fn describe_member(member: &MemberEntry) -> String {
+pub(crate) fn describe_member(member: &MemberEntry) -> String {
     let votes = if member.votes { "votes" } else { "learns" };
     let disk = member
         .instance

@@ -1,10 +1,11 @@
 //! `rivven-node status`: health of the whole cluster, from any node that answers.
 
+pub(crate) mod doctor;
 mod health;
 mod node;
 #[cfg(test)]
 mod tests;
-pub(super) mod text;
+pub(crate) mod text;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -21,7 +22,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Exit codes: 0 for a healthy cluster, 1 for a degraded or unhealthy one or if no node answers, 2 for wrong usage.
 #[derive(Clone, Debug, Args)]
-pub(super) struct StatusArgs {
+pub(crate) struct StatusArgs {
     /// Show only the asked node: its identity, Raft state and problems, and the members that it knows.
     #[arg(long)]
     node: bool,
@@ -32,7 +33,7 @@ pub(super) struct StatusArgs {
     ask: AskArgs,
 }
 
-pub(super) fn run(args: &StatusArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(args: &StatusArgs, out: &mut Output) -> Result<(), Failure> {
     if args.node {
         return show_node(args, out);
     }

@@ -12,15 +12,14 @@ use rivven_transport::identity::{AccessRole, Label, date_text};
 use serde::Serialize;
 
 use super::{
-    args::{AskArgs, ChangeArgs},
+    args::{AskArgs, ChangeArgs, duration},
+    cert::holder::{key_prefix, label},
     failure::{Failure, not_written},
-    holder::{key_prefix, label},
-    join::duration,
     output::{Output, printable, table},
 };
 
 #[derive(Debug, Subcommand)]
-pub(super) enum TokenCommand {
+pub(crate) enum TokenCommand {
     /// Create a token, and print it once. The cluster keeps only a hash of it.
     Create(CreateArgs),
     /// List tokens with their roles, expiry and last use.
@@ -36,7 +35,7 @@ pub(super) enum TokenCommand {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Name of the token: 1 to 64 of a-z, 0-9, `.`, `_` and `-`.
     #[arg(value_parser = label)]
     name: Label,
@@ -61,7 +60,7 @@ pub(super) struct CreateArgs {
     ask: ChangeArgs,
 }
 
-pub(super) fn run(command: TokenCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: TokenCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         TokenCommand::Create(args) => create(args, out),
         TokenCommand::List(ask) => list(&ask, out),

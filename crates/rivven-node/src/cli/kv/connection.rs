@@ -6,9 +6,8 @@ use clap::Args;
 use rivven_cluster::{Client, Kv, PeerAddr, ReadError, SessionId, WriteError, raft};
 
 use crate::cli::{
+    args::{duration, server::ServerArgs},
     failure::{Failure, unusable_certificate},
-    join,
-    server::ServerArgs,
 };
 
 /// Upper limit of `--timeout`.
@@ -86,7 +85,7 @@ pub(super) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure>
 }
 
 fn timeout(text: &str) -> Result<Duration, String> {
-    let timeout = join::duration(text)?;
+    let timeout = duration(text)?;
     if timeout.is_zero() || timeout > MAX_TIMEOUT {
         return Err(format!("`{text}` is not within 1s and 1h"));
     }

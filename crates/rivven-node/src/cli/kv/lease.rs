@@ -12,8 +12,8 @@ use serde::Serialize;
 use super::connection::{ConnectArgs, with_kv, write_once};
 use crate::{
     cli::{
+        args::duration,
         failure::Failure,
-        join,
         output::{Output, table},
         runtime::block_on,
     },
@@ -31,7 +31,7 @@ pub(crate) enum LeaseCommand {
     /// Create a lease, and print its id. Attach keys with `kv put --lease`.
     Grant {
         /// Time to live without a renewal: 1s to 30d.
-        #[arg(value_name = "TIME", value_parser = join::duration)]
+        #[arg(value_name = "TIME", value_parser = duration)]
         ttl: Duration,
         #[command(flatten)]
         connection: ConnectArgs,

@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use super::connection::{ConnectArgs, no_such_key, with_kv, with_session, write_once};
 use crate::cli::{
+    args::duration,
     failure::Failure,
-    join,
     output::{Output, printable},
     runtime::block_on,
 };
@@ -43,7 +43,7 @@ pub(crate) struct PutArgs {
     /// Value, or `-` to read it from standard input.
     value: String,
     /// Delete the key after this time, such as 90s, 30m, 1h or 7d. Default: never.
-    #[arg(long, value_name = "TIME", value_parser = join::duration)]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
     ttl: Option<Duration>,
     /// Delete the key when this lease ends, see `kv lease`.
     #[arg(long, value_name = "ID", conflicts_with = "ttl")]

@@ -6,19 +6,24 @@ use clap::{Args, Subcommand};
 use rivven_admin::StatusBody;
 use tokio::time::{Instant, sleep};
 
-use super::{args::ChangeArgs, failure::Failure, join::duration, output::Output, runtime::block_on};
+use crate::cli::{
+    args::{ChangeArgs, duration},
+    failure::Failure,
+    output::Output,
+    runtime::block_on,
+};
 
 /// Pause between two checks of whether the key is in use.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
-pub(super) enum GossipKeysCommand {
+pub(crate) enum GossipKeysCommand {
     /// Replace the gossip key on all members of a running cluster, for example after a leak.
     Rotate(RotateArgs),
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct RotateArgs {
+pub(crate) struct RotateArgs {
     #[command(flatten)]
     ask: ChangeArgs,
     /// Time to wait until that node uses the new key; 0s does not wait. A member that does not answer delays the
@@ -28,7 +33,7 @@ pub(super) struct RotateArgs {
 }
 
 /// Requests a new key, and waits until the asked node encrypts gossip with it.
-pub(super) fn run(
+pub(crate) fn run(
     GossipKeysCommand::Rotate(args): &GossipKeysCommand,
     out: &mut Output,
 ) -> Result<(), Failure> {

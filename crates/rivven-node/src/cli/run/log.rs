@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 
 use tracing_subscriber::{EnvFilter, fmt, reload::Handle};
 
-use super::{args::LogFormat, failure::Failure};
+use crate::cli::{args::LogFormat, failure::Failure};
 
 /// Environment variable with the log filter.
 const FILTER_VARIABLE: &str = "RIVVEN_LOG";
@@ -16,7 +16,7 @@ const DEFAULT_FILTER: &str = "info,openraft=error";
 const AUDIT_TARGET: &str = "rivven_audit";
 
 /// Replaces the log filter of the running program.
-pub(super) type ReplaceFilter = Box<dyn Fn(EnvFilter) -> Result<(), Failure> + Send>;
+pub(crate) type ReplaceFilter = Box<dyn Fn(EnvFilter) -> Result<(), Failure> + Send>;
 
 /// Starts logging. Only the binary does this: a library leaves the choice of a subscriber to its user.
 pub(crate) fn start(format: LogFormat) -> Result<(), Failure> {
@@ -24,7 +24,7 @@ pub(crate) fn start(format: LogFormat) -> Result<(), Failure> {
 }
 
 /// Starts logging like [`start`], with the filter of the configuration. Returns a function that replaces the filter.
-pub(super) fn start_with(format: LogFormat, configured: Option<&str>) -> Result<ReplaceFilter, Failure> {
+pub(crate) fn start_with(format: LogFormat, configured: Option<&str>) -> Result<ReplaceFilter, Failure> {
     let builder = fmt()
         .with_env_filter(filter(configured)?)
         .with_writer(std::io::stderr)
@@ -48,7 +48,7 @@ pub(super) fn start_with(format: LogFormat, configured: Option<&str>) -> Result<
 }
 
 /// Log filter from the environment, else from the configuration, else the default.
-pub(super) fn filter(configured: Option<&str>) -> Result<EnvFilter, Failure> {
+pub(crate) fn filter(configured: Option<&str>) -> Result<EnvFilter, Failure> {
     let variable = std::env::var(FILTER_VARIABLE).ok();
     let (source, text) = match (&variable, configured) {
         (Some(text), _) => (FILTER_VARIABLE, text.as_str()),

@@ -3,10 +3,10 @@
 use clap::Subcommand;
 use rivven_cluster::NodeId;
 
-use super::{args::ChangeArgs, failure::Failure, output::Output};
+use crate::cli::{args::ChangeArgs, failure::Failure, output::Output};
 
 #[derive(Debug, Subcommand)]
-pub(super) enum LeaderCommand {
+pub(crate) enum LeaderCommand {
     /// Transfer the leadership of the Raft group to another voter. Writes wait for a moment, and none is lost.
     Transfer {
         /// Id of the next leader. Default: any other voter that is alive and not drained.
@@ -17,7 +17,7 @@ pub(super) enum LeaderCommand {
     },
 }
 
-pub(super) fn run(command: &LeaderCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: &LeaderCommand, out: &mut Output) -> Result<(), Failure> {
     let LeaderCommand::Transfer { to, change } = command;
     let moved = change.ask(async |client| match to {
         Some(to) => client.transfer_leader(*to).await,

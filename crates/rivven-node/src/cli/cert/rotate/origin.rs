@@ -40,7 +40,7 @@ mod tests {
     use rivven_transport::identity::{NodeIdentity, write_cluster};
 
     use super::*;
-    use crate::cli::rotate::waiting::hex;
+    use crate::cli::cert::rotate::waiting::hex;
 
     /// Member with the files in `dir`.
     fn member(dir: &Path) -> MemberAuthoritiesBody {

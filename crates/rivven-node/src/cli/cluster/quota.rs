@@ -3,14 +3,14 @@
 use clap::Subcommand;
 use rivven_admin::{QuotasBody, ResourcesBody};
 
-use super::{
+use crate::cli::{
     args::AskArgs,
     failure::Failure,
     output::{Output, printable, table},
 };
 
 #[derive(Debug, Subcommand)]
-pub(super) enum QuotaCommand {
+pub(crate) enum QuotaCommand {
     /// List clients with the sessions, leases, keys and bytes that they use, and their quota.
     List {
         #[command(flatten)]
@@ -18,7 +18,7 @@ pub(super) enum QuotaCommand {
     },
 }
 
-pub(super) fn run(command: QuotaCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: QuotaCommand, out: &mut Output) -> Result<(), Failure> {
     let QuotaCommand::List { ask } = command;
     let quotas = ask.ask(async |client| client.quotas().await)?;
     if out.json(&quotas) {

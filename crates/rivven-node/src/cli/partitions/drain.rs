@@ -8,8 +8,15 @@ use rivven_admin::DrainBody;
 use rivven_cluster::NodeId;
 use tokio::time::Instant;
 
-use super::{args::ChangeArgs, failure::Failure, join, output::Output, runtime::block_on};
-use crate::client::{AdminClient, ClientError};
+use crate::{
+    cli::{
+        args::{ChangeArgs, duration},
+        failure::Failure,
+        output::Output,
+        runtime::block_on,
+    },
+    client::{AdminClient, ClientError},
+};
 
 /// Time that the asked node waits before each answer, so that progress is shown. Long enough for it to move Raft
 /// leadership away from a node of an earlier release, which does not do so itself.
@@ -22,7 +29,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(15);
 const LONGEST_WAIT: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct DrainArgs {
+pub(crate) struct DrainArgs {
     /// Id of the node to drain.
     #[arg(value_name = "ID")]
     node: NodeId,
@@ -30,14 +37,14 @@ pub(super) struct DrainArgs {
     #[arg(long)]
     wait: bool,
     /// Longest time to wait with --wait, up to 1d.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = join::duration)]
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration)]
     timeout: Duration,
     #[command(flatten)]
     change: ChangeArgs,
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct ResumeArgs {
+pub(crate) struct ResumeArgs {
     /// Id of the drained node.
     #[arg(value_name = "ID")]
     node: NodeId,
@@ -45,7 +52,7 @@ pub(super) struct ResumeArgs {
     change: ChangeArgs,
 }
 
-pub(super) fn drain(args: &DrainArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn drain(args: &DrainArgs, out: &mut Output) -> Result<(), Failure> {
     let node = args.node;
     let deadline = Instant::now() + args.timeout.min(LONGEST_WAIT);
     let drained = block_on(async {
@@ -108,7 +115,7 @@ fn show_waits(body: &DrainBody, out: &mut Output) {
     }
 }
 
-pub(super) fn resume(args: &ResumeArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn resume(args: &ResumeArgs, out: &mut Output) -> Result<(), Failure> {
     let node = args.node;
     let resumed = args.change.ask(async |client| client.resume(node).await)?;
     let text = format!("node {node} may lead again; the controller moves leaders back over time");

@@ -11,20 +11,21 @@ use rivven_admin::{
 use rivven_cluster::NodeId;
 use rivven_transport::identity::date_text;
 
-use super::{
-    args::{AskArgs, ChangeArgs},
-    failure::Failure,
-    join,
-    output::{Output, joined, table},
-    runtime::block_on,
+use crate::{
+    cli::{
+        args::{AskArgs, ChangeArgs, duration},
+        failure::Failure,
+        output::{Output, joined, table},
+        runtime::block_on,
+    },
+    client::{ClientError, MemberAction, MemberAsk},
 };
-use crate::client::{ClientError, MemberAction, MemberAsk};
 
 /// Time limit of the answer itself, in addition to `--wait`.
 const ANSWER_TIME: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Subcommand)]
-pub(super) enum MemberCommand {
+pub(crate) enum MemberCommand {
     /// List the members of the cluster and their roles, as the Raft leader sees them.
     List {
         #[command(flatten)]
@@ -70,7 +71,7 @@ pub(super) enum MemberCommand {
 
 /// Role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum RoleArg {
+pub(crate) enum RoleArg {
     /// Voter if raft.voter_target allows another one, and standby otherwise.
     Auto,
     /// Voter, even beyond raft.voter_target.
@@ -80,7 +81,7 @@ pub(super) enum RoleArg {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct MemberArgs {
+pub(crate) struct MemberArgs {
     /// Id of the node.
     #[arg(value_name = "ID")]
     node: NodeId,
@@ -93,13 +94,13 @@ pub(super) struct MemberArgs {
     #[arg(long, value_name = "REASON")]
     force: Option<String>,
     /// Time to wait until the change is complete, up to 1m. The change continues after that.
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = join::duration)]
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     wait: Duration,
     #[command(flatten)]
     ask: ChangeArgs,
 }
 
-pub(super) fn run(command: MemberCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: MemberCommand, out: &mut Output) -> Result<(), Failure> {
     let revokes = matches!(command, MemberCommand::Remove { revoke: true, .. });
     let (action, change) = match command {
         MemberCommand::List { ask } => return show_members(&ask, out),

@@ -7,12 +7,12 @@ use std::{
 
 use rivven_cluster::PeerAddr;
 
-use super::failure::Failure;
+use crate::cli::failure::Failure;
 
 /// Address with the scheme `http://`, the default, or `https://`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct AdminAddress {
-    pub(super) is_tls: bool,
+pub(crate) struct AdminAddress {
+    pub(crate) is_tls: bool,
     host: PeerAddr,
 }
 
@@ -45,7 +45,7 @@ impl FromStr for AdminAddress {
 
 impl AdminAddress {
     /// Resolves a host name. A node is addressed by IP address, because it accepts only some names.
-    pub(super) fn resolve(&self) -> Result<SocketAddr, Failure> {
+    pub(crate) fn resolve(&self) -> Result<SocketAddr, Failure> {
         if let Some(address) = self.host.as_socket_addr() {
             return Ok(address);
         }

@@ -7,7 +7,7 @@ use rivven_transport::identity::{Label, Subject};
 /// Holder of a certificate.
 #[derive(Clone, Debug, Args)]
 #[group(required = true, multiple = false)]
-pub(super) struct HolderArgs {
+pub(crate) struct HolderArgs {
     /// Id of a node.
     #[arg(long, value_name = "ID")]
     node: Option<NodeId>,
@@ -21,7 +21,7 @@ pub(super) struct HolderArgs {
 
 impl HolderArgs {
     /// Holder of the certificate. The command line parser ensures that exactly one is named.
-    pub(super) fn subject(self) -> Option<Subject> {
+    pub(crate) fn subject(self) -> Option<Subject> {
         let (client, operator) = (
             self.client.map(Subject::Client),
             self.operator.map(Subject::Operator),
@@ -33,7 +33,7 @@ impl HolderArgs {
 /// Key prefix of a permission; `*` stands for all keys.
 ///
 /// An empty text is refused: it is more often a variable without a value than a decision to grant everything.
-pub(super) fn key_prefix(text: &str) -> Result<String, String> {
+pub(crate) fn key_prefix(text: &str) -> Result<String, String> {
     match text {
         "" => Err("an empty prefix would grant all keys; write '*' if you mean that".to_owned()),
         "*" => Ok(String::new()),
@@ -41,7 +41,7 @@ pub(super) fn key_prefix(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn label(text: &str) -> Result<Label, String> {
+pub(crate) fn label(text: &str) -> Result<Label, String> {
     Label::new(text)
         .map_err(|_| format!("`{text}` is not a name; write 1 to 64 of a-z, 0-9, `.`, `_` and `-`"))
 }

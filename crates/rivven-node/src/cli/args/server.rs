@@ -6,7 +6,7 @@ use clap::Args;
 use rivven_cluster::{ClientConfig, PeerAddr};
 use rivven_transport::{TlsClient, identity::SanTemplate};
 
-use super::{
+use crate::cli::{
     context::{Context, Contexts},
     failure::Failure,
 };
@@ -24,27 +24,27 @@ const CONTEXT_VARIABLE: &str = "RIVVEN_CONTEXT";
 
 /// Cluster to ask over QUIC, from any machine, and the certificate to use.
 #[derive(Clone, Debug, Default, Args)]
-pub(super) struct ServerArgs {
+pub(crate) struct ServerArgs {
     /// QUIC addresses of nodes, separated by commas. The first one that is ready is asked. [env: RIVVEN_SERVER]
     #[arg(long, help_heading = HEADING, value_name = "ADDR,…", value_delimiter = ',')]
-    pub(super) server: Vec<PeerAddr>,
+    pub(crate) server: Vec<PeerAddr>,
     /// Directory with ca.pem, node.pem and node.key, as `cert issue --operator` writes it. [env: RIVVEN_TLS_DIR]
     #[arg(long, help_heading = HEADING, value_name = "DIR")]
-    pub(super) tls_dir: Option<PathBuf>,
+    pub(crate) tls_dir: Option<PathBuf>,
     /// Saved cluster, see `rivven-node context`. Default: the current one, if any. [env: RIVVEN_CONTEXT]
     #[arg(long, help_heading = HEADING, value_name = "NAME")]
-    pub(super) context: Option<String>,
+    pub(crate) context: Option<String>,
     /// URI template that names the holder of a certificate, as given to `cert init`.
     #[arg(long, help_heading = HEADING, value_name = "URI", hide_short_help = true)]
-    pub(super) name_template: Option<SanTemplate>,
+    pub(crate) name_template: Option<SanTemplate>,
     /// Cryptography provider: rust-crypto, or ring or aws-lc-rs if the program was built with them.
     #[arg(long, help_heading = HEADING, value_name = "NAME", hide_short_help = true)]
-    pub(super) tls_provider: Option<String>,
+    pub(crate) tls_provider: Option<String>,
 }
 
 /// How to reach the cluster.
 #[derive(Clone, Debug)]
-pub(super) enum Target {
+pub(crate) enum Target {
     /// Over HTTP, at the admin address of a node.
     Http(SocketAddr),
     /// Over HTTPS, at the admin address of a node, with a certificate.
@@ -119,7 +119,7 @@ impl Environment {
 
 impl ServerArgs {
     /// Connection to the cluster; `None` if nothing names one.
-    pub(super) fn config(&self) -> Result<Option<ClientConfig>, Failure> {
+    pub(crate) fn config(&self) -> Result<Option<ClientConfig>, Failure> {
         let environment = Environment::read(|name| env::var(name).ok())?;
         let stated = self.choose(environment, Contexts::load)?;
         let Some(stated) = stated else {

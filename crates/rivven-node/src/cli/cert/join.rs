@@ -12,13 +12,18 @@ use rivven_cluster::{
     join::{JoinError, JoinToken, MAX_TOKEN_TEXT, ParseTokenError, join},
 };
 
-use super::{args::ChangeArgs, failure::Failure, output::Output, runtime::block_on};
+use crate::cli::{
+    args::{ChangeArgs, duration},
+    failure::Failure,
+    output::Output,
+    runtime::block_on,
+};
 
 /// Longest time to try to reach an issuing node.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct JoinTokenArgs {
+pub(crate) struct JoinTokenArgs {
     /// Id of the node that is to join.
     #[arg(long, value_name = "ID")]
     node: NodeId,
@@ -69,26 +74,6 @@ pub(crate) fn run(text: &str, dir: &Path, out: &mut Output) -> Result<(), Failur
     Ok(())
 }
 
-/// Parses a duration such as `90s`, `30m`, `1h` or `7d`.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is not a duration; write one such as 30m, 1h or 7d");
-    let (number, unit) = text
-        .split_at_checked(text.len().saturating_sub(1))
-        .ok_or_else(wrong)?;
-    let seconds = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3_600,
-        "d" => 24 * 3_600,
-        _ => return Err(wrong()),
-    };
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    number
-        .checked_mul(seconds)
-        .map(Duration::from_secs)
-        .ok_or_else(wrong)
-}
-
 impl From<ParseTokenError> for Failure {
     fn from(error: ParseTokenError) -> Self {
         Self::usage(error.code(), error)
@@ -100,34 +85,6 @@ impl From<JoinError> for Failure {
         match error {
             JoinError::Identity(error) => error.into(),
             error => Self::runtime(error.code(), &error),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_life_is_a_number_and_a_unit() {
-        let check = |text, seconds: Option<u64>| {
-            assert_eq!(duration(text).ok(), seconds.map(Duration::from_secs), "{text}");
-        };
-        check("90s", Some(90));
-        check("30m", Some(1_800));
-        check("1h", Some(3_600));
-        check("7d", Some(604_800));
-        for wrong in [
-            "",
-            "h",
-            "1",
-            "-1h",
-            "1 h",
-            "1é",
-            "99999999999999999999d",
-            "999999999999999999d",
-        ] {
-            check(wrong, None);
         }
     }
 }

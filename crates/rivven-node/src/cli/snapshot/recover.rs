@@ -5,14 +5,13 @@ use std::path::PathBuf;
 use clap::Args;
 use rivven_cluster::offline::{self, RecoveryPlan};
 
-use super::{
+use super::describe_member;
+use crate::cli::{
     args::{LogFormat, RunArgs},
-    config,
     failure::Failure,
-    log,
     output::Output,
+    run::{config, log},
     runtime::block_on,
-    snapshot::describe_member,
 };
 
 /// Recover a cluster from the log of one survivor after a permanent loss of its quorum. The node must not run.
@@ -21,7 +20,7 @@ use super::{
 /// does not have is lost. If enough of them can still be started, start them instead. Also for a cluster of one node whose
 /// log is damaged.
 #[derive(Clone, Debug, Args)]
-pub(super) struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// Data directory of the survivor. Default: the one in its configuration.
     #[arg(long, value_name = "DIR", required_unless_present = "config")]
     data_dir: Option<PathBuf>,
@@ -36,7 +35,7 @@ pub(super) struct RecoverArgs {
     yes_data_may_be_lost: bool,
 }
 
-pub(super) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
     log::start(LogFormat::Text)?;
     let load = |path| {
         config::load(&RunArgs {

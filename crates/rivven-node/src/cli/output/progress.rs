@@ -12,7 +12,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Line on standard error that shows how much is done. Written only to a terminal, and erased at the end.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     what: &'static str,
     total: u64,
     done: u64,
@@ -22,7 +22,7 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Starts to show how much of `total` bytes is done.
-    pub(super) fn of_bytes(what: &'static str, total: u64) -> Self {
+    pub(crate) fn of_bytes(what: &'static str, total: u64) -> Self {
         Self {
             what,
             total,
@@ -33,7 +33,7 @@ impl Progress {
     }
 
     /// Adds `bytes` that are done.
-    pub(super) fn add(&mut self, bytes: usize) {
+    pub(crate) fn add(&mut self, bytes: usize) {
         self.done = self.done.saturating_add(bytes as u64);
         if self.updated.is_some_and(|updated| updated.elapsed() >= INTERVAL) {
             self.updated = Some(Instant::now());

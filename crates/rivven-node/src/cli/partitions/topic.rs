@@ -6,14 +6,14 @@ use clap::Subcommand;
 use rivven_admin::{ChangeTopicBody, CreateTopicBody};
 use serde::Serialize;
 
-use super::{
+use crate::cli::{
     args::{AskArgs, ChangeArgs},
     failure::Failure,
     output::{Output, joined, table},
 };
 
 #[derive(Debug, Subcommand)]
-pub(super) enum TopicCommand {
+pub(crate) enum TopicCommand {
     /// List topics, or show the partitions of one.
     List {
         /// Name of a topic. Default: list all topics.
@@ -61,7 +61,7 @@ pub(super) enum TopicCommand {
     },
 }
 
-pub(super) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         TopicCommand::List { name: None, ask } => list(&ask, out)?,
         TopicCommand::List {

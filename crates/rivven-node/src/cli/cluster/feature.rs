@@ -3,14 +3,14 @@
 use clap::Subcommand;
 use rivven_admin::{FeatureBody, FeaturesBody};
 
-use super::{
+use crate::cli::{
     args::{AskArgs, ChangeArgs},
     failure::Failure,
     output::{Output, joined, table},
 };
 
 #[derive(Debug, Subcommand)]
-pub(super) enum FeatureCommand {
+pub(crate) enum FeatureCommand {
     /// List finalised feature levels, and the highest level that every member supports.
     List {
         #[command(flatten)]
@@ -27,7 +27,7 @@ pub(super) enum FeatureCommand {
     },
 }
 
-pub(super) fn run(command: FeatureCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: FeatureCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         FeatureCommand::List { ask } => show(&ask, out),
         FeatureCommand::Finalize {

@@ -3,11 +3,11 @@
 use clap::Args;
 use rivven_cluster::{HealthFinding, HealthState};
 
-use super::{
+use super::text::wrapped;
+use crate::cli::{
     args::ChangeArgs,
     failure::Failure,
     output::{Output, joined},
-    status::text::wrapped,
 };
 
 /// Width of the longest lines of running text.
@@ -16,12 +16,12 @@ const WIDTH: usize = 100;
 /// Exit codes: 0 if everything is as it should be, 1 if something must be corrected or no node answers, 2 for wrong
 /// usage.
 #[derive(Clone, Debug, Args)]
-pub(super) struct DoctorArgs {
+pub(crate) struct DoctorArgs {
     #[command(flatten)]
     ask: ChangeArgs,
 }
 
-pub(super) fn run(args: &DoctorArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(args: &DoctorArgs, out: &mut Output) -> Result<(), Failure> {
     let diagnosis = args.ask.ask(async |client| client.doctor().await)?;
     if !out.json(&diagnosis) {
         for check in &diagnosis.checks {

@@ -10,10 +10,10 @@ use rivven_admin::{
 use rivven_transport::identity::{CertificateRecord, Holder, date_text};
 use serde::Serialize;
 
-use super::{
+use super::holder::HolderArgs;
+use crate::cli::{
     args::{AskArgs, ChangeArgs},
     failure::Failure,
-    holder::HolderArgs,
     output::{Output, joined, printable, table},
 };
 
@@ -24,7 +24,7 @@ const MAX_TYPOS: usize = 2;
 const MAX_SIMILAR: usize = 5;
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct RevokeArgs {
+pub(crate) struct RevokeArgs {
     /// Serial number of one certificate, as `cert list` or `openssl x509 -serial` prints it.
     #[arg(long, value_name = "HEX", group = "HolderArgs")]
     serial: Option<String>,
@@ -40,7 +40,7 @@ pub(super) struct RevokeArgs {
     ask: ChangeArgs,
 }
 
-pub(super) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(id) = &args.join_token {
         return revoke_join_token(id, &args.ask, out);
     }
@@ -155,7 +155,7 @@ fn revoke_join_token(id: &str, ask: &ChangeArgs, out: &mut Output) -> Result<(),
 }
 
 /// Deletes the revocation `id`, or all that no certificate needs any more.
-pub(super) fn unrevoke(id: Option<u64>, ask: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn unrevoke(id: Option<u64>, ask: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(id) = id {
         let done = ask.ask(async |client| client.unrevoke(id).await)?;
         out.done(&done, format_args!("revocation {id} is deleted"));
@@ -180,7 +180,7 @@ pub(super) fn unrevoke(id: Option<u64>, ask: &ChangeArgs, out: &mut Output) -> R
     Ok(())
 }
 
-pub(super) fn list(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn list(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
     let (body, tokens) = ask.ask(async |client| {
         let certificates = client.certificates().await?;
         Ok((certificates, client.join_tokens().await?))

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use rivven_cluster::offline::{self, DirCheck};
 
-use super::{args::LogFormat, failure::Failure, log, output::Output};
+use crate::cli::{args::LogFormat, failure::Failure, output::Output, run::log};
 
-pub(super) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
     log::start(LogFormat::Text)?;
     let DirCheck {
         log,

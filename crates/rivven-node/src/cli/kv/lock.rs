@@ -9,14 +9,11 @@ use rivven_cluster::{ElectionGuard, Kv, LockError, LockGuard, WriteError};
 use serde::Serialize;
 
 use self::child::Child;
-use super::{
-    failure::Failure,
-    join,
-    kv::{ConnectArgs, shown, with_kv},
-    output::Output,
-    runtime::block_on,
+use super::{ConnectArgs, shown, with_kv};
+use crate::{
+    cli::{args::duration, failure::Failure, output::Output, runtime::block_on},
+    signal::Stop,
 };
-use crate::signal::Stop;
 
 /// Environment variable of the command with the fencing token.
 const TOKEN_VARIABLE: &str = "RIVVEN_FENCING_TOKEN";
@@ -26,12 +23,12 @@ const RELEASE_TIME: Duration = Duration::from_millis(500);
 
 /// Command to run, and its time limits.
 #[derive(Clone, Debug, Args)]
-pub(super) struct HoldArgs {
+pub(crate) struct HoldArgs {
     /// Time until others take over after this machine dies or is cut off: 1s to 30d.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = join::duration)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     ttl: Duration,
     /// Longest time to wait for one's turn; 0s only tries. Default: no limit.
-    #[arg(long, value_name = "TIME", value_parser = join::duration)]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
     wait: Option<Duration>,
     #[command(flatten)]
     connection: ConnectArgs,
@@ -41,7 +38,7 @@ pub(super) struct HoldArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct LockArgs {
+pub(crate) struct LockArgs {
     /// Name of the lock: letters, digits and `.-_:/`.
     name: String,
     #[command(flatten)]
@@ -49,7 +46,7 @@ pub(super) struct LockArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct ElectionArgs {
+pub(crate) struct ElectionArgs {
     /// Name of the election: letters, digits and `.-_:/`.
     name: String,
     /// Value that others can read while this candidate leads, such as its address. Default: the name of this machine.
@@ -102,7 +99,7 @@ impl Held {
 }
 
 /// Runs a command while this process holds the lock. Ends with the exit code of the command.
-pub(super) fn lock(args: &LockArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn lock(args: &LockArgs, out: &mut Output) -> Result<(), Failure> {
     let LockArgs { name, hold } = args;
     run(name, hold, out, async |kv| {
         let lock = kv.lock(name).with_ttl(hold.ttl);
@@ -114,7 +111,7 @@ pub(super) fn lock(args: &LockArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 /// Runs a command while this process leads, or shows who does.
-pub(super) fn election(args: &ElectionArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn election(args: &ElectionArgs, out: &mut Output) -> Result<(), Failure> {
     let ElectionArgs {
         name, value, hold, ..
     } = args;

@@ -6,11 +6,17 @@ use rivven_admin::{AdminToken, Startup};
 use rivven_cluster::ClusterConfig;
 use tracing::{error, info, warn};
 
-use super::{args::RunArgs, config, failure::Failure, log};
-use crate::signal::Hangup;
+use super::{config, log};
+use crate::{
+    cli::{args::RunArgs, failure::Failure},
+    signal::Hangup,
+};
+
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_node::cli::reload";
 
 /// Task that reloads the configuration of `rivven-node run`.
-pub(super) struct Reload {
+pub(crate) struct Reload {
     hangup: Hangup,
     args: RunArgs,
     /// Configuration that the node runs with.
@@ -20,7 +26,7 @@ pub(super) struct Reload {
 
 impl Reload {
     /// Creates the task. `hangup` listens from before the start of the node.
-    pub(super) const fn new(
+    pub(crate) const fn new(
         hangup: Hangup,
         args: RunArgs,
         running: ClusterConfig,
@@ -35,18 +41,26 @@ impl Reload {
     }
 
     /// Reloads on each signal, also while the node starts.
-    pub(super) async fn run(mut self, node: Startup, token: PathBuf) {
+    pub(crate) async fn run(mut self, node: Startup, token: PathBuf) {
         loop {
             self.hangup.next().await;
-            info!("SIGHUP: reloading the configuration; changed certificates are always reloaded");
+            info!(
+                target: LOG_TARGET,
+                "SIGHUP: reloading the configuration; changed certificates are always reloaded"
+            );
             if let Err(failure) = self.configuration() {
-                error!(%failure, "the configuration was not reloaded");
+                error!(target: LOG_TARGET, %failure, "the configuration was not reloaded");
             }
             // A node that is still starting reads its token at the end of its start.
             if let Some(admin) = node.admin() {
                 match AdminToken::load(&token) {
                     Ok(token) => admin.replace_token(token),
-                    Err(error) => error!(%error, file = %token.display(), "the admin token was not reloaded"),
+                    Err(error) => error!(
+                        target: LOG_TARGET,
+                        %error,
+                        file = %token.display(),
+                        "the admin token was not reloaded"
+                    ),
                 }
             }
         }
@@ -59,7 +73,7 @@ impl Reload {
         let waiting = self.running.changed_settings(&next);
         if !waiting.is_empty() {
             let settings = waiting.join(", ");
-            warn!(settings, "changed settings need a restart of the node");
+            warn!(target: LOG_TARGET, settings, "changed settings need a restart of the node");
         }
         Ok(())
     }

@@ -9,14 +9,14 @@ use rivven_cluster::{
     partition::{LEVEL_2_KEYS, LEVEL_4_KEYS},
 };
 
-use super::{
+use crate::cli::{
     args::{AskArgs, ChangeArgs},
     failure::Failure,
     output::{Output, printable, table},
 };
 
 #[derive(Debug, Subcommand)]
-pub(super) enum SettingsCommand {
+pub(crate) enum SettingsCommand {
     /// List the settings with their values, their defaults, and the effect of each valid value.
     List {
         #[command(flatten)]
@@ -47,7 +47,7 @@ pub(super) enum SettingsCommand {
     },
 }
 
-pub(super) fn run(command: SettingsCommand, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(command: SettingsCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         SettingsCommand::List { ask } => {
             let all = ask.ask(async |client| client.settings().await)?;

@@ -9,7 +9,7 @@ use rivven_cluster::{ClusterConfig, Profile};
 use rivven_transport::identity::{node_dir_name, write_cluster};
 use tempfile::TempDir;
 
-use super::failure::Failure;
+use crate::cli::failure::Failure;
 
 /// Directory of the certificate authority that `--dev` creates, in the data directory.
 const DEV_TLS: &str = "dev-tls";

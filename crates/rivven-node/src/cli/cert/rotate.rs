@@ -20,16 +20,18 @@ use self::{
     survey::{Survey, trusted},
     waiting::{Waiting, by_hand, waiting},
 };
-use super::{
-    args::ChangeArgs,
-    failure::Failure,
-    output::{Output, joined},
-    runtime::block_on,
+use crate::{
+    cli::{
+        args::ChangeArgs,
+        failure::Failure,
+        output::{Output, joined},
+        runtime::block_on,
+    },
+    client::{AdminClient, ClientError},
 };
-use crate::client::{AdminClient, ClientError};
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct RotateArgs {
+pub(crate) struct RotateArgs {
     /// Directory that `cert init` wrote, with ca.pem, ca.key and the directories of the holders. Always use the same copy.
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
@@ -43,7 +45,7 @@ pub(super) struct RotateArgs {
     ask: ChangeArgs,
 }
 
-pub(super) fn run(args: &RotateArgs, out: &mut Output) -> Result<(), Failure> {
+pub(crate) fn run(args: &RotateArgs, out: &mut Output) -> Result<(), Failure> {
     let mut rotation = Rotation::open(&args.ca)?;
     block_on(async {
         let mut cluster = match Cluster::reach(args, &rotation).await {

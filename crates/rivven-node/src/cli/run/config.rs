@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rivven_cluster::ClusterConfig;
 
-use super::{args::RunArgs, failure::Failure, output::Output};
+use crate::cli::{args::RunArgs, failure::Failure, output::Output};
 
 /// Prefix of environment variables that are settings.
 const ENV_PREFIX: &str = "RIVVEN_CLUSTER__";

@@ -1,0 +1,8 @@
+//! Commands about the cluster as a whole: its members, leader, settings, feature levels, quotas and gossip keys.
+
+pub(crate) mod feature;
+pub(crate) mod gossip_keys;
+pub(crate) mod leader;
+pub(crate) mod member;
+pub(crate) mod quota;
+pub(crate) mod settings;
