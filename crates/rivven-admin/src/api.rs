@@ -19,23 +19,10 @@ use std::{collections::BTreeMap, fmt};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-pub use self::authorities::{AuthoritiesBody, IssuerKeyBody, MemberAuthoritiesBody};
-pub use self::backup::BackupStatusBody;
-pub use self::certificates::{
-    CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, RevocationBody, RevokeBody,
-    RevokedBody,
+pub use self::{
+    authorities::*, backup::*, certificates::*, drain::*, features::*, health::*, keys::*, membership::*,
+    quotas::*, snapshot::*, tokens::*,
 };
-pub use self::drain::{DrainBody, DrainWaitBody, ResumedBody};
-pub use self::features::{FeatureBody, FeaturesBody, FinalizedBody, MemberLevelBody};
-pub use self::health::{DiagnosisBody, HealthBody};
-pub use self::keys::{ChangesBody, KeyBody, KeyChangeBody, ListingBody};
-pub use self::membership::{
-    MemberChangedBody, MemberPlanBody, MemberStepBody, MemberWaitBody, MembershipBody, MembershipMemberBody,
-    QuorumBody,
-};
-pub use self::quotas::{QuotasBody, ResourcesBody};
-pub use self::snapshot::{RefoundingBody, RefoundingsBody, SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER};
-pub use self::tokens::{CreateTokenBody, CreatedTokenBody, TokenBody, TokensBody};
 
 /// Header with the log index that the answering node had applied when it answered.
 pub const APPLIED_INDEX_HEADER: &str = "x-rivven-applied-index";

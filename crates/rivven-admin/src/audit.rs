@@ -7,8 +7,10 @@ use rivven_cluster::{AuditEntry, AuditLog, AuditOutcome, Cluster};
 use serde_json::Value;
 
 use crate::{
+    access::permission::Permission,
     error::{Answer, ApiError},
     query::decode_text,
+    routing::{endpoints::ROUTES, route::Route},
 };
 
 /// Action for a request that has no name of its own, so that none is missing in the log.
@@ -134,54 +136,34 @@ fn previous_settings(body: &Value, cluster: &Cluster) -> Option<String> {
     Some(Value::Object(previous).to_string())
 }
 
-/// Action and object of a request about the cluster. Each path that changes something has a row, in the order of
-/// `docs/operating/admin-api.md`.
+/// Action and object of a request about the cluster.
 fn action(method: &Method, path: &str) -> Option<(&'static str, String)> {
-    let path = path.strip_prefix("/v1/")?;
-    let parts: Vec<&str> = path.split('/').collect();
-    // Names and keys may contain slashes.
-    let name = || {
-        let name = path.split_once('/').map_or("", |(_, name)| name);
-        decode_text(name).unwrap_or_else(|_| name.to_owned())
+    if !path.starts_with("/v1/") {
+        return None;
+    }
+    let mut routes = ROUTES.iter();
+    let named = routes.find_map(|route| Some((route.action?, object_of(route, method, path)?)));
+    Some(named.unwrap_or_else(|| (OTHER, format!("{method} {path}"))))
+}
+
+/// Object of a request that is meant for `route`, even if it is refused for an invalid id or a missing name.
+fn object_of(route: &Route, method: &Method, path: &str) -> Option<String> {
+    // HEAD shows whether a key exists, and nothing of a backup.
+    let reads_keys = route.permission == Permission::ReadKeys;
+    let is_method = method.as_str() == route.method || (reads_keys && *method == Method::HEAD);
+    if !is_method {
+        return None;
+    }
+    let parent = match route.path.split_once("/{*") {
+        Some((parent, _)) => parent,
+        None if reads_keys => route.path,
+        None => return route.unparsed_argument(path).map(str::to_owned),
     };
-    let text = |part: &&str| (*part).to_owned();
-    Some(match (method.as_str(), parts.as_slice()) {
-        ("GET", ["snapshot"]) => ("backup.read", String::new()),
-        ("GET" | "HEAD", ["kv" | "watch", ..]) => ("key.read", name()),
-        ("POST", ["features", ..]) => ("feature.finalize", name()),
-        ("POST", ["leader", "transfer"]) => ("leader.transfer", String::new()),
-        ("POST", ["gossip-keys"]) => ("gossip-key.rotate", String::new()),
-        ("POST", ["join-tokens"]) => ("join-token.create", String::new()),
-        ("DELETE", ["join-tokens", id]) => ("join-token.revoke", text(id)),
-        ("POST", ["authorities", id]) => ("authority.change", text(id)),
-        ("POST", ["revocations"]) => ("certificate.revoke", String::new()),
-        ("DELETE", ["revocations", id]) => ("certificate.unrevoke", text(id)),
-        ("POST", ["tokens"]) => ("token.create", String::new()),
-        ("DELETE", ["tokens", ..]) => ("token.revoke", name()),
-        ("POST", ["members", id]) => ("member.add", text(id)),
-        ("DELETE", ["members", id]) => ("member.remove", text(id)),
-        ("POST", ["members", id, "replace"]) => ("member.replace", text(id)),
-        ("POST", ["members", id, "promote"]) => ("member.promote", text(id)),
-        ("POST", ["members", id, "demote"]) => ("member.demote", text(id)),
-        ("POST", ["topics"]) => ("topic.create", String::new()),
-        ("PATCH", ["topics", ..]) => ("topic.change", name()),
-        ("DELETE", ["topics", ..]) => ("topic.delete", name()),
-        ("PUT" | "DELETE", ["nodes", id, "weight"]) => ("node.weight", text(id)),
-        ("POST", ["nodes", id, "drain"]) => ("node.drain", text(id)),
-        ("POST", ["nodes", id, "resume"]) => ("node.resume", text(id)),
-        ("POST", ["rebalance"]) => ("rebalance.start", String::new()),
-        ("POST", ["rebalance", id, "pause"]) => ("rebalance.pause", text(id)),
-        ("POST", ["rebalance", id, "resume"]) => ("rebalance.resume", text(id)),
-        ("POST", ["rebalance", id, "cancel"]) => ("rebalance.cancel", text(id)),
-        ("POST", ["unclean-elections"]) => ("partition.elect-unclean", String::new()),
-        ("PATCH", ["settings"]) => ("setting.change", String::new()),
-        ("PUT", ["kv", ..]) => ("key.put", name()),
-        ("DELETE", ["kv", ..]) => ("key.delete", name()),
-        ("POST", ["sessions"]) => ("session.open", String::new()),
-        ("POST", ["sessions", id]) => ("session.renew", text(id)),
-        ("DELETE", ["sessions", id]) => ("session.close", text(id)),
-        (method, _) => (OTHER, format!("{method} /v1/{path}")),
-    })
+    let name = match path.strip_prefix(parent)? {
+        "" => "",
+        rest => rest.strip_prefix('/')?,
+    };
+    Some(decode_text(name).unwrap_or_else(|_| name.to_owned()))
 }
 
 #[cfg(test)]
@@ -189,41 +171,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-
-    /// Requests of the tables in the documentation, each a method and a path.
-    fn documented() -> Vec<(Method, String)> {
-        let text = include_str!("../../../docs/operating/admin-api.md");
-        let mut requests = Vec::new();
-        for row in text.lines().filter(|line| line.starts_with("| `")) {
-            let mut path = String::new();
-            for code in row.split('`').skip(1).step_by(2) {
-                // A row may list further paths or methods of the first one, such as `/demote` or `DELETE`.
-                let (method, rest) = match code.split_once(' ') {
-                    Some((method, rest)) => (method, rest),
-                    None => ("", code),
-                };
-                let Ok(method) = method.parse::<Method>() else {
-                    continue;
-                };
-                if !method.as_str().chars().all(|c| c.is_ascii_uppercase()) || !rest.starts_with("/v1/") {
-                    continue;
-                }
-                path = rest
-                    .split(['?', ' '])
-                    .next()
-                    .unwrap_or_default()
-                    .replace("{id}", "7");
-                requests.push((method, path.clone()));
-            }
-            for code in row.split('`').skip(1).step_by(2) {
-                if let Some(last) = code.strip_prefix('/').filter(|last| !last.contains('/')) {
-                    let (parent, _) = path.rsplit_once('/').unwrap_or_default();
-                    requests.push((Method::POST, format!("{parent}/{last}")));
-                }
-            }
-        }
-        requests
-    }
 
     /// Actions in the documentation of the audit log, which writes `member.add`, `.remove` for two of them.
     fn documented_actions() -> BTreeSet<String> {
@@ -244,25 +191,35 @@ mod tests {
 
     #[test]
     fn every_request_that_changes_something_has_an_action() {
-        let (requests, actions) = (documented(), documented_actions());
-        assert!(requests.len() > 50, "{requests:?}");
-        for (method, path) in requests {
-            let (found, _) = action(&method, &path).unwrap();
-            let reads = method == Method::GET && path != "/v1/snapshot";
-            assert_eq!(is_read(&method, found), reads, "{method} {path}");
-            assert!(
-                reads || found != OTHER,
-                "{method} {path}: give it a row in `action`"
-            );
+        let actions = documented_actions();
+        for route in ROUTES {
+            let (method, path) = (route.method, route.path);
+            let reads = method == "GET" && path != "/v1/snapshot";
+            let found = route.action.unwrap_or(OTHER);
+            assert_eq!(is_read(&method.parse().unwrap(), found), reads, "{method} {path}");
+            assert!(reads || found != OTHER, "{method} {path}: declare its action");
             assert!(
                 actions.contains(found),
                 "{found} is missing in docs/operating/audit.md"
             );
         }
-        let other = action(&Method::POST, "/v1/later/x").unwrap();
-        assert_eq!(other, (OTHER, "POST /v1/later/x".to_owned()));
-        let nested = action(&Method::PUT, "/v1/kv/a%2Fb/%0A").unwrap();
-        assert_eq!(nested, ("key.put", "a/b/\n".to_owned()));
+    }
+
+    #[test]
+    fn valid_and_invalid_requests_are_named() {
+        for (method, path, name, object) in [
+            (Method::PUT, "/v1/kv/a%2Fb/%0A", "key.put", "a/b/\n"),
+            (Method::PUT, "/v1/kv/%zz", "key.put", "%zz"),
+            (Method::PUT, "/v1/kv", "key.put", ""),
+            (Method::HEAD, "/v1/kv/a", "key.read", "a"),
+            (Method::POST, "/v1/members/four/demote", "member.demote", "four"),
+            (Method::HEAD, "/v1/snapshot", OTHER, "HEAD /v1/snapshot"),
+            (Method::PUT, "/v1/kvx", OTHER, "PUT /v1/kvx"),
+            (Method::POST, "/v1/later/x", OTHER, "POST /v1/later/x"),
+        ] {
+            assert_eq!(action(&method, path), Some((name, object.to_owned())));
+        }
+        assert_eq!(action(&Method::POST, "/livez"), None);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Handlers of the admin API, by topic. Each function reads the parameters of one path, and returns what to run.
+//! Handlers of the admin API, by topic. Each function reads the parameters of one endpoint, and returns what to run.
 
 pub(crate) mod authorities;
 pub(crate) mod certificates;
@@ -15,10 +15,11 @@ pub(crate) mod snapshot;
 pub(crate) mod tokens;
 pub(crate) mod watch;
 
-use std::{future::Future, sync::Arc};
+use std::{any::TypeId, future::Future, marker::PhantomData, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use hyper::HeaderMap;
 use rivven_cluster::{Cluster, transport::FairLimit};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::Semaphore;
@@ -28,6 +29,7 @@ use crate::{
     access::{check::AccessCheck, permission::Permission},
     conditions::Revisions,
     error::{Answer, ApiError, ok},
+    query::{Query, decode_text},
 };
 
 /// Node, settings and limits of the API.
@@ -43,14 +45,41 @@ pub(crate) struct Api {
     pub(crate) backups: Arc<Semaphore>,
 }
 
-/// Handler of a valid request, with its parameters.
-pub(crate) struct Handler {
-    /// Permission that the request needs. Set by the router.
+/// Parameters of a request, which its handler takes.
+pub(crate) struct Params<'a> {
+    /// Text of the path in place of its parameter, as it was sent. Empty if the path has none.
+    pub(crate) argument: &'a str,
+    pub(crate) query: Query,
+    pub(crate) headers: &'a HeaderMap,
+    /// Rules of the endpoint, which the handler adapts to the parameters.
+    pub(crate) rules: Rules,
+}
+
+impl Params<'_> {
+    /// Calls the handler of an endpoint that answers with `A` to the body `Q`.
+    pub(crate) fn prepare<A, Q: 'static>(
+        &mut self,
+        handler: fn(&mut Params<'_>) -> Prepared<A, Q>,
+    ) -> Result<Run, ApiError> {
+        self.rules.takes_body = TypeId::of::<Q>() != TypeId::of::<()>();
+        Ok(handler(self)?.run)
+    }
+
+    /// Number in the path.
+    fn id(&self) -> Result<u64, ApiError> {
+        self.argument.parse().map_err(|_| ApiError::unknown_path())
+    }
+
+    /// Name or key in the path, decoded.
+    fn name(&self) -> Result<String, ApiError> {
+        decode_text(self.argument)
+    }
+}
+
+/// Checks and steps that a request needs before it runs.
+pub(crate) struct Rules {
+    /// Permission that the request needs.
     pub(crate) needs: Permission,
-    /// Permission that its parameters need besides.
-    pub(crate) also_needs: Permission,
-    /// True if the request only plans a change.
-    pub(crate) is_plan: bool,
     /// Prefix of the keys that the request uses. Empty for all.
     pub(crate) keys: String,
     /// True if the request has a body.
@@ -60,7 +89,18 @@ pub(crate) struct Handler {
     /// True if the answer depends only on the partition map of nodes, topics and settings, whose generation is then its
     /// version.
     pub(crate) shows_partition_map: bool,
-    run: Box<dyn FnOnce(Arc<Api>, Input) -> BoxFuture<'static, Answer> + Send>,
+}
+
+impl Rules {
+    pub(crate) const fn needing(needs: Permission) -> Self {
+        Self {
+            needs,
+            keys: String::new(),
+            takes_body: false,
+            changes_key: false,
+            shows_partition_map: false,
+        }
+    }
 }
 
 /// Parts of a request that are read once its parameters and its token are checked.
@@ -83,72 +123,66 @@ impl Input {
     }
 }
 
-impl Handler {
-    /// Handler of a request that depends only on its parameters.
-    pub(crate) fn read<F>(run: impl FnOnce(Arc<Api>) -> F + Send + 'static) -> Self
-    where
-        F: Future<Output = Answer> + Send + 'static,
-    {
-        Self::with_input(|api, _| run(api))
-    }
+/// Stands for a body that is not JSON.
+#[derive(Debug)]
+pub enum Raw {}
 
-    /// Handler of a request that may have a body and conditions.
-    pub(crate) fn with_input<F>(run: impl FnOnce(Arc<Api>, Input) -> F + Send + 'static) -> Self
-    where
-        F: Future<Output = Answer> + Send + 'static,
-    {
-        Self {
-            needs: Permission::Administer,
-            also_needs: Permission::Open,
-            is_plan: false,
-            keys: String::new(),
-            takes_body: false,
-            changes_key: false,
-            shows_partition_map: false,
-            run: Box::new(|api, input| Box::pin(run(api, input))),
-        }
-    }
+/// Work of a valid request. It runs only if the sender has the permission.
+pub(crate) type Run = Box<dyn FnOnce(Arc<Api>, Input) -> BoxFuture<'static, Answer> + Send>;
 
-    /// Handler that shows a part of the state of this node.
-    pub(crate) fn view<T: Serialize + 'static>(view: fn(&Cluster) -> T) -> Self {
-        Self::read(async move |api| ok(&view(&api.cluster)))
-    }
+/// Result of a handler whose endpoint answers with the body `A` to a request with the body `Q`.
+pub(crate) type Prepared<A, Q = ()> = Result<TypedRun<A, Q>, ApiError>;
 
-    /// Handler that shows a part of the partition map.
-    pub(crate) fn map_view<T: Serialize + 'static>(view: fn(&Cluster) -> T) -> Self {
-        Self {
-            shows_partition_map: true,
-            ..Self::view(view)
-        }
-    }
+/// [`Run`] with the types of its bodies, which the compiler compares with the declaration of the endpoint.
+pub(crate) struct TypedRun<A, Q> {
+    run: Run,
+    bodies: PhantomData<fn(Q) -> A>,
+}
 
-    /// Reads the body of the request.
-    pub(crate) fn with_body(self) -> Self {
-        Self {
-            takes_body: true,
-            ..self
-        }
-    }
+/// Answers with the JSON body that `run` returns.
+fn answer<A, F>(run: impl FnOnce(Arc<Api>) -> F + Send + 'static) -> Prepared<A>
+where
+    A: Serialize + 'static,
+    F: Future<Output = Result<A, ApiError>> + Send + 'static,
+{
+    respond(move |api, _| run(api).map(|body| ok(&body?)))
+}
 
-    /// Sets the permission that the request needs. One that only plans a change needs [`Permission::View`].
-    pub(crate) fn needing(self, needs: Permission) -> Self {
-        let needs = if self.is_plan {
-            Permission::View
-        } else {
-            needs.max(self.also_needs)
-        };
-        Self { needs, ..self }
-    }
+/// Like [`answer`], for a request with a JSON body.
+fn answer_to<A, Q, F>(run: impl FnOnce(Arc<Api>, Q) -> F + Send + 'static) -> Prepared<A, Q>
+where
+    A: Serialize + 'static,
+    Q: DeserializeOwned + Send + 'static,
+    F: Future<Output = Result<A, ApiError>> + Send + 'static,
+{
+    respond(move |api, input| async move {
+        let body = input.json()?;
+        let answer = run(api, body).await?;
+        ok(&answer)
+    })
+}
 
-    /// Names the prefix of the keys that the request uses.
-    pub(crate) fn on_keys(self, prefix: impl Into<String>) -> Self {
-        Self {
-            keys: prefix.into(),
-            ..self
-        }
-    }
+/// Answers with a response that has headers of its own, or is not JSON. The compiler cannot check its type.
+pub(crate) fn respond<A, Q, F>(run: impl FnOnce(Arc<Api>, Input) -> F + Send + 'static) -> Prepared<A, Q>
+where
+    F: Future<Output = Answer> + Send + 'static,
+{
+    Ok(TypedRun {
+        run: Box::new(|api, input| Box::pin(run(api, input))),
+        bodies: PhantomData,
+    })
+}
 
-    pub(crate) fn run(self, api: Arc<Api>, input: Input) -> BoxFuture<'static, Answer> {
-        (self.run)(api, input)
-    }
+/// Answers with a part of the state of this node.
+pub(crate) fn view<A: Serialize + 'static>(show: fn(&Cluster) -> A) -> Prepared<A> {
+    respond(async move |api, _| ok(&show(&api.cluster)))
+}
+
+/// Answers with a part of the partition map.
+pub(crate) fn map_view<A: Serialize + 'static>(
+    params: &mut Params<'_>,
+    show: fn(&Cluster) -> A,
+) -> Prepared<A> {
+    params.rules.shows_partition_map = true;
+    view(show)
 }

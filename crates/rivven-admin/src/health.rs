@@ -17,7 +17,7 @@ use crate::{
     MetricsRecorder,
     access::permission::Permission,
     error::{ApiError, Body, plain, without_body},
-    handlers::Api,
+    handlers::{Api, Params, Prepared, Raw, respond},
     metrics,
     server::{self, Accepted, Connect, ConnectionPolicy},
 };
@@ -27,7 +27,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 pub(crate) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Header that makes `/readyz` of the admin API ask a quorum.
-pub(crate) const CONFIRM: &str = "rivven-confirm";
+const CONFIRM: &str = "rivven-confirm";
 
 /// Time limit for the answer of that quorum. It outlasts an election, or a healthy follower would look no better than
 /// its leader that was just cut off.
@@ -145,11 +145,32 @@ impl<B: HttpBody> Service<Request<B>> for HealthService {
     }
 }
 
-pub(crate) fn answer(
-    cluster: &Cluster,
-    recorder: Option<&MetricsRecorder>,
-    route: &HealthRoute,
-) -> Response<Body> {
+pub(crate) fn livez(params: &mut Params<'_>) -> Prepared<Raw> {
+    serve(HealthRoute::Livez(check_name(params)))
+}
+
+pub(crate) fn readyz(params: &mut Params<'_>) -> Prepared<Raw> {
+    match check_name(params) {
+        None if params.headers.contains_key(CONFIRM) => {
+            respond(async |api, _| Ok(confirmed(&api.cluster).await))
+        }
+        check => serve(HealthRoute::Readyz(check)),
+    }
+}
+
+pub(crate) fn scrape(_: &mut Params<'_>) -> Prepared<Raw> {
+    serve(HealthRoute::Metrics)
+}
+
+fn check_name(params: &Params<'_>) -> Option<String> {
+    Some(params.argument.to_owned()).filter(|name| !name.is_empty())
+}
+
+fn serve(route: HealthRoute) -> Prepared<Raw> {
+    respond(async move |api, _| Ok(answer(&api.cluster, api.metrics.as_ref(), &route)))
+}
+
+fn answer(cluster: &Cluster, recorder: Option<&MetricsRecorder>, route: &HealthRoute) -> Response<Body> {
     match route {
         HealthRoute::Livez(name) => checks("livez", &cluster.liveness(), name.as_deref()),
         HealthRoute::Readyz(name) => checks("readyz", &cluster.readiness(), name.as_deref()),
@@ -166,7 +187,7 @@ pub(crate) fn answer(
 
 /// Readiness that a quorum has confirmed. Without that, a node stays ready for some seconds after it was cut off, so that
 /// an election does not take it out of service.
-pub(crate) async fn confirmed(cluster: &Cluster) -> Response<Body> {
+async fn confirmed(cluster: &Cluster) -> Response<Body> {
     let mut all = cluster.readiness();
     if all.iter().all(|check| check.ok) {
         let kv = cluster.kv();

@@ -15,30 +15,13 @@ mod health;
 mod metrics;
 mod query;
 mod remote;
-mod route;
+mod routing;
 mod server;
 mod service;
 mod startup;
 
 pub use access::admin_token::{AdminToken, TOKEN_BYTES};
-pub use api::{
-    APPLIED_INDEX_HEADER, AssignmentsBody, BackupStatusBody, ChangeTopicBody, ChangedBody, ChangesBody,
-    ConfigureBody, CreateTopicBody, CreatedTopicBody, DiagnosisBody, DrainBody, DrainWaitBody, FeatureBody,
-    FeaturesBody, FinalizedBody, GossipKeysBody, HealthBody, JoinTokenBody, KeyBody, KeyChangeBody,
-    ListingBody, MakeJoinTokenBody, MemberBody, MemberChangedBody, MemberLevelBody, MemberPlanBody,
-    MemberStepBody, MemberWaitBody, MembersBody, MembershipBody, MembershipMemberBody, NodeBody, NodesBody,
-    PartitionBody, PlanBody, ProblemBody, QuorumBody, REVISION_HEADER, RebalanceBody, RebalanceStateBody,
-    RefoundingBody, RefoundingsBody, ResumedBody, RingBody, RingShareBody, SNAPSHOT_CHECKSUM_HEADER,
-    SNAPSHOT_INDEX_HEADER, SessionBody, SettingBody, SettingsBody, StatusBody, TOKEN_FILE_HEADER, TopicBody,
-    TopicsBody, TransferBody, UncleanElectionBody, UncleanElectionsBody,
-};
-pub use api::{AuthoritiesBody, IssuerKeyBody, MemberAuthoritiesBody};
-pub use api::{
-    CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, RevocationBody, RevokeBody,
-    RevokedBody,
-};
-pub use api::{CreateTokenBody, CreatedTokenBody, TokenBody, TokensBody};
-pub use api::{QuotasBody, ResourcesBody};
+pub use api::*;
 pub use error::ErrorBody;
 pub use handlers::{snapshot::MAX_BACKUPS, watch::MAX_WATCHES};
 pub use health::HealthService;
@@ -53,3 +36,12 @@ pub use server::{
 };
 pub use service::{AdminOptions, AdminService, MAX_BODY_BYTES};
 pub use startup::Startup;
+
+/// Declarations of the endpoints, for the client in `rivven-node` of the same version. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        handlers::Raw,
+        routing::{endpoint::Endpoint, endpoints},
+    };
+}

@@ -20,9 +20,9 @@ use crate::{
     audit::Audited,
     conditions::{self, Conditions, Revisions},
     error::{Answer, ApiError, Body, without_body},
-    handlers::{Api, Handler, Input, snapshot::MAX_BACKUPS, watch},
+    handlers::{Api, Input, Rules, Run, snapshot::MAX_BACKUPS, watch},
     health::HealthService,
-    route,
+    routing,
     server::{self, Accepted, BODY_TIMEOUT, Connect, Connection, ConnectionPolicy},
 };
 
@@ -191,18 +191,18 @@ where
 {
     check_host(&request, &api.host_names)?;
     let (uri, headers) = (request.uri(), request.headers());
-    let handler = route::find(request.method(), uri.path(), uri.query(), headers)?;
-    let needed = (handler.needs, handler.keys.as_str());
+    let (rules, run) = routing::find(request.method(), uri.path(), uri.query(), headers)?;
+    let needed = (rules.needs, rules.keys.as_str());
     let sender = api.access.check(&request, sender, needed)?;
     if let Some(connection) = request.extensions().get::<Connection>() {
-        if handler.needs.acts() {
+        if rules.needs.acts() {
             site_check::check_site(connection, headers)?;
         }
         if let Some(principal) = &sender.principal {
             connection.authenticated(&principal.name);
         }
     }
-    let answering = respond(api, request, handler, audited);
+    let answering = respond(api, request, (rules, run), audited);
     let response = match sender.principal {
         Some(principal) => principal.scope(answering).await?,
         None => answering.await?,
@@ -228,7 +228,7 @@ fn until(ended: impl Future<Output = ()> + Send + 'static, response: Response<Bo
 async fn respond<B>(
     api: &Arc<Api>,
     request: Request<B>,
-    handler: Handler,
+    (rules, run): (Rules, Run),
     audited: Option<&mut Audited>,
 ) -> Answer
 where
@@ -238,14 +238,14 @@ where
     let conditions = Conditions::of(request.headers());
     if matches!(*request.method(), Method::GET | Method::HEAD) {
         // The version is read before the answer is made, so it is never newer than the answer.
-        let version = handler
+        let version = rules
             .shows_partition_map
             .then(|| api.cluster.partitions().assignments().generation());
         let input = Input {
             body: Bytes::new(),
             revisions: Revisions::any(),
         };
-        let mut response = handler.run(Arc::clone(api), input).await?;
+        let mut response = run(Arc::clone(api), input).await?;
         if let Some(version) = version {
             conditions::tag(&mut response, version, true);
         }
@@ -253,17 +253,17 @@ where
         return Ok(conditions.unwrap_or_default().check(response));
     }
     let revisions = conditions?.revisions();
-    if !handler.changes_key {
+    if !rules.changes_key {
         conditions::refuse_unless_met(&revisions)?;
     }
-    let body = match handler.takes_body {
+    let body = match rules.takes_body {
         true => read_body(request).await?,
         false => Bytes::new(),
     };
     if let Some(audited) = audited {
         audited.take_body(&body, &api.cluster);
     }
-    handler.run(Arc::clone(api), Input { body, revisions }).await
+    run(Arc::clone(api), Input { body, revisions }).await
 }
 
 /// Reads the whole body, within the limits of size and time.

@@ -2,26 +2,26 @@
 
 use data_encoding::HEXLOWER;
 use hyper::StatusCode;
-use rivven_cluster::{MemberTrust, NodeId, transport::CallError};
-use serde_json::json;
+use rivven_cluster::{MemberTrust, NodeId, TrustChange, transport::CallError};
+use serde_json::{Value, json};
 
-use super::Handler;
+use super::{Params, Prepared, answer, answer_to};
 use crate::{
     api::{AuthoritiesBody, IssuerKeyBody, MemberAuthoritiesBody},
-    error::{ApiError, ok},
+    error::ApiError,
 };
 
 /// Certificates and authorities of all members.
-pub(crate) fn list() -> Handler {
-    Handler::with_input(async |api, _| {
+pub(crate) fn list(_: &mut Params<'_>) -> Prepared<AuthoritiesBody> {
+    answer(async |api| {
         let members = api.cluster.trust().await;
-        ok(&AuthoritiesBody {
+        Ok(AuthoritiesBody {
             members: members.into_iter().map(member).collect(),
         })
     })
 }
 
-fn member((node, answer): (NodeId, Result<MemberTrust, CallError>)) -> MemberAuthoritiesBody {
+fn member((node, trust): (NodeId, Result<MemberTrust, CallError>)) -> MemberAuthoritiesBody {
     let mut body = MemberAuthoritiesBody {
         node,
         error: None,
@@ -30,7 +30,7 @@ fn member((node, answer): (NodeId, Result<MemberTrust, CallError>)) -> MemberAut
         is_writable: false,
         issuer: None,
     };
-    match answer {
+    match trust {
         Ok(trust) => {
             body.authorities = trust.authorities.iter().map(hex).collect();
             body.certificate = trust.certificate;
@@ -45,13 +45,12 @@ fn member((node, answer): (NodeId, Result<MemberTrust, CallError>)) -> MemberAut
     body
 }
 
-pub(crate) fn change(node: NodeId) -> Handler {
-    let change = Handler::with_input(async move |api, input| {
-        let changed = api.cluster.change_trust(node, &input.json()?).await;
-        changed.map_err(refusal)?;
-        ok(&json!({ "node": node }))
-    });
-    change.with_body()
+pub(crate) fn change(params: &mut Params<'_>) -> Prepared<Value, TrustChange> {
+    let node = params.id()?;
+    answer_to(async move |api, change: TrustChange| {
+        api.cluster.change_trust(node, &change).await.map_err(refusal)?;
+        Ok(json!({ "node": node }))
+    })
 }
 
 fn refusal(error: CallError) -> ApiError {

@@ -5,15 +5,15 @@ use rivven_cluster::{
     Certificates, Cluster, JoinTokenError, Revocation, Revoke, RevokeError, RevokeRefusal, WriteError,
     join::{IssuedToken, TokenRefusal},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::Handler;
+use super::{Params, Prepared, answer, answer_to};
 use crate::{
     api::{
         CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, RevocationBody, RevokeBody,
         RevokedBody,
     },
-    error::{ApiError, ok},
+    error::ApiError,
 };
 
 pub(crate) fn list(cluster: &Cluster) -> CertificatesBody {
@@ -67,13 +67,13 @@ fn revocation(
     }
 }
 
-pub(crate) fn revoke() -> Handler {
-    let revoke = Handler::with_input(async |api, input| {
+pub(crate) fn revoke(_: &mut Params<'_>) -> Prepared<RevokedBody, RevokeBody> {
+    answer_to(async |api, body| {
         let RevokeBody {
             serial,
             holder,
             reason,
-        } = input.json()?;
+        } = body;
         let revoke = match (serial, holder) {
             (Some(serial), None) => Revoke::Serial(serial),
             (None, Some(holder)) => Revoke::Holder(holder.parse().map_err(|_| bad_holder(&holder))?),
@@ -83,9 +83,8 @@ pub(crate) fn revoke() -> Handler {
             }
         };
         let id = api.cluster.revoke(revoke, reason).await?;
-        ok(&RevokedBody { id })
-    });
-    revoke.with_body()
+        Ok(RevokedBody { id })
+    })
 }
 
 const EXAMPLE: &str = r#"send {"holder":"client/billing"} or {"serial":"0A1B…"}"#;
@@ -95,15 +94,16 @@ fn bad_holder(holder: &str) -> ApiError {
     ApiError::bad_request("bad-revocation", message, EXAMPLE)
 }
 
-pub(crate) fn unrevoke(id: u64) -> Handler {
-    Handler::with_input(async move |api, _| {
+pub(crate) fn unrevoke(params: &mut Params<'_>) -> Prepared<RevokedBody> {
+    let id = params.id()?;
+    answer(async move |api| {
         api.cluster.unrevoke(id).await?;
-        ok(&RevokedBody { id })
+        Ok(RevokedBody { id })
     })
 }
 
-pub(crate) fn join_tokens() -> Handler {
-    Handler::read(async |api| {
+pub(crate) fn join_tokens(_: &mut Params<'_>) -> Prepared<JoinTokensBody> {
+    answer(async |api| {
         let tokens = api.cluster.join_tokens().await?;
         let token = |token: IssuedToken| IssuedTokenBody {
             id: token.id.to_string(),
@@ -111,14 +111,15 @@ pub(crate) fn join_tokens() -> Handler {
             expires_s: token.expires_s,
             is_used: token.is_spent,
         };
-        ok(&JoinTokensBody {
+        Ok(JoinTokensBody {
             tokens: tokens.into_iter().map(token).collect(),
         })
     })
 }
 
-pub(crate) fn revoke_join_token(id: String) -> Handler {
-    Handler::with_input(async move |api, _| {
+pub(crate) fn revoke_join_token(params: &mut Params<'_>) -> Prepared<Value> {
+    let id = params.argument.to_owned();
+    answer(async move |api| {
         let revoked = api.cluster.revoke_join_token(&id).await;
         revoked.map_err(|error| match error {
             JoinTokenError::Refused(TokenRefusal::Unknown) => ApiError::not_found(
@@ -128,7 +129,7 @@ pub(crate) fn revoke_join_token(id: String) -> Handler {
             ),
             error => error.into(),
         })?;
-        ok(&json!({ "id": id }))
+        Ok(json!({ "id": id }))
     })
 }
 

@@ -4,14 +4,10 @@ use std::time::Duration;
 
 use rivven_cluster::{Cluster, ClusterStatus, FeatureLevels};
 
-use super::Handler;
-use crate::{
-    api::{
-        FeatureBody, FeaturesBody, FinalizedBody, GossipKeysBody, JoinTokenBody, MakeJoinTokenBody,
-        MemberBody, MemberLevelBody, MembersBody, ProblemBody, StatusBody,
-    },
-    error::{ApiError, ok},
-    query::{Query, decode_text},
+use super::{Params, Prepared, answer, answer_to};
+use crate::api::{
+    DiagnosisBody, FeatureBody, FeaturesBody, FinalizedBody, GossipKeysBody, HealthBody, JoinTokenBody,
+    MakeJoinTokenBody, MemberBody, MemberLevelBody, MembersBody, ProblemBody, StatusBody,
 };
 
 /// Validity of a join token if the request names none.
@@ -42,6 +38,14 @@ pub(super) fn status_body(status: ClusterStatus) -> StatusBody {
     }
 }
 
+pub(crate) fn health(_: &mut Params<'_>) -> Prepared<HealthBody> {
+    answer(async |api| Ok(api.cluster.health().await))
+}
+
+pub(crate) fn doctor(_: &mut Params<'_>) -> Prepared<DiagnosisBody> {
+    answer(async |api| Ok(api.cluster.doctor().await))
+}
+
 /// Members according to gossip.
 pub(crate) fn members(cluster: &Cluster) -> MembersBody {
     let members = cluster.members().list().into_iter().map(|member| MemberBody {
@@ -57,30 +61,28 @@ pub(crate) fn members(cluster: &Cluster) -> MembersBody {
     }
 }
 
-pub(crate) fn rotate_gossip_keys() -> Handler {
-    Handler::with_input(async |api, _| {
+pub(crate) fn rotate_gossip_keys(_: &mut Params<'_>) -> Prepared<GossipKeysBody> {
+    answer(async |api| {
         let epoch = api.cluster.rotate_gossip_keys().await?;
-        ok(&GossipKeysBody { epoch })
+        Ok(GossipKeysBody { epoch })
     })
 }
 
-pub(crate) fn make_join_token() -> Handler {
-    let make = Handler::with_input(async |api, input| {
-        let MakeJoinTokenBody { node, life_s } = input.json()?;
+pub(crate) fn make_join_token(_: &mut Params<'_>) -> Prepared<JoinTokenBody, MakeJoinTokenBody> {
+    answer_to(async |api, MakeJoinTokenBody { node, life_s }| {
         let life = life_s.map_or(JOIN_TOKEN_LIFE, Duration::from_secs);
         let token = api.cluster.join_token(node, life).await?;
-        ok(&JoinTokenBody {
+        Ok(JoinTokenBody {
             token: token.to_text().to_string(),
             id: token.id().to_string(),
             node,
             expires_s: token.expires_s(),
         })
-    });
-    make.with_body()
+    })
 }
 
-pub(crate) fn features() -> Handler {
-    Handler::read(async |api| {
+pub(crate) fn features(_: &mut Params<'_>) -> Prepared<FeaturesBody> {
+    answer(async |api| {
         let view = api.cluster.features().await?;
         let feature = |(feature, levels): (String, FeatureLevels)| FeatureBody {
             feature,
@@ -92,17 +94,17 @@ pub(crate) fn features() -> Handler {
                 .map(|(node_id, level)| MemberLevelBody { node_id, level })
                 .collect(),
         };
-        ok(&FeaturesBody {
+        Ok(FeaturesBody {
             features: view.features.into_iter().map(feature).collect(),
             silent: view.silent.into_iter().collect(),
         })
     })
 }
 
-pub(crate) fn finalize_feature(name: &str, query: &mut Query) -> Result<Handler, ApiError> {
-    let (feature, level) = (decode_text(name)?, query.require_number("level")?);
-    Ok(Handler::with_input(async move |api, _| {
+pub(crate) fn finalize_feature(params: &mut Params<'_>) -> Prepared<FinalizedBody> {
+    let (feature, level) = (params.name()?, params.query.require_number("level")?);
+    answer(async move |api| {
         let level = api.cluster.finalize_feature(&feature, level).await?;
-        ok(&FinalizedBody { level })
-    }))
+        Ok(FinalizedBody { level })
+    })
 }

@@ -2,34 +2,29 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{DrainStatus, NodeId};
+use rivven_cluster::DrainStatus;
 
-use super::Handler;
-use crate::{
-    api::{DrainBody, DrainWaitBody, ResumedBody, TransferBody},
-    error::{ApiError, ok},
-    query::Query,
-};
+use super::{Params, Prepared, answer};
+use crate::api::{DrainBody, DrainWaitBody, ResumedBody, TransferBody};
 
 /// Drains a node. By default the answer does not wait until it is safe to stop.
-pub(crate) fn drain(node: NodeId, query: &mut Query) -> Result<Handler, ApiError> {
-    let wait = query.take_time("wait_ms", Duration::ZERO)?;
-    Ok(Handler::with_input(async move |api, _| {
-        ok(&drain_body(api.cluster.drain(node, wait).await?))
-    }))
+pub(crate) fn drain(params: &mut Params<'_>) -> Prepared<DrainBody> {
+    let (node, wait) = (params.id()?, params.query.take_time("wait_ms", Duration::ZERO)?);
+    answer(async move |api| Ok(drain_body(api.cluster.drain(node, wait).await?)))
 }
 
-pub(crate) fn resume(node: NodeId) -> Handler {
-    Handler::with_input(async move |api, _| {
+pub(crate) fn resume(params: &mut Params<'_>) -> Prepared<ResumedBody> {
+    let node = params.id()?;
+    answer(async move |api| {
         api.cluster.resume(node).await?;
-        ok(&ResumedBody { node_id: node })
+        Ok(ResumedBody { node_id: node })
     })
 }
 
 /// Transfers Raft leadership to the given voter, or to any other that can lead.
-pub(crate) fn transfer_leader(query: &mut Query) -> Result<Handler, ApiError> {
-    let to = query.take_number("to")?;
-    Ok(Handler::with_input(async move |api, _| {
+pub(crate) fn transfer_leader(params: &mut Params<'_>) -> Prepared<TransferBody> {
+    let to = params.query.take_number("to")?;
+    answer(async move |api| {
         let to = match to {
             Some(to) => {
                 api.cluster.transfer_leader(to).await?;
@@ -37,8 +32,8 @@ pub(crate) fn transfer_leader(query: &mut Query) -> Result<Handler, ApiError> {
             }
             None => api.cluster.replace_leader().await?,
         };
-        ok(&TransferBody { to })
-    }))
+        Ok(TransferBody { to })
+    })
 }
 
 fn drain_body(status: DrainStatus) -> DrainBody {

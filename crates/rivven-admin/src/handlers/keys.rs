@@ -12,12 +12,12 @@ use rivven_cluster::{
     Lifetime, SessionId, Swap,
 };
 
-use super::{Handler, errors};
+use super::{Params, Prepared, Raw, answer, errors, respond};
 use crate::{
     api::{APPLIED_INDEX_HEADER, ChangedBody, KeyBody, ListingBody, REVISION_HEADER, SessionBody},
     conditions::{Revisions, not_met, tag},
-    error::{Answer, ApiError, json, ok, plain},
-    query::{Query, decode_text},
+    error::{Answer, ApiError, json, plain},
+    query::Query,
 };
 
 /// Media type of values, whose format the cluster does not know.
@@ -47,10 +47,10 @@ fn take_read(query: &mut Query) -> Result<(Consistency, Option<u64>), ApiError> 
     ))
 }
 
-pub(crate) fn get(key: &str, query: &mut Query) -> Result<Handler, ApiError> {
-    let (key, (consistency, revision)) = (decode_text(key)?, take_read(query)?);
-    let used = key.clone();
-    let read = Handler::read(async move |api| {
+pub(crate) fn get(params: &mut Params<'_>) -> Prepared<Raw> {
+    let (key, (consistency, revision)) = (params.name()?, take_read(&mut params.query)?);
+    params.rules.keys = key.clone();
+    respond(async move |api, _| {
         let kv = api.cluster.kv();
         let (entry, applied) = match revision {
             None => {
@@ -82,21 +82,21 @@ pub(crate) fn get(key: &str, query: &mut Query) -> Result<Handler, ApiError> {
             }
         }
         Ok(response)
-    });
-    Ok(read.on_keys(used))
+    })
 }
 
 /// Lists keys with a prefix, up to the requested limit and [`MAX_LIST_BYTES`].
-pub(crate) fn list(query: &mut Query) -> Result<Handler, ApiError> {
+pub(crate) fn list(params: &mut Params<'_>) -> Prepared<ListingBody> {
+    let query = &mut params.query;
     let limit = query.take_number("limit")?.unwrap_or(DEFAULT_LIST).min(MAX_LIST);
     let prefix = query.take("prefix").unwrap_or_default();
-    let used = prefix.clone();
+    params.rules.keys = prefix.clone();
     let range = match query.take("start_after") {
         Some(key) => range_after(&prefix, key),
         None => KeyRange::prefix(prefix),
     };
     let (consistency, revision) = take_read(query)?;
-    let list = Handler::read(async move |api| {
+    respond(async move |api, _| {
         let kv = api.cluster.kv();
         let listing = kv.range(&range, revision, limit, consistency).await?;
         let (mut entries, mut bytes) = (Vec::new(), 0);
@@ -118,8 +118,7 @@ pub(crate) fn list(query: &mut Query) -> Result<Handler, ApiError> {
         let mut response = json(StatusCode::OK, &body);
         tag(&mut response, revision, true);
         Ok(response)
-    });
-    Ok(list.on_keys(used))
+    })
 }
 
 /// Range of the keys with `prefix` that come after `key`.
@@ -133,19 +132,19 @@ fn range_after(prefix: &str, key: String) -> KeyRange {
     }
 }
 
-pub(crate) fn put(key: &str, query: &mut Query) -> Result<Handler, ApiError> {
-    let ttl_ms = query.take_number("ttl_ms")?;
+pub(crate) fn put(params: &mut Params<'_>) -> Prepared<ChangedBody, Raw> {
+    let ttl_ms = params.query.take_number("ttl_ms")?;
     let lifetime = ttl_ms.map_or(Lifetime::Unlimited, Lifetime::Ttl);
-    Ok(write(key, query, Some(lifetime))?.with_body())
+    write(params, Some(lifetime))
 }
 
-pub(crate) fn delete(key: &str, query: &mut Query) -> Result<Handler, ApiError> {
-    write(key, query, None)
+pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<ChangedBody> {
+    write(params, None)
 }
 
 /// Sets a key to the body of the request, for `lifetime`; deletes it if that is `None`.
-fn write(key: &str, query: &mut Query, lifetime: Option<Lifetime>) -> Result<Handler, ApiError> {
-    let key = decode_text(key)?;
+fn write<Q: 'static>(params: &mut Params<'_>, lifetime: Option<Lifetime>) -> Prepared<ChangedBody, Q> {
+    let (key, query) = (params.name()?, &mut params.query);
     let if_revision: Option<u64> = query.take_number("if_revision")?;
     let timeout = query.take_time("timeout_ms", DEFAULT_TIMEOUT)?;
     let session = match (query.take_number("session")?, query.take_number("seq")?) {
@@ -159,8 +158,9 @@ fn write(key: &str, query: &mut Query, lifetime: Option<Lifetime>) -> Result<Han
             ));
         }
     };
-    let used = key.clone();
-    let write = Handler::with_input(async move |api, input| {
+    params.rules.keys = key.clone();
+    params.rules.changes_key = true;
+    respond(async move |api, input| {
         let kv = api.cluster.kv().with_timeout(timeout);
         let write = KeyWrite {
             kv: match session {
@@ -187,10 +187,6 @@ fn write(key: &str, query: &mut Query, lifetime: Option<Lifetime>) -> Result<Han
             }
             Revisions::OneOf(candidates) => write.if_at(candidates).await,
         }
-    });
-    Ok(Handler {
-        changes_key: true,
-        ..write.on_keys(used)
     })
 }
 
@@ -273,27 +269,30 @@ fn changed(revision: u64, lease: Option<LeaseId>, is_put: bool) -> Answer {
     Ok(response)
 }
 
-pub(crate) fn open_session(query: &mut Query) -> Result<Handler, ApiError> {
-    let ttl_ms = query.take_number("ttl_ms")?.unwrap_or(DEFAULT_SESSION_TTL_MS);
-    Ok(Handler::with_input(async move |api, _| {
-        let opened = api.cluster.kv().open_session(Duration::from_millis(ttl_ms)).await;
+pub(crate) fn open_session(params: &mut Params<'_>) -> Prepared<SessionBody> {
+    let ttl_ms = params.query.take_number("ttl_ms")?;
+    let ttl = Duration::from_millis(ttl_ms.unwrap_or(DEFAULT_SESSION_TTL_MS));
+    answer(async move |api| {
+        let opened = api.cluster.kv().open_session(ttl).await;
         let session = opened.map_err(errors::session)?.0;
-        ok(&SessionBody { session })
-    }))
-}
-
-pub(crate) fn renew_session(session: u64) -> Handler {
-    Handler::with_input(async move |api, _| {
-        let renewed = api.cluster.kv().renew_session(SessionId(session)).await;
-        renewed.map_err(errors::session)?;
-        ok(&SessionBody { session })
+        Ok(SessionBody { session })
     })
 }
 
-pub(crate) fn close_session(session: u64) -> Handler {
-    Handler::with_input(async move |api, _| {
+pub(crate) fn renew_session(params: &mut Params<'_>) -> Prepared<SessionBody> {
+    let session = params.id()?;
+    answer(async move |api| {
+        let renewed = api.cluster.kv().renew_session(SessionId(session)).await;
+        renewed.map_err(errors::session)?;
+        Ok(SessionBody { session })
+    })
+}
+
+pub(crate) fn close_session(params: &mut Params<'_>) -> Prepared<SessionBody> {
+    let session = params.id()?;
+    answer(async move |api| {
         let closed = api.cluster.kv().close_session(SessionId(session)).await;
         closed.map_err(errors::session)?;
-        ok(&SessionBody { session })
+        Ok(SessionBody { session })
     })
 }

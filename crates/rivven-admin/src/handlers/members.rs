@@ -7,7 +7,7 @@ use rivven_cluster::{
     MembershipPlan, MembershipView, NodeId, QuorumState, StepBlocker,
 };
 
-use super::Handler;
+use super::{Params, Prepared, answer, respond};
 use crate::{
     access::permission::Permission,
     api::{
@@ -21,10 +21,10 @@ use crate::{
 /// Default time to wait for the end of a change.
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
-pub(crate) fn list() -> Handler {
-    Handler::read(async |api| {
+pub(crate) fn list(_: &mut Params<'_>) -> Prepared<MembershipBody> {
+    answer(async |api| {
         let view = api.cluster.membership().await?;
-        ok(&MembershipBody {
+        Ok(MembershipBody {
             leader: view.leader,
             term: view.term,
             index: view.index,
@@ -37,17 +37,30 @@ pub(crate) fn list() -> Handler {
     })
 }
 
-pub(crate) fn add(node: NodeId, query: &mut Query) -> Result<Handler, ApiError> {
+pub(crate) fn add(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
     let roles = [MemberRole::Auto, MemberRole::Voter, MemberRole::Observer];
-    let role = query.take_choice("role", &roles.map(|role| (role.as_str(), role)))?;
-    change(MemberChange::Add { node, role }, query)
+    let roles = roles.map(|role| (role.as_str(), role));
+    let (node, role) = (params.id()?, params.query.take_choice("role", &roles)?);
+    change(MemberChange::Add { node, role }, params)
 }
 
-pub(crate) fn change(change: MemberChange, query: &mut Query) -> Result<Handler, ApiError> {
-    Ok(match asked(query)? {
-        (true, options) => plan_only(change, options),
+pub(crate) fn replace(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
+    change(MemberChange::Replace { node: params.id()? }, params)
+}
+
+pub(crate) fn promote(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
+    change(MemberChange::Promote { node: params.id()? }, params)
+}
+
+pub(crate) fn demote(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
+    change(MemberChange::Demote { node: params.id()? }, params)
+}
+
+fn change(change: MemberChange, params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
+    match asked(&mut params.query)? {
+        (true, options) => plan_only(change, options, params),
         (false, options) => apply(change, options),
-    })
+    }
 }
 
 /// Whether the request only plans the change, and its options.
@@ -60,34 +73,34 @@ fn asked(query: &mut Query) -> Result<(bool, MemberOptions), ApiError> {
     Ok((plan_only, options))
 }
 
-fn plan_only(change: MemberChange, options: MemberOptions) -> Handler {
-    let handler = Handler::read(async move |api| {
-        ok(&plan(
-            &api.cluster.plan_membership(Some(change), options.force).await?,
-        ))
-    });
-    Handler {
-        is_plan: true,
-        ..handler
-    }
-}
-
-fn apply(change: MemberChange, options: MemberOptions) -> Handler {
-    Handler::with_input(async move |api, _| {
-        ok(&changed(&api.cluster.change_membership(change, options).await?))
+/// Answers with a [`MemberPlanBody`] in place of the declared body. It changes nothing, so viewers may ask for it.
+fn plan_only(
+    change: MemberChange,
+    options: MemberOptions,
+    params: &mut Params<'_>,
+) -> Prepared<MemberChangedBody> {
+    params.rules.needs = Permission::View;
+    respond(async move |api, _| {
+        let planned = api.cluster.plan_membership(Some(change), options.force).await?;
+        ok(&plan(&planned))
     })
 }
 
+fn apply(change: MemberChange, options: MemberOptions) -> Prepared<MemberChangedBody> {
+    answer(async move |api| Ok(changed(&api.cluster.change_membership(change, options).await?)))
+}
+
 /// Removes a node, with `revoke=true` together with its certificates. Everything is checked before anything is changed.
-pub(crate) fn remove(node: NodeId, query: &mut Query) -> Result<Handler, ApiError> {
-    let revokes = query.take_flag("revoke")?;
+pub(crate) fn remove(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
+    let (node, revokes) = (params.id()?, params.query.take_flag("revoke")?);
     let removal = MemberChange::Remove { node };
-    let options = match asked(query)? {
-        (true, options) => return Ok(plan_only(removal, options)),
-        (false, options) if !revokes => return Ok(apply(removal, options)),
+    let options = match asked(&mut params.query)? {
+        (true, options) => return plan_only(removal, options, params),
+        (false, options) if !revokes => return apply(removal, options),
         (false, options) => options,
     };
-    let handler = Handler::with_input(async move |api, _| {
+    params.rules.needs = Permission::Administer;
+    answer(async move |api| {
         api.cluster.check_revoke_removed(node).await?;
         let view = api.cluster.membership().await?;
         let changed = if view.removed.contains(&node) {
@@ -105,11 +118,7 @@ pub(crate) fn remove(node: NodeId, query: &mut Query) -> Result<Handler, ApiErro
                 error
             })?;
         }
-        ok(&changed)
-    });
-    Ok(Handler {
-        also_needs: Permission::Administer,
-        ..handler
+        Ok(changed)
     })
 }
 

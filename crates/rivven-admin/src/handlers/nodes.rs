@@ -8,10 +8,12 @@ use rivven_cluster::{
     partition::{LEVEL_2_KEYS, LEVEL_4_KEYS},
 };
 
-use super::{Handler, partitions::changed};
+use super::{Params, Prepared, Raw, answer, answer_to, partitions::changed, respond};
 use crate::{
-    api::{ConfigureBody, NodeBody, NodesBody, RingBody, RingShareBody, SettingBody, SettingsBody},
-    error::{ok, plain},
+    api::{
+        ChangedBody, ConfigureBody, NodeBody, NodesBody, RingBody, RingShareBody, SettingBody, SettingsBody,
+    },
+    error::plain,
 };
 
 pub(crate) fn list(cluster: &Cluster) -> NodesBody {
@@ -41,15 +43,21 @@ pub(crate) fn list(cluster: &Cluster) -> NodesBody {
     }
 }
 
-/// Sets the weight of a node, or resets it to the configured one.
-pub(crate) fn set_weight(node: NodeId, percent: Option<u16>) -> Handler {
-    Handler::with_input(async move |api, _| {
-        changed(api.cluster.partitions().set_weight(node, percent).await?)
-    })
+pub(crate) fn set_weight(params: &mut Params<'_>) -> Prepared<ChangedBody> {
+    change_weight(params.id()?, Some(params.query.require_number("percent")?))
 }
 
-pub(crate) fn ring() -> Handler {
-    Handler::read(async |api| {
+/// Resets the weight of a node to the configured one.
+pub(crate) fn reset_weight(params: &mut Params<'_>) -> Prepared<ChangedBody> {
+    change_weight(params.id()?, None)
+}
+
+fn change_weight(node: NodeId, percent: Option<u16>) -> Prepared<ChangedBody> {
+    answer(async move |api| Ok(changed(api.cluster.partitions().set_weight(node, percent).await?)))
+}
+
+pub(crate) fn ring(_: &mut Params<'_>) -> Prepared<RingBody> {
+    answer(async |api| {
         let ring = api.cluster.ring()?.snapshot();
         let shares = ring.shares();
         let nodes = shares.iter().map(|(node, share)| RingShareBody {
@@ -57,7 +65,7 @@ pub(crate) fn ring() -> Handler {
             weight: node.weight().as_percent(),
             share: *share,
         });
-        ok(&RingBody {
+        Ok(RingBody {
             spec: ring.spec().number(),
             virtual_nodes: ring.virtual_nodes(),
             fingerprint: format!("{:016x}", ring.fingerprint()),
@@ -66,8 +74,8 @@ pub(crate) fn ring() -> Handler {
     })
 }
 
-pub(crate) fn ring_svg() -> Handler {
-    Handler::read(async |api| {
+pub(crate) fn ring_svg(_: &mut Params<'_>) -> Prepared<Raw> {
+    respond(async |api, _| {
         let ring = api.cluster.ring()?.snapshot();
         Ok(plain(StatusCode::OK, "image/svg+xml", ring.svg()))
     })
@@ -96,10 +104,8 @@ pub(crate) fn settings(cluster: &Cluster) -> SettingsBody {
     SettingsBody { settings }
 }
 
-pub(crate) fn configure() -> Handler {
-    let configure = Handler::with_input(async |api, input| {
-        let ConfigureBody { settings } = input.json()?;
-        changed(api.cluster.partitions().configure(settings).await?)
-    });
-    configure.with_body()
+pub(crate) fn configure(_: &mut Params<'_>) -> Prepared<ChangedBody, ConfigureBody> {
+    answer_to(async |api, ConfigureBody { settings }| {
+        Ok(changed(api.cluster.partitions().configure(settings).await?))
+    })
 }

@@ -8,6 +8,7 @@ use hyper::{
     header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS},
 };
 
+use super::{Params, Prepared, Raw, respond};
 use crate::error::{Body, plain};
 
 const PAGE: &str = include_str!("page/page.html");
@@ -19,7 +20,11 @@ const POLICY: &str = "default-src 'none'; \
     connect-src 'self'; img-src blob: data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Answers with the page.
-pub(crate) fn show() -> Response<Body> {
+pub(crate) fn show(_: &mut Params<'_>) -> Prepared<Raw> {
+    respond(async |_, _| Ok(response()))
+}
+
+fn response() -> Response<Body> {
     let mut response = plain(StatusCode::OK, "text/html; charset=utf-8", PAGE);
     let headers = response.headers_mut();
     for (name, value) in [

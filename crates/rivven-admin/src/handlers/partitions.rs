@@ -5,21 +5,21 @@ use rivven_cluster::{
     ZoneRule,
 };
 
-use super::Handler;
+use super::{Params, Prepared, answer, answer_to};
 use crate::{
     api::{
         AssignmentsBody, ChangeTopicBody, ChangedBody, CreateTopicBody, CreatedTopicBody, PartitionBody,
         PlanBody, RebalanceBody, RebalanceStateBody, TopicBody, TopicsBody, UncleanElectionBody,
         UncleanElectionsBody,
     },
-    error::{Answer, ApiError, ok},
-    query::{Query, decode_text},
+    error::ApiError,
+    query::Query,
 };
 
 /// Answer of a change of the partition map.
-pub(super) fn changed(revision: u64) -> Answer {
+pub(super) const fn changed(revision: u64) -> ChangedBody {
     let lease = None;
-    ok(&ChangedBody { revision, lease })
+    ChangedBody { revision, lease }
 }
 
 pub(crate) fn topics(cluster: &Cluster) -> TopicsBody {
@@ -36,51 +36,44 @@ pub(crate) fn topics(cluster: &Cluster) -> TopicsBody {
     }
 }
 
-pub(crate) fn topic(name: &str) -> Result<Handler, ApiError> {
-    let name = decode_text(name)?;
-    let show = Handler::read(async move |api| {
+pub(crate) fn topic(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
+    let name = params.name()?;
+    params.rules.shows_partition_map = true;
+    answer(async move |api| {
         let map = api.cluster.partitions().assignments();
         let topic = map.topic(&name).ok_or_else(|| unknown_topic(&name))?;
-        ok(&assignments_of(&map, [topic]))
-    });
-    Ok(Handler {
-        shows_partition_map: true,
-        ..show
+        Ok(assignments_of(&map, [topic]))
     })
 }
 
-pub(crate) fn create_topic() -> Handler {
-    let create = Handler::with_input(async |api, input| {
-        let topic: CreateTopicBody = input.json()?;
+pub(crate) fn create_topic(_: &mut Params<'_>) -> Prepared<CreatedTopicBody, CreateTopicBody> {
+    answer_to(async |api, topic: CreateTopicBody| {
         let mut spec = TopicSpec::new(topic.partitions);
         if let Some(factor) = topic.replication_factor {
             spec = spec.replication_factor(factor);
         }
         let id = api.cluster.partitions().create_topic(&topic.name, spec).await?.0;
-        ok(&CreatedTopicBody { id })
-    });
-    create.with_body()
+        Ok(CreatedTopicBody { id })
+    })
 }
 
-pub(crate) fn change_topic(name: &str) -> Result<Handler, ApiError> {
-    let name = decode_text(name)?;
-    let change = Handler::with_input(async move |api, input| {
-        let body: ChangeTopicBody = input.json()?;
+pub(crate) fn change_topic(params: &mut Params<'_>) -> Prepared<ChangedBody, ChangeTopicBody> {
+    let name = params.name()?;
+    answer_to(async move |api, body: ChangeTopicBody| {
         let change = TopicChange {
             partitions: body.partitions,
             replication_factor: body.replication_factor,
             settings: body.settings,
         };
-        changed(api.cluster.partitions().change_topic(&name, change).await?)
-    });
-    Ok(change.with_body())
+        Ok(changed(
+            api.cluster.partitions().change_topic(&name, change).await?,
+        ))
+    })
 }
 
-pub(crate) fn delete_topic(name: &str) -> Result<Handler, ApiError> {
-    let name = decode_text(name)?;
-    Ok(Handler::with_input(async move |api, _| {
-        changed(api.cluster.partitions().delete_topic(&name).await?)
-    }))
+pub(crate) fn delete_topic(params: &mut Params<'_>) -> Prepared<ChangedBody> {
+    let name = params.name()?;
+    answer(async move |api| Ok(changed(api.cluster.partitions().delete_topic(&name).await?)))
 }
 
 pub(crate) fn assignments(cluster: &Cluster) -> AssignmentsBody {
@@ -125,7 +118,8 @@ pub(crate) fn unclean_elections(cluster: &Cluster) -> UncleanElectionsBody {
     }
 }
 
-pub(crate) fn elect_unclean(query: &mut Query) -> Result<Handler, ApiError> {
+pub(crate) fn elect_unclean(params: &mut Params<'_>) -> Prepared<ChangedBody> {
+    let query = &mut params.query;
     let reason = query.take("reason").filter(|reason| !reason.is_empty());
     let (partition, node) = (query.take_number("partition")?, query.take_number("node")?);
     let (Some(topic), Some(partition), Some(node), Some(reason)) =
@@ -137,10 +131,12 @@ pub(crate) fn elect_unclean(query: &mut Query) -> Result<Handler, ApiError> {
             "write ?topic=orders&partition=3&node=2&reason=why; what node 2 lacks is lost",
         ));
     };
-    Ok(Handler::with_input(async move |api, _| {
+    answer(async move |api| {
         let partitions = api.cluster.partitions();
-        changed(partitions.elect_unclean(&topic, partition, node, &reason).await?)
-    }))
+        Ok(changed(
+            partitions.elect_unclean(&topic, partition, node, &reason).await?,
+        ))
+    })
 }
 
 pub(crate) fn rebalance(cluster: &Cluster) -> RebalanceBody {
@@ -157,25 +153,26 @@ pub(crate) fn rebalance(cluster: &Cluster) -> RebalanceBody {
     RebalanceBody { rebalance }
 }
 
-pub(crate) fn plan_rebalance(query: &mut Query) -> Result<Handler, ApiError> {
-    let options = PlanQuery::take(query)?;
-    Ok(Handler::read(async move |api| {
-        ok(&plan_body(&options.plan(&api.cluster).await?, None))
-    }))
+pub(crate) fn plan_rebalance(params: &mut Params<'_>) -> Prepared<PlanBody> {
+    let options = PlanQuery::take(&mut params.query)?;
+    answer(async move |api| Ok(plan_body(&options.plan(&api.cluster).await?, None)))
 }
 
-pub(crate) fn start_rebalance(query: &mut Query) -> Result<Handler, ApiError> {
-    let options = PlanQuery::take(query)?;
-    Ok(Handler::with_input(async move |api, _| {
+pub(crate) fn start_rebalance(params: &mut Params<'_>) -> Prepared<PlanBody> {
+    let options = PlanQuery::take(&mut params.query)?;
+    answer(async move |api| {
         let plan = options.plan(&api.cluster).await?;
         let id = api.cluster.partitions().start_rebalance(&plan).await?;
-        ok(&plan_body(&plan, id))
-    }))
+        Ok(plan_body(&plan, id))
+    })
 }
 
-pub(crate) fn control_rebalance(id: u64, action: RebalanceAction) -> Handler {
-    Handler::with_input(async move |api, _| {
-        changed(api.cluster.partitions().control_rebalance(id, action).await?)
+pub(crate) fn control_rebalance(params: &Params<'_>, action: RebalanceAction) -> Prepared<ChangedBody> {
+    let id = params.id()?;
+    answer(async move |api| {
+        Ok(changed(
+            api.cluster.partitions().control_rebalance(id, action).await?,
+        ))
     })
 }
 

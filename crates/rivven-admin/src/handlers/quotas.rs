@@ -2,17 +2,14 @@
 
 use rivven_cluster::Resources;
 
-use super::Handler;
-use crate::{
-    api::{QuotasBody, ResourcesBody},
-    error::ok,
-};
+use super::{Params, Prepared, answer};
+use crate::api::{QuotasBody, ResourcesBody};
 
-pub(crate) fn list() -> Handler {
-    Handler::read(async |api| {
+pub(crate) fn list(_: &mut Params<'_>) -> Prepared<QuotasBody> {
+    answer(async |api| {
         let used = api.cluster.client_use().await?;
         let clients = used.clients.into_iter();
-        ok(&QuotasBody {
+        Ok(QuotasBody {
             in_force: api.cluster.limits_clients(),
             client_quota: body(used.quota),
             clients: clients.map(|(name, used)| (name, body(used))).collect(),

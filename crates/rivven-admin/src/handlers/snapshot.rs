@@ -20,10 +20,10 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Api, Handler};
+use super::{Api, Params, Prepared, Raw, answer, respond};
 use crate::{
     api::{RefoundingBody, RefoundingsBody, SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER},
-    error::{Answer, ApiError, ok},
+    error::{Answer, ApiError},
 };
 
 /// Maximum number of concurrent backups. Each keeps a snapshot file on disk until it is sent.
@@ -40,8 +40,8 @@ const STALL_TIME: Duration = Duration::from_secs(60);
 const BUFFERED_CHUNKS: usize = 2;
 
 /// Answers with a backup as the body. An aborted body is shorter than its `Content-Length`.
-pub(crate) fn save() -> Handler {
-    Handler::with_input(async |api, _| serve(&api).await)
+pub(crate) fn save(_: &mut Params<'_>) -> Prepared<Raw> {
+    respond(async |api, _| serve(&api).await)
 }
 
 async fn serve(api: &Api) -> Answer {
@@ -133,10 +133,10 @@ async fn before_stall<T>(slot: impl Future<Output = Result<T, SendError<()>>>) -
 }
 
 /// Lists each time that the cluster was founded again, from a backup or from a survivor.
-pub(crate) fn refoundings() -> Handler {
-    Handler::read(async |api| {
+pub(crate) fn refoundings(_: &mut Params<'_>) -> Prepared<RefoundingsBody> {
+    answer(async |api| {
         let refoundings = api.cluster.refoundings().await;
-        ok(&RefoundingsBody {
+        Ok(RefoundingsBody {
             refoundings: refoundings.iter().map(RefoundingBody::of).collect(),
         })
     })
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_that_takes_nothing_costs_two_pieces_and_its_place_for_a_minute() {
+    async fn a_stalled_reader_holds_two_chunks_and_its_permit_for_a_minute() {
         // A short backup also keeps its permit, because it is buffered as a whole.
         for chunks in [1, BUFFERED_CHUNKS, 1_000] {
             let download = Download::start(chunks);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_reader_gets_every_piece_and_frees_its_place_with_the_last() {
+    async fn a_slow_reader_gets_every_chunk_and_frees_its_permit_with_the_last() {
         let mut download = Download::start(5);
         let begun = Instant::now();
         let mut taken = 0;
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_that_goes_away_frees_its_place_at_once() {
+    async fn a_reader_that_disconnects_frees_its_permit_at_once() {
         let mut download = Download::start(1_000);
         let _first = download.buffered.recv().await.unwrap();
         assert!(!download.is_free());

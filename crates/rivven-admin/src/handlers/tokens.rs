@@ -10,12 +10,12 @@ use rivven_cluster::{
     ApiToken, ApiTokenError, ApiTokenRefusal, Cluster,
     identity::{Access, AccessError, KeyGrant, ParseAccessRoleError},
 };
+use serde_json::{Value, json};
 
-use super::Handler;
+use super::{Params, Prepared, answer, respond};
 use crate::{
     api::{CreateTokenBody, CreatedTokenBody, TokenBody, TokensBody},
     error::{ApiError, Body, ok},
-    query::decode_text,
 };
 
 /// Life of a token if the request names none.
@@ -45,8 +45,8 @@ fn token(token: ApiToken) -> TokenBody {
     }
 }
 
-pub(crate) fn create() -> Handler {
-    let create = Handler::with_input(async |api, input| {
+pub(crate) fn create(_: &mut Params<'_>) -> Prepared<CreatedTokenBody, CreateTokenBody> {
+    respond(async |api, input| {
         let CreateTokenBody {
             name,
             role,
@@ -66,8 +66,7 @@ pub(crate) fn create() -> Handler {
             expires_s: token.expires_s,
         });
         created.map(never_stored)
-    });
-    create.with_body()
+    })
 }
 
 /// Forbids caches to store an answer with a secret.
@@ -77,12 +76,12 @@ fn never_stored(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-pub(crate) fn revoke(name: &str) -> Result<Handler, ApiError> {
-    let name = decode_text(name)?;
-    Ok(Handler::with_input(async move |api, _| {
+pub(crate) fn revoke(params: &mut Params<'_>) -> Prepared<Value> {
+    let name = params.name()?;
+    answer(async move |api| {
         api.cluster.revoke_api_token(name).await?;
-        ok(&serde_json::json!({}))
-    }))
+        Ok(json!({}))
+    })
 }
 
 impl From<ApiTokenError> for ApiError {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::{
-    HeaderMap, Response, StatusCode,
+    Response, StatusCode,
     body::Frame,
     header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
 };
@@ -18,11 +18,11 @@ use rivven_cluster::{
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::{Api, Handler, cluster::status_body};
+use super::{Api, Params, Prepared, Raw, cluster::status_body, respond, view};
 use crate::{
-    api::{ChangesBody, KeyBody, ListingBody},
+    api::{ChangesBody, KeyBody, ListingBody, StatusBody},
     error::{Answer, ApiError, Body, ErrorBody},
-    query::{Query, bad_parameter},
+    query::bad_parameter,
 };
 
 /// Maximum number of concurrent watches, which leaves connections for other requests. While all run, a caller with fewer of
@@ -51,12 +51,12 @@ const LAST_EVENT_ID: &str = "last-event-id";
 
 /// Watches keys from the revision after the header `Last-Event-ID` of a client that reconnects, else from the parameter
 /// `from_revision`, which such a client repeats unchanged. Without both, sends a snapshot of the current keys first.
-pub(crate) fn keys(query: &mut Query, headers: &HeaderMap) -> Result<Handler, ApiError> {
+pub(crate) fn keys(params: &mut Params<'_>) -> Prepared<Raw> {
     let (prefix, named) = (
-        query.take("prefix").unwrap_or_default(),
-        query.take_number("from_revision")?,
+        params.query.take("prefix").unwrap_or_default(),
+        params.query.take_number("from_revision")?,
     );
-    let last_seen = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
+    let last_seen = params.headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
     let from_revision: Option<u64> = match last_seen {
         None => named,
         Some(id) => {
@@ -66,8 +66,8 @@ pub(crate) fn keys(query: &mut Query, headers: &HeaderMap) -> Result<Handler, Ap
             Some(revision.saturating_add(1))
         }
     };
-    let used = prefix.clone();
-    let watch = Handler::read(async move |api| {
+    params.rules.keys = prefix.clone();
+    respond(async move |api, _| {
         let permit = acquire_permit(&api)?;
         let from = match from_revision {
             None => WatchFrom::Current,
@@ -83,8 +83,7 @@ pub(crate) fn keys(query: &mut Query, headers: &HeaderMap) -> Result<Handler, Ap
         // Nothing is read ahead: an event is created once the connection has taken the previous one.
         let texts = stream::unfold(Some(watch), |watch| async { Some(next(watch?).await) });
         Ok(events(permit, texts))
-    });
-    Ok(watch.on_keys(used))
+    })
 }
 
 /// Returns the current revision if this cluster has never reached the revision before `from`. The client has then
@@ -113,12 +112,12 @@ fn future_revision(current: u64) -> ErrorBody {
 }
 
 /// Shows the status, or follows it for a client that requests server-sent events.
-pub(crate) fn status(headers: &HeaderMap) -> Handler {
-    let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+pub(crate) fn status(params: &mut Params<'_>) -> Prepared<StatusBody> {
+    let accepted = params.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
     if accepted.is_some_and(|accepted| accepted.contains("text/event-stream")) {
-        return Handler::read(async |api| serve_status(&api));
+        return respond(async |api, _| serve_status(&api));
     }
-    Handler::view(|cluster| status_body(cluster.status()))
+    view(|cluster| status_body(cluster.status()))
 }
 
 /// Sends the current status of the node, then the latest status after each change.

@@ -1,0 +1,145 @@
+//! Requests and their routes, and the table of endpoints against the guide.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::access::permission::Permission;
+
+fn found(target: &str) -> Result<Rules, (u16, String)> {
+    let (method, target) = target.split_once(' ').unwrap();
+    let (path, query) = match target.split_once('?') {
+        Some((path, query)) => (path, Some(query)),
+        None => (target, None),
+    };
+    let method = method.parse().unwrap();
+    let found = find(&method, path, query, &HeaderMap::new());
+    let rules = found.map(|(rules, _)| rules);
+    rules.map_err(|error| (error.status.as_u16(), error.body.code))
+}
+
+#[test]
+fn a_request_needs_the_permission_for_its_effect() {
+    use Permission as P;
+    for (target, needed, keys) in [
+        ("HEAD /livez", P::Open, ""),
+        ("GET /readyz/raft_leader", P::Open, ""),
+        ("GET //readyz/", P::Open, ""),
+        ("GET //metrics", P::Metrics, ""),
+        ("GET /v1/kv/a/b?consistency=stale", P::ReadKeys, "a/b"),
+        ("GET /v1/kv?prefix=a&start_after=b", P::ReadKeys, "a"),
+        ("GET /v1/watch?prefix=a%2F", P::ReadKeys, "a/"),
+        (
+            "PUT /v1/kv/a%2Fb?if_revision=7&timeout_ms=999999&ttl_ms=5000&session=3&seq=4",
+            P::ChangeKeys,
+            "a/b",
+        ),
+        ("DELETE /v1/kv/a", P::ChangeKeys, "a"),
+        (
+            "GET /v1/rebalance/plan?exclude=3,4&replace_down=true&pin=orders,pay.ments/3&zones=hard",
+            P::View,
+            "",
+        ),
+        ("POST /v1/members/4?role=observer&plan=true", P::View, ""),
+        (
+            "DELETE /v1/members/4?plan=true&force=sold&wait_ms=9999999",
+            P::View,
+            "",
+        ),
+        ("DELETE /v1/members/4?plan=false", P::Manage, ""),
+        ("DELETE /v1/members/4?revoke=true", P::Administer, ""),
+        ("DELETE /v1/members/4?revoke=true&plan=true", P::View, ""),
+        ("POST /v1/leader/transfer?to=2", P::Manage, ""),
+        ("DELETE /v1/tokens/ci", P::Administer, ""),
+    ] {
+        let found = found(target).ok().unwrap();
+        assert_eq!((found.needs, found.keys.as_str()), (needed, keys), "{target}");
+    }
+}
+
+#[test]
+fn invalid_requests_are_refused_with_their_status() {
+    let cases = r"
+        404 unknown-path: GET /page, GET /metrics/x, GET /v1/kv/, POST /v1/sessions/x, POST /v1/rebalancer,
+            GET /v1/features/, GET /v1/featuresque, POST /v1/members/4/fire, POST /v1/members/four,
+            POST /v1/rebalance/7/stop, POST /v1/rebalance/x/pause, PUT /v1/nodes/three/weight, PUT /v1/nodes/3,
+            POST /v1/nodes/three/drain, POST /v1/nodes/three/resume, GET /metrics/, GET //v1/status, GET //,
+            DELETE /v1/join-tokens/a/b, POST /v1/members/4/, POST /v1/nodes/drain
+        405 method-not-allowed: PATCH /v1/kv/a, PUT /v1/join-tokens, POST /v1/status, POST /v1/kv?limit=x,
+            GET /v1/sessions, GET /v1/features/rivven, POST /v1/features, GET /v1/members/4,
+            DELETE /v1/members/4/replace, POST /v1/membership, DELETE /v1/rebalance, POST /v1/rebalance/plan,
+            GET /v1/rebalance/7/cancel, DELETE /v1/unclean-elections, PUT /v1/settings, POST /v1/nodes,
+            GET /v1/nodes/3/weight, GET /v1/nodes/3/drain, DELETE /v1/nodes/3/resume, POST /livez
+        400 bad-parameter: POST /v1/nodes/3/drain?wait_ms=x, POST /v1/leader/transfer?to=-1, GET /v1/status?verbose=1,
+            GET /v1/kv/a?consistency=strong, PUT /v1/kv/a?session=3, DELETE /v1/kv/a?ttl_ms=5000,
+            POST /v1/features/rivven, POST /v1/features/rivven?level=-1, POST /v1/members/4?role=leader,
+            POST /v1/members/4/promote?role=voter, DELETE /v1/members/4?plan=maybe,
+            GET /v1/rebalance/plan?exclude=three, GET /v1/rebalance/plan?replace_down=yes,
+            GET /v1/rebalance/plan?pin=orders/x, GET /v1/rebalance/plan?zones=soft,
+            POST /v1/unclean-elections?topic=a&partition=0&node=1, PUT /v1/nodes/3/weight,
+            PUT /v1/nodes/3/weight?percent=70000
+        400 bad-encoding: GET /v1/kv/%zz
+    ";
+    let mut expected = (0, String::new());
+    for case in cases
+        .split([',', '\n'])
+        .map(str::trim)
+        .filter(|case| !case.is_empty())
+    {
+        let target = match case.split_once(": ") {
+            Some((refusal, target)) => {
+                let (status, code) = refusal.split_once(' ').unwrap();
+                expected = (status.parse().unwrap(), code.to_owned());
+                target
+            }
+            None => case,
+        };
+        assert_eq!(found(target).err(), Some(expected.clone()), "{target}");
+    }
+}
+
+/// Path with `argument` in place of its parameter.
+fn filled(path: &str, argument: &str) -> String {
+    match route::split(path) {
+        Some((before, _, after)) => format!("{before}{argument}{after}"),
+        None => path.to_owned(),
+    }
+}
+
+#[test]
+fn every_endpoint_is_served_by_its_own_row_with_its_permission() {
+    for route in ROUTES {
+        let (method, path) = (route.method, filled(route.path, "7"));
+        let is_match = |other: &&Route| other.method == method && other.argument(&path).is_some();
+        assert_eq!(ROUTES.iter().filter(is_match).count(), 1, "{method} {path}");
+        let query = match (method, path.as_str()) {
+            ("POST", "/v1/features/7") => "level=3",
+            ("PUT", "/v1/nodes/7/weight") => "percent=50",
+            ("POST", "/v1/unclean-elections") => "topic=a&partition=0&node=1&reason=fire",
+            _ => "",
+        };
+        let needs = found(&format!("{method} {path}?{query}")).map(|rules| rules.needs);
+        assert_eq!(needs, Ok(route.permission), "{method} {path}");
+        assert!(method == "GET" || route.permission.acts(), "{method} {path}");
+    }
+}
+
+#[test]
+fn the_guide_lists_exactly_the_declared_endpoints() {
+    let guide = include_str!("../../../../docs/operating/admin-api.md");
+    let rows = guide.lines().filter(|line| line.starts_with("| `"));
+    let codes = rows.flat_map(|row| row.split('`').skip(1).step_by(2));
+    let documented: BTreeSet<_> = codes
+        .filter_map(|code| code.split('?').next()?.split_once(' '))
+        .filter(|(method, path)| METHODS.contains(method) && path.starts_with('/'))
+        .map(|(method, path)| (method, filled(path, "{}")))
+        .collect();
+    let declared = ROUTES
+        .iter()
+        .map(|route| (route.method, filled(route.path, "{}")));
+    let declared: BTreeSet<_> = declared.collect();
+    let different: Vec<_> = declared.symmetric_difference(&documented).collect();
+    assert!(
+        different.is_empty(),
+        "only in admin-api.md, or only declared: {different:?}"
+    );
+}
