@@ -1,8 +1,7 @@
 //! Client of the admin API, over HTTP or QUIC: typed answers, and errors that tell whether a change may have happened.
 
-mod certificates;
 mod choice;
-mod drain;
+mod credentials;
 mod error;
 mod exchange;
 mod http;
@@ -11,15 +10,15 @@ mod quic;
 mod requests;
 mod snapshot;
 mod token;
-mod tokens;
 
 use std::{fmt, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use hyper::{Method, header::ACCEPT};
+use rivven_admin::internal::Endpoint;
 use rivven_cluster::ClientConfig;
 use rivven_transport::TlsClient;
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 
 pub use error::ClientError;
@@ -30,7 +29,7 @@ pub use snapshot::SnapshotStream;
 pub(crate) use token::may_name_token;
 
 use self::{
-    exchange::{Answer, Ask},
+    exchange::{Answer, Ask, encode},
     http::{HttpBody, HttpServer},
     quic::{QuicBody, QuicServer},
 };
@@ -214,23 +213,28 @@ impl AdminClient {
         Err(self.refused(&answer))
     }
 
-    async fn get_json<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ClientError> {
-        self.json(Method::GET, path, Bytes::new()).await
+    /// Sends a request without a body to a declared endpoint, and returns its answer.
+    pub(crate) async fn call<A: DeserializeOwned>(
+        &mut self,
+        endpoint: Endpoint<A>,
+    ) -> Result<A, ClientError> {
+        let answer = self.request(endpoint, Bytes::new()).await?;
+        self.decode(&answer)
     }
 
-    async fn json<T: DeserializeOwned>(
+    /// Like [`Self::call`], for an endpoint that takes a JSON body.
+    pub(crate) async fn call_with<A: DeserializeOwned, Q: Serialize>(
         &mut self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<T, ClientError> {
-        let answer = self.request(method, path, body).await?;
-        serde_json::from_slice(&answer.body).map_err(|error| self.not_understood(error))
+        endpoint: Endpoint<A, Q>,
+        body: &Q,
+    ) -> Result<A, ClientError> {
+        let answer = self.request(endpoint, encode(body)).await?;
+        self.decode(&answer)
     }
 
     /// Sends a request like [`Self::exchange`], and returns an error for every status that is not a success.
-    async fn request(&mut self, method: Method, path: &str, body: Bytes) -> Result<Answer, ClientError> {
-        let answer = self.exchange(method, path, body).await?;
+    async fn request<A, Q>(&mut self, endpoint: Endpoint<A, Q>, body: Bytes) -> Result<Answer, ClientError> {
+        let answer = self.exchange(endpoint.method, &endpoint.target, body).await?;
         if answer.status.is_success() {
             Ok(answer)
         } else {
@@ -262,6 +266,10 @@ impl AdminClient {
             Server::Http(server) => server.exchange(ask, deadline).await,
             Server::Quic(server) => server.exchange(ask, deadline).await,
         }
+    }
+
+    fn decode<A: DeserializeOwned>(&self, answer: &Answer) -> Result<A, ClientError> {
+        serde_json::from_slice(&answer.body).map_err(|error| self.not_understood(error))
     }
 
     fn refused(&self, answer: &Answer) -> ClientError {

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use rivven_admin::{AdminRequest, RemoteRequest};
+use rivven_admin::{AdminRequest, RemoteRequest, internal::endpoints};
 use rivven_cluster::{NodeId, PeerAddr};
 use rivven_transport::{CallCtx, CallError, Transport};
 use tokio::{
@@ -153,7 +153,7 @@ async fn fittest_at(
 async fn fitness(transport: &Transport, node: NodeId, ctx: CallCtx) -> Fitness {
     let request = RemoteRequest {
         method: "GET".to_owned(),
-        target: "/readyz".to_owned(),
+        target: endpoints::READYZ.target.into_owned(),
         // Earlier releases ignore it.
         headers: vec![("rivven-confirm".to_owned(), Bytes::from_static(b"quorum"))],
         body: Bytes::new(),

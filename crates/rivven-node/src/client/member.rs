@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use hyper::Method;
+use rivven_admin::{
+    MemberChangedBody,
+    internal::{Endpoint, endpoints},
+};
 use rivven_cluster::NodeId;
 
 /// Change of the membership.
@@ -37,29 +40,23 @@ pub enum MemberAction {
 }
 
 impl MemberAsk {
-    /// Method, path and query of the request.
-    pub(super) fn request(&self, plan: bool) -> (Method, String) {
-        let (method, action) = match self.action {
-            MemberAction::Add { .. } => (Method::POST, ""),
-            MemberAction::Remove => (Method::DELETE, ""),
-            MemberAction::Replace => (Method::POST, "/replace"),
-            MemberAction::Promote => (Method::POST, "/promote"),
-            MemberAction::Demote => (Method::POST, "/demote"),
+    /// Endpoint of the change, with its parameters.
+    pub(super) fn endpoint(&self, plan: bool) -> Endpoint<MemberChangedBody> {
+        let endpoint = match self.action {
+            MemberAction::Add { .. } => endpoints::ADD_MEMBER,
+            MemberAction::Remove => endpoints::REMOVE_MEMBER,
+            MemberAction::Replace => endpoints::REPLACE_MEMBER,
+            MemberAction::Promote => endpoints::PROMOTE_MEMBER,
+            MemberAction::Demote => endpoints::DEMOTE_MEMBER,
         };
-        let mut path = format!(
-            "/v1/members/{}{action}?plan={plan}&wait_ms={}",
-            self.node,
-            self.wait.as_millis()
-        );
+        let mut query = format!("plan={plan}&wait_ms={}", self.wait.as_millis());
         if let MemberAction::Add { role: Some(role) } = self.action {
-            path.push_str("&role=");
-            path.push_str(role);
+            query.push_str(&format!("&role={role}"));
         }
         if let Some(reason) = &self.force {
-            path.push_str("&force=");
-            path.push_str(&percent_encoded(reason));
+            query.push_str(&format!("&force={}", percent_encoded(reason)));
         }
-        (method, path)
+        endpoint.at(self.node).query(query)
     }
 }
 
@@ -78,6 +75,8 @@ pub(crate) fn percent_encoded(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use hyper::Method;
+
     use super::*;
 
     #[test]
@@ -88,22 +87,22 @@ mod tests {
             force: Some("sold & gone, 50 %é".into()),
             wait: Duration::from_secs(5),
         };
-        let (method, path) = ask.request(false);
+        let Endpoint { method, target, .. } = ask.endpoint(false);
         assert_eq!(method, Method::DELETE);
         assert_eq!(
-            path,
+            target,
             "/v1/members/4?plan=false&wait_ms=5000&force=sold%20%26%20gone%2C%2050%20%25%C3%A9"
         );
         let action = MemberAction::Add {
             role: Some("observer"),
         };
-        let (method, path) = MemberAsk {
+        let Endpoint { method, target, .. } = MemberAsk {
             action,
             force: None,
             ..ask
         }
-        .request(true);
+        .endpoint(true);
         assert_eq!(method, Method::POST);
-        assert_eq!(path, "/v1/members/4?plan=true&wait_ms=5000&role=observer");
+        assert_eq!(target, "/v1/members/4?plan=true&wait_ms=5000&role=observer");
     }
 }

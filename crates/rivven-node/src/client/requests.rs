@@ -1,17 +1,17 @@
 //! Requests of the admin API.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use rivven_admin::{
-    APPLIED_INDEX_HEADER, AssignmentsBody, ChangeTopicBody, ChangedBody, CreateTopicBody, CreatedTopicBody,
-    DiagnosisBody, FeaturesBody, FinalizedBody, GossipKeysBody, HealthBody, JoinTokenBody, MakeJoinTokenBody,
-    MemberChangedBody, MemberPlanBody, MembersBody, MembershipBody, NodesBody, PlanBody, REVISION_HEADER,
-    RebalanceBody, RefoundingsBody, RingBody, StatusBody, TopicsBody, TransferBody,
+    APPLIED_INDEX_HEADER, AssignmentsBody, ChangeTopicBody, ChangedBody, ConfigureBody, CreateTopicBody,
+    CreatedTopicBody, DiagnosisBody, DrainBody, FeaturesBody, FinalizedBody, GossipKeysBody, HealthBody,
+    JoinTokenBody, MakeJoinTokenBody, MemberChangedBody, MemberPlanBody, MembersBody, MembershipBody,
+    NodesBody, PlanBody, QuotasBody, REVISION_HEADER, RebalanceBody, RefoundingsBody, ResumedBody, RingBody,
+    SettingsBody, StatusBody, TopicsBody, TransferBody, internal::endpoints,
 };
 use rivven_cluster::NodeId;
-use serde::Serialize;
 
 use super::{
     AdminClient, ClientError, Found, MemberAsk, ReadLevel, exchange::Answer, member::percent_encoded,
@@ -21,22 +21,23 @@ use super::{
 impl AdminClient {
     /// State of the node.
     pub async fn status(&mut self) -> Result<StatusBody, ClientError> {
-        self.get_json("/v1/status").await
+        self.call(endpoints::STATUS).await
     }
 
     /// Health of the whole cluster. The node asks all others.
     pub async fn health(&mut self) -> Result<HealthBody, ClientError> {
-        self.get_json("/v1/health").await
+        self.call(endpoints::HEALTH).await
     }
 
     /// Measurements of all members, and what is wrong with them. Takes up to 6 s.
     pub async fn doctor(&mut self) -> Result<DiagnosisBody, ClientError> {
-        self.get_json("/v1/doctor").await
+        self.call(endpoints::DOCTOR).await
     }
 
     /// Returns `true` if the node reports that it is ready to serve. A node that is not ready is no error.
     pub async fn is_ready(&mut self) -> Result<bool, ClientError> {
-        let answer = self.exchange(Method::GET, "/readyz", Bytes::new()).await?;
+        let ready = endpoints::READYZ;
+        let answer = self.exchange(ready.method, &ready.target, Bytes::new()).await?;
         Ok(answer.status.is_success())
     }
 
@@ -48,7 +49,7 @@ impl AdminClient {
 
     /// Finalised feature levels, and the highest level that every member supports.
     pub async fn features(&mut self) -> Result<FeaturesBody, ClientError> {
-        self.get_json("/v1/features").await
+        self.call(endpoints::FEATURES).await
     }
 
     /// Finalises `level` of `feature`.
@@ -57,8 +58,8 @@ impl AdminClient {
         feature: &str,
         level: u32,
     ) -> Result<FinalizedBody, ClientError> {
-        let path = format!("/v1/features/{}?level={level}", percent_encoded(feature));
-        self.json(Method::POST, &path, Bytes::new()).await
+        let endpoint = endpoints::FINALIZE_FEATURE.at(percent_encoded(feature));
+        self.call(endpoint.query(format!("level={level}"))).await
     }
 
     /// Requests a join token for `node` that is valid for `life`. Default: the lifetime that the server chooses.
@@ -68,24 +69,48 @@ impl AdminClient {
         life: Option<Duration>,
     ) -> Result<JoinTokenBody, ClientError> {
         let life_s = life.map(|life| life.as_secs());
-        let body = encode(&MakeJoinTokenBody { node, life_s });
-        self.json(Method::POST, "/v1/join-tokens", body).await
+        let body = MakeJoinTokenBody { node, life_s };
+        self.call_with(endpoints::CREATE_JOIN_TOKEN, &body).await
     }
 
     /// Replaces the gossip key. The answer has the number of the new key, which is then distributed to every member.
     pub async fn rotate_gossip_keys(&mut self) -> Result<GossipKeysBody, ClientError> {
-        self.json(Method::POST, "/v1/gossip-keys", Bytes::new()).await
+        self.call(endpoints::ROTATE_GOSSIP_KEYS).await
     }
 
     /// Transfers the leadership of the Raft group to node `to`.
     pub async fn transfer_leader(&mut self, to: NodeId) -> Result<TransferBody, ClientError> {
-        let path = format!("/v1/leader/transfer?to={to}");
-        self.json(Method::POST, &path, Bytes::new()).await
+        let endpoint = endpoints::TRANSFER_LEADER.query(format!("to={to}"));
+        self.call(endpoint).await
+    }
+
+    /// Transfers the leadership of the Raft group to any other voter that can lead.
+    pub async fn replace_leader(&mut self) -> Result<TransferBody, ClientError> {
+        self.call(endpoints::TRANSFER_LEADER).await
+    }
+
+    /// Settings of the cluster.
+    pub async fn settings(&mut self) -> Result<SettingsBody, ClientError> {
+        self.call(endpoints::SETTINGS).await
+    }
+
+    /// Sets and removes settings of the cluster; `None` removes one.
+    pub async fn configure(
+        &mut self,
+        settings: BTreeMap<String, Option<String>>,
+    ) -> Result<ChangedBody, ClientError> {
+        let body = ConfigureBody { settings };
+        self.call_with(endpoints::CONFIGURE, &body).await
+    }
+
+    /// Use of the cluster by clients, and their quotas.
+    pub async fn quotas(&mut self) -> Result<QuotasBody, ClientError> {
+        self.call(endpoints::QUOTAS).await
     }
 
     /// Records of each time that the cluster was founded again, from a backup or from one survivor.
     pub async fn refoundings(&mut self) -> Result<RefoundingsBody, ClientError> {
-        self.get_json("/v1/refoundings").await
+        self.call(endpoints::REFOUNDINGS).await
     }
 }
 
@@ -93,32 +118,29 @@ impl AdminClient {
 impl AdminClient {
     /// Members that the node knows.
     pub async fn members(&mut self) -> Result<MembersBody, ClientError> {
-        self.get_json("/v1/members").await
+        self.call(endpoints::MEMBERS).await
     }
 
     /// Members of the cluster and their roles, as the Raft leader sees them.
     pub async fn membership(&mut self) -> Result<MembershipBody, ClientError> {
-        self.get_json("/v1/membership").await
+        self.call(endpoints::MEMBERSHIP).await
     }
 
     /// Plans a change of the membership. Changes nothing.
     pub async fn plan_member(&mut self, ask: &MemberAsk) -> Result<MemberPlanBody, ClientError> {
-        let (method, path) = ask.request(true);
-        self.json(method, &path, Bytes::new()).await
+        let answer = self.request(ask.endpoint(true), Bytes::new()).await?;
+        self.decode(&answer)
     }
 
     /// Changes the membership. The time limit of the client must exceed [`MemberAsk::wait`].
     pub async fn change_member(&mut self, ask: &MemberAsk) -> Result<MemberChangedBody, ClientError> {
-        let (method, path) = ask.request(false);
-        self.json(method, &path, Bytes::new()).await
+        self.call(ask.endpoint(false)).await
     }
 
     /// Removes the node that `ask` names and revokes its certificates, or does neither. Also revokes those of a node that
     /// was removed before.
     pub async fn remove_and_revoke(&mut self, ask: &MemberAsk) -> Result<MemberChangedBody, ClientError> {
-        let (method, path) = ask.request(false);
-        self.json(method, &format!("{path}&revoke=true"), Bytes::new())
-            .await
+        self.call(ask.endpoint(false).query("revoke=true")).await
     }
 }
 
@@ -126,7 +148,8 @@ impl AdminClient {
 impl AdminClient {
     /// Writes `value` at `key`. The key must be valid in a URL path, because it is not encoded.
     pub async fn put(&mut self, key: &str, value: Bytes) -> Result<ChangedBody, ClientError> {
-        self.json(Method::PUT, &format!("/v1/kv/{key}"), value).await
+        let answer = self.request(endpoints::PUT_KEY.at(key), value).await?;
+        self.decode(&answer)
     }
 
     /// Reads `key`; `None` if it does not exist.
@@ -135,8 +158,8 @@ impl AdminClient {
             ReadLevel::Linearizable => "linearizable",
             ReadLevel::Stale => "stale",
         };
-        let path = format!("/v1/kv/{key}?consistency={level}");
-        match self.request(Method::GET, &path, Bytes::new()).await {
+        let endpoint = endpoints::GET_KEY.at(key).query(format!("consistency={level}"));
+        match self.request(endpoint, Bytes::new()).await {
             Ok(answer) => Ok(Some(Found {
                 revision: self.number(&answer, REVISION_HEADER)?,
                 applied_index: self.number(&answer, APPLIED_INDEX_HEADER)?,
@@ -159,23 +182,22 @@ impl AdminClient {
 impl AdminClient {
     /// Topics that the node knows.
     pub async fn topics(&mut self) -> Result<TopicsBody, ClientError> {
-        self.get_json("/v1/topics").await
+        self.call(endpoints::TOPICS).await
     }
 
     /// Partitions of one topic.
     pub async fn topic(&mut self, name: &str) -> Result<AssignmentsBody, ClientError> {
-        self.get_json(&format!("/v1/topics/{}", percent_encoded(name)))
-            .await
+        self.call(endpoints::TOPIC.at(percent_encoded(name))).await
     }
 
     /// Assignment of every partition, as the node has applied it.
     pub async fn assignments(&mut self) -> Result<AssignmentsBody, ClientError> {
-        self.get_json("/v1/assignments").await
+        self.call(endpoints::ASSIGNMENTS).await
     }
 
     /// Creates a topic.
     pub async fn create_topic(&mut self, topic: &CreateTopicBody) -> Result<CreatedTopicBody, ClientError> {
-        self.json(Method::POST, "/v1/topics", encode(topic)).await
+        self.call_with(endpoints::CREATE_TOPIC, topic).await
     }
 
     /// Changes a topic.
@@ -184,19 +206,18 @@ impl AdminClient {
         name: &str,
         change: &ChangeTopicBody,
     ) -> Result<ChangedBody, ClientError> {
-        let path = format!("/v1/topics/{}", percent_encoded(name));
-        self.json(Method::PATCH, &path, encode(change)).await
+        let endpoint = endpoints::CHANGE_TOPIC.at(percent_encoded(name));
+        self.call_with(endpoint, change).await
     }
 
     /// Deletes a topic.
     pub async fn delete_topic(&mut self, name: &str) -> Result<ChangedBody, ClientError> {
-        let path = format!("/v1/topics/{}", percent_encoded(name));
-        self.json(Method::DELETE, &path, Bytes::new()).await
+        self.call(endpoints::DELETE_TOPIC.at(percent_encoded(name))).await
     }
 
     /// Registered nodes.
     pub async fn nodes(&mut self) -> Result<NodesBody, ClientError> {
-        self.get_json("/v1/nodes").await
+        self.call(endpoints::NODES).await
     }
 
     /// Sets the weight of a node in percent; `None` resets it to the one in the node's configuration.
@@ -205,50 +226,56 @@ impl AdminClient {
         node: NodeId,
         percent: Option<u16>,
     ) -> Result<ChangedBody, ClientError> {
-        let path = format!("/v1/nodes/{node}/weight");
-        let (method, path) = match percent {
-            Some(percent) => (Method::PUT, format!("{path}?percent={percent}")),
-            None => (Method::DELETE, path),
+        let endpoint = match percent {
+            Some(percent) => endpoints::SET_WEIGHT.query(format!("percent={percent}")),
+            None => endpoints::RESET_WEIGHT,
         };
-        self.json(method, &path, Bytes::new()).await
+        self.call(endpoint.at(node)).await
+    }
+
+    /// Drains a node. The asked node answers once the drained one can be stopped, and after `wait` in any case. The time
+    /// limit of the client must exceed `wait`.
+    pub async fn drain(&mut self, node: NodeId, wait: Duration) -> Result<DrainBody, ClientError> {
+        let wait = format!("wait_ms={}", wait.as_millis());
+        self.call(endpoints::DRAIN.at(node).query(wait)).await
+    }
+
+    /// Lets a drained node lead again.
+    pub async fn resume(&mut self, node: NodeId) -> Result<ResumedBody, ClientError> {
+        self.call(endpoints::RESUME.at(node)).await
     }
 
     /// Hash ring of the active nodes.
     pub async fn ring(&mut self) -> Result<RingBody, ClientError> {
-        self.get_json("/v1/ring").await
+        self.call(endpoints::RING).await
     }
 
     /// Requests a drawing of the hash ring, as SVG.
     pub async fn ring_svg(&mut self) -> Result<String, ClientError> {
-        let answer = self.request(Method::GET, "/v1/ring.svg", Bytes::new()).await?;
+        let answer = self.request(endpoints::RING_SVG, Bytes::new()).await?;
         Ok(String::from_utf8_lossy(&answer.body).into_owned())
     }
 
     /// Plans a rebalance. `query` has the parameters of the admin API, such as `exclude=3`.
     pub async fn plan(&mut self, query: &str) -> Result<PlanBody, ClientError> {
-        self.get_json(&format!("/v1/rebalance/plan?{query}")).await
+        self.call(endpoints::PLAN_REBALANCE.query(query)).await
     }
 
     /// Plans a rebalance like [`Self::plan`], and starts it.
     pub async fn start_rebalance(&mut self, query: &str) -> Result<PlanBody, ClientError> {
-        let path = format!("/v1/rebalance?{query}");
-        self.json(Method::POST, &path, Bytes::new()).await
+        self.call(endpoints::START_REBALANCE.query(query)).await
     }
 
     /// Progress of the running rebalance.
     pub async fn rebalance(&mut self) -> Result<RebalanceBody, ClientError> {
-        self.get_json("/v1/rebalance").await
+        self.call(endpoints::REBALANCE).await
     }
 
     /// Controls a rebalance; `action` is `pause`, `resume` or `cancel`.
     pub async fn control_rebalance(&mut self, id: u64, action: &str) -> Result<ChangedBody, ClientError> {
-        let path = format!("/v1/rebalance/{id}/{action}");
-        self.json(Method::POST, &path, Bytes::new()).await
+        // The three endpoints differ only in the last segment of their path. The server refuses any other action.
+        let mut endpoint = endpoints::PAUSE_REBALANCE.at(id);
+        endpoint.target = endpoint.target.replace("pause", action).into();
+        self.call(endpoint).await
     }
-}
-
-/// Encodes a body. Bodies are structs of text and numbers, which always encode; the server would refuse an empty body
-/// with a clear error.
-pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
-    serde_json::to_vec(value).unwrap_or_default().into()
 }

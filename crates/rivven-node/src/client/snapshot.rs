@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use hyper::header::CONTENT_LENGTH;
-use rivven_admin::{SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER};
+use rivven_admin::{SNAPSHOT_CHECKSUM_HEADER, SNAPSHOT_INDEX_HEADER, internal::endpoints};
 use tokio::time::timeout;
 
 use super::{AdminClient, AnswerStream, ClientError, exchange::Ask};
@@ -37,7 +37,7 @@ impl AdminClient {
     /// Starts to receive a backup, on a connection of its own. The client's time limit covers the wait for the first
     /// bytes, while the node writes its snapshot.
     pub async fn snapshot(&self) -> Result<SnapshotStream, ClientError> {
-        let (head, body) = self.open(Ask::get("/v1/snapshot")).await?;
+        let (head, body) = self.open(Ask::get(&endpoints::SNAPSHOT.target)).await?;
         let text = |name: &str| head.headers.get(name)?.to_str().ok();
         let number = |name: &str| text(name)?.parse().ok();
         let announced = (

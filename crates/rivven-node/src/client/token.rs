@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
-use rivven_admin::{AdminToken, TOKEN_FILE_HEADER};
+use rivven_admin::{AdminToken, TOKEN_FILE_HEADER, internal::endpoints};
 
 use super::{AdminClient, ClientError, Server, exchange::Answer};
 
@@ -25,7 +25,7 @@ impl AdminClient {
         server.token = None;
         let mut ask = async |method| {
             anonymous
-                .exchange_once(method, "/v1/snapshot", Bytes::new())
+                .exchange_once(method, &endpoints::SNAPSHOT.target, Bytes::new())
                 .await
         };
         // The server refuses this request for its missing token, and names the token file in the answer. HEAD asks for no
