@@ -30,19 +30,29 @@ impl DataPlane for Store {
 async fn main() -> Result<(), Box<dyn Error>> {
     // Three nodes on this machine, with certificates made in code. In production, each host runs one.
     let mut nodes = Vec::new();
-    for config in ClusterConfig::dev_cluster("target/demo", 3)? {
+    for config in ClusterConfig::dev_cluster("target/embed", 3)? {
         nodes.push(Cluster::start_with(config, Store).await?);
     }
     for node in &nodes {
         node.wait_ready(Duration::from_secs(60)).await?;
         let partitions = node.partitions();
-        partitions.ensure_topic("orders", TopicSpec::new(3)).await?;
+        partitions.ensure_topic("orders", TopicSpec::new(6)).await?;
     }
 
-    // Any other program finds the leader of a partition, and can call it.
-    let client = Client::connect(ClientConfig::dev("target/demo")?).await?;
-    let leader = client.leader_of("orders", 0).await?;
-    println!("the client asks node {} about orders/0", leader.node);
+    // Any other program finds the leaders of the partitions, and can call them.
+    let client = Client::connect(ClientConfig::dev("target/embed")?).await?;
+    let mut orders = client.watch_assignments("orders").await?;
+    loop {
+        let current = orders.current();
+        let leaders = (0..6).flat_map(|partition| current.leader(partition));
+        let leaders: Vec<_> = leaders.map(|leader| leader.node).collect();
+        println!("the client finds the leaders on nodes {leaders:?}");
+        if (1..=3).all(|node| leaders.contains(&node)) {
+            break;
+        }
+        // After a restart, one node leads everything until the others are in sync again.
+        tokio::time::timeout(Duration::from_secs(60), orders.changed()).await?;
+    }
 
     for node in &nodes {
         node.shutdown().await;
