@@ -31,10 +31,6 @@ fn the_example_with_three_nodes_works() {
 #[test]
 fn the_commands_of_the_pages_by_task_work_in_order() {
     run("install.md", &["cert init", "config check"]);
-    run(
-        "secure.md",
-        &["cert join-token", "cert issue", "gossip-keys rotate"],
-    );
     let shown = run("scale.md", &["member list", "member remove"]);
     assert!(shown.contains("nothing was changed"), "{shown}");
     run("upgrade.md", &["feature list"]);
@@ -51,7 +47,12 @@ fn the_commands_of_the_pages_by_task_work_in_order() {
     run("troubleshoot.md", &["rivven-node doctor"]);
     let shown = run("admin-api.md", &["curl"]);
     assert!(shown.contains("hello"), "{shown}");
-    let shown = run("permissions.md", &["token create", "token revoke"]);
+}
+
+#[test]
+fn the_commands_of_the_page_on_credentials_work_in_order() {
+    let commands = ["cert join -", "token revoke", "gossip-keys rotate", "openssl"];
+    let shown = run("secure.md", &commands);
     assert!(
         shown.contains("key-not-granted") && shown.contains("wrong-token"),
         "{shown}"
@@ -91,7 +92,7 @@ fn the_commands_of_the_page_on_keys_work_in_order() {
 
 #[test]
 fn the_commands_of_the_page_on_other_machines_work_in_order() {
-    let shown = run("remote.md", &["cert issue", "context set", "topic create"]);
+    let shown = run("remote.md", &["context set", "topic create"]);
     assert!(
         shown.contains("HEALTHY · leader node 1")
             && shown.contains("created orders")
@@ -100,28 +101,40 @@ fn the_commands_of_the_page_on_other_machines_work_in_order() {
     );
 }
 
-#[test]
-fn the_commands_of_the_page_on_certificates_work_in_order() {
-    if Command::new("openssl").arg("version").output().is_err() {
-        eprintln!("skipped: there is no openssl here");
-        return;
-    }
-    run("certificates.md", &["openssl x509 -req", "rivven-node run"]);
-}
-
 /// Lock for the default ports, which all pages use.
 static PORTS: Mutex<()> = Mutex::new(());
+
+/// Shell blocks of a page, in order.
+fn blocks(page: &str) -> Vec<String> {
+    let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operating");
+    let guide = fs::read_to_string(pages.join(page)).unwrap();
+    let starts = guide.split("```sh\n").skip(1);
+    starts
+        .map(|rest| rest.split_once("```").expect("an open fence").0.to_owned())
+        .collect()
+}
+
+/// Commands of a page, which must contain `expected`, after those that set up the practice node if it uses that.
+fn commands(page: &str, expected: &[&str]) -> String {
+    let mut shown = blocks(page);
+    let all = shown.concat();
+    assert!(expected.iter().all(|command| all.contains(command)));
+    if all.contains("openssl ") && Command::new("openssl").arg("version").output().is_err() {
+        eprintln!("skipped a part of {page}: there is no openssl here");
+        shown.retain(|block| !block.contains("openssl "));
+    }
+    if all.contains("start_node") && !all.contains("start_node()") {
+        let mut first = blocks("README.md").into_iter();
+        let setup = first.find(|block| block.contains("start_node()"));
+        shown.insert(0, setup.expect("the setup of the practice node"));
+    }
+    shown.concat()
+}
 
 /// Runs the commands of a page, which must contain `expected`, and returns their output.
 fn run(page: &str, expected: &[&str]) -> String {
     let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
-    let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operating");
-    let guide = fs::read_to_string(pages.join(page)).unwrap();
-    let blocks = guide.split("```sh\n").skip(1);
-    let commands: String = blocks
-        .map(|rest| rest.split_once("```").expect("an open fence").0)
-        .collect();
-    assert!(expected.iter().all(|command| commands.contains(command)));
+    let commands = commands(page, expected);
 
     let folder = tempfile::tempdir().unwrap();
     let programs = Path::new(env!("CARGO_BIN_EXE_rivven-node")).parent().unwrap();

@@ -1,6 +1,6 @@
-//! Tables of `docs/security.md`, which the tests execute.
+//! Tables of `docs/operating/secure.md`, which the tests execute.
 
-const GUIDE: &str = include_str!("../../../../../docs/security.md");
+const GUIDE: &str = include_str!("../../../../../docs/operating/secure.md");
 
 /// Cells of the table whose first column has this title, by row.
 pub(crate) fn table(title: &str) -> Vec<Vec<&'static str>> {

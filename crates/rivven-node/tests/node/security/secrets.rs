@@ -100,7 +100,7 @@ impl Fixture {
                     "{verified}"
                 );
             }
-            "to act as another node, unless a member [issues certificates](#join-tokens)" => {
+            "to act as another node, unless a member issues certificates" => {
                 let refused = thief.ask_for_vote(OTHER).await;
                 assert_eq!(refused.as_deref(), Some("sender-mismatch"));
             }
