@@ -11,7 +11,7 @@ data:
       data_dir: /var/lib/rivven
       tls_dir: /run/rivven
       tls:
-        issuer: { ca_key: /etc/rivven/tls.key } # each pod makes its own certificate
+        issuer: { ca_key: /etc/rivven/tls.key } # each pod holds the key of the authority, and makes its own certificate
       raft:
         founders: 3 # pods 0 to 2 found the cluster, all others join
         peers: ["rivven:9093"]
@@ -91,7 +91,7 @@ spec:
           readinessProbe: { httpGet: { path: /readyz, port: health }, periodSeconds: 2, timeoutSeconds: 2 }
           resources:
             requests: { cpu: 250m, memory: 256Mi }
-            limits: { memory: 1Gi }
+            limits: { memory: 1Gi } # keep the setting total-bytes below half of this
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
