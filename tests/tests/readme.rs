@@ -1,5 +1,5 @@
 //! Programs, promised snippets and the configuration shown in the README and in `docs/embedding.md` equal their
-//! compiled sources.
+//! compiled sources, and the limits and settings that the manual names are those of the code.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -65,4 +65,37 @@ fn the_configuration_of_the_readme_is_the_promised_one_and_is_accepted() {
     let promised = read("tests/promises/config.yaml");
     assert_eq!(blocks("README.md", "yaml"), std::slice::from_ref(&promised));
     rivven_cluster::ClusterConfig::from_yaml_str(&promised, "config.yaml").unwrap();
+}
+
+#[test]
+fn the_limits_of_the_readme_are_those_of_the_code() {
+    use rivven_raft::{MAX_COMMAND_BYTES, MAX_KEY_BYTES, MAX_MEMBERS, MAX_VALUE_BYTES};
+
+    let key = MAX_KEY_BYTES >> 10;
+    let (value, command) = (MAX_VALUE_BYTES >> 20, MAX_COMMAND_BYTES >> 20);
+    let readme = read("README.md");
+    for limit in [
+        format!("at most {MAX_MEMBERS} members"),
+        format!("at most {key} KiB, a value {value} MiB, a command {command} MiB"),
+    ] {
+        assert!(readme.contains(&limit), "the README must say: {limit}");
+    }
+}
+
+#[test]
+fn the_table_of_settings_has_only_settings_that_exist() {
+    let is_known = |path: &str| {
+        // `raft.peers` becomes `cluster: { raft: { peers: 1 } }`. A wrong value gives another error.
+        let keys = path.rsplit('.').chain(["cluster"]);
+        let text = keys.fold("1".to_owned(), |inner, key| format!("{{ {key}: {inner} }}"));
+        let error = rivven_cluster::ClusterConfig::from_yaml_str(&text, "settings.md").err();
+        error.is_none_or(|error| error.code() != "config-unknown-key")
+    };
+    assert!(!is_known("raft.no_such_setting"));
+    let page = read("docs/operating/settings.md");
+    let (_, table) = page.split_once("| Setting below `cluster` |").unwrap();
+    for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
+        let path = row.split('`').nth(1).unwrap();
+        assert!(is_known(path), "there is no setting {path}");
+    }
 }
