@@ -54,6 +54,11 @@ impl Problems {
         self.set(code, Some(Problem::of_error(code, error.to_string())));
     }
 
+    /// Whether a problem of `kind` is recorded.
+    pub(crate) fn has(&self, kind: ProblemKind) -> bool {
+        lock(&self.known).contains_key(kind.code())
+    }
+
     /// Whether a recorded problem explains one of `kind`.
     pub(crate) fn explains(&self, kind: ProblemKind) -> bool {
         let known = lock(&self.known);

@@ -1,4 +1,5 @@
-//! Hands Raft leadership to a voter that is the better controller: its disk answers, or more nodes reach it.
+//! Hands Raft leadership to a voter that is the better controller: its disk answers, it is nearer to a quorum, or more
+//! nodes reach it.
 
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
@@ -9,11 +10,13 @@ use rivven_types::NodeId;
 use tokio::time::sleep;
 
 use super::limits::Limits;
-use crate::{local_raft::LocalRaft, probe};
+use crate::{local_raft::LocalRaft, probe, slow_links};
 
 methods! {
     /// Request for the number of nodes that are connected with the receiver in both directions, including itself.
     CountLinks = 0x0221, "cluster.count-links", Control, 0 => 16, () => u64;
+    /// Request for the round trip from the receiver to its nearest quorum, in milliseconds.
+    AskDistance = 0x0222, "cluster.quorum-round-trip", Control, 0 => 16, () => Option<u64>;
 }
 
 /// Reason to look for another controller, the most urgent last.
@@ -21,12 +24,21 @@ methods! {
 pub(super) enum Reason {
     /// Nodes that run cannot renew their leases with this node.
     LinksCut,
+    /// Round trips from this node to a quorum are too long for the election timeout.
+    TooFar,
     /// The disk of this node hangs.
     DiskHung,
 }
 
 pub(super) fn serve(router: &Router, raft: &Arc<LocalRaft>) {
     let raft = Arc::downgrade(raft);
+    let weak = raft.clone();
+    router.register::<AskDistance, _, _>(move |_caller, ()| {
+        let time = weak
+            .upgrade()
+            .and_then(|raft| slow_links::to_quorum(&raft.context, raft.get()?));
+        async move { Ok::<_, Rejection>(time.and_then(|time| time.as_millis().try_into().ok())) }
+    });
     router.register::<CountLinks, _, _>(move |_caller, ()| {
         let raft = raft.upgrade();
         async move {
@@ -47,6 +59,10 @@ pub(super) async fn attempt(raft: &LocalRaft, reason: Reason, mut voters: Vec<No
         Reason::LinksCut => {
             voters.retain(|voter| willing.contains(voter));
             voters = better_connected(raft, voters).await;
+        }
+        Reason::TooFar => {
+            voters.retain(|voter| willing.contains(voter));
+            voters = near_a_quorum(raft, voters).await;
         }
     }
     for to in voters {
@@ -76,6 +92,27 @@ async fn better_connected(raft: &LocalRaft, voters: Vec<NodeId>) -> Vec<NodeId> 
     others.retain(|(Reverse(links), _)| *links > own);
     others.sort_unstable();
     others.into_iter().map(|(_, voter)| voter).collect()
+}
+
+/// Voters that are well within the limit for a round trip to a quorum, the nearest first. If all links are slow there
+/// is none, and leadership stays.
+async fn near_a_quorum(raft: &LocalRaft, voters: Vec<NodeId>) -> Vec<NodeId> {
+    let (transport, near_ms) = (
+        &raft.context.transport,
+        raft.context.config.max_round_trip_ms() * 2 / 3,
+    );
+    let ask = |voter| async move {
+        let ctx = CallCtx::timeout(transport.patience(voter, patience(raft)));
+        let time_ms = transport.call::<AskDistance>(voter, &(), ctx).await.ok()??;
+        (time_ms <= near_ms).then_some((time_ms, voter))
+    };
+    let mut near: Vec<_> = join_all(voters.into_iter().map(ask))
+        .await
+        .into_iter()
+        .flatten()
+        .collect();
+    near.sort_unstable();
+    near.into_iter().map(|(_, voter)| voter).collect()
 }
 
 async fn count_links(raft: &LocalRaft) -> u64 {

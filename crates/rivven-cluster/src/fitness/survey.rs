@@ -20,7 +20,7 @@ use super::{
     judge::{Judge, Report},
     limits::Limits,
 };
-use crate::local_raft::LocalRaft;
+use crate::{ProblemKind, local_raft::LocalRaft};
 
 /// Conclusions between two requests to each node, so that an answer takes effect soon.
 const CONCLUSIONS: u32 = 3;
@@ -96,6 +96,9 @@ fn reason_to_give_way(raft: &LocalRaft, judge: &Judge, verdicts: &Verdicts) -> O
         .find(|(start, _)| start.node == context.local.node);
     if own.is_some_and(|(_, verdict)| *verdict == Verdict::DiskHung) {
         return Some(Reason::DiskHung);
+    }
+    if context.problems.has(ProblemKind::LinkTooSlow) {
+        return Some(Reason::TooFar);
     }
     let is_behind = |node| {
         raft.get().is_some_and(|raft| {

@@ -118,6 +118,29 @@ async fn round_trips_beyond_the_election_timeout_are_one_finding() {
     lab.node(2).kv().put("k", "v").await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_leader_behind_a_slow_link_gives_way_and_counts_for_no_failure() {
+    for delay_ms in [160, 400] {
+        let lab = Lab::cluster(3).await;
+        for other in [2, 3] {
+            lab.network.link(1, other, link(delay_ms));
+            lab.network.link(other, 1, link(delay_ms));
+        }
+        sleep(NAMED_WITHIN).await;
+        let health = lab.node(2).health().await;
+        assert!(mentions(&health, ProblemKind::LinkTooSlow), "{}", health.summary);
+        assert_eq!(health.tolerance.failures, Some(0), "{}", health.summary);
+        sleep(NAMED_WITHIN).await;
+        let began = Instant::now();
+        lab.node(2).kv().put("k", "v").await.unwrap();
+        assert!(
+            began.elapsed() < Duration::from_millis(50),
+            "{delay_ms} ms: {:?}",
+            began.elapsed()
+        );
+    }
+}
+
 /// Provokes and resolves `gossip-blocked`.
 #[tokio::test(start_paused = true)]
 async fn gossip_that_is_blocked_later_is_named() {

@@ -68,6 +68,8 @@ impl Fault {
             Self::Killed | Self::Suspended | Self::Cut { .. } | Self::Rejected => &["member-unreachable"],
             Self::HungDisk => &["disk-hung"],
             Self::LostDisk => &["instance-differs"],
+            // Half of the longest round trip that the default profile allows.
+            Self::Delayed { delay_ms, .. } if *delay_ms > 150 => &["link-too-slow", "member-unreachable"],
             Self::Damaged(..) | Self::Delayed { .. } | Self::Thin { .. } | Self::Lossy { .. } => &[],
         }
     }

@@ -169,7 +169,10 @@ impl Nemesis {
         let probes = probes(&context.harness, sick);
         let verdict = until("the verdict names every fault", VERDICT_MARGIN, || async {
             let verdict = probes.verdict(asked).await?;
-            for injected in sick {
+            let tolerated = |sick: &Injected| {
+                matches!(sick.fault, Fault::Delayed { .. }) && self.wan.contains(&sick.node)
+            };
+            for injected in sick.iter().filter(|sick| !tolerated(sick)) {
                 names(&verdict, injected.node, &injected.fault)?;
             }
             Ok(verdict)
