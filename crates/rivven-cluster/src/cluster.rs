@@ -7,6 +7,14 @@ use std::{
 };
 
 use bytes::Bytes;
+use rivven_cluster_access::{JoinTokenError, gossip_keys};
+use rivven_cluster_client::{Election, Kv, Lock};
+use rivven_cluster_controller::{PartitionManager, ShutdownReport};
+use rivven_cluster_health::{ClusterWatch, Measurements, node_health};
+use rivven_cluster_runtime::{
+    AuditLog, Check, ClusterStatus, Members, RotateError, TransferError,
+    local_raft::{DEFAULT_TIMEOUT, LocalRaft},
+};
 use rivven_hashring::{HashRing, RingError, RingNode, Weight};
 use rivven_partition::{Node, NodeStatus, Start};
 use rivven_raft::RaftNode;
@@ -15,14 +23,7 @@ use rivven_transport::{
 };
 use rivven_types::NodeId;
 
-use crate::{
-    AuditLog, Check, ClusterStatus, ClusterWatch, Election, JoinTokenError, Kv, Lock, Measurements, Members,
-    PartitionManager, RotateError, ShutdownReport, TransferError, gossip_keys, health, local_raft::LocalRaft,
-    node::LocalNode,
-};
-
-/// Default timeout of calls through [`Kv`] and [`PartitionManager`].
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::node::LocalNode;
 
 /// Interval at which [`Cluster::wait_ready`] repeats the readiness checks.
 const READY_INTERVAL: Duration = Duration::from_millis(20);
@@ -225,7 +226,7 @@ impl Cluster {
     /// The replicated key-value map.
     #[must_use]
     pub fn kv(&self) -> Kv {
-        Kv::new(self.raft(), DEFAULT_TIMEOUT)
+        self.raft().kv()
     }
 
     /// Lock `name`, held by one contender in the cluster at a time.
@@ -275,13 +276,13 @@ impl Cluster {
     /// Liveness checks: a failed one means that the process should be restarted. They never need a quorum.
     #[must_use]
     pub fn liveness(&self) -> Vec<Check> {
-        health::liveness(self.raft().get().map(RaftNode::status))
+        node_health::liveness(self.raft().get().map(RaftNode::status))
     }
 
     /// Readiness checks: the node can serve if all of them pass.
     #[must_use]
     pub fn readiness(&self) -> Vec<Check> {
-        health::readiness(&self.0.monitor.facts())
+        node_health::readiness(&self.0.monitor.facts())
     }
 
     /// Number of partitions without a live leader. Includes those whose recorded leader is gone: without a quorum no

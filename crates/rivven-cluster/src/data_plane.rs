@@ -1,25 +1,16 @@
 //! [`DataPlane`]: the user's program that stores partition data on this node (design D14).
 
-mod driver;
-mod erased;
-mod host;
-mod inventory;
-mod leftovers;
-mod restart;
-mod stranded;
-mod watchdog;
-
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_cluster_controller::{
+    Duty, Failure, FailureCause, Follow, Lead, Release, Replica, data_plane::Call, duty::PartitionKey,
+};
 use rivven_partition::{Position, TopicId};
 
-use self::erased::Call;
-pub(crate) use self::{driver::Driver, erased::AnyPlane, host::PlaneHost, restart::Restart};
-use crate::{
-    WeakCluster,
-    duty::{Duty, Failure, FailureCause, Follow, Lead, PartitionKey, Release, Replica},
-};
+use crate::WeakCluster;
+
+pub(crate) use rivven_cluster_controller::data_plane::AnyPlane;
 
 /// Default of [`DataPlane::duty_timeout`].
 const DUTY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -171,15 +162,18 @@ impl DataPlane for MetadataOnly {
     async fn close(&self, _: &Replica) {}
 }
 
-impl<D: DataPlane> AnyPlane for D {
+/// Data plane of the program, as the controller calls it.
+pub(crate) struct Erased<D>(pub(crate) Arc<D>);
+
+impl<D: DataPlane> AnyPlane for Erased<D> {
     fn call<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, bool> {
         async move {
             match call {
-                Call::Duty(Duty::Lead(lead)) => self.lead(lead).await,
-                Call::Duty(Duty::Follow(follow)) => self.follow(follow).await,
-                Call::Duty(Duty::Release(release)) => self.release(release).await,
-                Call::Duty(Duty::Close(replica)) => self.close(replica).await,
-                Call::Repair(failure) => return self.repair(failure).await,
+                Call::Duty(Duty::Lead(lead)) => self.0.lead(lead).await,
+                Call::Duty(Duty::Follow(follow)) => self.0.follow(follow).await,
+                Call::Duty(Duty::Release(release)) => self.0.release(release).await,
+                Call::Duty(Duty::Close(replica)) => self.0.close(replica).await,
+                Call::Repair(failure) => return self.0.repair(failure).await,
             }
             true
         }
@@ -188,7 +182,7 @@ impl<D: DataPlane> AnyPlane for D {
 
     fn positions(&self) -> BoxFuture<'_, Option<Vec<(PartitionKey, Position)>>> {
         async move {
-            let mut stored = self.stored().await?;
+            let mut stored = self.0.stored().await?;
             stored.sort_unstable();
             stored.dedup_by_key(|(key, _)| *key);
             Some(stored)
@@ -197,10 +191,10 @@ impl<D: DataPlane> AnyPlane for D {
     }
 
     fn flush(&self) -> BoxFuture<'_, ()> {
-        self.stopping().boxed()
+        self.0.stopping().boxed()
     }
 
     fn time_limit(&self) -> Duration {
-        self.duty_timeout()
+        self.0.duty_timeout()
     }
 }

@@ -49,129 +49,47 @@
 //! ```
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
-mod api_token_book;
-mod api_token_uses;
-mod api_token_watch;
-mod api_tokens;
-mod audit;
-mod authorities;
-mod authority_change;
-mod backup;
-mod catalogue;
-mod certificate_book;
-mod certificate_watch;
-mod certificates;
-#[cfg(test)]
-mod chance;
-mod client;
-mod client_quotas;
-mod client_use;
-mod clock;
+mod api;
 mod cluster;
-mod cluster_health;
-mod config;
-mod contacts;
-mod context;
-mod controller;
-mod damaged_file;
 mod data_plane;
-mod doctor;
-mod drain;
-mod duty;
-mod error;
-mod failure_detector;
-mod features;
-mod fitness;
-mod founding;
-mod gossip_keys;
-mod health;
-mod issued_tokens;
-mod join_tokens;
-mod joining;
-mod kv;
-mod liveness;
-mod local_raft;
-mod machine;
-mod measurements;
-mod member_watch;
-mod members;
-mod membership;
-mod monitor;
 mod node;
-mod node_watch;
 pub mod offline;
-mod own_address;
-mod partitions;
-mod probe;
-mod problems;
-mod published;
-mod rebalance;
-mod registration;
-mod revocation;
-mod ring_meta;
-mod running_jobs;
-mod running_writes;
-mod shutdown;
 #[doc(hidden)]
 pub mod simulation;
-mod singleton;
-mod slow_links;
-mod stalls;
-mod start;
-mod state;
-mod status;
-mod status_watch;
-mod sync;
-mod tokens;
 
-pub use api_token_book::{API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS};
-pub use api_tokens::{ApiTokenError, PresentedToken};
-pub use audit::{AuditEntry, AuditLog, AuditOutcome};
-pub use authorities::{IssuerKey, MemberTrust, TrustChange};
-pub use backup::{
-    BackupError,
-    status::{BackupStatus, SavedBackup},
-};
-pub use catalogue::ProblemKind;
-pub use certificate_book::{Revocation, Revoke, RevokeRefusal};
-pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
-pub use client_quotas::{Resources, TotalUse};
-pub use client_use::ClientUse;
+pub use api::{backup::BackupError, features::FeatureError};
 pub use cluster::{Cluster, NotReady, WeakCluster};
-pub use cluster_health::{
-    ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, HealthState, NodeHealth,
-    PartitionHealth,
+pub use data_plane::{DataPlane, MetadataOnly};
+
+pub use rivven_cluster_access::{
+    ApiTokenError, CertificateState, Certificates, IssuerKey, JoinTokenError, MemberTrust, PresentedToken,
+    RevokeError, TrustChange,
 };
-pub use config::{
+pub use rivven_cluster_client::{
+    API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, Client, ClientConfig, ClientError, Election, ElectionGuard,
+    ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten, Lapsed, LeaderError,
+    LeaderWatch, Lock, LockError, LockGuard, LockLost, MAX_API_TOKENS, MAX_LOCK_NAME_BYTES, PartitionLeader,
+    ReadError, Revocation, Revoke, RevokeRefusal, Swap, TopicLeaders, WriteError,
+};
+pub use rivven_cluster_config::{
     AdminSection, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection, ClusterConfig,
     ConfigError, ConfigErrorKind, Found, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
     PartitioningSection, Profile, RaftSection, Renewal, TlsSection,
 };
-pub use data_plane::{DataPlane, MetadataOnly};
-pub use doctor::Diagnosis;
-pub use drain::{DrainBlocker, DrainStatus};
-pub use duty::{
-    Duties, Duty, Failure, FailureCause, Fence, Follow, LEADER_LEASE, Lapsed, Lead, Release, Replica,
-    ReportError,
+pub use rivven_cluster_controller::{
+    AssignmentUpdate, AssignmentWatch, DrainBlocker, DrainStatus, Duties, Duty, Failure, FailureCause, Fence,
+    Follow, LEADER_LEASE, Lead, PartitionManager, RebalanceAction, Release, Replica, ReportError,
+    ShutdownReport, Singleton, SingletonRun, TopicChange,
 };
-pub use error::{ReadError, RotateError, StartError, TransferError, WriteError};
-pub use features::FeatureError;
-pub use join_tokens::JoinTokenError;
-pub use kv::{
-    Election, ElectionGuard, ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten,
-    Lock, LockError, LockGuard, LockLost, MAX_LOCK_NAME_BYTES, Swap,
+pub use rivven_cluster_health::{
+    ClusterHealth, ClusterWatch, Diagnosis, FailureLimit, FailureTolerance, HealthFinding, HealthProblem,
+    Measurements, NodeHealth, PartitionCounts, PartitionHealth,
 };
-pub use measurements::{Measurements, PartitionCounts};
-pub use members::{Member, MemberEvent, MemberEvents, Members};
-pub use membership::MembershipError;
-pub use partitions::{AssignmentUpdate, AssignmentWatch, LeaderError, PartitionLeader, PartitionManager};
-pub use rebalance::{RebalanceAction, TopicChange};
-pub use revocation::{CertificateState, Certificates, RevokeError};
-pub use shutdown::ShutdownReport;
-pub use singleton::{Singleton, SingletonRun};
-pub use status::{Check, ClusterStatus, Phase, Problem};
-pub use status_watch::ClusterWatch;
-
+pub use rivven_cluster_runtime::{
+    AuditEntry, AuditLog, AuditOutcome, BackupStatus, Check, ClientUse, ClusterStatus, HealthState, Member,
+    Members, MembershipError, Phase, Problem, ProblemKind, Resources, RotateError, SavedBackup, StartError,
+    TotalUse, TransferError,
+};
 pub use rivven_hashring::{HashRing, RingError, RingReader};
 pub use rivven_partition::{
     Changes, Compacted, Effective, Imbalance, KEYS as SETTING_KEYS, Key as SettingKey, LeaderEpoch, Node,
@@ -179,10 +97,6 @@ pub use rivven_partition::{
     Position, Rebalance, RebalanceStatus, Settings, Start, Topic, TopicId, TopicName, TopicRef, TopicSpec,
     UncleanElection, ZoneRule,
 };
-#[expect(deprecated, reason = "programs may use the former names")]
-pub use rivven_partition::{Goal, Spread};
-#[expect(deprecated, reason = "programs may use the former name")]
-pub use rivven_raft::MemberHold;
 pub use rivven_raft::{
     CompareTarget, Comparison, Consistency, DEFAULT_PRIORITY, Fabric, FeatureLevels, FeatureView,
     FinalizeError, KeyRange, KvCommand, KvCompare, KvEntry, KvEvent, KvLease, KvOp, KvOpResult, KvReadError,
@@ -192,9 +106,14 @@ pub use rivven_raft::{
     Outcome, QuorumState, RaftConfig, RaftNode, RaftStatus, Read, Refusal, Replace, Role, SessionId,
     StateMachine, StepBlocker, WatchFrom,
 };
-pub use rivven_swim::{SwimConfig, SwimNode};
+pub use rivven_swim::{MemberEvent, MemberEvents, SwimConfig, SwimNode};
 pub use rivven_transport::{TraceContext, identity, join};
 pub use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};
+
+#[expect(deprecated, reason = "programs may use the former names")]
+pub use rivven_partition::{Goal, Spread};
+#[expect(deprecated, reason = "programs may use the former name")]
+pub use rivven_raft::MemberHold;
 /// The layers, for everything that is not exported above.
 pub use {
     rivven_disk as disk, rivven_hashring as hashring, rivven_partition as partition, rivven_raft as raft,

@@ -8,6 +8,38 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_cluster_access::{
+    api_tokens, authorities,
+    gossip_keys::{self, GossipKeys},
+    join_tokens::JoinTokens,
+    revocation,
+};
+use rivven_cluster_client::{client, mutex::lock};
+use rivven_cluster_config::{ClusterConfig, Renewal, validate::CheckedConfig};
+use rivven_cluster_controller::{
+    ShutdownReport, controller,
+    data_plane::{AnyPlane, PlaneHost},
+    drain,
+    duty::DutySource,
+    failure_detector, fitness,
+    registration::{self, DataPlaneKind},
+    shutdown::hand_over,
+};
+use rivven_cluster_health::{cluster_health::Reporter, doctor::Instruments, monitor::Monitor};
+use rivven_cluster_runtime::{
+    AuditLog, StartError, backup, bootstrap,
+    catalogue::Problems,
+    certificates,
+    context::Context,
+    error::discard_damaged,
+    founding::{Founders, Resolver},
+    links,
+    local_raft::LocalRaft,
+    machine::{self, Machine},
+    members::{self, RingMeta, compare_foundings, watch_gossip},
+    offline::{self, FOUNDING_FILE},
+    status::Stage,
+};
 use rivven_raft::NodeDir;
 use rivven_swim::{SwimBuilder, SwimConfig, SwimNode};
 use rivven_transport::{
@@ -15,38 +47,6 @@ use rivven_transport::{
     gossip_keys::KeyRingStore, identity::IdentityWatch, random_bytes,
 };
 use tokio::{sync::watch, time::timeout};
-
-use crate::{
-    AuditLog, ClusterConfig, StartError, api_token_watch, authorities,
-    backup::schedule,
-    certificate_watch, certificates, client,
-    cluster_health::Reporter,
-    config::{CheckedConfig, Renewal},
-    contacts,
-    context::Context,
-    controller,
-    damaged_file::discard_damaged,
-    data_plane::{AnyPlane, PlaneHost},
-    doctor::Instruments,
-    drain::local as draining,
-    duty::DutySource,
-    fitness,
-    founding::{Founders, Resolver, bootstrap},
-    gossip_keys::{self, GossipKeys},
-    join_tokens::JoinTokens,
-    joining,
-    local_raft::LocalRaft,
-    machine::{self, Machine},
-    member_watch::{self, compare_foundings, watch_gossip},
-    monitor::Monitor,
-    offline, probe,
-    problems::Problems,
-    registration::{self, DataPlaneKind},
-    ring_meta::RingMeta,
-    shutdown::ShutdownReport,
-    status::Stage,
-    sync::lock,
-};
 
 /// Timeout for the gossip goodbye to spread.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,7 +85,7 @@ impl LocalNode {
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         async move {
             let config = config.check()?;
-            let (identity, issuer) = certificates::load(&config, offline::FOUNDING_FILE)?;
+            let (identity, issuer) = certificates::load(&config, FOUNDING_FILE)?;
             let (cluster, node) = (identity.cluster(), identity.node());
             let dir = NodeDir::open(&config.data_dir, cluster, node, random_bytes()?)?;
             let local = offline::local(&dir);
@@ -95,12 +95,12 @@ impl LocalNode {
             let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await;
             let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
             let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
-            let founding = dir.path().join(offline::FOUNDING_FILE);
+            let founding = dir.path().join(FOUNDING_FILE);
             let founders = Arc::new(Founders::open(local.clone(), founding, tasks.clone())?);
             let router = Router::new();
             founders.serve(&router);
-            probe::serve(&router, &founders);
-            contacts::serve(&router);
+            failure_detector::serve(&router, &founders);
+            links::serve(&router);
             let identity = IdentityWatch::from(identity);
             let endpoints = (&local, &identity);
             let connected = match &machine {
@@ -108,7 +108,7 @@ impl LocalNode {
                 None => connect(&config, endpoints, &router, &keys.keyring, dir.path()).await,
             };
             let (transport, swim) = connected?;
-            probe::serve_others(&router, &transport, &founders);
+            failure_detector::serve_others(&router, &transport, &founders);
             let stage = watch::Sender::new(Stage::Up);
             let context = Context {
                 audit: AuditLog::of_node(&config, &router, machine.is_some()),
@@ -125,7 +125,7 @@ impl LocalNode {
                 joins: Mutex::default(),
             };
             let raft = Arc::new(LocalRaft::new(context, router.clone(), dir, machine));
-            client::serve(&router, &raft);
+            client::serve(&router, Arc::clone(&raft.published));
             let monitor = Arc::new(Monitor::new(&raft, &keys.keyring));
             let node = Self {
                 tokens: JoinTokens::serve(&router, (issuer, first_key), &raft),
@@ -177,7 +177,7 @@ impl LocalNode {
         let (monitor, keys) = (Arc::clone(&self.monitor), Arc::clone(keys));
         tasks.spawn(take_part(monitor, keys, plane));
         if let Some(config) = context.config.backup.clone() {
-            tasks.spawn(schedule::run(Arc::clone(raft), config, tasks.clone()));
+            tasks.spawn(backup::run(Arc::clone(raft), config, tasks.clone()));
         }
         Ok(())
     }
@@ -194,7 +194,7 @@ impl LocalNode {
             let node_id = context.local.node;
             tracing::info!(node_id, "shutting down");
             let plane = self.plane();
-            let mut report = self.raft.hand_over(plane.as_deref()).await;
+            let mut report = hand_over(&self.raft, plane.as_deref()).await;
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();
             // An unheard goodbye is harmless: the other nodes then detect a crash.
@@ -280,13 +280,13 @@ async fn take_part(monitor: Arc<Monitor>, keys: Arc<GossipKeys>, plane: DataPlan
     tokio::join!(
         controller::run(raft),
         gossip_keys::lead(&keys, raft),
-        joining::announce(raft, &node),
-        draining::run(raft, &node),
+        bootstrap::announce(raft, &node),
+        drain::run(raft, &node),
         monitor.watch(&node),
         registration::run(raft, &monitor.contacts, plane),
-        member_watch::run(raft),
-        certificate_watch::run(raft),
-        api_token_watch::run(raft),
+        members::run(raft),
+        revocation::run(raft),
+        api_tokens::run(raft),
         compare_foundings(raft),
     );
 }

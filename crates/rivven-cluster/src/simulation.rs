@@ -7,11 +7,14 @@ use std::{
     time::Duration,
 };
 
+use rivven_cluster_client::{Client, ClientError, client::DEFAULT_TIMEOUT, mutex::lock};
+use rivven_cluster_controller::Lead;
 use rivven_transport::Transport;
 use rivven_types::PeerAddr;
 
-pub use crate::machine::{Machine, set_machine};
-use crate::{Client, ClientError, Cluster, Lead, WeakCluster, sync::lock};
+use crate::{Cluster, WeakCluster};
+
+pub use rivven_cluster_runtime::machine::{Machine, set_machine};
 
 /// Handles of the simulated nodes, by data directory.
 static OBSERVED: Mutex<BTreeMap<PathBuf, Arc<Observed>>> = Mutex::new(BTreeMap::new());
@@ -72,5 +75,5 @@ pub async fn kill(cluster: &Cluster) {
 /// # Errors
 /// No node answers.
 pub async fn connect(transport: Transport, nodes: &[PeerAddr]) -> Result<Client, ClientError> {
-    Client::over(transport, nodes, crate::client::DEFAULT_TIMEOUT).await
+    Client::over(transport, nodes, DEFAULT_TIMEOUT).await
 }

@@ -1,13 +1,13 @@
 //! [`Provider`]: cryptography for TLS and QUIC, as a value.
 
+#[cfg(feature = "quic")]
+mod quic;
+
 use std::{fmt, sync::Arc};
 
-use rustls::{CipherSuite, crypto::CryptoProvider, quic::Suite};
+use rustls::crypto::CryptoProvider;
 
-use crate::{
-    quic::{Client, ResetKey, Server, TokenKey, VERSION},
-    tls,
-};
+use crate::tls;
 
 /// Cipher suites, key exchange and signatures for TLS 1.3, and the additional keys that QUIC needs.
 ///
@@ -165,48 +165,6 @@ impl Provider {
     pub const fn tls(&self) -> &Arc<CryptoProvider> {
         &self.tls
     }
-
-    /// Creates a QUIC client configuration from the TLS configuration `tls`.
-    ///
-    /// # Errors
-    /// [`NotForQuic`].
-    pub fn quic_client(&self, tls: rustls::ClientConfig) -> Result<quinn::ClientConfig, NotForQuic> {
-        let initial = initial_suite(tls.crypto_provider()).ok_or(NotForQuic)?;
-        let tls = Arc::new(tls);
-        Ok(quinn::ClientConfig::new(Arc::new(Client { tls, initial })))
-    }
-
-    /// Creates a QUIC server configuration from the TLS configuration `tls`.
-    ///
-    /// `token_secret` protects the tokens of Retry packets (RFC 9000, section 8.1.2). Servers with the same secret
-    /// accept each other's tokens; a server that keeps its secret accepts its own tokens after a restart.
-    ///
-    /// # Errors
-    /// [`NotForQuic`].
-    pub fn quic_server(
-        &self,
-        tls: rustls::ServerConfig,
-        token_secret: &[u8; 32],
-    ) -> Result<quinn::ServerConfig, NotForQuic> {
-        let initial = initial_suite(tls.crypto_provider()).ok_or(NotForQuic)?;
-        let tls = Arc::new(tls);
-        let token_key = TokenKey::new(token_secret);
-        Ok(quinn::ServerConfig::new(
-            Arc::new(Server { tls, initial }),
-            Arc::new(token_key),
-        ))
-    }
-
-    /// Creates endpoint settings; `reset_secret` is the key of stateless resets (RFC 9000, section 10.3).
-    ///
-    /// After a restart with the same secret *and* the same connection-id key, an endpoint can tell its old peers at
-    /// once that their connections are gone.
-    #[must_use]
-    pub fn quic_endpoint(&self, reset_secret: &[u8; 32]) -> quinn::EndpointConfig {
-        let mut config = quinn::EndpointConfig::new(Arc::new(ResetKey::new(reset_secret)));
-        config.supported_versions(vec![VERSION]);
-        config
-    }
 }
 
 /// Removes the cipher suites of TLS 1.2, which features of other crates may have added.
@@ -216,17 +174,8 @@ fn only_tls13(mut provider: CryptoProvider) -> CryptoProvider {
     // Prefer AES-128: AES-256 is slower, and 128 bits are sufficient.
     provider
         .cipher_suites
-        .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        .sort_by_key(|suite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
     provider
-}
-
-/// Cipher suite of Initial packets (RFC 9001, section 5.2).
-fn initial_suite(provider: &CryptoProvider) -> Option<Suite> {
-    provider
-        .cipher_suites
-        .iter()
-        .filter(|suite| suite.suite() == CipherSuite::TLS13_AES_128_GCM_SHA256)
-        .find_map(|suite| suite.tls13()?.quic_suite())
 }
 
 #[cfg(test)]

@@ -1,12 +1,15 @@
 //! Execution of commands, and expiry of leases.
 
+pub(crate) mod check;
+pub(super) mod write;
+
 use bytes::Bytes;
 
+use self::write::Writer;
 use crate::{
     KeyRange, KvCommand, KvCompare, KvOp, KvReadError, KvResponse, KvStore, KvTxn, LeaseId, Lifetime,
     Refusal,
     lease::{self, MAX_LEASES},
-    write::{self, Writer},
 };
 
 impl KvStore {

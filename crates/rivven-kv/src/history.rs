@@ -1,10 +1,12 @@
 //! History of the `KvStore`: recent changes with the previous and the new entry of each key.
 
 mod link;
+mod queue;
 
 use std::{ops::Range, sync::Arc};
 
-use crate::{KeyRange, KvEntry, queue::SharedQueue, shared_map::SharedMap};
+use self::queue::SharedQueue;
+use crate::{KeyRange, KvEntry, shared_map::SharedMap};
 
 /// Maximum number of changes in the history. Beyond it, the oldest revisions are dropped.
 pub const MAX_HISTORY_EVENTS: usize = 100_000;

@@ -3,16 +3,12 @@
 #![doc = include_str!("../README.md")]
 
 mod apply;
-mod check;
 mod command;
 pub mod expiry;
 mod history;
-mod key_use;
 mod lease;
-mod lease_owner;
 mod owner;
 mod query;
-mod queue;
 mod quota;
 mod range;
 mod read;
@@ -23,21 +19,20 @@ mod snapshot;
 mod store;
 #[cfg(test)]
 mod tests;
-mod write;
 
-pub use check::{MAX_KEY_BYTES, MAX_TXN_OPS, MAX_VALUE_BYTES};
+pub use apply::check::{MAX_KEY_BYTES, MAX_TXN_OPS, MAX_VALUE_BYTES};
+pub use apply::write::{MAX_DELETED_KEYS, MAX_TXN_READ_BYTES};
 pub use command::{
     CompareTarget, Comparison, KvCommand, KvCompare, KvEntry, KvOp, KvOpResult, KvResponse, KvTxn, LeaseId,
     Lifetime,
 };
 pub use history::{MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS};
-pub use key_use::KeyUse;
 pub use lease::{MAX_LEASE_KEYS, MAX_LEASE_TTL_MS, MAX_LEASES, MIN_LEASE_TTL_MS};
 pub use owner::{KEY_OVERHEAD_BYTES, KvUse, MAX_OWNERS, OTHERS};
+pub use query::key_use::KeyUse;
 pub use query::{KvAnswer, KvPage, KvQuery};
 pub use quota::KvQuotas;
 pub use range::KeyRange;
 pub use read::{ChangePosition, KvChanges, KvEvent, KvLease, KvReadError};
 pub use refusal::Refusal;
 pub use store::KvStore;
-pub use write::{MAX_DELETED_KEYS, MAX_TXN_READ_BYTES};

@@ -1,5 +1,7 @@
 //! Queries of client programs to the `KvStore`.
 
+pub(super) mod key_use;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{ChangePosition, KeyRange, KvEntry, KvEvent, KvLease, KvReadError, KvStore, LeaseId, Refusal};

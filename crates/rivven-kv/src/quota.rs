@@ -1,5 +1,7 @@
 //! Quotas: execution of a client's commands within its limits.
 
+mod lease_owner;
+
 use crate::{KvCommand, KvOp, KvResponse, KvStore, KvUse, Lifetime, Refusal, owner::key_bytes};
 
 /// Limits for commands of clients. Commands of members are counted, and never refused.

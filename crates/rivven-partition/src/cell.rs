@@ -1,8 +1,10 @@
 //! [`Cell`]: the stored form of a partition. Takes 64 bytes with up to three replicas and no move.
 
+pub(super) mod condition;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{LeaderEpoch, PartitionEpoch, Position};
+use crate::{LeaderEpoch, PartitionEpoch, ids::position::Position};
 
 /// Statement of one start of a node about its replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,7 @@
 //! Ids and epochs of topics and partitions.
 
+pub(super) mod position;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};

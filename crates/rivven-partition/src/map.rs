@@ -1,15 +1,21 @@
 //! [`PartitionMap`]: immutable view of nodes, topics and partitions at one generation.
 
+pub(super) mod history;
+pub(crate) mod partition;
+
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 
 use rivven_types::NodeId;
 
+use self::{
+    history::{Changes, Compacted, History},
+    partition::Partition,
+};
 use crate::{
-    Changes, Compacted, Effective, LEADER_LEASE_MS, LeaderEpoch, LeaderLease, Node, Partition, Rebalance,
-    Settings, Start, Topic, TopicId, UncleanElection,
-    history::History,
+    Effective, LEADER_LEASE_MS, LeaderEpoch, Node, Rebalance, Settings, Start, Topic, TopicId,
+    UncleanElection,
     ids::PartitionKey,
-    level2::Level2,
+    node::level2::{LeaderLease, Level2},
     nodes::{Loads, Nodes},
     topic::Topics,
 };

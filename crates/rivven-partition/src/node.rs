@@ -1,5 +1,7 @@
 //! Registered nodes and their status.
 
+pub(super) mod level2;
+
 use std::collections::BTreeMap;
 
 use rivven_types::{BootEpoch, InstanceId, NodeId, PeerAddr};

@@ -1,13 +1,17 @@
 //! [`Nodes`]: the node table. [`Loads`]: replicas and leaders per node.
 
+mod marks;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use rivven_types::NodeId;
 
 use crate::{
     Node, Start,
-    cell::{Cell, Replica, Slot},
-    condition::{Crash, FailedLead},
+    cell::{
+        Cell, Replica, Slot,
+        condition::{Crash, FailedLead},
+    },
 };
 
 /// Nodes in order of their first registration, which determines their permanent slots.

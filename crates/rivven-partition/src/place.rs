@@ -1,5 +1,6 @@
 //! Placement of new topics: exact quotas per node and zone, with the hash ring as a tie-breaker.
 
+pub(super) mod apportion;
 pub(crate) mod quota;
 #[cfg(test)]
 mod tests;
@@ -15,8 +16,10 @@ use serde::{Deserialize, Serialize};
 
 use self::quota::{Candidate, Quotas};
 use crate::{
-    DEFAULT_REPLICATION_FACTOR, Effective, Liveness, PartitionCommand, PartitionError, PartitionState, Scope,
-    Settings, TopicName, ZoneRule, topic::check_counts,
+    DEFAULT_REPLICATION_FACTOR, Effective, PartitionCommand, PartitionError, PartitionState, Scope, Settings,
+    ZoneRule,
+    settings::policy::Liveness,
+    topic::{check_counts, name::TopicName},
 };
 
 /// Specification of a new topic.

@@ -1,6 +1,6 @@
 //! Rebalance planning: even distribution of replicas and leaders with minimal data movement.
 
-mod detours;
+mod indirect_moves;
 mod layout;
 mod leaders;
 mod moves;
@@ -14,11 +14,12 @@ use rivven_types::NodeId;
 use serde::Serialize;
 
 use self::layout::Layout;
-pub use self::layout::PlanOptions;
 use crate::{
-    Liveness, MAX_BATCH_BYTES, MAX_CHANGES_PER_COMMAND, PartitionError, PartitionState, PlannedMove,
-    cell::Slot, ids::PartitionKey, nodes::Nodes,
+    MAX_BATCH_BYTES, MAX_CHANGES_PER_COMMAND, PartitionError, PartitionState, PlannedMove, cell::Slot,
+    ids::PartitionKey, nodes::Nodes, settings::policy::Liveness,
 };
+
+pub use self::layout::PlanOptions;
 
 /// Maximum number of further passes until a plan leaves nothing to the next one. One has always been enough.
 const MAX_CORRECTIONS: usize = 3;

@@ -26,8 +26,11 @@ use self::{
     view::View,
 };
 use crate::{
-    Liveness, MAX_CHANGES_PER_RECONCILE, MAX_STATUS_CHANGES_PER_RECONCILE, NodeStatus, PartitionCommand,
-    PartitionState, Policy, RebalanceCommand, RebalanceStatus, cell::Cell, ids::PartitionKey,
+    MAX_CHANGES_PER_RECONCILE, MAX_STATUS_CHANGES_PER_RECONCILE, NodeStatus, PartitionCommand,
+    PartitionState, RebalanceCommand, RebalanceStatus,
+    cell::Cell,
+    ids::PartitionKey,
+    settings::policy::{Liveness, Policy},
 };
 
 /// Time in ms that a drained node has to return after it was stopped, before it counts as down.

@@ -1,5 +1,6 @@
 //! Settings of the cluster, which topics can override.
 
+pub(super) mod policy;
 pub(crate) mod quotas;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -7,8 +8,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use self::policy::InSyncRule;
 use crate::{
-    InSyncRule, LEADER_IMBALANCE_PERCENT, LEADER_RETURN_HOLD_MS, MAX_OWN_SETTINGS, MAX_REPLICATION_FACTOR,
+    LEADER_IMBALANCE_PERCENT, LEADER_RETURN_HOLD_MS, MAX_OWN_SETTINGS, MAX_REPLICATION_FACTOR,
     MAX_SETTING_KEY_LEN, MAX_SETTING_VALUE_LEN, MOVES_IN_FLIGHT, MOVES_IN_FLIGHT_PER_NODE, REBUILD_HOLD_MS,
 };
 

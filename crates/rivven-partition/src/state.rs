@@ -16,10 +16,10 @@ mod topics;
 use std::sync::Arc;
 
 use crate::{
-    Applied, PartitionCommand, PartitionError, PartitionMap, PartitionResponse, ReplicaCommand, TopicId,
-    cell::{Cell, MovePhase},
-    history::{Changed, History},
+    Applied, PartitionCommand, PartitionError, PartitionMap, PartitionResponse, TopicId,
+    cell::{Cell, MovePhase, condition::ReplicaCommand},
     ids::{MAX_TOPIC_ID, PartitionKey},
+    map::history::{Changed, History},
 };
 
 /// Nodes, topics and partitions, identical on every member at the same log index.

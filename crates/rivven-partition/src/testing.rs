@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use rivven_types::{BootEpoch, InstanceId, NodeId};
 
 use crate::{
-    Liveness, NodeAddrs, NodeStatus, PartitionCommand, PartitionState, Registration, TopicSpec, place,
-    reconcile,
+    NodeAddrs, NodeStatus, PartitionCommand, PartitionState, Registration, TopicSpec, place, reconcile,
+    settings::policy::Liveness,
 };
 
 pub(crate) type Members = BTreeMap<NodeId, Liveness>;

@@ -1,13 +1,16 @@
 //! Topics and the topic table, in chunks that the state shares with its snapshots and readers.
 
+pub(crate) mod name;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use rivven_hashring::TopicKey;
 use serde::{Deserialize, Serialize};
 
+use self::name::TopicName;
 use crate::{
-    MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR, PartitionError, Settings, TopicId, TopicName,
-    cell::Cell, ids::PartitionKey,
+    MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR, PartitionError, Settings, TopicId, cell::Cell,
+    ids::PartitionKey,
 };
 
 /// Number of partitions that are copied together if one changes while a reader holds them.

@@ -27,10 +27,9 @@ mod snapshot;
 pub use codec::{CodecError, EntryCodec, FieldReader, put_bytes, put_u64};
 pub use disk_usage::DiskUsage;
 pub use error::StoreError;
-pub use log::metrics::METRICS;
 pub use log::{
     LogActivity, LogCondition, LogMonitor, LogOptions, LogOwner, LogReport, RedbLogReader, RedbLogStore,
-    WriterMode, inspect, is_refillable, salvage, verify, verify_each, verify_salvage,
+    WriterMode, inspect, is_refillable, metrics::METRICS, salvage, verify, verify_each, verify_salvage,
 };
 pub use mem::MemLogStore;
 pub use membership::{get_membership, put_membership};

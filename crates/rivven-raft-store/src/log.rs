@@ -6,7 +6,7 @@ mod batch_bytes;
 mod batch_store;
 mod checkpoint;
 mod file;
-mod inspect;
+pub(super) mod inspect;
 mod journal;
 pub(crate) mod metrics;
 mod monitor;
@@ -19,7 +19,7 @@ mod queue;
 mod reader;
 mod remains;
 mod replay;
-mod salvage;
+pub(super) mod salvage;
 mod shared;
 mod simulate;
 mod tables;
@@ -42,6 +42,20 @@ use openraft::{
 use redb::StorageBackend;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
+use self::{
+    file::rewrite_unclosed,
+    open::Opening,
+    queue::{Change, Completion, Op, QueueCapacity, QueueSender, Records},
+    shared::Shared,
+    writer::Writer,
+};
+use crate::{
+    codec::EntryCodec,
+    error::StoreError,
+    record::{self, Record},
+    simulated::SimulatedDisk,
+};
+
 pub use self::{
     activity::LogActivity,
     inspect::{LogCondition, LogReport, inspect, verify, verify_each, verify_salvage},
@@ -50,20 +64,7 @@ pub use self::{
     reader::RedbLogReader,
     salvage::{is_refillable, salvage},
 };
-use self::{
-    file::rewrite_unclosed,
-    open::Opening,
-    queue::{Change, Completion, Op, QueueCapacity, QueueSender, Records},
-    shared::Shared,
-    writer::Writer,
-};
 pub(crate) use self::{paths::journal_path, progress::progress_path};
-use crate::{
-    codec::EntryCodec,
-    error::StoreError,
-    record::{self, Record},
-    simulated::SimulatedDisk,
-};
 
 /// Raft log in one redb file.
 ///

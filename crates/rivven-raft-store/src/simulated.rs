@@ -8,6 +8,7 @@ use std::{
 };
 
 use rivven_disk::SimulatedFiles;
+use rivven_types::SplitMix64;
 use tokio::sync::watch;
 
 /// Simulated disk with the files of one log. Clones share the disk.
@@ -68,7 +69,7 @@ pub struct DiskStats {
 #[derive(Debug)]
 struct DiskState {
     pace: DiskPace,
-    random: u64,
+    random: SplitMix64,
     /// Number of power cuts that this disk has noticed.
     cuts: u64,
     /// Commits waiting for their simulated latency.
@@ -83,7 +84,7 @@ impl SimulatedDisk {
     pub fn new(seed: u64) -> Self {
         let state = DiskState {
             pace: DiskPace::default(),
-            random: seed,
+            random: SplitMix64(seed),
             cuts: 0,
             waiting: 0,
             forgotten: 0,
@@ -293,17 +294,8 @@ impl Drop for Commit {
 }
 
 impl DiskState {
-    /// Next 64 random bits (SplitMix64).
-    const fn next(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
     fn up_to(&mut self, most: Duration) -> Duration {
         let nanos = u64::try_from(most.as_nanos()).unwrap_or(u64::MAX);
-        Duration::from_nanos(self.next() % nanos.saturating_add(1).max(1))
+        Duration::from_nanos(self.random.bits() % nanos.saturating_add(1).max(1))
     }
 }

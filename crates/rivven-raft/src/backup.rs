@@ -1,20 +1,23 @@
 //! Backups: a consistent copy of the state, read in chunks.
 
+#[cfg(feature = "signed-backups")]
+pub(super) mod sign;
+
 use std::{fmt, io, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::async_runtime::watch::WatchReceiver;
-use rivven_raft_store::{SNAPSHOT_END_BYTES, Trailer, write_snapshot};
-use rivven_transport::{Sha256, TaskGroup, identity::NodeIdentity};
+use rivven_raft_proto::{Consistency, ReadError, Refounding, StateMachine, system::System};
+use rivven_raft_store::write_snapshot;
+use rivven_transport_rpc::TaskGroup;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    Consistency, RaftNode, ReadError, Refounding, StateMachine,
-    codec::LogCodec,
+    RaftNode,
     node::Inner,
-    state::snapshot::{SIGNATURE_PURPOSE, SnapshotData, Snapshots},
-    types::{SnapshotMeta, term_of},
+    state::snapshot::{SnapshotData, Snapshots},
+    types::{SnapshotMeta, codec::LogCodec, term_of},
 };
 
 /// Size of one chunk of a backup, and so the memory that a reader needs.
@@ -163,36 +166,6 @@ impl Backup {
         }
         Ok(piece)
     }
-
-    /// Adds a signature by `signer`, this node, which [`verify_backup_from`](crate::verify_backup_from) checks. Reads the
-    /// whole backup once. The backup stays unsigned if the key of `signer` cannot sign.
-    ///
-    /// # Errors
-    /// Error of the disk.
-    pub async fn signed_by(mut self, signer: &NodeIdentity) -> io::Result<Self> {
-        let total = self.data.transfer().len;
-        let before = total.saturating_sub(SNAPSHOT_END_BYTES as u64);
-        let (mut digest, mut checksum, mut offset) = (Sha256::default(), 0, 0);
-        while offset < before {
-            let piece = self.read(offset, before - offset).await?;
-            offset = offset.saturating_add(piece.len() as u64);
-            let hash = move || {
-                digest.update(&piece);
-                (digest, crc32c::crc32c_append(checksum, &piece))
-            };
-            (digest, checksum) = self.tasks.blocking(hash).await.map_err(io::Error::other)?;
-        }
-        let signature = signer.sign(SIGNATURE_PURPOSE, &digest.finish());
-        let record = signature.and_then(|signature| postcard::to_allocvec(&signature).ok());
-        let end = self.read(before, total - before).await?;
-        let end = record.and_then(|record| Trailer::append(&end, &record));
-        self.signed = end.map(|end| Signed {
-            before,
-            checksum: crc32c::crc32c_append(checksum, &end),
-            end: end.into(),
-        });
-        Ok(self)
-    }
 }
 
 impl<S: StateMachine> RaftNode<S> {
@@ -212,7 +185,7 @@ impl<S: StateMachine> RaftNode<S> {
 
     /// Restores and recoveries that founded this group again, newest first. Empty for most groups.
     pub async fn refoundings(&self) -> Vec<Refounding> {
-        let read = |system: &crate::state::system::System| system.refoundings.iter().cloned().collect();
+        let read = |system: &System| system.refoundings.iter().cloned().collect();
         let mut refoundings: Vec<Refounding> = self.inner().shared.read_system(read).await;
         refoundings.reverse();
         refoundings

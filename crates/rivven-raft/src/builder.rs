@@ -4,20 +4,16 @@ mod start;
 
 use std::{fmt, num::NonZeroU64, time::Duration};
 
-use rivven_raft_store::{NodeDir, SimulatedDisk, WriterMode};
-use rivven_transport::{Router, TaskGroup, Transport};
-
-use crate::{
-    Fabric, JoinAs, KvStore, RaftConfig, RaftNode, Replace, StartError, StateMachine,
-    scope::ClockSpeed,
-    state::{
-        applied::Shared,
-        log_growth::SnapshotRule,
-        system::{Features, RIVVEN_FEATURE},
-    },
+use rivven_raft_proto::{
+    RIVVEN_FEATURE, RaftConfig, StartError, StateMachine,
+    snapshots::SnapshotRule,
+    system::{Features, membership::Replace},
 };
+use rivven_raft_store::{NodeDir, SimulatedDisk, WriterMode};
+use rivven_transport_rpc::{Router, TaskGroup, Transport};
 
 use self::start::Settings;
+use crate::{Fabric, JoinAs, KvStore, RaftNode, runtime::scope::ClockSpeed, state::applied::Shared};
 
 /// Settings of a node. [`Self::start`] starts it.
 pub struct RaftBuilder<S: StateMachine> {

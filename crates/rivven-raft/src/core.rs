@@ -35,7 +35,7 @@ use openraft::{
     Raft, async_runtime::watch::WatchReceiver, errors::Fatal, type_config::alias::WatchReceiverOf,
 };
 use rivven_raft_store::LogMonitor;
-use rivven_transport::TaskGroup;
+use rivven_transport_rpc::TaskGroup;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::{
@@ -43,7 +43,7 @@ use crate::{
         adapter::{FaultCell, StateMachineAdapter},
         refill::{LogEnd, Refill},
     },
-    scope::NodeScope,
+    runtime::scope::NodeScope,
     types::{LogId, RaftMetrics, RaftServerMetrics, TypeConfig},
 };
 

@@ -5,14 +5,13 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
+use rivven_raft_proto::StartError;
 use rivven_raft_store::NodeDir;
-use rivven_transport::{
-    BootEpoch, ClusterId, InstanceId, LocalIdentity, MemoryNetwork, MemoryNetworkError, Router, Transport,
-};
-use rivven_types::{NodeId, PeerAddr};
+use rivven_transport_rpc::{LocalIdentity, MemoryNetwork, MemoryNetworkError, Router, Transport};
+use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::runtime;
 
-use crate::{StartError, scope::entropy};
+use crate::runtime::scope::entropy;
 
 /// Network inside this process that nodes join by id. Clones refer to the same network.
 ///

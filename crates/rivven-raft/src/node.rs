@@ -2,10 +2,13 @@
 
 pub(crate) mod append_order;
 pub(crate) mod client_load;
+#[cfg(test)]
+mod client_tests;
 mod clients;
 pub(crate) mod cut_off;
 pub(crate) mod divergence;
 pub(crate) mod features;
+pub(super) mod kv_watch;
 pub(crate) mod leader_exit;
 mod leader_signs;
 pub(crate) mod lease_read;
@@ -15,6 +18,7 @@ pub(crate) mod quorum;
 pub(crate) mod read;
 pub(crate) mod read_index;
 pub(crate) mod reply_cache;
+mod sessions;
 pub(crate) mod transfer;
 
 use std::{
@@ -27,15 +31,18 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::{async_runtime::watch::WatchReceiver, errors::RaftError};
+use rivven_raft_client::submit::{BatchForwarder, ProposalLimits};
+use rivven_raft_proto::{
+    CommandObserver, InitializeError, StartError, StateMachine, TransferError, config::Timing, error::Down,
+    system::Levels,
+};
 use rivven_raft_store::NodeDir;
-use rivven_transport::{CallCtx, PeerStatus, Rejection, Transport};
+use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Transport};
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 use tokio::sync::watch;
 
 use crate::{
-    CommandObserver, Fabric, InitializeError, NoLeader, RaftStatus, RaftWatch, StartError, StateMachine,
-    TransferError,
-    config::Timing,
+    Fabric, NoLeader, RaftStatus, RaftWatch,
     core::{
         CoreHandle, CoreSlot,
         factory::{CoreFactory, Disk},
@@ -49,14 +56,12 @@ use crate::{
         leader_signs::LeaderSigns, membership::Driver, read_index::ReadIndexBatchers,
         reply_cache::ReplyCache,
     },
-    scope::NodeScope,
+    runtime::scope::NodeScope,
     state::{
         applied::Shared,
         snapshot::{ReceiveSlot, Snapshots},
-        system::Levels,
     },
-    status::{Down, StatusSource, tolerance},
-    submit::{ProposalLimits, forward_batch::BatchForwarder},
+    status::{StatusSource, tolerance},
     types::{Member, Vote},
     wire::Ping,
 };

@@ -6,9 +6,13 @@
 //! abandoned history exists in the new one too.
 
 mod log;
-mod recover;
+pub(super) mod recover;
 mod report;
 mod restore;
+#[cfg(feature = "signed-backups")]
+mod signature;
+#[cfg(not(feature = "signed-backups"))]
+mod unsigned;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,21 +24,25 @@ use openraft::{
     EntryPayload,
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
+use rivven_raft_proto::{
+    Refounding,
+    system::{Refound, SystemCommand},
+};
 use rivven_raft_store::{NodeDirError, SnapshotError, StoreError};
-use rivven_transport::identity::SignatureError;
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
+
+use crate::types::{
+    LogEntry, LogId, Member, Membership, StoredMembership, TypeConfig, log_id, term_of, vote,
+};
 
 pub use self::{
     log::{DirCheck, LogCheck, check_dir, verify_log},
     recover::{RecoveryPlan, plan_recovery, recover},
-    report::{BackupReport, BackupSignature, LogPosition, MemberEntry, verify_backup, verify_backup_from},
-    restore::{RestoreAs, restore_backup, restore_backup_from},
+    report::{BackupReport, LogPosition, MemberEntry, verify_backup},
+    restore::{RestoreAs, restore_backup},
 };
-use crate::{
-    Refounding,
-    state::system::{Refound, SystemCommand},
-    types::{LogEntry, LogId, Member, Membership, StoredMembership, TypeConfig, log_id, term_of, vote},
-};
+#[cfg(feature = "signed-backups")]
+pub use self::{report::verify_backup_from, restore::restore_backup_from};
 
 /// Increase of the term. A group cannot have elected this many leaders without the surviving node's knowledge.
 ///
@@ -65,11 +73,12 @@ pub enum OfflineError {
     /// The signature of the backup does not prove that a node of its cluster wrote it. Use another copy, or the `ca.pem`
     /// of that cluster.
     #[error("the backup {} is not authentic: {cause}; use another copy of it, or the ca.pem of the cluster that it is from", path.display())]
+    #[cfg(feature = "signed-backups")]
     BackupNotAuthentic {
         /// Path of the backup.
         path: PathBuf,
         /// Reason why the signature proves nothing.
-        cause: SignatureError,
+        cause: rivven_transport_pki::identity::SignatureError,
     },
     /// The backup has no signature, so nobody knows who wrote it. Use a signed one, or accept the risk.
     #[error("the backup {} has no signature, as earlier releases write them, or somebody removed it; use another copy, or restore it without `--ca` if you trust everybody who could write to it", path.display())]
@@ -150,6 +159,7 @@ impl OfflineError {
         match self {
             Self::BackupUnreadable { .. } => "backup-unreadable",
             Self::BackupDamaged { .. } => "backup-damaged",
+            #[cfg(feature = "signed-backups")]
             Self::BackupNotAuthentic { .. } => "backup-not-authentic",
             Self::BackupNotSigned { .. } => "backup-not-signed",
             Self::BackupNotUnderstood { .. } => "backup-not-understood",
@@ -227,4 +237,20 @@ async fn append_refounding<L: RaftLogStorage<TypeConfig>>(
         return Err(io::Error::other(error));
     }
     Ok(())
+}
+
+/// Signature of a backup. It matches the content of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupSignature {
+    /// URI in the certificate of the node that wrote the backup, such as `rivven://<cluster>/node/1`.
+    pub signer: String,
+    /// Time of the signature in seconds since 1 January 1970, by that node's clock.
+    pub at_s: u64,
+    /// Whether the authority of the cluster vouches for the signer. Without an authority to check with, anybody could
+    /// have written the backup in that name.
+    pub is_trusted: bool,
+    /// Whether only an authority vouches for the signer that was replaced since. If its key was stolen, the thief could
+    /// have written the backup.
+    pub is_by_earlier_authority: bool,
 }

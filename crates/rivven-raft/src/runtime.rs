@@ -1,5 +1,9 @@
 //! Async runtime of the consensus core: tokio, with each task owned by its node.
 
+pub(super) mod clock;
+pub(super) mod log_filter;
+pub(super) mod scope;
+
 use std::{
     fmt,
     future::Future,
@@ -15,7 +19,7 @@ use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime, Tokio
 use rand::SeedableRng;
 use rand_pcg::Pcg64;
 
-use crate::{
+use self::{
     clock::NodeInstant,
     scope::{NODE, NodeScope, current_clock_speed},
 };
@@ -144,10 +148,9 @@ impl AsyncRuntime for NodeRuntime {
 #[cfg(test)]
 mod tests {
     use rand::Rng;
-    use rivven_transport::TaskGroup;
+    use rivven_transport_rpc::TaskGroup;
 
-    use super::*;
-    use crate::scope::VOTE_TIMEOUT;
+    use super::{scope::VOTE_TIMEOUT, *};
 
     #[test]
     fn the_runtime_conforms() {

@@ -16,17 +16,25 @@ use std::{
 };
 
 use futures_util::poll;
-use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+use openraft::{
+    async_runtime::watch::WatchReceiver,
+    raft::{
+        AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    },
 };
-use rivven_transport::{Caller, Method, Rejection, Router};
+use rivven_raft_proto::{
+    MemberError,
+    consistency::Freshness,
+    system::membership::{
+        AskMembership, Exclusion, Joiner, MemberRefusal, RemovedNotice, WireAnswer, WireAsk,
+    },
+    wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery},
+};
+use rivven_transport_rpc::{Caller, Method, Rejection, Router};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    MemberError, MemberRefusal,
-    consistency::Freshness,
     core::refill::AskLogEnd,
     node::{
         Inner, leader_exit,
@@ -37,16 +45,11 @@ use crate::{
         client::Via,
         reject::{malformed, own_vote, stopped},
     },
-    state::membership::{
-        AskMembership, Exclusion, Joiner, RemovedNotice,
-        wire::{WireAnswer, WireAsk},
-    },
     wire::{
         AppendEntries, DigestUpTo, Heartbeat, LeaseHeartbeat, Ping, QuorumAge, ReadIndex, RequestPreVote,
         RequestVote, SupportedLevels, TransferLeader, TransferTo, WireAppend, WireAppendResponse,
         WireReadIndexResponse, WireTransfer, WireTransferResponse, WireTransferToResponse, WireVoteRequest,
         WireVoteResponse,
-        client::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery},
     },
 };
 
@@ -266,6 +269,9 @@ async fn membership(
             Err(MemberError::NoLeader { .. } | MemberError::Stopped { .. }) => {
                 WireAnswer::NotLeader { leader: None }
             }
+            Err(other) => WireAnswer::Unknown {
+                cause: other.to_string(),
+            },
         });
     }
     if !node.source.has_member(caller.peer.node) {

@@ -11,7 +11,7 @@ use rivven_types::NodeId;
 pub use self::watch::{RaftWatch, StatusChange, StatusUpdate};
 pub(crate) use self::{
     quorum::tolerance,
-    source::{Down, Metrics, StatusSource},
+    source::{Metrics, StatusSource},
 };
 
 /// Role of a node in its group (Raft, section 5.1).

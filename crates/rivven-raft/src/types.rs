@@ -1,9 +1,10 @@
 //! Types of the consensus core for this crate: ids, entries, votes, memberships.
 
-use std::fmt;
+pub(super) mod codec;
 
 use bytes::Bytes;
 use openraft::{impls::leader_id_std, vote::RaftVote};
+use rivven_raft_proto::command::LogCommand;
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 
 use crate::runtime::NodeRuntime;
@@ -47,38 +48,6 @@ impl Member {
     /// Member whose data directory is not known yet.
     pub(crate) const fn unbound(addr: PeerAddr) -> Self {
         Self { addr, instance: None }
-    }
-}
-
-/// Namespace of commands to the system state that wraps every state machine.
-pub(crate) const NAMESPACE_SYSTEM: u16 = 0;
-
-/// Namespace of commands to the application's state machine.
-pub(crate) const NAMESPACE_APPLICATION: u16 = 1;
-
-/// Namespace of commands that are sent in a session. A session tag precedes the command.
-pub(crate) const NAMESPACE_SESSION: u16 = 2;
-
-/// Namespace of commands of clients: the client's name and the namespace of the command precede the command.
-pub(crate) const NAMESPACE_CLIENT: u16 = 3;
-
-/// Command in the log: its namespace and its encoded bytes.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct LogCommand {
-    pub(crate) namespace: u16,
-    pub(crate) body: Bytes,
-}
-
-impl fmt::Display for LogCommand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes for namespace {}", self.body.len(), self.namespace)
-    }
-}
-
-impl fmt::Debug for LogCommand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The content of commands must not appear in log files.
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -3,7 +3,6 @@
 //! Messages are types of this crate, not of the consensus library, so an upgrade of the library does not change the
 //! protocol.
 
-pub(crate) mod client;
 #[cfg(test)]
 mod tests;
 
@@ -14,17 +13,14 @@ use openraft::{
     EntryPayload,
     raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
 };
-use rivven_transport::{Transfer, methods};
+use rivven_raft_proto::{Digest, command::LogCommand, consistency::Freshness, wire::MAX_SMALL_BYTES};
+use rivven_transport_rpc::{Transfer, methods};
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Digest, MAX_COMMAND_BYTES, Refusal,
-    consistency::Freshness,
-    types::{
-        LogCommand, LogEntry, LogId, Member, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote,
-        log_id, term_of, vote,
-    },
+use crate::types::{
+    LogEntry, LogId, Member, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id, term_of,
+    vote,
 };
 
 /// Size limit in bytes of a request with entries: the Raft frame of 8 MiB minus space for its header.
@@ -35,12 +31,6 @@ pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Bytes of a snapshot that are read from disk at a time.
 pub(crate) const SNAPSHOT_PIECE_BYTES: usize = 256 << 10;
-
-/// Size limit in bytes of a message without bulk data. A membership of a hundred nodes takes about 10 KiB.
-const MAX_SMALL_BYTES: usize = 64 << 10;
-
-/// Size limit in bytes of a message with one command or response.
-const MAX_COMMAND_MESSAGE_BYTES: usize = MAX_COMMAND_BYTES + MAX_SMALL_BYTES;
 
 methods! {
     /// RequestVote (Raft, section 5.2).
@@ -395,35 +385,6 @@ pub(crate) enum WireTransferResponse {
     LogNotFlushed {
         expected: Option<WireLogId>,
         actual: Option<WireLogId>,
-    },
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct WireProposal {
-    pub(crate) namespace: u16,
-    pub(crate) body: Bytes,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum ProposeResponse {
-    Done {
-        reply: Bytes,
-    },
-    NotLeader {
-        leader: Option<NodeId>,
-    },
-    Overloaded,
-    Refused(Refusal),
-    /// Applied; the reply can be fetched with this ticket.
-    Held {
-        ticket: u64,
-    },
-    /// The entry was proposed, but it is unknown whether it is committed.
-    Unknown {
-        cause: String,
-    },
-    Stopped {
-        cause: String,
     },
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use rivven_disk::File;
 
-use crate::Chance;
+use crate::rng::Chance;
 
 /// Size of a page in bytes.
 const PAGE: usize = 4_096;

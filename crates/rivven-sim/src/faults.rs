@@ -11,9 +11,10 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
+use crate::{World, rng::Chance};
+
 pub use self::kind::Fault;
 pub(crate) use self::{lasting::Sickness, passing::pass};
-use crate::{Chance, World};
 
 /// Faults to cause, and how often.
 #[derive(Clone, Debug)]

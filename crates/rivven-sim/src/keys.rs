@@ -9,8 +9,9 @@ use rivven_cluster::{Client, Consistency, Outcome, SessionId, WriteError};
 use tokio::time::sleep;
 
 use crate::{
-    Chance, Trace,
+    Trace,
     linear::{self, Key, Operation, Sight, Verdict},
+    rng::Chance,
 };
 
 /// Prefix of the keys.

@@ -33,9 +33,8 @@
 
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
-mod chance;
 mod damage;
-mod entropy;
+mod environment;
 mod faults;
 mod host;
 mod keys;
@@ -43,23 +42,20 @@ pub mod linear;
 mod machine;
 mod mutex;
 mod node;
-mod oracle;
-mod panics;
 mod process;
-mod program_disk;
+mod rng;
 mod rounds;
-mod scene;
 mod trace;
 mod world;
 
-pub use chance::Chance;
 pub use damage::Damage;
 pub use faults::{Fault, Faults, Trouble};
 pub use host::Host;
 pub use node::Node;
 pub use process::{Seeds, run, simulate};
+pub use rng::Chance;
 pub use trace::Trace;
 pub use world::World;
 
 #[doc(hidden)]
-pub use entropy::{fill, take_over};
+pub use process::entropy::{fill, take_over};

@@ -1,5 +1,7 @@
 //! [`Machine`]: a simulated machine, its disks and its process.
 
+mod program_disk;
+
 use std::{
     any::Any,
     fmt::{self, Display},
@@ -18,10 +20,11 @@ use rivven_raft::{DiskPace, SimulatedDisk, TaskGroup};
 use rivven_types::NodeId;
 use tokio::time::timeout;
 
+use self::program_disk::ProgramDisk;
 use crate::{
-    Chance, Damage, Node, damage,
-    program_disk::ProgramDisk,
-    scene::{Scene, gossip_addr, panic_text, quic_addr},
+    Damage, Node, damage,
+    environment::{Environment, gossip_addr, panic_text, quic_addr},
+    rng::Chance,
 };
 
 /// Time limit for the start of a program, in simulated time.
@@ -69,7 +72,7 @@ pub(crate) struct Machine(Arc<Inner>);
 
 struct Inner {
     id: NodeId,
-    scene: Scene,
+    environment: Environment,
     /// Disk with the data directory, except for the Raft log.
     files: SimulatedFiles,
     program_disk: ProgramDisk,
@@ -102,15 +105,20 @@ impl fmt::Debug for Machine {
 
 impl Machine {
     /// Machine that is off. Its node contacts the founders, or is one of them.
-    pub(crate) fn new(scene: &Scene, id: NodeId, founders: Vec<NodeId>, program: Arc<Program>) -> Self {
-        let mut chance = Chance::new(scene.seed, id << 16 | 1);
+    pub(crate) fn new(
+        environment: &Environment,
+        id: NodeId,
+        founders: Vec<NodeId>,
+        program: Arc<Program>,
+    ) -> Self {
+        let mut chance = Chance::new(environment.seed, id << 16 | 1);
         let log = SimulatedDisk::new(chance.bits());
         log.set_pace(DISK_PACE);
         Self(Arc::new(Inner {
             id,
-            scene: scene.clone(),
+            environment: environment.clone(),
             files: SimulatedFiles::mount(chance.bits()),
-            program_disk: ProgramDisk::new(scene, id, chance.bits()),
+            program_disk: ProgramDisk::new(environment, id, chance.bits()),
             log,
             founders,
             program,
@@ -123,7 +131,7 @@ impl Machine {
         let founders = self.0.founders.clone();
         let id = self.0.id + 1;
         let joined = id.saturating_sub(founders.len() as u64);
-        (joined <= most).then(|| Self::new(&self.0.scene, id, founders, Arc::clone(&self.0.program)))
+        (joined <= most).then(|| Self::new(&self.0.environment, id, founders, Arc::clone(&self.0.program)))
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -171,9 +179,12 @@ impl Machine {
         let others = || self.0.founders.iter().filter(|peer| **peer != self.0.id);
         config.bind_address = quic_addr(self.0.id);
         config.data_dir = Some(self.data_dir());
-        config.tls_dir = Some(self.0.scene.tls_dir(self.0.id));
+        config.tls_dir = Some(self.0.environment.tls_dir(self.0.id));
         config.tls.renewal = Renewal::Manual;
-        config.profile = self.state().profile.unwrap_or_else(|| self.0.scene.profile());
+        config.profile = self
+            .state()
+            .profile
+            .unwrap_or_else(|| self.0.environment.profile());
         config.raft.peers = others().map(|peer| quic_addr(*peer).into()).collect();
         config.gossip.bind_address = Some(gossip_addr(self.0.id).ip());
         config.gossip.known_peers = others().map(|peer| gossip_addr(*peer).into()).collect();
@@ -186,7 +197,7 @@ impl Machine {
 
     /// Starts the machine, unless it is on, and waits until its program has started or the power is cut.
     pub(crate) async fn boot(&self) {
-        let scene = &self.0.scene;
+        let environment = &self.0.environment;
         let tasks = TaskGroup::simulated();
         let boot = {
             let mut state = self.state();
@@ -203,14 +214,14 @@ impl Machine {
             state.boots
         };
         self.0.log.power_up();
-        let mut chance = Chance::new(scene.seed, self.0.id << 16 | boot << 32 | 3);
+        let mut chance = Chance::new(environment.seed, self.0.id << 16 | boot << 32 | 3);
         let (slowest, fastest) = CLOCKS;
         let clock = slowest + chance.below(fastest - slowest + 1);
-        scene
+        environment
             .trace
             .event(format_args!("node {} boots, its clock at {clock} %", self.0.id));
         let machine = simulation::Machine {
-            network: scene.network.clone(),
+            network: environment.network.clone(),
             log: self.0.log.clone(),
             // A node that stops ends its own tasks, and not those of the program, which may have an error to report.
             tasks: tasks.child(),
@@ -226,7 +237,7 @@ impl Machine {
         if let Err(error) = rivven_disk::create_dir(&node.dir())
             && !self.0.log.is_off()
         {
-            scene.violation(format_args!("node {} has no directory: {error}", self.0.id));
+            environment.violation(format_args!("node {} has no directory: {error}", self.0.id));
         }
         let started = timeout(BOOT_TIME, tasks.spawn((self.0.program.0)(node))).await;
         let failure = match started {
@@ -244,7 +255,7 @@ impl Machine {
             Ok(Err(panic)) => format!("it panicked: {}", panic_text(panic)),
             Err(_) => format!("it has not started after {BOOT_TIME:?}"),
         };
-        scene.violation(format_args!(
+        environment.violation(format_args!(
             "the program of node {} does not start: {failure}",
             self.0.id
         ));
@@ -255,7 +266,7 @@ impl Machine {
         if self.state().process.is_some()
             && let Some(files) = self.real_files()
         {
-            self.0.scene.violation(files);
+            self.0.environment.violation(files);
         }
         self.end().await;
     }
@@ -270,11 +281,11 @@ impl Machine {
         let Some(process) = self.state().process.take() else {
             return;
         };
-        let scene = &self.0.scene;
-        scene
+        let environment = &self.0.environment;
+        environment
             .trace
             .event(format_args!("node {} loses its power", self.0.id));
-        scene.trace.count("power-cuts");
+        environment.trace.count("power-cuts");
         self.0.log.cut_power();
         self.0.log.cut_power_after(u64::MAX);
         self.0.files.cut_power();
@@ -285,7 +296,7 @@ impl Machine {
         }
         self.0.program_disk.refusing_all(|| drop(process.program));
         if !process.tasks.join(KILL_TIME).await {
-            scene.violation(format_args!("tasks of node {} outlive it", self.0.id));
+            environment.violation(format_args!("tasks of node {} outlive it", self.0.id));
         }
     }
 
@@ -329,15 +340,15 @@ impl Machine {
         // With everything on the disk, the power cut does no more than a kill.
         damage::write_back(&dirs);
         self.kill().await;
-        let (scene, id) = (&self.0.scene, self.0.id);
+        let (environment, id) = (&self.0.environment, self.0.id);
         // The store catches the panics that redb raises on damaged pages.
-        scene.panics.allow("/redb-");
-        let mut chance = Chance::new(scene.seed, id << 16 | self.state().boots << 32 | 5);
+        environment.panics.allow("/redb-");
+        let mut chance = Chance::new(environment.seed, id << 16 | self.state().boots << 32 | 5);
         match damage.apply(&dirs, &mut chance) {
-            Ok(place) => scene
+            Ok(place) => environment
                 .trace
                 .event(format_args!("node {id} has {damage:?} in {place}")),
-            Err(error) => scene.violation(format_args!("no file of node {id} can be damaged: {error}")),
+            Err(error) => environment.violation(format_args!("no file of node {id} can be damaged: {error}")),
         }
     }
 

@@ -1,5 +1,7 @@
 //! [`run`]: one process for each seed.
 
+pub(super) mod entropy;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     env,
@@ -14,7 +16,7 @@ use std::{
 
 use tokio::runtime::Builder;
 
-use crate::{Trace, World, entropy, mutex::lock, scene::NOTE};
+use crate::{Trace, World, environment::NOTE, mutex::lock};
 
 /// Variable with the seed and the [`Call`] that a process simulates.
 const CHILD: &str = "RIVVEN_SIM_CHILD";

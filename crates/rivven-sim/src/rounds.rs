@@ -14,9 +14,10 @@ use self::{
     writes::Writer,
 };
 use crate::{
-    Chance, Fault, Trouble, World,
+    Fault, Trouble, World,
     faults::{Sickness, check_floor, pass},
     machine::Machine,
+    rng::Chance,
     world::READY_TIME,
 };
 

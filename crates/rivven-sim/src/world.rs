@@ -1,5 +1,7 @@
 //! [`World`]: the machines of a run, their network and their faults.
 
+mod oracle;
+
 use std::{
     fmt::Display,
     io::Write,
@@ -15,14 +17,14 @@ use rivven_transport::{LinkProfile, LocalIdentity, Router, identity::Role};
 use rivven_types::{BootEpoch, ClusterId, InstanceId};
 use tokio::time::{sleep, timeout};
 
+use self::oracle::Oracle;
 use crate::{
-    Chance, Host, Node, Trace,
+    Host, Node, Trace,
+    environment::{Environment, NOTE, panic_text, panics::Panics, quic_addr},
     keys::Keys,
     machine::{Machine, Program},
     mutex::lock,
-    oracle::Oracle,
-    panics::Panics,
-    scene::{NOTE, Scene, panic_text, quic_addr},
+    rng::Chance,
 };
 
 /// Maximum number of founders of a cluster.
@@ -53,7 +55,7 @@ pub struct World(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    scene: Scene,
+    environment: Environment,
     cluster: Mutex<Option<ClusterId>>,
     machines: Mutex<Vec<Machine>>,
     /// Whether a random fault has damaged a file since the cluster last settled.
@@ -76,7 +78,7 @@ impl World {
             keys: Keys::default(),
             tasks: TaskGroup::current(),
             oracle: Oracle::new(trace.clone()),
-            scene: Scene {
+            environment: Environment {
                 seed,
                 trace,
                 network,
@@ -97,10 +99,10 @@ impl World {
     {
         let checks = self.0.tasks.spawn(self.clone().observe());
         let scenario = self.0.tasks.spawn(program(self.clone()));
-        self.0.scene.scenario.get_or_init(|| scenario.id());
+        self.0.environment.scenario.get_or_init(|| scenario.id());
         if let Err(error) = scenario.await {
             let message = panic_text(error);
-            self.0.scene.panics.forget(&message);
+            self.0.environment.panics.forget(&message);
             self.violation(format!("the program panicked: {message}"));
         }
         checks.abort();
@@ -113,7 +115,7 @@ impl World {
     }
 
     fn report_panics(&self) {
-        for panic in self.0.scene.panics.take() {
+        for panic in self.0.environment.panics.take() {
             self.violation(panic);
         }
     }
@@ -142,41 +144,41 @@ impl World {
     /// Seed of this world.
     #[must_use]
     pub fn seed(&self) -> u64 {
-        self.0.scene.seed
+        self.0.environment.seed
     }
 
     /// Independent random numbers for each `stream`, from the seed.
     #[must_use]
     pub fn chance(&self, stream: u64) -> Chance {
-        Chance::new(self.0.scene.seed, stream << 8 | 0xff)
+        Chance::new(self.0.environment.seed, stream << 8 | 0xff)
     }
 
     /// Record of the run. A failure prints its last events.
     #[must_use]
     pub fn trace(&self) -> &Trace {
-        &self.0.scene.trace
+        &self.0.environment.trace
     }
 
     /// Network between the machines, for faults of your own.
     #[must_use]
     pub fn network(&self) -> &MemoryNetwork {
-        &self.0.scene.network
+        &self.0.environment.network
     }
 
     /// Fails the run, which goes on.
     pub fn violation(&self, what: impl Display) {
-        self.0.scene.violation(what);
+        self.0.environment.violation(what);
     }
 
     /// Lets the run pass despite panics whose message or source file contains `text`. Any other panic fails it, in
     /// whichever task, and also if it is caught.
     pub fn allow_panics(&self, text: &str) {
-        self.0.scene.panics.allow(text);
+        self.0.environment.panics.allow(text);
     }
 
     /// Sets the profile in [`Node::config`] for all later boots. Default: [`Profile::Local`].
     pub fn set_profile(&self, profile: Profile) {
-        *lock(&self.0.scene.profile) = profile;
+        *lock(&self.0.environment.profile) = profile;
     }
 
     /// Starts a cluster of `count` nodes, at most nine, and waits until each is ready. `start` starts the program of a
@@ -198,7 +200,7 @@ impl World {
         );
         assert!(self.machines().is_empty(), "a world has one cluster");
         let ids: Vec<_> = (1..=count + MAX_JOINERS).collect();
-        let dir = self.0.scene.certificates.path().join("certs");
+        let dir = self.0.environment.certificates.path().join("certs");
         match identity::write_cluster(&dir, &ids) {
             Ok(cluster) => *self.cluster_id() = Some(cluster),
             Err(error) => self.violation(format!("no certificates: {error}")),
@@ -206,7 +208,7 @@ impl World {
         let program = Program::new(start);
         let founders: Vec<_> = (1..=count).collect();
         for id in &founders {
-            let machine = Machine::new(&self.0.scene, *id, founders.clone(), Arc::clone(&program));
+            let machine = Machine::new(&self.0.environment, *id, founders.clone(), Arc::clone(&program));
             self.lock_machines().push(machine);
         }
         let machines = self.machines();
@@ -274,7 +276,7 @@ impl World {
             .collect();
         let transport = self
             .0
-            .scene
+            .environment
             .network
             .join_as(identity, Role::Client, Router::new());
         let connected = match transport {
@@ -288,8 +290,8 @@ impl World {
 
     /// Ends all faults, restarts every machine that is off, and waits until every node is ready and all agree.
     pub async fn settle(&self) {
-        self.0.scene.network.heal();
-        self.0.scene.network.default_link(CALM);
+        self.0.environment.network.heal();
+        self.0.environment.network.default_link(CALM);
         let machines = self.machines();
         let ready = timeout(READY_TIME, async {
             for machine in &machines {
@@ -315,7 +317,7 @@ impl World {
     }
 
     pub(crate) fn profile(&self) -> Profile {
-        self.0.scene.profile()
+        self.0.environment.profile()
     }
 
     /// Boots a machine without waiting for it: a program may wait for its peers before it has started.

@@ -17,13 +17,14 @@ mod tests;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration, vec::Vec};
 
-use rivven_transport::TaskGroup;
+use rivven_transport_rpc::TaskGroup;
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::broadcast;
 
 use self::shared::Shared;
-pub use self::{batch::MemberBatches, builder::SwimBuilder, error::StartError};
 use crate::{Broadcast, BroadcastError, Command, ConfigError, Identity, MemberEvent, MemberView};
+
+pub use self::{batch::MemberBatches, builder::SwimBuilder, error::StartError};
 
 /// Number of events buffered for a slow consumer; further ones are dropped and reported as missed.
 const EVENT_BUFFER: usize = 1_024;

@@ -17,13 +17,11 @@ extern crate alloc;
 #[cfg(any(feature = "driver", test))]
 extern crate std;
 
-mod addr;
 mod broadcast;
 mod config;
 #[cfg(feature = "driver")]
 mod driver;
 mod event;
-mod gossip;
 mod identity;
 mod member;
 mod meta;
@@ -34,7 +32,6 @@ mod suspicion;
 mod swim;
 mod table;
 mod time;
-mod timer;
 mod wire;
 
 pub use broadcast::{BroadcastError, MAX_BROADCAST_LEN, MAX_BROADCASTS};

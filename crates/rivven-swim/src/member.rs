@@ -1,12 +1,15 @@
 //! [`MemberView`]: public view of a member; `Member`: internal state of a member.
 
+mod addr;
+
 use alloc::vec::Vec;
 use core::{net::SocketAddr, time::Duration};
 
-use rivven_types::{BootEpoch, InstanceId, NodeId};
+use rivven_types::{BootEpoch, InstanceId, NodeId, SplitMix64};
 use serde::{Deserialize, Serialize};
 
-use crate::{Incarnation, addr::CompactAddr, meta::Meta, rng::mix};
+use self::addr::CompactAddr;
+use crate::{Incarnation, meta::Meta};
 
 /// State of a member. Within an incarnation, a later state replaces an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -165,10 +168,10 @@ pub(crate) const fn fingerprint(
     described: bool,
 ) -> u64 {
     let tag = (state as u64) << 1 | described as u64;
-    let hash = mix(node ^ 0x7269_7676_656e_7377);
-    let hash = mix(hash ^ incarnation.boot_epoch().0);
-    let hash = mix(hash ^ incarnation.refutations());
-    mix(hash ^ tag)
+    let hash = SplitMix64::mix(node ^ 0x7269_7676_656e_7377);
+    let hash = SplitMix64::mix(hash ^ incarnation.boot_epoch().0);
+    let hash = SplitMix64::mix(hash ^ incarnation.refutations());
+    SplitMix64::mix(hash ^ tag)
 }
 
 #[cfg(test)]

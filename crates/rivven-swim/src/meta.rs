@@ -3,9 +3,8 @@
 
 use alloc::{boxed::Box, vec::Vec};
 
+use rivven_types::SplitMix64;
 use serde::{Deserialize, Serialize};
-
-use crate::rng::mix;
 
 /// Upper limit for the metadata of a member, in bytes.
 pub const MAX_META_LEN: usize = 4_096;
@@ -26,13 +25,13 @@ pub(crate) struct MetaDigest {
 impl MetaDigest {
     /// Computes the digest. Part of the wire format.
     pub(crate) fn of(meta: &[u8]) -> Self {
-        let mut hash = mix(meta.len() as u64);
+        let mut hash = SplitMix64::mix(meta.len() as u64);
         for chunk in meta.chunks(8) {
             let mut word = [0; 8];
             for (to, from) in word.iter_mut().zip(chunk) {
                 *to = *from;
             }
-            hash = mix(hash ^ u64::from_le_bytes(word));
+            hash = SplitMix64::mix(hash ^ u64::from_le_bytes(word));
         }
         Self {
             len: u16::try_from(meta.len()).unwrap_or(u16::MAX),

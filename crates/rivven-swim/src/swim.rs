@@ -7,6 +7,7 @@
 mod answer;
 mod dissemination;
 mod fetch;
+mod gossip;
 #[cfg(any(test, feature = "sim"))]
 mod inspect;
 mod own;
@@ -17,6 +18,7 @@ mod stream;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod timer;
 mod updates;
 
 use alloc::{
@@ -27,20 +29,23 @@ use core::{net::SocketAddr, time::Duration};
 
 use rivven_types::{InstanceId, NodeId};
 
-use self::state::{Backoff, Fetches, LocalMember, Probe, Problem, Pull, PullState};
-pub use self::stream::StreamEvent;
+use self::{
+    gossip::Gossip,
+    state::{Backoff, Fetches, LocalMember, Probe, Problem, Pull, PullState},
+    timer::{Timer, Timers},
+};
 use crate::{
     ConfigError, Event, Identity, Incarnation, MAX_META_LEN, MemberEvent, MemberView, Settings, Time,
     broadcast::Broadcasts,
     config::MAX_SEEDS,
-    gossip::Gossip,
     member::{Member, Rtt},
     rng::Rng,
     suspicion::Suspicion,
     table::Members,
-    timer::{Timer, Timers},
     wire::{self, Item},
 };
+
+pub use self::stream::StreamEvent;
 
 /// Upper limit for known members, including dead ones that are remembered, but not this node. Further members are
 /// ignored.

@@ -5,20 +5,18 @@
 //! buckets.
 
 use alloc::{boxed::Box, vec, vec::Vec};
+use rivven_types::SplitMix64;
 
 use rivven_types::NodeId;
 
-use crate::{
-    member::Member,
-    rng::{Rng, mix},
-};
+use crate::{member::Member, rng::Rng};
 
 /// Number of buckets of the index and of view comparisons. Part of the wire format.
 pub(crate) const BUCKETS: usize = 256;
 
 /// Bucket of a node id: the top byte of its hash.
 pub(crate) fn bucket_of(node: NodeId) -> usize {
-    usize::from(mix(node).to_be_bytes()[0])
+    usize::from(SplitMix64::mix(node).to_be_bytes()[0])
 }
 
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,9 @@
 //! Entry points for fuzz targets to private decoders, and for tests with strangers. Not part of the crate's public interface.
 
 use bytes::Bytes;
+use rivven_transport_rpc::internal::{Frame, LEN_BYTES};
 
-use crate::stream::{Frame, LEN_BYTES};
+use crate::quic;
 
 pub use crate::quic::begin_handshake;
 
@@ -10,19 +11,19 @@ pub use crate::quic::begin_handshake;
 /// error.
 #[must_use]
 pub fn frames(bytes: &[u8]) -> usize {
-    crate::quic::count_frames(bytes)
+    quic::count_frames(bytes)
 }
 
 /// Decodes `bytes` as a hello and encodes the result again.
 #[must_use]
 pub fn hello(bytes: &[u8]) -> Option<Vec<u8>> {
-    crate::quic::read_hello_again(bytes)
+    quic::read_hello_again(bytes)
 }
 
 /// Decodes `bytes` as control stream messages and returns their number before the end or the first error.
 #[must_use]
 pub fn words(bytes: &[u8]) -> usize {
-    crate::quic::count_messages(bytes)
+    quic::count_messages(bytes)
 }
 
 /// Decodes `bytes` as transfer frames and encodes those before the end or the first error again.

@@ -25,6 +25,7 @@ mod callers_runtime;
 mod class;
 mod config;
 mod congestion;
+mod connect;
 mod connection_limits;
 mod control;
 mod control_message;
@@ -33,9 +34,9 @@ mod discover;
 mod driver;
 mod explain;
 mod frame;
-mod greet;
 mod guard;
 mod hello;
+mod hello_exchange;
 mod inbound;
 mod join_attempts;
 mod join_client;
@@ -50,7 +51,6 @@ mod pending;
 mod ping_check;
 mod port_probe;
 mod presented;
-mod reach;
 mod read;
 mod refusals;
 mod route;
@@ -80,16 +80,15 @@ use std::{
 
 use quinn::Endpoint;
 use rivven_crypto::{EntropyError, Provider};
+use rivven_transport_pki::internal::remind;
+use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, Transport, bind_udp, internal::lock};
 use tokio::{runtime::Handle, sync::Semaphore, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
 
 use crate::{
-    LocalIdentity, Router, TaskGroup, Transport,
     identity::{IdentityWatch, RELOAD_INTERVAL},
-    issuer::{RENEWABLE_FOR, remind},
-    mutex::lock,
-    udp::bind_udp,
+    issuer::RENEWABLE_FOR,
 };
 use buffers::enlarge_buffers;
 use callers_runtime::CallersRuntime;

@@ -1,7 +1,13 @@
 //! Helpers of this crate's tests, and tests of the behaviour that all networks share.
 
 mod failed_syncs;
+mod fault;
+mod issuer;
+mod join;
+mod memory;
+mod metrics;
 pub(crate) mod network;
+mod stream;
 pub(crate) mod warnings;
 
 use std::{
@@ -11,18 +17,20 @@ use std::{
     time::Duration,
 };
 
-use rivven_types::{BootEpoch, ClusterId, NodeId};
+use rivven_transport_rpc::{CallCtx, CallError, LocalIdentity, Rejection, Router, Transport, internal::lock};
+use rivven_transport_seal::internal::replace_secret;
+use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    CallCtx, CallError, LocalIdentity, QuicTransport, QuicTransportBuilder, Rejection, Router, Transport,
+    QuicTransport, QuicTransportBuilder,
     identity::{
         CA_FILE, CERT_FILE, CertificateAuthority, IdentityWatch, IssuedIdentity, KEY_FILE, Label,
         NodeIdentity, Subject,
     },
-    mutex::lock,
-    secret_file,
 };
+
+pub(crate) use rivven_transport_rpc::methods;
 
 /// Declares transfers: number, name, longest header and receipt, their types, and the roles of senders if not
 /// only nodes may send.
@@ -46,7 +54,7 @@ macro_rules! transfers {
         }
     )*};
 }
-pub(crate) use crate::methods;
+
 pub(crate) use transfers;
 
 methods! {
@@ -176,14 +184,14 @@ pub(crate) fn client(label: &str) -> Subject {
 pub(crate) fn write_identity(dir: &Path, bundle: &str, issued: &IssuedIdentity) {
     fs::write(dir.join(CA_FILE), bundle).unwrap();
     fs::write(dir.join(CERT_FILE), issued.cert_pem()).unwrap();
-    secret_file::replace_secret(&dir.join(KEY_FILE), issued.key_pem()).unwrap();
+    replace_secret(&dir.join(KEY_FILE), issued.key_pem()).unwrap();
 }
 
 pub(crate) fn local(identity: &NodeIdentity, boot_epoch: u64) -> LocalIdentity {
     LocalIdentity {
         cluster: identity.cluster(),
         boot_epoch: BootEpoch(boot_epoch),
-        ..LocalIdentity::test(identity.node())
+        ..first_start(identity.node())
     }
 }
 
@@ -211,4 +219,14 @@ pub(crate) fn start(identity: impl Into<IdentityWatch>) -> Transport {
 /// Tells `from` where `to` listens.
 pub(crate) fn introduce(from: &Transport, to: &Transport) {
     from.set_address(to.local().node, to.local_addr().unwrap().into());
+}
+
+/// First start of `node` in the cluster of the tests.
+pub(crate) const fn first_start(node: NodeId) -> LocalIdentity {
+    LocalIdentity {
+        cluster: ClusterId::from_bytes([1; 16]),
+        node,
+        instance: InstanceId::from_bytes([node.to_le_bytes()[0]; 16]),
+        boot_epoch: BootEpoch(1),
+    }
 }

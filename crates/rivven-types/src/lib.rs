@@ -6,14 +6,20 @@
 extern crate alloc;
 
 mod addr;
+mod backoff;
 mod id;
 mod metric;
 mod planted;
+mod random;
 mod scope;
 
 pub use addr::{ParsePeerAddrError, PeerAddr};
+#[doc(hidden)]
+pub use backoff::Backoff;
 pub use id::{BootEpoch, ClusterId, InstanceId, NodeId, ParseIdError};
 pub use metric::{Metric, MetricKind};
 #[doc(hidden)]
 pub use planted::is_planted;
+#[doc(hidden)]
+pub use random::SplitMix64;
 pub use scope::AddrScope;

@@ -1,5 +1,6 @@
 //! State of a running scenario: the cluster, seeded random numbers, and the collected measurements.
 
+use rivven_types::SplitMix64;
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -47,7 +48,7 @@ pub(super) struct Context<'a> {
     pub(super) facts: &'a mut Facts,
     /// Value of `--duration`.
     pub(super) duration: Option<Duration>,
-    random: u64,
+    random: SplitMix64,
 }
 
 impl<'a> Context<'a> {
@@ -67,7 +68,7 @@ impl<'a> Context<'a> {
             rounds: args.rounds,
             facts,
             duration: args.duration.map(Duration::from_secs),
-            random: seed,
+            random: SplitMix64(seed),
         }
     }
 
@@ -102,13 +103,9 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Random number below `limit`, which depends on the seed (SplitMix64, Steele et al. 2014).
+    /// Random number below `limit`, which depends on the seed.
     pub(super) fn choose(&mut self, limit: u64) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ z >> 31) % limit.max(1)
+        self.random.below(limit)
     }
 
     /// Starts all nodes, waits until they are ready, and returns the leader.

@@ -1,5 +1,7 @@
 //! Mutation of valid input: flips bits, and overwrites, inserts, removes, truncates and splices bytes.
 
+use rivven_types::SplitMix64;
+
 /// Maximum length of an input, in bytes: longer than every datagram.
 const MAX_LEN: usize = 4_096;
 
@@ -8,22 +10,20 @@ const EDGES: [u8; 8] = [0x00, 0x01, 0x7f, 0x80, 0xfe, 0xff, 0x10, 0x42];
 
 /// Generator of inputs.
 pub(super) struct Mutator {
-    state: u64,
+    state: SplitMix64,
     corpus: Vec<Vec<u8>>,
 }
 
 impl Mutator {
     pub(super) const fn new(seed: u64, corpus: Vec<Vec<u8>>) -> Self {
-        Self { state: seed, corpus }
+        Self {
+            state: SplitMix64(seed),
+            corpus,
+        }
     }
 
-    /// SplitMix64.
     const fn draw(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
+        self.state.bits()
     }
 
     /// Random number below `bound`, which must not be 0.

@@ -38,8 +38,10 @@ fn returned(text: &str) -> BTreeSet<String> {
     for (_, body) in text.match_indices("fn code(").map(|(at, _)| text.split_at(at)) {
         let end = body.find("\n    }").unwrap_or(body.len());
         let body = body.get(..end).unwrap_or(body);
-        let literals = body.split('"').skip(1).step_by(2).filter(|code| is_code(code));
-        codes.extend(literals.map(str::to_owned));
+        // Attributes name features, not codes.
+        let lines = body.lines().filter(|line| !line.trim_start().starts_with("#["));
+        let literals = lines.flat_map(|line| line.split('"').skip(1).step_by(2));
+        codes.extend(literals.filter(|code| is_code(code)).map(str::to_owned));
     }
     codes
 }

@@ -16,7 +16,7 @@ fn every_setting_is_documented() {
         let (name, default, values) = (key.name, key.default, key.values);
         table += &format!("| `{name}` | {of} | `{default}` | {values} |\n");
     }
-    let documented = include_str!("../../src/settings.md");
+    let documented = include_str!("../../../rivven-cluster-controller/src/settings.md");
     assert!(
         documented.ends_with(&table),
         "the table of src/settings.md must be:\n{table}"

@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rivven_types::SplitMix64;
+
 use super::guard::Guard;
 use crate::Pages;
 
@@ -43,7 +45,7 @@ pub(super) struct State {
     pub(super) steps_left: Option<u64>,
     pub(super) guard: Option<Guard>,
     pub(super) counts: DiskCounts,
-    chance: u64,
+    random: SplitMix64,
 }
 
 /// Numbers of events on a [`SimulatedFiles`](crate::SimulatedFiles). A test that relies on faults should check that they
@@ -118,24 +120,15 @@ impl State {
             steps_left: None,
             guard: None,
             counts: DiskCounts::default(),
-            chance: seed,
+            random: SplitMix64(seed),
         }
-    }
-
-    /// The next 64 random bits (SplitMix64).
-    const fn random(&mut self) -> u64 {
-        self.chance = self.chance.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.chance;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
     }
 
     /// Applies `change` to every file, with random decisions.
     fn each_file(&mut self, change: impl Fn(&mut Pages, &mut dyn FnMut() -> bool)) {
         let mut files = std::mem::take(&mut self.files);
         for pages in files.values_mut() {
-            change(pages, &mut || self.random().is_multiple_of(2));
+            change(pages, &mut || self.random.bits().is_multiple_of(2));
         }
         self.files = files;
     }
@@ -274,7 +267,7 @@ impl State {
 
     /// Decides at random whether the next sync fails.
     fn fails(&mut self) -> bool {
-        let fails = self.fail_one_in > 0 && self.random().is_multiple_of(self.fail_one_in);
+        let fails = self.fail_one_in > 0 && self.random.bits().is_multiple_of(self.fail_one_in);
         self.counts.failed_syncs += u64::from(fails);
         fails
     }
@@ -299,13 +292,13 @@ impl State {
     /// Writes a random part of a file's unsynced content to the disk, and forgets that the rest is unsynced.
     fn lose_sync(&mut self, file: u64) {
         let mut pages = std::mem::take(self.pages(file));
-        pages.fail_sync(&mut || self.random().is_multiple_of(2));
+        pages.fail_sync(&mut || self.random.bits().is_multiple_of(2));
         *self.pages(file) = pages;
     }
 
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         let fails = self.fails();
-        let chance = self.random();
+        let chance = self.random.bits();
         let dir = self.dirs.get_mut(path).ok_or(ErrorKind::NotFound)?;
         if fails {
             dir.sync_some(chance);
@@ -322,7 +315,7 @@ impl State {
 
     pub(super) fn kill(&mut self) {
         self.close_files();
-        if self.random().is_multiple_of(2) {
+        if self.random.bits().is_multiple_of(2) {
             self.each_file(Pages::shrink_cache);
         }
     }
@@ -342,7 +335,7 @@ impl State {
         }
         let mut dirs = std::mem::take(&mut self.dirs);
         for dir in dirs.values_mut() {
-            dir.sync_some(self.random());
+            dir.sync_some(self.random.bits());
             dir.cached = dir.on_disk.clone();
         }
         self.dirs = dirs;

@@ -10,10 +10,8 @@ use std::collections::BTreeMap;
 
 use rivven_types::NodeId;
 
-use crate::{
-    ZoneRule,
-    apportion::{Part, apportion},
-};
+use super::apportion::{Part, apportion};
+use crate::ZoneRule;
 
 /// Node that can take replicas.
 #[derive(Clone, Copy, Debug)]

@@ -8,11 +8,12 @@ use std::{
 use rivven_types::NodeId;
 
 use crate::{
-    Effective, Liveness, MAX_REPLICATION_FACTOR, Node, NodeStatus, PartitionError, PartitionMap, Topic,
-    TopicId, ZoneRule,
+    Effective, MAX_REPLICATION_FACTOR, Node, NodeStatus, PartitionError, PartitionMap, Topic, TopicId,
+    ZoneRule,
     cell::{Cell, Replica, Slot},
     ids::PartitionKey,
     place::quota::spread_level,
+    settings::policy::Liveness,
 };
 
 /// Options of a rebalance plan: nodes to drain, and partitions to leave unchanged.

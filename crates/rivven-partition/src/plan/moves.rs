@@ -3,7 +3,7 @@
 use std::collections::BinaryHeap;
 
 use super::{
-    detours::Detours,
+    indirect_moves::Detours,
     layout::{Layout, VACANT},
 };
 use crate::cell::Slot;

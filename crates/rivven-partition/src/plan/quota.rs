@@ -1,7 +1,7 @@
 //! Quotas of replicas and leaders: shares of zones first, then of nodes.
 
 use super::layout::{Layout, Role};
-use crate::apportion::{Part, apportion};
+use crate::place::apportion::{Part, apportion};
 
 /// Replica quota per slot: exact within one, rounded up for nodes that already hold more, which saves copies. Zones are
 /// limited by the zone rule, nodes by one replica of each partition.

@@ -6,8 +6,8 @@ use super::view::{Availability, NodeView, View};
 use crate::{
     MovePhase, PartitionMap,
     cell::{Cell, Slot},
-    history::Changed,
     ids::PartitionKey,
+    map::history::Changed,
 };
 
 /// Partitions by node, and partitions with pending work.

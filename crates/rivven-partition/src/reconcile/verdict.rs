@@ -2,8 +2,9 @@
 
 use super::view::{Availability, View};
 use crate::{
-    InSyncRule, Step,
+    Step,
     cell::{Cell, Replica},
+    settings::policy::InSyncRule,
 };
 
 /// Change that a partition needs.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use rivven_types::NodeId;
 
 use crate::{
-    InSyncRule, Liveness, MAX_FLAPS, MAX_REBUILD_FLAPS, Node, NodeStatus, PartitionMap, Policy,
-    cell::{Cell, Replica, Slot},
-    condition::Crash,
+    MAX_FLAPS, MAX_REBUILD_FLAPS, Node, NodeStatus, PartitionMap,
+    cell::{Cell, Replica, Slot, condition::Crash},
+    settings::policy::{InSyncRule, Liveness, Policy},
 };
 
 /// Role that a node can have for its partitions, derived from its liveness, status and weight.

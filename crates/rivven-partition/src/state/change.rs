@@ -6,10 +6,11 @@ use rivven_types::NodeId;
 
 use super::{Effect, PartitionState};
 use crate::{
-    InSyncRule, MAX_CHANGES_PER_COMMAND, MAX_REPLICATION_FACTOR, MovePhase, NodeStatus, PartitionChange,
-    PartitionError, RebalanceStatus, Rule, Start, Step, TopicId,
+    MAX_CHANGES_PER_COMMAND, MAX_REPLICATION_FACTOR, MovePhase, NodeStatus, PartitionChange, PartitionError,
+    RebalanceStatus, Rule, Start, Step, TopicId,
     cell::{Cell, HandOver, Move, Replica, Slot},
     ids::PartitionKey,
+    settings::policy::InSyncRule,
 };
 
 /// Nodes whose current start a command names.

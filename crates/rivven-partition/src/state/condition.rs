@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use super::{Effect, PartitionState};
 use crate::{
-    LeaderEpoch, NodeStatus, PartitionError, Position, ReplicaCommand, Start, TopicId,
-    cell::Condition,
-    cell::{Cell, HandOver, Replica},
-    condition::{Crash, FailedLead},
-    history::Changed,
-    ids::PartitionKey,
+    LeaderEpoch, NodeStatus, PartitionError, Start, TopicId,
+    cell::{
+        Cell, Condition, HandOver, Replica,
+        condition::{Crash, FailedLead, ReplicaCommand},
+    },
+    ids::{PartitionKey, position::Position},
+    map::history::Changed,
 };
 
 impl PartitionState {

@@ -4,8 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Effect, PartitionState};
 use crate::{
-    InSyncRule, LEADER_LEASE_MS, LeaderLease, MAX_LEADER_LEASE_MS, MAX_NODES, PartitionError, Start, TopicId,
-    cell::Cell, history::Changed, ids::PartitionKey, level2::Level2,
+    LEADER_LEASE_MS, MAX_LEADER_LEASE_MS, MAX_NODES, PartitionError, Start, TopicId,
+    cell::Cell,
+    ids::PartitionKey,
+    map::history::Changed,
+    node::level2::{LeaderLease, Level2},
+    settings::policy::InSyncRule,
 };
 
 impl PartitionState {

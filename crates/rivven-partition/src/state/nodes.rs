@@ -7,7 +7,8 @@ use rivven_types::{BootEpoch, NodeId};
 use super::{Effect, PartitionState};
 use crate::{
     FLAP_MEMORY_MS, MAX_BOOT_EPOCH, MAX_ENDPOINT_NAME_LEN, MAX_ENDPOINTS, MAX_FLAPS, MAX_INSTANCES_PER_NODE,
-    MAX_NODES, MAX_WEIGHT, MAX_ZONE_LEN, Node, NodeStatus, PartitionError, Registration, history::Changed,
+    MAX_NODES, MAX_WEIGHT, MAX_ZONE_LEN, Node, NodeStatus, PartitionError, Registration,
+    map::history::Changed,
 };
 
 impl PartitionState {

@@ -6,8 +6,8 @@ use super::{Effect, PartitionState, planned};
 use crate::{
     MovePhase, PartitionError, PlannedMove, Rebalance, RebalanceCommand, RebalanceStatus, Rule,
     cell::{Cell, Move, Slot},
-    history::Changed,
     ids::PartitionKey,
+    map::history::Changed,
     state::change::illegal,
 };
 

@@ -10,8 +10,8 @@ use crate::{
     InSyncReport, LeaderEpoch, MAX_REASON_LEN, MAX_UNCLEAN_RECORDS, PartitionChange, PartitionError, Rule,
     Start, Step, TopicId, UncleanElection,
     cell::{Cell, HandOver, Slot},
-    history::Changed,
     ids::PartitionKey,
+    map::history::Changed,
 };
 
 impl PartitionState {

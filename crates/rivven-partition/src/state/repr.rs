@@ -10,11 +10,13 @@ use serde::{
 use super::PartitionState;
 use crate::{
     Node, PartitionError, PartitionMap, Rebalance, Settings, Topic, TopicId, UncleanElection,
-    cell::Mark,
-    condition::{Crash, FailedLead},
-    history::History,
+    cell::{
+        Mark,
+        condition::{Crash, FailedLead},
+    },
     ids::PartitionKey,
-    level2::Level2,
+    map::history::History,
+    node::level2::Level2,
     nodes::{Loads, Nodes},
     topic::Topics,
 };

@@ -13,9 +13,10 @@ use rivven_types::{BootEpoch, NodeId};
 
 use super::*;
 use crate::{
-    LeaderEpoch, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR, NodeStatus, Partition,
+    LeaderEpoch, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR, NodeStatus,
     PartitionChange, PartitionEpoch, PartitionError, Rule, Step,
     cell::{HandOver, Move, Replica, Replicas},
+    map::partition::Partition,
     testing::{apply, cluster, registration, set_status, with_orders},
 };
 

@@ -9,12 +9,12 @@ use rivven_types::NodeId;
 
 use super::{Effect, PartitionState, planned};
 use crate::{
-    MAX_PARTITIONS, MAX_TOPICS, NodeStatus, PartitionError, Scope, Settings, Topic, TopicId, TopicName,
+    MAX_PARTITIONS, MAX_TOPICS, NodeStatus, PartitionError, Scope, Settings, Topic, TopicId,
     cell::{Cell, Replica},
-    history::Changed,
     ids::MAX_TOPIC_ID,
+    map::history::Changed,
     settings::{IN_SYNC, Later, MIN_IN_SYNC},
-    topic::{Cells, check_counts},
+    topic::{Cells, check_counts, name::TopicName},
 };
 
 impl PartitionState {

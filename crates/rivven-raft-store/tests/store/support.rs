@@ -1,5 +1,6 @@
 //! Raft type configuration and codec for the tests, and helpers.
 
+use rivven_types::SplitMix64;
 use std::{fmt, io, path::Path, pin::Pin};
 
 use openraft::{
@@ -225,16 +226,14 @@ pub(crate) fn store_error(error: &io::Error) -> &StoreError {
         .unwrap_or_else(|| panic!("not of the store: {error}"))
 }
 
-/// SplitMix64, the only source of randomness in these tests.
+/// The only source of randomness in these tests.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0 = self.0.wrapping_add(SplitMix64::STEP);
+        SplitMix64::mix(self.0)
     }
 
     pub(crate) fn below(&mut self, bound: u64) -> u64 {

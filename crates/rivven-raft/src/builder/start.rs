@@ -8,14 +8,19 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
+use rivven_raft_proto::{
+    InitializeError, RaftConfig, StartError,
+    config::Timing,
+    snapshots::{DEFAULT_MAX_GROWTH_BYTES, SnapshotRule},
+    system::membership::{MAX_VOTERS as MAX_VOTER_TARGET, Policy, Replace},
+};
 use rivven_raft_store::{MemLogStore, NodeDir, SimulatedDisk, WriterMode};
-use rivven_transport::{Router, TaskGroup, Transport};
+use rivven_transport_rpc::{Router, TaskGroup, Transport};
 use rivven_types::NodeId;
 use tokio::sync::watch;
 
 use crate::{
-    Fabric, InitializeError, RaftConfig, StartError,
-    config::Timing,
+    Fabric,
     core::{
         factory::{CoreConfig, CoreFactory, Disk},
         log_disk::LogDisk,
@@ -30,15 +35,12 @@ use crate::{
         membership::{JoinAs, announce_until_known},
         quorum::follow_quorum,
     },
-    quiet,
-    scope::{ClockSpeed, NodeScope, entropy},
-    service,
-    state::{
-        applied::Shared,
-        log_growth::{DEFAULT_MAX_GROWTH_BYTES, SnapshotRule},
-        membership::{MAX_VOTER_TARGET, Policy, Replace},
-        snapshot::Snapshots,
+    runtime::{
+        log_filter,
+        scope::{ClockSpeed, NodeScope, entropy},
     },
+    service,
+    state::{applied::Shared, snapshot::Snapshots},
     types::Member,
 };
 
@@ -149,7 +151,7 @@ impl Settings {
             let scope = NodeScope::new(tasks, self.seed.unwrap_or_else(entropy))
                 .with_clock_speed(self.clock_speed)
                 .with_call_ttls(timing.call_ttls())
-                .with_subscriber(quiet::subscriber());
+                .with_subscriber(log_filter::subscriber());
             let config = CoreConfig {
                 cluster_name: self.cluster_name,
                 timing,

@@ -12,17 +12,18 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
 };
+use rivven_raft_proto::{
+    erased::{ErasedSnapshot, contain},
+    snapshots::{AppliedBytes, LogGrowth, SnapshotState},
+    system::System,
+};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    scope::NodeScope,
+    runtime::scope::NodeScope,
     state::{
         applied::{Decoded, Shared},
-        erased::{ErasedSnapshot, contain},
-        log_growth::{AppliedBytes, LogGrowth},
         snapshot::{SnapshotData, Snapshots},
-        snapshot_state::SnapshotState,
-        system::System,
     },
     types::{LogEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };

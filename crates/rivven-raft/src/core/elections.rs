@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::{core::CoreHandle, scope::NodeScope};
+use crate::{core::CoreHandle, runtime::scope::NodeScope};
 
 /// Number of terms without a leader before delays start. After a split vote the next attempt should follow at once.
 const FREE_TERMS: u64 = 1;

@@ -3,15 +3,18 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use openraft::{Config, Raft, RaftLogReader, SnapshotPolicy, storage::RaftLogStorage};
+use rivven_raft_proto::{
+    StartError,
+    config::Timing,
+    snapshots::{SnapshotRule, SnapshotState},
+    system::membership::Policy,
+};
 use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotGap, SnapshotStore, StoreError};
-use rivven_transport::Transport;
+use rivven_transport_rpc::Transport;
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    StartError,
-    codec::LogCodec,
-    config::Timing,
     core::{
         Core, CoreHandle, END_GRACE,
         adapter::{
@@ -32,13 +35,10 @@ use crate::{
         vote_lease::VoteLease,
         write_metrics::{WriteMetrics, report_lag},
     },
-    scope::NodeScope,
-    state::{
-        applied::Shared, log_growth::SnapshotRule, membership::Policy, snapshot::Snapshots,
-        snapshot_state::SnapshotState,
-    },
+    runtime::scope::NodeScope,
+    state::{applied::Shared, snapshot::Snapshots},
     status::StatusSource,
-    types::TypeConfig,
+    types::{SnapshotMeta, TypeConfig, codec::LogCodec},
 };
 
 /// Maximum number of entries read for one request to a follower. Enough small ones to fill a long link; their total
@@ -354,7 +354,7 @@ fn restore_newest(shared: &Shared, snapshots: &Snapshots) -> io::Result<AppliedP
     Ok(AppliedPosition::default())
 }
 
-fn same(snapshots: &Snapshots, meta: &crate::types::SnapshotMeta) -> bool {
+fn same(snapshots: &Snapshots, meta: &SnapshotMeta) -> bool {
     snapshots.latest().is_some_and(|(latest, _)| latest == *meta)
 }
 

@@ -16,12 +16,12 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
-use rivven_transport::{CallCtx, Transport};
+use rivven_raft_proto::config::Timing;
+use rivven_transport_rpc::{CallCtx, Transport};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    config::Timing,
     status::Metrics,
     types::{Membership, Vote, is_quorum},
     wire::QuorumAge,

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, errors::RaftError, raft::VoteRequest};
+use rivven_raft_proto::system::membership::MAX_LAG;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    clock::NodeInstant,
     core::CoreHandle,
-    state::membership::MAX_LAG,
+    runtime::clock::NodeInstant,
     types::{TypeConfig, log_id, vote},
 };
 

@@ -7,9 +7,10 @@
 use std::{sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
+use rivven_raft_proto::config::Timing;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::{config::Timing, core::CoreHandle, status::StatusSource};
+use crate::{core::CoreHandle, status::StatusSource};
 
 /// Age of the last confirmation, in leases, from which a long round trip no longer explains it.
 const MAX_LEASES: u32 = 2;

@@ -5,9 +5,9 @@ use std::{io, sync::Arc};
 use rivven_raft_store::{
     LogOptions, NodeDir, RedbLogStore, SimulatedDisk, StoreError, WriterMode, is_refillable, salvage,
 };
-use rivven_transport::TaskGroup;
+use rivven_transport_rpc::TaskGroup;
 
-use crate::{codec::LogCodec, types::TypeConfig};
+use crate::types::{TypeConfig, codec::LogCodec};
 
 /// Location and writer of a durable log.
 #[derive(Clone)]

@@ -12,6 +12,7 @@ use futures_util::{
     FutureExt, Stream,
     future::{BoxFuture, Either, select},
 };
+use metrics::Histogram;
 use openraft::{
     OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
     base::BoxStream,
@@ -22,24 +23,21 @@ use openraft::{
         TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use rivven_transport::{
+use openraft_rt::AsyncRuntime;
+use rivven_raft_proto::{config::Timing, system::membership::SenderCheck};
+use rivven_transport_rpc::{
     CallCtx, CallError, LinkEstimate, MAX_CALL_TIME, Method, PeerStatus, TransferCtx, Transport,
 };
 use rivven_types::NodeId;
-
-use metrics::Histogram;
-use openraft_rt::AsyncRuntime;
 use tokio::time::Instant;
 
 use crate::{
-    config::Timing,
     core::{
         give_way::Silence, snapshot_rate::SnapshotRate, vote_lease::VoteLease,
         write_metrics::replicate_seconds,
     },
-    runtime::NodeRuntime,
-    scope::VOTE_TIMEOUT,
-    state::{membership::SenderCheck, snapshot::SnapshotData},
+    runtime::{NodeRuntime, scope::VOTE_TIMEOUT},
+    state::snapshot::SnapshotData,
     types::{LogId, Member, Snapshot, TypeConfig, Vote},
     wire::{
         AppendEntries, InstallSnapshot, MAX_APPEND_BYTES, RequestPreVote, RequestVote, SNAPSHOT_PIECE_BYTES,

@@ -10,9 +10,8 @@ use openraft::{
 use rivven_raft_store::{MemLogStore, RedbLogReader, RedbLogStore};
 
 use crate::{
-    codec::LogCodec,
     core::write_metrics::WriteMetrics,
-    types::{LogEntry, LogId, TypeConfig, Vote},
+    types::{LogEntry, LogId, TypeConfig, Vote, codec::LogCodec},
 };
 
 /// Storage of the log.

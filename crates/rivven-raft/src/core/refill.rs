@@ -21,7 +21,7 @@ use std::{
 };
 
 use openraft::RaftState;
-use rivven_transport::methods;
+use rivven_transport_rpc::methods;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 

@@ -7,13 +7,14 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use openraft::storage::RaftLogStorage;
+use rivven_raft_proto::StartError;
 use rivven_raft_store::{SnapshotError, SnapshotGap, SnapshotReceiver, SnapshotStore, SnapshotTransfer};
-use rivven_transport::{CallCtx, Method, TaskGroup, Transport, methods};
+use rivven_transport_rpc::{CallCtx, Method, TaskGroup, Transport, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::{StartError, codec::LogCodec, types::TypeConfig};
+use crate::types::{TypeConfig, codec::LogCodec};
 
 /// Time for which a node looks for a peer with a snapshot. Enough for a cluster that is started as a whole to form.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,19 +3,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use rivven_raft_proto::snapshots::{Failure, LogGrowth, SnapshotState};
 use tokio::{
     sync::watch,
     time::{sleep_until, timeout},
 };
 
-use crate::{
-    core::CoreHandle,
-    state::{
-        log_growth::LogGrowth,
-        snapshot::Snapshots,
-        snapshot_state::{Failure, SnapshotState},
-    },
-};
+use crate::{core::CoreHandle, state::snapshot::Snapshots};
 
 /// Interval at which the core is asked again for a snapshot. A snapshot in progress is not affected; a core that
 /// still replays its log ignores requests without notice.
@@ -74,12 +68,13 @@ async fn due(growth: &LogGrowth, failure: Option<Failure>) {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use rivven_raft_proto::RaftConfig;
     use rivven_raft_store::{NodeDir, SimulatedDisk};
     use rivven_types::ClusterId;
     use tempfile::TempDir;
 
     use super::*;
-    use crate::{Fabric, KvCommand, KvStore, RaftConfig, RaftNode, RaftStatus};
+    use crate::{Fabric, KvCommand, KvStore, RaftNode, RaftStatus};
 
     /// Time limit for the node to reach a state.
     const LIMIT: Duration = Duration::from_secs(60);

@@ -7,18 +7,17 @@ mod tests;
 use std::{io, sync::Arc, time::Duration};
 
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
+use rivven_raft_proto::{StartError, error::Down, system::membership::SenderCheck};
 use rivven_raft_store::{LogMonitor, StoreError};
 use tokio::time::sleep;
 
 use crate::{
-    StartError,
     core::{
         Core, CoreSlot,
         adapter::Fault,
         factory::{CoreFactory, Disk, of_store},
     },
-    state::membership::SenderCheck,
-    status::{Down, StatusSource},
+    status::StatusSource,
 };
 
 /// Interval at which a node with a full disk checks for free space.

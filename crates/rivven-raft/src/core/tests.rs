@@ -8,21 +8,19 @@ use openraft::{
     raft::{AppendEntriesRequest, VoteRequest},
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
+use rivven_raft_proto::{RaftConfig, system::System};
 use rivven_raft_store::{MemLogStore, NodeDir, SimulatedDisk};
-use rivven_transport::{LinkProfile, Router, Transport};
+use rivven_transport_rpc::{LinkProfile, Router, Transport};
 use rivven_types::{ClusterId, NodeId};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
 use super::{network::PeerFactory, node_log::NodeLogReader, *};
 use crate::{
-    Fabric, KvCommand, KvStore, RaftConfig, RaftNode, StateMachine as _,
+    Fabric, KvCommand, KvStore, RaftNode, StateMachine as _,
     fabric::fabric_addr,
     service::tests::{call, node_and_peer},
-    state::{
-        snapshot::{SnapshotData, Snapshots},
-        system::System,
-    },
+    state::snapshot::{SnapshotData, Snapshots},
     types::{LogEntry, Member, Membership, Snapshot, SnapshotMeta, StoredMembership, log_id, vote},
     wire::{AppendEntries, RequestVote, WireAppendResponse},
 };

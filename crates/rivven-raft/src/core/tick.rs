@@ -2,14 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use rivven_raft_proto::system::SystemCommand;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    core::CoreHandle,
-    state::{applied::Shared, system::SystemCommand},
-    status::StatusSource,
-};
+use crate::{core::CoreHandle, state::applied::Shared, status::StatusSource};
 
 /// Interval at which the leader proposes ticks while the state depends on time.
 ///

@@ -11,7 +11,7 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    scope::ClockSpeed,
+    runtime::scope::ClockSpeed,
     types::{Membership, is_quorum},
     wire::WireVote,
 };
@@ -113,14 +113,18 @@ impl VoteLease {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{
+        fabric,
+        types::{self, Member},
+    };
 
     #[tokio::test(start_paused = true)]
     async fn a_leader_relies_on_what_a_quorum_granted_to_it() {
         let ms = Duration::from_millis;
         let leases = VoteLease::new(ms(1_000), ClockSpeed::TRUE);
-        let members = [1, 2, 3].map(|id| (id, crate::types::Member::unbound(crate::fabric::fabric_addr(id))));
+        let members = [1, 2, 3].map(|id| (id, Member::unbound(fabric::fabric_addr(id))));
         let members = Membership::new(vec![[1, 2, 3].into()], BTreeMap::from(members)).unwrap();
-        let leader = |term| WireVote::from(crate::types::vote(term, 1, true));
+        let leader = |term| WireVote::from(types::vote(term, 1, true));
         let age = |term| leases.max_confirmation_age(leader(term), &members);
         leases.record_unknown(3);
         assert!(leases.may_grant(2) && !leases.may_grant(3));

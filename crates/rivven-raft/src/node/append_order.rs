@@ -69,13 +69,14 @@ impl AppendOrder {
 mod tests {
     use std::sync::Arc;
 
-    use rivven_transport::TaskGroup;
+    use rivven_transport_rpc::TaskGroup;
     use tokio::time::Instant;
 
     use super::*;
+    use crate::types;
 
     fn leader(term: u64) -> WireVote {
-        crate::types::vote(term, 1, true).into()
+        types::vote(term, 1, true).into()
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,15 +6,14 @@ use std::{
     time::Duration,
 };
 
+use rivven_raft_client::submit::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
+use rivven_raft_proto::ClientLimits;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout_at},
 };
 
-use crate::{
-    ClientLimits, Refusal,
-    submit::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS},
-};
+use crate::Refusal;
 
 /// Bytes of a request or an answer that count as one further request.
 const BYTES_PER_REQUEST: usize = 4 << 10;

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use rivven_transport::identity::Principal;
+use rivven_raft_proto::{StateMachine, command::CLIENT_COMMANDS_LEVEL, wire::ProposeResponse};
+use rivven_transport_rpc::identity::Principal;
 use tokio::time::Instant;
 
 use crate::{
-    RaftNode, Refusal, StateMachine,
-    client_command::CLIENT_COMMANDS_LEVEL,
+    RaftNode, Refusal,
     node::{Inner, client_load::InFlight, cut_off::without_leader},
-    wire::ProposeResponse,
 };
 
 impl Inner {

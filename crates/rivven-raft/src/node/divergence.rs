@@ -10,11 +10,12 @@ mod tests;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_transport::{CallCtx, Transport};
+use rivven_raft_proto::Digest;
+use rivven_transport_rpc::{CallCtx, Transport};
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
-use crate::{Digest, state::applied::Shared, status::StatusSource, wire::DigestUpTo};
+use crate::{state::applied::Shared, status::StatusSource, wire::DigestUpTo};
 
 /// Interval between comparisons.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);

@@ -14,18 +14,17 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, join_all},
 };
-use rivven_transport::CallCtx;
+use rivven_raft_client::submit::{SYSTEM_DEADLINE, submit_system, unexpected};
+use rivven_raft_proto::{
+    FinalizeError, StateMachine,
+    system::{Levels, SystemCommand, SystemResponse},
+};
+use rivven_transport_rpc::CallCtx;
 use rivven_types::NodeId;
 
-pub(crate) use self::auto::finalize_when_agreed;
+use crate::{RaftNode, node::Inner, wire::SupportedLevels};
 
-use crate::{
-    FinalizeError, RaftNode, StateMachine,
-    node::Inner,
-    state::system::{Levels, SystemCommand, SystemResponse},
-    submit::{SYSTEM_DEADLINE, submit_system, unexpected},
-    wire::SupportedLevels,
-};
+pub(crate) use self::auto::finalize_when_agreed;
 
 /// The feature levels of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,16 +3,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_transport::{CallCtx, CallError, Caller, Rejection, methods};
+use rivven_raft_client::submit::unless_replaced;
+use rivven_raft_proto::{ReadError, StateMachine, consistency::Freshness};
+use rivven_transport_rpc::{CallCtx, CallError, Caller, Rejection, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
-    RaftNode, ReadError, StateMachine,
-    consistency::Freshness,
+    RaftNode,
     node::{Inner, read_index::ReadIndexFailure},
-    submit::unless_replaced,
     wire::WireReadIndexResponse,
 };
 

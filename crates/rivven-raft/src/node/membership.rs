@@ -7,7 +7,7 @@ mod joining;
 mod lead;
 
 pub use self::{
-    api::{MemberChanged, MemberError, MemberOptions, ask_to_join},
+    api::{MemberChanged, ask_to_join},
     joining::JoinAs,
 };
 pub(crate) use self::{driver::Driver, joining::announce_until_known};

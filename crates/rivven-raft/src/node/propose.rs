@@ -6,26 +6,32 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
 use openraft::errors::ClientWriteError;
-use rivven_transport::{CallError, identity::Principal};
+use rivven_raft_client::{
+    ProposeOptions,
+    submit::{
+        Attempt, Attempting, Proposal, ProposalLimits, Proposer, SUPERSEDED_GRACE, answered, propose,
+        propose_many, unless_replaced,
+    },
+};
+use rivven_raft_proto::{
+    FinalizeError, ProposeError, StateMachine,
+    command::{CLIENT_COMMANDS_LEVEL, LogCommand, Sender},
+    erased::Needs,
+    error::leader_replaced,
+    system::SystemCommand,
+    wire::ProposeResponse,
+};
+use rivven_transport_rpc::{CallError, identity::Principal};
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    FinalizeError, ProposeError, ProposeOptions, RaftNode, Refusal, StateMachine,
-    client_command::{CLIENT_COMMANDS_LEVEL, Sender},
+    RaftNode, Refusal,
     core::leader_lease::await_renewal,
-    error::leader_replaced,
     node::{
         Inner,
         features::{MemberLevels, check_members},
     },
-    state::{erased::Needs, system::SystemCommand},
-    submit::{
-        Attempt, Attempting, ProposalLimits, Proposer, SUPERSEDED_GRACE, answered, proposal::Proposal,
-        propose, propose_many, unless_replaced,
-    },
-    types::LogCommand,
-    wire::ProposeResponse,
 };
 
 /// Time that a proposal waits for the node's status after the core has ended, to report the reason. Usually one

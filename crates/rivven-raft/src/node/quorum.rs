@@ -9,10 +9,11 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport::{CallCtx, CallError};
+use rivven_raft_proto::consistency::Freshness;
+use rivven_transport_rpc::{CallCtx, CallError};
 use tokio::time::{Instant, sleep};
 
-use crate::{consistency::Freshness, node::Inner, wire::QuorumAge};
+use crate::{node::Inner, wire::QuorumAge};
 
 /// Interval of the requests to the leader.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);

@@ -8,17 +8,20 @@ use openraft::{
     errors::{LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,
 };
-use rivven_transport::CallCtx;
+use rivven_raft_client::submit::{may_retry, unless_replaced};
+use rivven_raft_proto::{
+    Consistency, Read, ReadError, StateMachine,
+    consistency::Freshness,
+    erased::{ErasedMachine, typed},
+    error::not_leader,
+};
+use rivven_transport_rpc::CallCtx;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    Consistency, RaftNode, Read, ReadError, StateMachine,
-    consistency::Freshness,
-    error::not_leader,
+    RaftNode,
     node::{Inner, read_index::ReadIndexFailure},
-    state::erased::{ErasedMachine, typed},
-    submit::{may_retry, unless_replaced},
     wire::ReadIndex,
 };
 
@@ -73,7 +76,7 @@ impl Inner {
             Consistency::Stale => {}
         }
         let (value, applied_index) = self.shared.read_erased(read).await;
-        Ok(Read { value, applied_index })
+        Ok(Read::new(value, applied_index))
     }
 
     /// Waits until this node has applied everything that was acknowledged before the call.

@@ -6,13 +6,12 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use rivven_raft_proto::consistency::Freshness;
 use rivven_types::NodeId;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
-
-use crate::consistency::Freshness;
 
 /// Reason why the leader returned no read index.
 #[derive(Clone, Debug)]

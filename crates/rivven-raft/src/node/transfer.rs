@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_transport::{CallCtx, CallError};
+use rivven_raft_client::submit::RETRY_INTERVAL;
+use rivven_raft_proto::{TransferError, error::not_leader};
+use rivven_transport_rpc::{CallCtx, CallError};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    TransferError,
     core::hand_over::hand_over,
-    error::not_leader,
     node::Inner,
-    submit::RETRY_INTERVAL,
     wire::{TransferTo, WireTransferToResponse},
 };
 

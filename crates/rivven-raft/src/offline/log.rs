@@ -9,10 +9,7 @@ use rivven_raft_store::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{BackupReport, LogPosition, OfflineError, verify_backup};
-use crate::{
-    codec::LogCodec,
-    types::{LogEntry, TypeConfig},
-};
+use crate::types::{LogEntry, TypeConfig, codec::LogCodec};
 
 /// Content of an intact log: all its pages were read and verified.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Recovery of a group that has lost its quorum permanently, from the data of one surviving node.
 
 use openraft::{EntryPayload, entry::RaftEntry, storage::RaftLogStorage};
+use rivven_raft_proto::{Refounding, RefoundingCause};
 use rivven_raft_store::{
     LogCondition, LogOptions, LogReport, NodeDir, RedbLogStore, SnapshotError, SnapshotStore, WriterMode,
     salvage,
@@ -11,11 +12,7 @@ use super::{
     LogPosition, MemberEntry, OfflineError, SoleMember, append_refounding, log::read_log, report::members,
     voters,
 };
-use crate::{
-    Refounding, RefoundingCause,
-    codec::LogCodec,
-    types::{LogEntry, LogId, StoredMembership, TypeConfig, term_of},
-};
+use crate::types::{self, LogEntry, LogId, StoredMembership, TypeConfig, codec::LogCodec, term_of};
 
 /// Data of a surviving node, and the effect that a recovery would have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,16 +92,16 @@ pub fn plan_recovery(dir: &NodeDir) -> Result<RecoveryPlan, OfflineError> {
 pub async fn recover(dir: &NodeDir, at_ms: u64) -> Result<Refounding, OfflineError> {
     let survey = survey(dir)?;
     let plan = decide(dir, &survey)?;
-    let record = Refounding {
-        cause: RefoundingCause::Recovered,
+    let record = Refounding::new(
+        RefoundingCause::Recovered,
         at_ms,
-        node: plan.node,
-        instance: plan.instance,
-        cluster: plan.cluster,
-        voters: plan.voters().collect(),
-        last_term: plan.last.term,
-        last_index: plan.last.index,
-    };
+        plan.node,
+        plan.instance,
+        plan.cluster,
+        plan.voters().collect(),
+        plan.last.term,
+        plan.last.index,
+    );
     let own = plan.members.iter().find(|member| member.node == plan.node);
     let own = own.ok_or(OfflineError::NoMember { node: plan.node })?;
     let sole = SoleMember {
@@ -121,7 +118,7 @@ pub async fn recover(dir: &NodeDir, at_ms: u64) -> Result<Refounding, OfflineErr
         salvage::<TypeConfig, LogCodec>(dir.log_path(), &options)?;
     }
     let mut log: RedbLogStore<TypeConfig, LogCodec> = dir.open_log(options)?;
-    let last = crate::types::log_id(plan.last.term, plan.last.index);
+    let last = types::log_id(plan.last.term, plan.last.index);
     let appended = async {
         // A received snapshot may be newer than the end of the log.
         if survey.log.last < Some(last) && survey.log.purged < Some(last) {

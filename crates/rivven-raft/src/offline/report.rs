@@ -2,27 +2,21 @@
 
 use std::{collections::BTreeMap, fmt, path::Path};
 
-use rivven_raft_store::{SnapshotError, SnapshotFile, Trailer};
-use rivven_transport::{
-    Provider, Sha256,
-    identity::{Authorities, MemberSignature, SignatureError, SignerAuthority},
+use rivven_raft_proto::{
+    Digest, Refounding,
+    system::{Features, System},
 };
+use rivven_raft_store::{SnapshotError, SnapshotFile};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 
-use super::{OfflineError, voters};
-use crate::{
-    Digest, Refounding,
-    codec::LogCodec,
-    state::{
-        snapshot::SIGNATURE_PURPOSE,
-        system::{Features, System},
-    },
-    types::{LogId, StoredMembership, TypeConfig, term_of},
-};
+use super::{BackupSignature, OfflineError, voters};
+use crate::types::{LogId, StoredMembership, TypeConfig, codec::LogCodec, term_of};
 
-/// Number of bytes that are read at once to check a signature.
-const HASHED_BYTES: usize = 256 << 10;
+#[cfg(feature = "signed-backups")]
+use super::signature::{Authorities, check_signature};
+#[cfg(not(feature = "signed-backups"))]
+use super::unsigned::{Authorities, check_signature};
 
 /// Position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -102,22 +96,6 @@ pub struct BackupReport {
     pub signature: Option<BackupSignature>,
 }
 
-/// Signature of a backup. It matches the content of the file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct BackupSignature {
-    /// URI in the certificate of the node that wrote the backup, such as `rivven://<cluster>/node/1`.
-    pub signer: String,
-    /// Time of the signature in seconds since 1 January 1970, by that node's clock.
-    pub at_s: u64,
-    /// Whether the authority of the cluster vouches for the signer. Without an authority to check with, anybody could
-    /// have written the backup in that name.
-    pub is_trusted: bool,
-    /// Whether only an authority vouches for the signer that was replaced since. If its key was stolen, the thief could
-    /// have written the backup.
-    pub is_by_earlier_authority: bool,
-}
-
 /// Verifies all checksums of a backup. Changes nothing, needs no running node, and uses a few hundred kilobytes of
 /// memory. Blocks.
 ///
@@ -128,15 +106,6 @@ pub struct BackupSignature {
 /// The file cannot be read, is damaged, or was written by a newer release.
 pub fn verify_backup(file: &Path) -> Result<BackupReport, OfflineError> {
     open(file, None).map(|backup| backup.report)
-}
-
-/// [`verify_backup`], which also proves that a node of the backup's cluster wrote it: one of `authorities` has issued the
-/// certificate that the backup is signed with.
-///
-/// # Errors
-/// As [`verify_backup`]; [`OfflineError::BackupNotSigned`] and [`OfflineError::BackupNotAuthentic`].
-pub fn verify_backup_from(file: &Path, authorities: &Authorities) -> Result<BackupReport, OfflineError> {
-    open(file, Some(authorities)).map(|backup| backup.report)
 }
 
 /// Verified backup.
@@ -163,7 +132,7 @@ pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<Ope
         source,
     })?;
     let signature = match (&trailer, authorities) {
-        (Some(trailer), _) => Some(check_signature(&file, path, trailer, authorities)?),
+        (Some(trailer), _) => check_signature(&file, path, trailer, authorities)?,
         (None, None) => None,
         (None, Some(_)) => {
             let path = path.to_path_buf();
@@ -195,48 +164,6 @@ pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<Ope
     })
 }
 
-/// Checks that the signature matches the content, and if there are `authorities`, who signed it.
-fn check_signature(
-    file: &SnapshotFile<TypeConfig>,
-    path: &Path,
-    trailer: &Trailer,
-    authorities: Option<&Authorities>,
-) -> Result<BackupSignature, OfflineError> {
-    let unreadable = |source| OfflineError::BackupUnreadable {
-        path: path.to_path_buf(),
-        source,
-    };
-    let forged = |cause| OfflineError::BackupNotAuthentic {
-        path: path.to_path_buf(),
-        cause,
-    };
-    let signature: MemberSignature =
-        postcard::from_bytes(&trailer.record).map_err(|_| forged(SignatureError::Altered))?;
-    let (mut digest, mut offset) = (Sha256::default(), 0);
-    while offset < trailer.before {
-        let left = usize::try_from(trailer.before - offset).unwrap_or(usize::MAX);
-        let part = file
-            .read_transfer(offset, left.min(HASHED_BYTES))
-            .map_err(unreadable)?;
-        digest.update(&part);
-        offset += part.len() as u64;
-    }
-    let provider = authorities.map_or_else(Provider::default, |known| known.provider().clone());
-    match signature.check_digest(SIGNATURE_PURPOSE, &digest.finish(), &provider) {
-        // The default provider knows fewer kinds of keys than others.
-        Err(SignatureError::Unsupported { .. }) if authorities.is_none() => {}
-        checked => checked.map_err(forged)?,
-    }
-    let checked = authorities.map(|authorities| signature.check_signer(file.cluster(), authorities));
-    let authority = checked.transpose().map_err(forged)?;
-    Ok(BackupSignature {
-        signer: signature.signer(),
-        at_s: signature.at_s(),
-        is_trusted: authority.is_some(),
-        is_by_earlier_authority: authority == Some(SignerAuthority::Earlier),
-    })
-}
-
 /// Error of a snapshot file, converted to that of a backup.
 fn of_backup(error: SnapshotError, path: &Path) -> OfflineError {
     let path = path.to_path_buf();
@@ -245,4 +172,14 @@ fn of_backup(error: SnapshotError, path: &Path) -> OfflineError {
         SnapshotError::Damaged { detail, .. } => OfflineError::BackupDamaged { path, detail },
         other => OfflineError::Snapshot(other),
     }
+}
+
+/// [`verify_backup`](crate::verify_backup), which also proves that a node of the backup's cluster wrote it: one of `authorities` has issued the
+/// certificate that the backup is signed with.
+///
+/// # Errors
+/// As [`verify_backup`](crate::verify_backup); [`OfflineError::BackupNotSigned`] and [`OfflineError::BackupNotAuthentic`].
+#[cfg(feature = "signed-backups")]
+pub fn verify_backup_from(file: &Path, authorities: &Authorities) -> Result<BackupReport, OfflineError> {
+    open(file, Some(authorities)).map(|backup| backup.report)
 }

@@ -7,8 +7,12 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
+use rivven_raft_proto::{
+    Refounding, RefoundingCause, StateMachine,
+    erased::MachineType,
+    system::{Features, Levels},
+};
 use rivven_raft_store::{LogOptions, NodeDir, RedbLogStore, SnapshotError, WriterMode};
-use rivven_transport::identity::Authorities;
 use rivven_types::PeerAddr;
 
 use super::{
@@ -17,15 +21,14 @@ use super::{
     voters,
 };
 use crate::{
-    Refounding, RefoundingCause, StateMachine,
-    codec::LogCodec,
-    state::{
-        applied::Decoded,
-        erased::MachineType,
-        system::{Features, Levels},
-    },
-    types::TypeConfig,
+    state::applied::Decoded,
+    types::{self, TypeConfig, codec::LogCodec},
 };
+
+#[cfg(feature = "signed-backups")]
+use super::signature::Authorities;
+#[cfg(not(feature = "signed-backups"))]
+use super::unsigned::Authorities;
 
 /// Settings of the first node of the new group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,21 +63,7 @@ pub async fn restore_backup<S: StateMachine>(
     restore(MachineType::of::<S>(), (file, None), dir, founder).await
 }
 
-/// [`restore_backup`] of a backup that a node of its cluster wrote: one of `authorities` has issued the certificate that
-/// the backup is signed with.
-///
-/// # Errors
-/// As [`restore_backup`]; [`OfflineError::BackupNotSigned`] and [`OfflineError::BackupNotAuthentic`].
-pub async fn restore_backup_from<S: StateMachine>(
-    file: &Path,
-    authorities: &Authorities,
-    dir: &NodeDir,
-    founder: RestoreAs,
-) -> Result<Refounding, OfflineError> {
-    restore(MachineType::of::<S>(), (file, Some(authorities)), dir, founder).await
-}
-
-fn restore<'a>(
+pub(super) fn restore<'a>(
     machine_type: MachineType,
     (file, authorities): (&'a Path, Option<&'a Authorities>),
     dir: &'a NodeDir,
@@ -100,16 +89,16 @@ fn restore<'a>(
             cause,
         })?;
         let meta = backup.meta().clone();
-        let record = Refounding {
-            cause: RefoundingCause::Restored,
-            at_ms: founder.at_ms,
-            node: dir.node(),
-            instance: dir.instance(),
-            cluster: report.cluster,
-            voters: voters(&meta.last_membership).into_iter().collect(),
-            last_term: report.last.term,
-            last_index: report.last.index,
-        };
+        let record = Refounding::new(
+            RefoundingCause::Restored,
+            founder.at_ms,
+            dir.node(),
+            dir.instance(),
+            report.cluster,
+            voters(&meta.last_membership).into_iter().collect(),
+            report.last.term,
+            report.last.index,
+        );
         let sole = SoleMember {
             node: dir.node(),
             instance: dir.instance(),
@@ -126,7 +115,7 @@ fn restore<'a>(
             let state = &mut backup.content().take(state_len.unwrap_or(u64::MAX));
             io::copy(state, out).map(drop)
         })?;
-        let last = crate::types::log_id(report.last.term, report.last.index);
+        let last = types::log_id(report.last.term, report.last.index);
         let appended = async {
             log.purge(last).await?;
             append_refounding(&mut log, (last, 0), sole, &meta.last_membership, record.clone()).await
@@ -138,4 +127,19 @@ fn restore<'a>(
         Ok(record)
     }
     .boxed()
+}
+
+/// [`restore_backup`](crate::restore_backup) of a backup that a node of its cluster wrote: one of `authorities` has issued the certificate that
+/// the backup is signed with.
+///
+/// # Errors
+/// As [`restore_backup`](crate::restore_backup); [`OfflineError::BackupNotSigned`] and [`OfflineError::BackupNotAuthentic`].
+#[cfg(feature = "signed-backups")]
+pub async fn restore_backup_from<S: StateMachine>(
+    file: &Path,
+    authorities: &Authorities,
+    dir: &NodeDir,
+    founder: RestoreAs,
+) -> Result<Refounding, OfflineError> {
+    restore(MachineType::of::<S>(), (file, Some(authorities)), dir, founder).await
 }

@@ -4,34 +4,32 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use rivven_transport::{
+use rivven_raft_client::submit::{Proposal, Proposer, none_done};
+use rivven_raft_proto::{
+    Consistency, ReadError,
+    command::{ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
+    erased::{MachineType, Needs},
+    machine::not_allowed,
+    observer::Observer,
+    system::{SessionTag, SystemCommand},
+    wire::{
+        ANSWER_BYTES, MAX_BATCH, MAX_QUERY_WAIT_MS, ProposeResponse, WireMembers, WireProposal, WireQuery,
+        WireQueryResponse, WireWait,
+    },
+};
+use rivven_transport_rpc::{
     Caller, Rejection,
     identity::{Principal, Role},
 };
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    Consistency, ReadError, Refusal,
-    client_command::ClientCommand,
-    machine::not_allowed,
+    Refusal,
     node::{Inner, cut_off::without_leader},
-    observer::Observer,
-    scope::entropy,
+    runtime::scope::entropy,
     service::{
         reject::{malformed, stopped},
         relay,
-    },
-    state::{
-        erased::{MachineType, Needs},
-        system::{SessionTag, SystemCommand},
-    },
-    submit::{Proposer, none_done, proposal::Proposal},
-    types::{NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
-    wire::{
-        ProposeResponse, WireProposal,
-        client::{
-            ANSWER_BYTES, MAX_BATCH, MAX_QUERY_WAIT_MS, WireMembers, WireQuery, WireQueryResponse, WireWait,
-        },
     },
 };
 

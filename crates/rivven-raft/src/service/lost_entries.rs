@@ -4,7 +4,7 @@
 //! copy. If it followed, its replica would differ from the others, and the majority would blame it.
 
 use openraft::{async_runtime::watch::WatchReceiver, raft::AppendEntriesRequest};
-use rivven_transport::Rejection;
+use rivven_transport_rpc::Rejection;
 
 use super::reject::stopped;
 use crate::{

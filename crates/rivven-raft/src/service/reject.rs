@@ -1,6 +1,6 @@
 //! Rejections that several handlers share.
 
-use rivven_transport::{Caller, Rejection};
+use rivven_transport_rpc::{Caller, Rejection};
 
 use crate::wire::WireVote;
 

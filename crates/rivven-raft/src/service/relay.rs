@@ -5,14 +5,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_transport::{Caller, Outcome, Rejection};
+use rivven_raft_client::submit::Proposal;
+use rivven_raft_proto::{Consistency, ReadError, command::OWN_LEASES_LEVEL, wire::ProposeResponse};
+use rivven_transport_rpc::{Caller, Outcome, Rejection};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use crate::{
-    Consistency, ReadError, client_command::OWN_LEASES_LEVEL, node::Inner, submit::proposal::Proposal,
-    wire::ProposeResponse,
-};
+use crate::node::Inner;
 
 /// Time limit for a relayed read. After it the client looks for another node, instead of waiting here until its deadline.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);

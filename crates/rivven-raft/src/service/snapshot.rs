@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use rivven_raft_store::SnapshotTransfer;
-use rivven_transport::{Caller, Offered, Rejection, Router, TaskGroup};
+use rivven_transport_rpc::{Caller, Offered, Rejection, Router, TaskGroup};
 
 use crate::{
     core::snapshot_repair::{FindSnapshot, PART_BYTES, ReadSnapshot, WireTransfer},

@@ -3,14 +3,21 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rivven_transport::{CallCtx, CallError, Transport};
+use rivven_raft_proto::{
+    RaftConfig,
+    command::{NAMESPACE_APPLICATION, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
+    system::{
+        SystemCommand,
+        membership::{DEFAULT_PRIORITY, JoinRequest, MemberChange, MemberRole},
+    },
+    wire::{MAX_BATCH, ProposeResponse, WireProposal},
+};
+use rivven_transport_rpc::{CallCtx, CallError, Transport};
 
 use super::*;
 use crate::{
-    Fabric, JoinRequest, KvCommand, KvStore, MemberChange, MemberRole, RaftConfig, RaftNode,
-    state::system::SystemCommand,
-    types::{NAMESPACE_APPLICATION, NAMESPACE_SESSION, NAMESPACE_SYSTEM, log_id, vote},
-    wire::{ProposeResponse, WireProposal, client::MAX_BATCH},
+    Fabric, KvCommand, KvStore, RaftNode,
+    types::{LogEntry, log_id, vote},
 };
 
 /// Returns node 1 of two, and the transport of node 2.
@@ -75,7 +82,7 @@ async fn a_node_outside_the_group_may_only_request_its_own_join() {
         addr: "node3:9093".parse().unwrap(),
         zone: String::new(),
         role: MemberRole::Auto,
-        priority: crate::DEFAULT_PRIORITY,
+        priority: DEFAULT_PRIORITY,
     };
     let remove = MemberChange::Remove { node: 1 };
     for (ask, code) in [
@@ -119,7 +126,7 @@ async fn refusal(peer: &Transport, proposal: WireProposal) -> String {
 #[tokio::test(start_paused = true)]
 async fn malformed_messages_are_refused_and_harm_nothing() {
     let (node, peer) = node_and_peer().await;
-    let entry = |index| crate::types::LogEntry {
+    let entry = |index| LogEntry {
         log_id: log_id(9, index),
         payload: openraft::EntryPayload::Blank,
     };

@@ -7,29 +7,31 @@ use openraft::{
     EntryPayload,
     storage::{ApplyResponder, EntryResponder},
 };
+use rivven_raft_proto::{
+    ApplyCtx, StateMachine,
+    command::{
+        Client, ClientCommand, LogCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION,
+        NAMESPACE_SYSTEM,
+    },
+    erased::{
+        Answer, ErasedMachine, ErasedSnapshot, MachineType, at, contain, erase, not_decoded, not_encoded,
+        typed,
+    },
+    snapshots::{LogGrowth, SnapshotRule},
+    system::{
+        Admission, Features, Numbers, Published, Reply, SessionTag, System, SystemCommand, SystemResponse,
+        body_crc, encode_system_response, membership::SenderCheck,
+    },
+};
 use tokio::sync::{RwLock, watch};
 
+use super::member_events::Journal;
 use crate::{
-    ApplyCtx, StateMachine,
-    client_command::{Client, ClientCommand},
-    codec::{KIND_BLANK, KIND_COMMAND, KIND_MEMBERSHIP},
-    state::{
-        erased::{
-            Answer, ErasedMachine, ErasedSnapshot, MachineType, at, contain, erase, not_decoded, not_encoded,
-            typed,
-        },
-        log_growth::{LogGrowth, SnapshotRule},
-        membership::{Journal, SenderCheck},
-        published::{Numbers, Published},
-        snapshot::SnapshotData,
-        system::{
-            Admission, Features, Reply, SessionTag, System, SystemCommand, SystemResponse, body_crc,
-            encode_system_response,
-        },
-    },
+    state::snapshot::SnapshotData,
     types::{
-        LogCommand, LogEntry, LogId, LogReply, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION,
-        NAMESPACE_SYSTEM, SnapshotMeta, StoredMembership, TypeConfig, term_of,
+        LogEntry, LogId, LogReply, SnapshotMeta, StoredMembership, TypeConfig,
+        codec::{KIND_BLANK, KIND_COMMAND, KIND_MEMBERSHIP},
+        term_of,
     },
 };
 
@@ -492,6 +494,6 @@ impl Applied {
 #[cfg(test)]
 mod altered;
 #[cfg(test)]
-mod survival;
+mod property_tests;
 #[cfg(test)]
 mod tests;

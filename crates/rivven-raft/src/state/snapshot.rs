@@ -8,17 +8,11 @@ use std::{
 use bytes::Bytes;
 use rivven_raft_store::{SnapshotFile, SnapshotReceiver, SnapshotStore, SnapshotTransfer};
 
-use crate::{
-    codec::LogCodec,
-    types::{SnapshotMeta, TypeConfig},
-};
+use crate::types::{SnapshotMeta, TypeConfig, codec::LogCodec};
 
 /// Number of snapshots kept. The log is purged only up to the older one, so the node survives a damaged newest
 /// snapshot.
 const KEPT: usize = 2;
-
-/// Kind of data that the signature of a backup is valid for.
-pub(crate) const SIGNATURE_PURPOSE: &str = "backup";
 
 /// Largest snapshot held in memory by a node without a data directory.
 const MAX_MEMORY_BYTES: u64 = 1 << 30;

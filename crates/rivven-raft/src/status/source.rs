@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fmt,
     sync::{
         OnceLock, PoisonError, RwLock,
         atomic::{AtomicU64, Ordering},
@@ -12,79 +11,21 @@ use std::{
 
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use openraft_rt_tokio::TokioWatchReceiver;
+use rivven_raft_proto::{
+    error::Down,
+    snapshots::SnapshotState,
+    system::membership::{Exclusion, MemberRefusal},
+};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
 use super::{Leadership, RaftStatus, Role, quorum::LastQuorum};
-use crate::{
-    ProposeError, ReadError,
-    state::{
-        membership::{Exclusion, MemberRefusal},
-        snapshot_state::SnapshotState,
-    },
-    types::RaftMetrics,
-    wire::ProposeResponse,
-};
+use crate::types::RaftMetrics;
 
 /// Cause and remedy in the status of a node during a refill.
 const REFILLING: &str = "its log was damaged and may lack acknowledged entries, so it takes no part in \
     elections until the leader has sent them again; keep the other voters running. If they are lost for good, stop the \
     node and run `rivven-node recover`";
-
-/// Reason why a node has no core.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Down {
-    /// The disk is full. The core resumes once there is space.
-    DiskFull(String),
-    /// Another core is about to replace the last one.
-    Restarting(String),
-    /// Permanently.
-    Stopped(String),
-}
-
-impl fmt::Display for Down {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::DiskFull(cause) | Self::Restarting(cause) | Self::Stopped(cause) => f.write_str(cause),
-        }
-    }
-}
-
-impl From<Down> for ReadError {
-    fn from(down: Down) -> Self {
-        match down {
-            Down::DiskFull(cause) => Self::DiskFull { cause },
-            Down::Restarting(cause) => Self::NoLeader {
-                waited: Duration::ZERO,
-                cause,
-            },
-            Down::Stopped(cause) => Self::Stopped { cause },
-        }
-    }
-}
-
-impl From<Down> for ProposeError {
-    fn from(down: Down) -> Self {
-        match down {
-            Down::DiskFull(cause) => Self::DiskFull { cause },
-            Down::Restarting(cause) => Self::NoLeader {
-                waited: Duration::ZERO,
-                cause,
-            },
-            Down::Stopped(cause) => Self::Stopped { cause },
-        }
-    }
-}
-
-impl From<Down> for ProposeResponse {
-    fn from(down: Down) -> Self {
-        match down {
-            // The proposal is repeated until there is a core again.
-            Down::Restarting(_) => Self::NotLeader { leader: None },
-            Down::DiskFull(cause) | Down::Stopped(cause) => Self::Stopped { cause },
-        }
-    }
-}
 
 /// Watch of the core's metrics.
 pub(crate) type Metrics = TokioWatchReceiver<RaftMetrics>;
@@ -503,6 +444,7 @@ impl StatusSource {
 #[cfg(test)]
 mod tests {
     use openraft::type_config::TypeConfigExt as _;
+    use rivven_raft_proto::error::Down;
 
     use super::*;
     use crate::types::TypeConfig;

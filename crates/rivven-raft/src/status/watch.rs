@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use futures_util::Stream;
 use openraft::async_runtime::watch::WatchReceiver;
+use rivven_raft_proto::snapshots::SnapshotState;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -13,7 +14,6 @@ use super::{
     quorum::LastQuorum,
     source::{Life, Metrics, StatusSource},
 };
-use crate::state::snapshot_state::SnapshotState;
 
 /// Watch of a node's status.
 ///

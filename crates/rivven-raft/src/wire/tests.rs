@@ -1,12 +1,12 @@
 //! Tests of the encoding of messages and of the checks on received ones.
 
-use rivven_transport::{Class, Method};
-
-use super::{
-    client::{WireQuery, WireQueryResponse, WireWait},
-    *,
+use rivven_raft_proto::{
+    Consistency,
+    wire::{ProposeResponse, WireQuery, WireQueryResponse, WireWait},
 };
-use crate::Consistency;
+use rivven_transport_rpc::{Class, Method};
+
+use super::*;
 
 /// Expected bytes of protocol version 0. A change here is a change of the protocol.
 #[test]

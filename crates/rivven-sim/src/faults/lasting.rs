@@ -7,7 +7,7 @@ use rivven_transport::LinkProfile;
 use rivven_types::NodeId;
 
 use super::kind::{Fault, announce};
-use crate::{Chance, Damage, World, machine::Machine, world::CALM};
+use crate::{Damage, World, machine::Machine, rng::Chance, world::CALM};
 
 /// Link from one node to another.
 type Link = (NodeId, NodeId);

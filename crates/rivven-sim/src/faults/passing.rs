@@ -8,7 +8,7 @@ use rivven_types::NodeId;
 use tokio::time::sleep;
 
 use super::kind::{Fault, announce};
-use crate::{Chance, World, keys::LARGE_KEY, machine::Machine, world::CALM};
+use crate::{World, keys::LARGE_KEY, machine::Machine, rng::Chance, world::CALM};
 
 /// Causes a fault that cannot [last](Fault::can_last), and returns when it is over.
 pub(crate) async fn pass(

@@ -1,7 +1,7 @@
 //! Tests of the checker: invalid histories, and small histories that are compared with a brute-force search.
 
 use super::*;
-use crate::Chance;
+use crate::rng::Chance;
 
 fn op(invoked: u64, returned: impl Into<Option<u64>>) -> Operation {
     Operation {

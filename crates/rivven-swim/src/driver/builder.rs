@@ -8,7 +8,8 @@ use std::{
     vec::Vec,
 };
 
-use rivven_transport::{LocalIdentity, MemorySocket, Router, TaskGroup, Transport, datagram::GossipKeys};
+use rivven_transport_rpc::{LocalIdentity, MemorySocket, Router, TaskGroup, Transport};
+use rivven_transport_seal::datagram::GossipKeys;
 use rivven_types::{BootEpoch, InstanceId, PeerAddr};
 use tokio::{
     sync::{Notify, broadcast, watch},
@@ -92,7 +93,7 @@ impl SwimBuilder {
     /// A member without keys sends nothing until they are set. Datagrams that no key opens are reported through
     /// [`GossipKeys::missing`].
     ///
-    /// [`GossipKey`]: rivven_transport::datagram::GossipKey
+    /// [`GossipKey`]: rivven_transport_seal::datagram::GossipKey
     pub fn key(mut self, keys: impl Into<GossipKeys>) -> Self {
         self.keys = Some(keys.into());
         self

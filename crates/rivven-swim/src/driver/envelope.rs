@@ -2,9 +2,10 @@
 
 use std::{boxed::Box, vec::Vec};
 
-use rivven_transport::{
-    EntropyError, LocalIdentity,
-    datagram::{DatagramOpener, DatagramSealer, GossipKeys, OpenError, SEAL_OVERHEAD, SealError},
+use rivven_crypto::EntropyError;
+use rivven_transport_rpc::LocalIdentity;
+use rivven_transport_seal::datagram::{
+    DatagramOpener, DatagramSealer, GossipKeys, OpenError, SEAL_OVERHEAD, SealError,
 };
 use rivven_types::{BootEpoch, InstanceId, NodeId};
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rivven_transport::EntropyError;
+use rivven_crypto::EntropyError;
 use rivven_types::PeerAddr;
 
 use crate::ConfigError;

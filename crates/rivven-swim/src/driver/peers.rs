@@ -12,7 +12,7 @@ use std::{
     vec::Vec,
 };
 
-use rivven_transport::TaskGroup;
+use rivven_transport_rpc::TaskGroup;
 use tracing::{debug, warn};
 
 use super::shared::Shared;

@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration, vec::Vec};
 
-use rivven_transport::{TaskGroup, connect_udp_from};
+use rivven_transport_rpc::{TaskGroup, connect_udp_from};
 use rivven_types::NodeId;
 use tokio::sync::Semaphore;
 use tracing::debug;

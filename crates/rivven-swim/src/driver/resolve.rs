@@ -9,8 +9,8 @@ use std::{
     vec::Vec,
 };
 
-use rivven_transport::TaskGroup;
-use rivven_types::PeerAddr;
+use rivven_transport_rpc::TaskGroup;
+use rivven_types::{Backoff, PeerAddr};
 use tokio::{
     net::lookup_host,
     time::{Instant, sleep},
@@ -106,7 +106,7 @@ async fn keep_looking_up<F: Future<Output = io::Result<Vec<SocketAddr>>>>(
     look_up: impl Fn(PeerAddr) -> F,
     mut found: impl FnMut(Vec<SocketAddr>),
 ) {
-    let mut retry = FIRST_RETRY;
+    let mut retry = Backoff::new(FIRST_RETRY, REFRESH);
     let mut failing: Option<Instant> = None;
     let mut warned = false;
     loop {
@@ -115,7 +115,8 @@ async fn keep_looking_up<F: Future<Output = io::Result<Vec<SocketAddr>>>>(
                 if failing.take().is_some() {
                     info!(%peer, "peer name resolves");
                 }
-                (retry, warned) = (FIRST_RETRY, false);
+                retry.reset();
+                warned = false;
                 found(addrs);
                 sleep(REFRESH).await;
             }
@@ -127,8 +128,7 @@ async fn keep_looking_up<F: Future<Output = io::Result<Vec<SocketAddr>>>>(
                 if since.elapsed() >= START_TIME && !std::mem::replace(&mut warned, true) {
                     warn!(%peer, %error, "peer name does not resolve; retrying until it does");
                 }
-                sleep(retry).await;
-                retry = (retry * 2).min(REFRESH);
+                sleep(retry.advance()).await;
             }
         }
     }

@@ -2,7 +2,8 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration, vec, vec::Vec};
 
-use rivven_transport::{TaskGroup, datagram::SealError, plain_addr};
+use rivven_transport_rpc::{TaskGroup, plain_addr};
+use rivven_transport_seal::datagram::SealError;
 use tokio::{sync::broadcast, time::Instant};
 use tracing::{debug, info, trace, warn};
 

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use rivven_transport::{MemorySocket, bind_udp};
+use rivven_transport_rpc::{MemorySocket, bind_udp};
 use rivven_types::PeerAddr;
 use tokio::net::UdpSocket;
 use tracing::{trace, warn};

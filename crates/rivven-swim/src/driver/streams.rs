@@ -6,7 +6,7 @@ use std::{
     vec::Vec,
 };
 
-use rivven_transport::{
+use rivven_transport_rpc::{
     CallCtx, Caller, Class, Method, PeerIdentity, Rejection, Router, TaskGroup, Transport,
 };
 use rivven_types::NodeId;

@@ -6,10 +6,8 @@ mod stopped;
 
 use std::{format, net::Ipv4Addr, vec};
 
-use rivven_transport::{
-    LocalIdentity,
-    datagram::{GossipKey, GossipKeys, KeyRing},
-};
+use rivven_transport_rpc::LocalIdentity;
+use rivven_transport_seal::datagram::{DatagramSealer, GossipKey, GossipKeys, KeyRing};
 use rivven_types::{BootEpoch, ClusterId, InstanceId, PeerAddr};
 use tokio::net::UdpSocket;
 
@@ -300,7 +298,7 @@ async fn senders_without_the_gossip_key_get_no_answer() {
         }
     }
     let other_key = GossipKey::from_bytes([4; 32]);
-    let mut foreign = rivven_transport::datagram::DatagramSealer::new(&other_key, &local(2, 1));
+    let mut foreign = DatagramSealer::new(&other_key, &local(2, 1));
     let mut sealed = Vec::new();
     foreign.seal(&[0; 100], &mut sealed).unwrap();
     send(&sealed);

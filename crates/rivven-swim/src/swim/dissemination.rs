@@ -5,13 +5,11 @@ use core::{net::SocketAddr, time::Duration};
 
 use rivven_types::NodeId;
 
-use super::{Incoming, MAX_TRANSMITS, Swim, Transmit};
+use super::{Incoming, MAX_TRANSMITS, Swim, Transmit, gossip::retransmit_limit, timer::Timer};
 use crate::{
     BroadcastError, Event, MemberState, Time,
     broadcast::{BroadcastId, MAX_BROADCAST_LEN},
-    gossip::retransmit_limit,
     meta::{MAX_INLINE_META, Meta},
-    timer::Timer,
     wire::{Broadcast, Item, MemberUpdate, Payload, UpdateMeta, WireAddr},
 };
 

@@ -5,11 +5,10 @@ use core::time::Duration;
 
 use rivven_types::NodeId;
 
-use super::{Incoming, Swim, Transmit, state::Fetch};
+use super::{Incoming, Swim, Transmit, state::Fetch, timer::Timer};
 use crate::{
     MemberEvent, Time,
     meta::{Meta, MetaDigest},
-    timer::Timer,
     wire::{Item, MetaGet, MetaPart, Payload},
 };
 

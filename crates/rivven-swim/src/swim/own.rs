@@ -3,14 +3,13 @@
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use super::{MAX_HEALTH, Swim};
 use rivven_types::AddrScope;
 
+use super::{MAX_HEALTH, Swim, timer::Timer};
 use crate::{
     ConfigError, Health, Incarnation, MAX_META_LEN, MemberState, MemberView, Time,
     member::fingerprint,
     meta::{MAX_INLINE_META, MetaDigest},
-    timer::Timer,
     wire::{Item, MemberUpdate, UpdateMeta, WireAddr},
 };
 

@@ -7,11 +7,11 @@ use rivven_types::NodeId;
 use super::{
     Swim, Transmit,
     state::{Probe, Stage},
+    timer::Timer,
 };
 use crate::{
     MemberState, Time,
     member::Member,
-    timer::Timer,
     wire::{Item, Nack, Payload, Ping, PingReq, WireAddr},
 };
 

@@ -4,11 +4,10 @@ use core::time::Duration;
 
 use rivven_types::NodeId;
 
-use super::{Swim, dissemination::REMEMBER};
+use super::{Swim, dissemination::REMEMBER, timer::Timer};
 use crate::{
     Health, Incarnation, MemberEvent, MemberState, Time,
     suspicion::{Suspicion, log10_permille},
-    timer::Timer,
 };
 
 /// Approximate number of members that probe a suspect as soon as they hear of the suspicion.

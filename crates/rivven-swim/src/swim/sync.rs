@@ -9,13 +9,13 @@ use rivven_types::NodeId;
 use super::{
     Incoming, Reply, Swim, Transmit,
     state::{Backoff, Pull},
+    timer::Timer,
     updates::same_addr,
 };
 use crate::{
     Time,
     member::Member,
     table::{BUCKETS, view_order},
-    timer::Timer,
     wire::{Compare, Item, MAX_PAGE_LEN, PADDED_REQUEST_LEN, Page, Payload, Sync, WireAddr},
 };
 

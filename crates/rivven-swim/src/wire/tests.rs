@@ -9,9 +9,10 @@ use super::*;
 use crate::{
     BootEpoch, Health, Incarnation, InstanceId, MemberState,
     broadcast::{BroadcastId, MAX_BROADCAST_LEN},
+    member,
     meta::{MAX_INLINE_META, MAX_META_LEN, MetaDigest},
     suspicion::MAX_ACCUSERS,
-    table::BUCKETS,
+    table::{self, BUCKETS},
 };
 
 fn decode(payload: &[u8]) -> Result<Vec<Item<'_>>, DecodeError> {
@@ -151,11 +152,11 @@ fn golden_bytes_of_news() {
 #[test]
 fn golden_digests() {
     let print = |state, described| {
-        crate::member::fingerprint(300, Incarnation::first(BootEpoch(2)).refuted(), state, described)
+        member::fingerprint(300, Incarnation::first(BootEpoch(2)).refuted(), state, described)
     };
     assert_eq!(print(MemberState::Alive, true), 3025849797180567152);
     assert_eq!(print(MemberState::Dead, false), 9770604845931452797);
-    assert_eq!(crate::table::bucket_of(300), 253);
+    assert_eq!(table::bucket_of(300), 253);
     assert_eq!(
         hex(&MetaDigest::of(b"metadata of a member").hash),
         "7894b114a2109352"

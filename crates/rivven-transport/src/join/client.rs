@@ -9,21 +9,21 @@ use std::{
 
 use bytes::Bytes;
 use rivven_crypto::{EntropyError, SigningKey, boundaries_on_lines, sha256};
+use rivven_transport_pki::internal::{UNAVAILABLE, make as make_request, sections};
+use rivven_transport_rpc::{Method, MethodSpec, Rejection, internal::after};
+use rivven_transport_seal::internal::{create_secret, replace_secret, replace_text};
 use rivven_types::PeerAddr;
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use tokio::time::{Instant, sleep};
 use zeroize::{Zeroize as _, Zeroizing};
 
-use super::{Join, JoinRequest, JoinResponse, JoinToken, UNAVAILABLE};
+use super::{Join, JoinRequest, JoinResponse, JoinToken};
 use crate::{
-    Method, MethodSpec, Rejection,
-    clock::after,
     identity::{
         CA_FILE, CERT_FILE, CertificateName, GOSSIP_KEY_FILE, IdentityError, KEY_FILE, NodeIdentity,
-        SanTemplate, Subject, make_request, read_key, sections,
+        SanTemplate, Subject, read_key,
     },
     quic::{JoinCallError, Lookups, call_issuer},
-    secret_file,
 };
 
 /// Pause between rounds over the token's addresses.
@@ -206,7 +206,7 @@ impl Directory<'_> {
                 cause: "it holds no Ed25519 or P-256 private key",
             })?;
             // An interrupted attempt may not have synced the key, and the certificate is useless without it.
-            secret_file::replace_secret(&path, &text).map_err(unwritable(&path))?;
+            replace_secret(&path, &text).map_err(unwritable(&path))?;
             return Ok(key);
         }
         let files = [CERT_FILE, KEY_FILE, CA_FILE, GOSSIP_KEY_FILE];
@@ -218,8 +218,7 @@ impl Directory<'_> {
             return Err(IdentityError::Exists { path }.into());
         }
         let key = SigningKey::generate()?;
-        let written =
-            rivven_disk::create_dir(self.0).and_then(|()| secret_file::create_secret(&path, &key.to_pem()));
+        let written = rivven_disk::create_dir(self.0).and_then(|()| create_secret(&path, &key.to_pem()));
         written.map_err(unwritable(&path))?;
         Ok(key)
     }
@@ -247,11 +246,11 @@ impl Directory<'_> {
         }
         if let Some(gossip_key) = &answer.gossip_key {
             let path = self.path(GOSSIP_KEY_FILE);
-            secret_file::replace_secret(&path, gossip_key).map_err(unwritable(&path))?;
+            replace_secret(&path, gossip_key).map_err(unwritable(&path))?;
         }
         let (ca, certificate) = (self.path(CA_FILE), self.path(CERT_FILE));
-        secret_file::replace_text(&ca, authority).map_err(unwritable(&ca))?;
-        secret_file::replace_text(&certificate, &answer.certificate).map_err(|error| {
+        replace_text(&ca, authority).map_err(unwritable(&ca))?;
+        replace_text(&certificate, &answer.certificate).map_err(|error| {
             // Removed because it may not be synced, and the next attempt would take the directory for
             // complete.
             drop(rivven_disk::remove(&certificate));

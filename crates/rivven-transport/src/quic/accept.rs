@@ -3,6 +3,11 @@
 use std::sync::Arc;
 
 use quinn::{Connection, Endpoint, Incoming, VarInt};
+use rivven_transport_rpc::{
+    FairPermit, Source,
+    internal::{Dialler, handshake_failed},
+    plain_addr,
+};
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -10,21 +15,15 @@ use super::{
     config::bound_bulk,
     connection_limits::Kind,
     control,
-    greet::{GreetError, broken, receive_hello, report},
-    hello::{Hello, Purpose, Refusal, close, write_hello},
-    inbound,
-    inbound::{Admitted, Inbound},
+    hello::{Hello, Purpose, Refusal, write_hello},
+    hello_exchange::{HelloError, broken, receive_hello, report},
+    inbound::{self, Admitted, Inbound},
     join_server,
     limits::{HELLO_TIMEOUT, RETRY_ABOVE},
     shared::Shared,
     trust::Side,
 };
-use crate::{
-    FairPermit, Source,
-    identity::Subject,
-    metrics::{Dialler, handshake_failed},
-    udp::plain_addr,
-};
+use crate::identity::Subject;
 
 /// Accepts connections until the endpoint is closed.
 pub(super) async fn accept_loop(shared: Arc<Shared>, endpoint: Endpoint) {
@@ -82,7 +81,7 @@ async fn accept(shared: &Arc<Shared>, incoming: Incoming, permit: &FairPermit) -
             debug!(%remote, text, "closed a connection");
             // The task that monitors the peer's certificate holds another handle, which would keep it open.
             if let Some(connection) = &begun.connection {
-                connection.close(VarInt::from_u32(close::PROTOCOL), text.as_bytes());
+                connection.close(VarInt::from_u32(super::hello::close::PROTOCOL), text.as_bytes());
             }
         }
     }
@@ -102,7 +101,7 @@ async fn greet(
     incoming: Incoming,
     permit: &FairPermit,
     begun: &mut Begun,
-) -> Result<Accepted, GreetError> {
+) -> Result<Accepted, HelloError> {
     let own = shared.trust.watch().current();
     let connection = incoming.accept()?.await?;
     begun.connection = Some(connection.clone());

@@ -10,6 +10,10 @@ use std::{
 
 use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
+use rivven_transport_rpc::{
+    CallCtx, CallError, Class, MethodSpec, Rejection, TaskGroup,
+    internal::{CallLimits, lock, max_frame},
+};
 use rivven_types::NodeId;
 use tokio::{
     sync::Notify,
@@ -20,14 +24,10 @@ use tracing::{debug, warn};
 use super::{
     driver::woken_after_poll,
     frame::{Decoder, FrameError, Head, Kind, Part},
-    hello::close,
-    limits::{MAX_QUEUED, MAX_REJECTION, READ_CHUNKS, max_frame},
+    limits::{MAX_QUEUED, MAX_REJECTION, READ_CHUNKS},
     pending::{Answer, Entered, Pending},
     read::StreamError,
     write::{Outbox, Outgoing},
-};
-use crate::{
-    CallCtx, CallError, Class, MethodSpec, Rejection, TaskGroup, call_limits::CallLimits, mutex::lock,
 };
 
 /// Call streams of a connection, one per class.
@@ -78,7 +78,10 @@ impl CallStream {
                 debug!(%error, "stopped writing calls");
                 // A second close would replace the reason of the first one.
                 if writing.close_reason().is_none() {
-                    writing.close(VarInt::from_u32(close::PROTOCOL), b"a call stream ended");
+                    writing.close(
+                        VarInt::from_u32(super::hello::close::PROTOCOL),
+                        b"a call stream ended",
+                    );
                 }
             }
         });
@@ -87,7 +90,10 @@ impl CallStream {
             let ended = reader.read_loop(recv).await;
             if reading.close_reason().is_none() {
                 warn!(peer = node, ?ended, "closing connection: its call stream ended");
-                reading.close(VarInt::from_u32(close::PROTOCOL), b"a call stream ended");
+                reading.close(
+                    VarInt::from_u32(super::hello::close::PROTOCOL),
+                    b"a call stream ended",
+                );
             }
         });
         let monitored = Arc::clone(&stream);

@@ -1,7 +1,8 @@
 //! Connections and streams that carry the traffic of each class.
 
+use rivven_transport_rpc::Class;
+
 use super::hello::Purpose;
-use crate::Class;
 
 /// Classes whose calls use a connection.
 pub(super) const fn classes(purpose: Purpose) -> &'static [Class] {

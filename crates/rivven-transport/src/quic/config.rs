@@ -5,6 +5,8 @@ use std::{sync::Arc, time::Duration};
 use quinn::{Connection, IdleTimeout, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
 use rivven_crypto::Provider;
+use rivven_transport_pki::internal::WallClock;
+use rivven_transport_rpc::{Router, internal::IDLE_TIMEOUT};
 use rustls::{
     client::{ResolvesClientCert, Resumption, danger::ServerCertVerifier},
     server::NoServerSessionStorage,
@@ -14,12 +16,12 @@ use super::{
     congestion::ShortQueue,
     keys::QuicKeys,
     limits::{
-        BULK_RATE, CONNECTION_WINDOW, IDLE_TIMEOUT, INITIAL_RTT, KEEP_ALIVE, LOSS_AFTER_ROUND_TRIPS,
-        MAX_HANDSHAKES, MAX_STREAMS, MIN_BULK_WINDOW, SEND_WINDOW, STREAM_WINDOW,
+        BULK_RATE, CONNECTION_WINDOW, INITIAL_RTT, KEEP_ALIVE, LOSS_AFTER_ROUND_TRIPS, MAX_HANDSHAKES,
+        MAX_STREAMS, MIN_BULK_WINDOW, SEND_WINDOW, STREAM_WINDOW,
     },
     trust::{JOIN_ALPN, Trust},
 };
-use crate::{Router, clock::WallClock, identity::IdentityWatch};
+use crate::identity::IdentityWatch;
 
 /// Application protocol (RFC 7301) of nodes and clients. The same in all protocol versions, which the hello negotiates.
 pub(super) const ALPN: &[u8] = b"rivven/0";
@@ -54,8 +56,7 @@ pub(super) fn build(
     server
         .transport_config(Arc::new(transport(MAX_STREAMS)))
         .migration(false)
-        .max_incoming(MAX_HANDSHAKES)
-        .time_source(Arc::new(WallClock));
+        .max_incoming(MAX_HANDSHAKES);
     let certificate: Arc<dyn ResolvesClientCert> = Arc::clone(&trust) as _;
     let client = client_config(Arc::clone(&trust) as _, Some(certificate), provider, ALPN)?;
     Ok(Configs {

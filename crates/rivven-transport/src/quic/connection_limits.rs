@@ -3,6 +3,7 @@
 
 use std::sync::Mutex;
 
+use rivven_transport_rpc::{FairLimit, internal::KeyedLimits};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
@@ -12,7 +13,7 @@ use super::{
         MAX_DISCOVERY_CONNECTIONS_PER_NODE, MAX_RENEWAL_CONNECTIONS, MAX_RENEWAL_CONNECTIONS_PER_NODE,
     },
 };
-use crate::{FairLimit, identity::Subject, keyed_limits::KeyedLimits};
+use crate::identity::Subject;
 
 /// Limits of connections until both hellos, and of those of joining nodes, which send none.
 pub(super) struct IncomingLimits {

@@ -16,7 +16,6 @@ use tracing::{debug, warn};
 use super::{
     control_message::{GoAway, LEN, Message},
     frame::FrameError,
-    hello::close,
     limits::{DRAIN_TIME, PING_INTERVAL},
     outbound::{Leave, Outbound},
     ping_check::{PingCheck, Verdict, tolerated_pings},
@@ -68,7 +67,7 @@ pub(super) async fn control_outbound(
         },
         () = replaced_too_long => {
             debug!(peer, "closing connection: calls on the replaced connection take too long");
-            connection.close(VarInt::from_u32(close::DONE), b"replaced for too long");
+            connection.close(VarInt::from_u32(super::hello::close::DONE), b"replaced for too long");
         }
     }
 }
@@ -90,7 +89,7 @@ async fn send_pings(
             biased;
             why = outbound.drained(), if !done => match why {
                 Leave::Replaced => {
-                    connection.close(VarInt::from_u32(close::DONE), b"replaced");
+                    connection.close(VarInt::from_u32(super::hello::close::DONE), b"replaced");
                     return Ok(());
                 }
                 Leave::Shutdown => {
@@ -112,7 +111,7 @@ async fn send_pings(
                     Verdict::Dead => {
                         warn!(peer, missed = tolerated, "closing connection: the peer does not answer pings");
                         outbound.fail("the peer fell silent: it answered no ping");
-                        connection.close(VarInt::from_u32(close::SILENT), b"pings were not answered");
+                        connection.close(VarInt::from_u32(super::hello::close::SILENT), b"pings were not answered");
                         return Ok(());
                     }
                 }
@@ -208,6 +207,9 @@ async fn receive_messages(
 fn violated(connection: &Connection, peer: NodeId, error: &str) {
     if connection.close_reason().is_none() {
         warn!(peer, error, "closing connection: its control stream ended");
-        connection.close(VarInt::from_u32(close::PROTOCOL), b"the control stream ended");
+        connection.close(
+            VarInt::from_u32(super::hello::close::PROTOCOL),
+            b"the control stream ended",
+        );
     }
 }

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quinn::{Connection, ConnectionError, VarInt};
 use rivven_crypto::random_bytes;
+use rivven_transport_rpc::internal::{Connected, Dialler};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
@@ -12,18 +13,17 @@ use super::{
     call_stream::{CallStream, CallStreams},
     class::{class_byte, classes, priority},
     config::bound_bulk,
+    connect::{Tried, reach_peer, returns},
     control::control_outbound,
     explain::explain,
-    greet::{Dialled, greet_until},
-    hello::{Purpose, close},
+    hello::Purpose,
+    hello_exchange::{Dialled, greet_until},
     limits::{ANSWER_TIMEOUT, HELLO_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, STABLE_AFTER},
     outbound::Outbound,
     peer::Peer,
-    reach::{Tried, reach_peer, returns},
     route::{DialError, Link},
     shared::Shared,
 };
-use crate::metrics::{Connected, Dialler};
 
 /// Starts the task that dials `peer` for `purpose`, unless it runs already.
 pub(super) fn keep_connected(shared: &Arc<Shared>, peer: &Arc<Peer>, purpose: Purpose) {
@@ -145,7 +145,7 @@ async fn open_streams(
     let opened = timeout(HELLO_TIMEOUT, opening).await;
     opened.unwrap_or_else(|_| {
         connection.close(
-            VarInt::from_u32(close::PROTOCOL),
+            VarInt::from_u32(super::hello::close::PROTOCOL),
             b"too few streams allowed for calls",
         );
         Err(ConnectionError::LocallyClosed)
@@ -193,14 +193,18 @@ impl Drop for FailOnDrop<'_> {
 /// State of the route after a connection that ended with `error`: failed, unless the peer may still be reachable.
 fn state_after(error: &ConnectionError, cause: String) -> Link {
     let is_revoked = matches!(error, ConnectionError::ApplicationClosed(frame)
-        if frame.error_code == VarInt::from_u32(close::REVOKED));
+        if frame.error_code == VarInt::from_u32(super::hello::close::REVOKED));
     if is_revoked {
         return Link::Failed(DialError::Revoked(cause));
     }
     let orderly = match error {
-        ConnectionError::ApplicationClosed(frame) => [close::DONE, close::SHUTDOWN, close::SUPERSEDED]
-            .map(VarInt::from_u32)
-            .contains(&frame.error_code),
+        ConnectionError::ApplicationClosed(frame) => [
+            super::hello::close::DONE,
+            super::hello::close::SHUTDOWN,
+            super::hello::close::SUPERSEDED,
+        ]
+        .map(VarInt::from_u32)
+        .contains(&frame.error_code),
         // The peer has restarted.
         ConnectionError::Reset => true,
         ConnectionError::LocallyClosed

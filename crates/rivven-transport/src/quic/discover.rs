@@ -4,19 +4,19 @@ use std::{net::SocketAddr, sync::Arc};
 
 use futures_util::future::join_all;
 use quinn::VarInt;
+use rivven_transport_rpc::PeerIdentity;
 use rivven_types::PeerAddr;
 use tokio::time::Instant;
 
 use super::{
-    greet::greet_until,
-    hello::{Purpose, close},
+    connect::{first_of, reach_until, resolve},
+    hello::Purpose,
+    hello_exchange::greet_until,
     limits::{ANSWER_TIMEOUT, DIAL_TIMEOUT, OWN_NAME_TIMEOUT},
     port_probe::is_port_closed,
-    reach::{first_of, reach_until, resolve},
     route::DialError,
     shared::Shared,
 };
-use crate::PeerIdentity;
 
 /// Returns the identity of the node at `addr`. If a host name has several addresses, the first node that
 /// answers wins.
@@ -61,7 +61,7 @@ async fn ask(
     // The node has answered, so the hello has its own time: on a long path the handshake has taken most of `until`.
     let until = deadline.min(Instant::now() + ANSWER_TIMEOUT);
     let dialled = greet_until(until, shared, &connection, Purpose::Discover).await?;
-    connection.close(VarInt::from_u32(close::DONE), b"discovered");
+    connection.close(VarInt::from_u32(super::hello::close::DONE), b"discovered");
     Ok(dialled.identity)
 }
 

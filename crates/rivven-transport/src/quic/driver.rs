@@ -13,9 +13,8 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
+use rivven_transport_rpc::internal::lock;
 use tokio::sync::Notify;
-
-use crate::mutex::lock;
 
 /// Task of quinn.
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;

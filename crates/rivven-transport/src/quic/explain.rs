@@ -4,9 +4,7 @@ use std::{borrow::Cow, fmt, time::Duration};
 
 use der::DateTime;
 use quinn::ConnectionError;
-
-use super::hello::close;
-use crate::clock::WallClock;
+use rivven_transport_pki::internal::WallClock;
 
 /// Longest text from a peer that is quoted in a message, in characters.
 const MAX_QUOTE: usize = 400;
@@ -64,10 +62,10 @@ fn describe(error: &ConnectionError) -> (bool, Cow<'static, str>) {
             None => format!("the peer gave up: {}", quote_bytes(&frame.reason)).into(),
         },
         ConnectionError::ApplicationClosed(frame) => match u32::try_from(frame.error_code.into_inner()) {
-            Ok(close::DONE) => "the peer closed the connection".into(),
-            Ok(close::SHUTDOWN) => "the peer is shutting down".into(),
-            Ok(close::SILENT) => "the peer missed this node's answers to its pings".into(),
-            Ok(close::SUPERSEDED) => "superseded by a newer connection".into(),
+            Ok(super::hello::close::DONE) => "the peer closed the connection".into(),
+            Ok(super::hello::close::SHUTDOWN) => "the peer is shutting down".into(),
+            Ok(super::hello::close::SILENT) => "the peer missed this node's answers to its pings".into(),
+            Ok(super::hello::close::SUPERSEDED) => "superseded by a newer connection".into(),
             Ok(_) | Err(_) => return refused_by_peer(&quote_bytes(&frame.reason)),
         },
         ConnectionError::Reset => "the peer has restarted".into(),

@@ -4,11 +4,9 @@
 mod tests;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-
-use super::limits::max_frame;
-use crate::{
-    Class,
-    trace::{TRACE_LEN, TraceContext},
+use rivven_transport_rpc::{
+    Class, TraceContext,
+    internal::{TRACE_LEN, max_frame},
 };
 
 /// Size of the common header in bytes: length, kind, flags, method, call number.

@@ -4,6 +4,8 @@
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use quinn::{Connection, VarInt};
+use rivven_transport_pki::internal::{WallClock, principal_of, record_of};
+use rivven_transport_rpc::plain_addr;
 use rivven_types::NodeId;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::{
@@ -13,15 +15,11 @@ use tokio::{
 use tracing::warn;
 
 use super::{
-    hello::{Refusal, close},
+    hello::Refusal,
     limits::{HANDOVER_TIME, RENEWAL_TIME},
     trust::{Side, Trust, end_of},
 };
-use crate::{
-    clock::WallClock,
-    identity::{CertificateName, CertificateRecord, Principal, Revocations, RevokedBy, Subject},
-    udp::plain_addr,
-};
+use crate::identity::{CertificateName, CertificateRecord, Principal, Revocations, RevokedBy, Subject};
 
 /// Longest pause between two checks of a connection.
 ///
@@ -109,8 +107,8 @@ impl Certified {
         };
         let name = identity.template().name_of(leaf).map_err(|_| Refusal::Nameless)?;
         Ok(Self {
-            record: CertificateRecord::of(&name.subject, leaf).ok_or(Refusal::Nameless)?,
-            principal: Principal::of(&name.subject, remote, leaf),
+            record: record_of(&name.subject, leaf).ok_or(Refusal::Nameless)?,
+            principal: principal_of(&name.subject, remote, leaf),
             name,
             side,
             expires: UnixTime::since_unix_epoch(Duration::from_secs(end)),
@@ -158,7 +156,10 @@ pub(super) async fn guard(connection: Connection, certified: Certified, trust: A
         end = end_of_authorisation(&certified, &trust, refused) => end,
     };
     match end {
-        Some(End::Renewed) => connection.close(VarInt::from_u32(close::DONE), b"certificate renewed"),
+        Some(End::Renewed) => connection.close(
+            VarInt::from_u32(super::hello::close::DONE),
+            b"certificate renewed",
+        ),
         Some(End::Refused(refusal)) => {
             let remote = plain_addr(connection.remote_address());
             warn!(%remote, peer = %certified.name.subject, reason = %refusal, "refused connection");

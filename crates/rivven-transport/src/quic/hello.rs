@@ -7,12 +7,10 @@ use std::{
 
 use bytes::{Buf, BufMut};
 use quinn::{RecvStream, SendStream, VarInt};
+use rivven_transport_rpc::PeerIdentity;
 use rivven_types::{BootEpoch, ClusterId, InstanceId};
 
-use crate::{
-    PeerIdentity,
-    identity::{RevokedBy, Subject},
-};
+use crate::identity::{RevokedBy, Subject};
 
 /// First bytes of a hello.
 const MAGIC: &[u8; 4] = b"RVVN";
@@ -185,39 +183,39 @@ const fn version_remedy(ours: Versions, theirs: Versions) -> &'static str {
 /// Codes of QUIC's application close frame.
 pub(super) mod close {
     /// The connection is no longer needed.
-    pub(in super::super) const DONE: u32 = 0;
+    pub(crate) const DONE: u32 = 0;
     /// Invalid frame.
-    pub(in super::super) const PROTOCOL: u32 = 1;
+    pub(crate) const PROTOCOL: u32 = 1;
     /// Malformed hello.
-    pub(in super::super) const MALFORMED: u32 = 2;
+    pub(super) const MALFORMED: u32 = 2;
     /// No common protocol version.
-    pub(in super::super) const VERSION: u32 = 3;
+    pub(super) const VERSION: u32 = 3;
     /// The peer belongs to another cluster.
-    pub(in super::super) const OTHER_CLUSTER: u32 = 4;
+    pub(super) const OTHER_CLUSTER: u32 = 4;
     /// Certificate, hello and expected node id do not match.
-    pub(in super::super) const WRONG_NODE: u32 = 5;
+    pub(super) const WRONG_NODE: u32 = 5;
     /// The boot epoch is lower than the latest known one.
-    pub(in super::super) const STALE_EPOCH: u32 = 6;
+    pub(super) const STALE_EPOCH: u32 = 6;
     /// Another instance of this node is connected.
-    pub(in super::super) const DUPLICATE_NODE: u32 = 7;
+    pub(crate) const DUPLICATE_NODE: u32 = 7;
     /// The table of peers, or a connection limit, is full.
-    pub(in super::super) const TOO_MANY_PEERS: u32 = 8;
+    pub(crate) const TOO_MANY_PEERS: u32 = 8;
     /// A newer connection, or a newer start of the peer, replaces this one.
-    pub(in super::super) const SUPERSEDED: u32 = 9;
+    pub(crate) const SUPERSEDED: u32 = 9;
     /// The node is shutting down.
-    pub(in super::super) const SHUTDOWN: u32 = 10;
+    pub(crate) const SHUTDOWN: u32 = 10;
     /// The peer is no longer a member.
-    pub(in super::super) const REMOVED: u32 = 11;
+    pub(crate) const REMOVED: u32 = 11;
     /// The peer's certificate has expired since the connection was made.
-    pub(in super::super) const EXPIRED: u32 = 12;
+    pub(super) const EXPIRED: u32 = 12;
     /// The authority of the peer's certificate is no longer trusted.
-    pub(in super::super) const UNTRUSTED: u32 = 13;
+    pub(super) const UNTRUSTED: u32 = 13;
     /// The peer has answered no ping.
-    pub(in super::super) const SILENT: u32 = 14;
+    pub(crate) const SILENT: u32 = 14;
     /// Too many join attempts from this address.
-    pub(in super::super) const THROTTLED: u32 = 15;
+    pub(crate) const THROTTLED: u32 = 15;
     /// The peer's certificate is revoked.
-    pub(in super::super) const REVOKED: u32 = 16;
+    pub(crate) const REVOKED: u32 = 16;
 }
 
 impl Purpose {

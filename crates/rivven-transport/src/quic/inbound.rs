@@ -3,25 +3,23 @@
 use std::sync::Arc;
 
 use quinn::{Connection, ConnectionError, VarInt};
+use rivven_transport_rpc::{
+    MAX_TRANSFERS, PeerIdentity, TaskGroup,
+    internal::{Connected, Dialler},
+};
 use tokio::{io::AsyncReadExt, sync::Semaphore};
 use tracing::{info, warn};
 
 use super::{
     class::{TRANSFER_BYTE, class_byte, classes},
-    control,
-    control::control_inbound,
+    control::{self, control_inbound},
     explain::explain,
-    hello::{Purpose, close},
+    hello::Purpose,
     serve::ServedStream,
     shared::Shared,
     transfer::Receiving,
 };
-use crate::{
-    PeerIdentity, TaskGroup,
-    identity::{Access, NodeIdentity, Principal, Role, Subject},
-    metrics::{Connected, Dialler},
-    stream::MAX_TRANSFERS,
-};
+use crate::identity::{Access, NodeIdentity, Principal, Role, Subject};
 
 /// Inbound connection, after both hellos.
 pub(super) struct Inbound {
@@ -140,7 +138,7 @@ impl Served<'_> {
             let Some(class) = expected.map(|at| left.swap_remove(at)) else {
                 let peer = self.caller.node;
                 warn!(peer, "closing connection: unexpected class of a stream");
-                let code = VarInt::from_u32(close::PROTOCOL);
+                let code = VarInt::from_u32(super::hello::close::PROTOCOL);
                 self.connection.close(code, b"unexpected stream");
                 continue;
             };

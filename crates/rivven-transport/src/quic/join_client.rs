@@ -9,6 +9,7 @@ use std::{
 use bytes::{BufMut, Bytes, BytesMut};
 use quinn::{Connection, ConnectionError, Endpoint, VarInt};
 use rivven_crypto::{Provider, random_bytes, sha256};
+use rivven_transport_rpc::{MethodSpec, Rejection, TaskGroup};
 use rivven_types::PeerAddr;
 use rustls::{
     CertificateError, RootCertStore,
@@ -25,13 +26,11 @@ use super::{
     config::{SERVER_NAME, client_config},
     explain::explain,
     frame::{Head, Kind, PREFIX_LEN, Part},
-    hello::close,
     limits::{CLOSE_TIME, JOIN_CALL_TIMEOUT, MAX_REJECTION},
     lookup::Lookups,
     read::Frames,
     trust::{JOIN_ALPN, tls13_signatures},
 };
-use crate::{MethodSpec, Rejection, TaskGroup};
 
 /// Handshake timeout for one address.
 const DIAL_TIME: Duration = Duration::from_secs(3);
@@ -106,7 +105,7 @@ async fn call_at(
     let answered = match connect(&endpoint, remote, &pinned, until.min(deadline)).await {
         Ok(connection) => {
             let answer = timeout_at(deadline, exchange(&connection, method, body)).await;
-            connection.close(VarInt::from_u32(close::DONE), b"done");
+            connection.close(VarInt::from_u32(super::hello::close::DONE), b"done");
             answer.unwrap_or_else(|_| Err(JoinCallError::Interrupted("no answer in time".into())))
         }
         Err(error) => Err(error),
@@ -207,7 +206,9 @@ fn was_refused(reason: &ConnectionError) -> bool {
             let code = u32::try_from(frame.error_code.into_inner());
             matches!(
                 code,
-                Ok(close::TOO_MANY_PEERS | close::THROTTLED | close::SHUTDOWN)
+                Ok(super::hello::close::TOO_MANY_PEERS
+                    | super::hello::close::THROTTLED
+                    | super::hello::close::SHUTDOWN)
             )
         }
         _ => false,

@@ -9,26 +9,24 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, SendStream, VarInt};
 use rivven_crypto::Negotiated;
+use rivven_transport_pki::internal::{JOINS_FROM, UNAVAILABLE};
+use rivven_transport_rpc::{
+    Caller, FairPermit, PeerIdentity, Rejection,
+    internal::{Dialler, handshake_failed, lock, refused},
+    plain_addr,
+};
 use rivven_types::{BootEpoch, InstanceId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use super::{
     frame::{FrameError, Head, Kind, Part, max_join_frame},
-    hello::{Refusal, close},
+    hello::Refusal,
     inbound::AbortOnDrop,
     limits::JOIN_CALL_TIMEOUT,
     read::{Frames, StreamError},
     shared::Shared,
     trust::JOIN_ALPN,
-};
-use crate::{
-    Caller, FairPermit, PeerIdentity, Rejection,
-    issuer::JOINS_FROM,
-    join::UNAVAILABLE,
-    metrics::{Dialler, handshake_failed, refused},
-    mutex::lock,
-    udp::plain_addr,
 };
 
 /// Whether the connection uses the application protocol for joining nodes.
@@ -63,11 +61,11 @@ pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
             debug!(%remote, %error, "a joining node disconnected or violated the protocol");
-            connection.close(VarInt::from_u32(close::PROTOCOL), b"protocol error");
+            connection.close(VarInt::from_u32(super::hello::close::PROTOCOL), b"protocol error");
         }
         Err(_) => debug!(%remote, "a join call timed out"),
     }
-    connection.close(VarInt::from_u32(close::DONE), b"done");
+    connection.close(VarInt::from_u32(super::hello::close::DONE), b"done");
 }
 
 async fn one_call(

@@ -6,9 +6,8 @@ use std::{
 };
 
 use rivven_crypto::{EntropyError, hkdf_sha256, random_bytes};
+use rivven_transport_seal::internal::{ReadError, create_secret, from_hex, read_own_secret, to_hex};
 use zeroize::Zeroizing;
-
-use crate::secret_file::{self, ReadError};
 
 /// Start of the file; 0 is the format version, which is unstable.
 const HEADER: &str = "rivven-quic-key 0 ";
@@ -85,11 +84,11 @@ impl QuicKeys {
     /// [`QuicKeysError`].
     pub fn load_or_create(path: &Path) -> Result<Self, QuicKeysError> {
         let path_buf = || path.to_path_buf();
-        match secret_file::read_own_secret(path) {
+        match read_own_secret(path) {
             Ok(text) => Self::parse(&text).ok_or_else(|| QuicKeysError::Malformed { path: path_buf() }),
             Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 let keys = Self::generate()?;
-                secret_file::create_secret(path, &keys.to_text()).map_err(|source| QuicKeysError::Io {
+                create_secret(path, &keys.to_text()).map_err(|source| QuicKeysError::Io {
                     path: path_buf(),
                     source,
                 })?;
@@ -109,14 +108,14 @@ impl QuicKeys {
     fn to_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(HEADER.len() + 65));
         text.push_str(HEADER);
-        text.push_str(&secret_file::to_hex(&self.0));
+        text.push_str(&to_hex(&self.0));
         text.push('\n');
         text
     }
 
     fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix(HEADER)?.strip_suffix('\n')?;
-        secret_file::from_hex(digits).map(Self)
+        from_hex(digits).map(Self)
     }
 
     /// Key of stateless resets.

@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
-use crate::FairShare;
-pub(super) use crate::{
-    limits::{IDLE_TIMEOUT, MAX_CALL_TIME, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES},
-    method::max_frame,
-};
+use rivven_transport_rpc::FairShare;
+
+pub(super) use rivven_transport_rpc::internal::MAX_IN_FLIGHT;
 
 /// Host names resolved concurrently, each on a thread that exists only while there is work.
 pub(super) const MAX_LOOKUPS: usize = 4;

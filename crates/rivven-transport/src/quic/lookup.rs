@@ -13,6 +13,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
+use rivven_transport_rpc::{TaskGroup, internal::lock, plain_addr};
 use rivven_types::PeerAddr;
 use tokio::{
     sync::watch,
@@ -20,7 +21,6 @@ use tokio::{
 };
 
 use super::limits::{MAX_ADDRESSES, MAX_LOOKUP_AGE, MAX_NAMES};
-use crate::{TaskGroup, mutex::lock, udp::plain_addr};
 
 /// Result of a query: addresses without a port, or an error for people.
 type Found = Result<Arc<[SocketAddr]>, Arc<str>>;

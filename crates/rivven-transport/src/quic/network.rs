@@ -9,6 +9,11 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use quinn::VarInt;
+use rivven_transport_rpc::{
+    AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
+    PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
+    internal::{lock, max_frame},
+};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -18,8 +23,8 @@ use super::{
     dial::keep_connected,
     discover::{discover, discover_all},
     frame::Head,
-    hello::{Purpose, Refusal, close},
-    limits::{CLIENT_CLOSE_TIME, CLOSE_TIME, max_frame},
+    hello::{Purpose, Refusal},
+    limits::{CLIENT_CLOSE_TIME, CLOSE_TIME},
     outbound::Outbound,
     peer::Peer,
     route::DialError,
@@ -28,12 +33,7 @@ use super::{
     tls_server::EndpointTls,
     transfer,
 };
-use crate::{
-    AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
-    PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    identity::{PresentedCertificate, Revocations, Subject},
-    mutex::lock,
-};
+use crate::identity::{PresentedCertificate, Revocations, Subject};
 
 /// Longest wait for peers to confirm the last answers.
 const LINGER: Duration = Duration::from_millis(100);
@@ -49,7 +49,7 @@ impl Drop for QuicNetwork {
         self.shared.closing.cancel();
         let endpoint = lock(&self.shared.endpoint).take();
         if let Some(endpoint) = &endpoint {
-            endpoint.close(VarInt::from_u32(close::SHUTDOWN), b"shutting down");
+            endpoint.close(VarInt::from_u32(super::hello::close::SHUTDOWN), b"shutting down");
         }
         self.shared.upkeep.abort();
         self.shared.streams.abort();
@@ -350,7 +350,7 @@ impl Network for QuicNetwork {
             let _ = timeout(LINGER.min(grace), self.shared.inbound.wait()).await;
             let endpoint = lock(&self.shared.endpoint).take();
             if let Some(endpoint) = endpoint {
-                endpoint.close(VarInt::from_u32(close::SHUTDOWN), b"shutting down");
+                endpoint.close(VarInt::from_u32(super::hello::close::SHUTDOWN), b"shutting down");
                 // A peer that misses the close frame detects the end by a timeout.
                 let identity = self.shared.trust.watch().current();
                 let is_member = identity.name().subject.is_member();

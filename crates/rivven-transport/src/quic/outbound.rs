@@ -6,11 +6,12 @@ use std::sync::{
 };
 
 use quinn::Connection;
+use rivven_transport_rpc::Class;
 use tokio::sync::watch;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 use super::call_stream::{CallStream, CallStreams};
-use crate::{Class, identity::NodeIdentity};
+use crate::identity::NodeIdentity;
 
 /// Reason why no further call uses a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

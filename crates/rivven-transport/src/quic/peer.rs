@@ -6,17 +6,19 @@ use std::{
 };
 
 use quinn::{Connection, VarInt};
+use rivven_transport_rpc::{
+    LinkEstimate, PathStats, PeerIdentity, PeerStatus,
+    internal::{Dialler, lock},
+    plain_addr,
+};
 use rivven_types::{NodeId, PeerAddr};
 
 use super::{
     addresses::Addresses,
-    hello::{Purpose, Refusal, close},
+    hello::{Purpose, Refusal},
     limits::MAX_PEER_CONNECTIONS,
     port_probe::PortProbe,
     route::Route,
-};
-use crate::{
-    LinkEstimate, PathStats, PeerIdentity, PeerStatus, metrics::Dialler, mutex::lock, udp::plain_addr,
 };
 
 /// Peer.
@@ -164,7 +166,7 @@ impl Peer {
     pub(super) fn close(&self) {
         for (_, connection) in std::mem::take(&mut lock(&self.known).connections) {
             // Dropping the last handle would close the connection without a reason.
-            connection.close(VarInt::from_u32(close::SHUTDOWN), b"shutting down");
+            connection.close(VarInt::from_u32(super::hello::close::SHUTDOWN), b"shutting down");
         }
         for route in [&self.main, &self.bulk] {
             route.close("this node is shut down");
@@ -249,7 +251,7 @@ impl Known {
 }
 
 fn supersede(connection: &Connection) {
-    let code = VarInt::from_u32(close::SUPERSEDED);
+    let code = VarInt::from_u32(super::hello::close::SUPERSEDED);
     connection.close(code, b"superseded by a newer connection");
 }
 

@@ -3,9 +3,8 @@
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
+use rivven_transport_rpc::Rejection;
 use tokio::time::Instant;
-
-use crate::Rejection;
 
 /// Number of low bits of a call number that contain its slot in the table. The others count the uses of the slot,
 /// so that a late answer is not taken for that of a later call.

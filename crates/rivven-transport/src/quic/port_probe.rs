@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use rivven_transport_rpc::connect_udp_from;
 use tokio::{
     net::UdpSocket,
     sync::Mutex,
@@ -20,7 +21,6 @@ use tokio::{
 };
 
 use super::limits::PORT_REPORT_TTL;
-use crate::udp::connect_udp_from;
 
 /// Probe packet. Too short for a QUIC endpoint to answer or to keep state for.
 const PACKET: &[u8] = &[0];

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    identity::{CertificateRecord, PresentedCertificate},
-    network::MAX_PRESENTED,
-};
+use rivven_transport_rpc::MAX_PRESENTED;
+
+use crate::identity::{CertificateRecord, PresentedCertificate};
 
 /// Latest certificates that peers have presented, each once.
 #[derive(Debug, Default)]

@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
+use rivven_transport_rpc::{CallError, internal::Waiting};
 use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
@@ -15,7 +16,7 @@ use super::{
     control_message::GoAway,
     outbound::{Leave, Outbound},
 };
-use crate::{CallError, call_limits::Waiting, identity::NodeIdentity};
+use crate::identity::NodeIdentity;
 
 /// Route to a peer for one purpose. At most one connection is in use.
 pub(super) struct Route {

@@ -4,6 +4,7 @@
 use std::{cell::RefCell, io, sync::Mutex, thread, time::Duration};
 
 use quinn::Endpoint;
+use rivven_transport_rpc::{TaskGroup, internal::lock};
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     time::timeout,
@@ -15,7 +16,6 @@ use tracing::{
 };
 
 use super::limits::{CLOSE_TIME, MAX_LOOKUPS};
-use crate::{TaskGroup, mutex::lock};
 
 /// Longest wait for the runtime's threads to stop, after all connections are closed.
 const STOP_TIME: Duration = Duration::from_secs(1);

@@ -12,6 +12,10 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt, future::Either};
 use quinn::{Connection, RecvStream, SendStream, VarInt};
+use rivven_transport_rpc::{
+    Caller, Class, MAX_CALL_TIME, PeerIdentity, Refused, Rejection, TaskGroup, TraceContext,
+    internal::{NOT_ALLOWED, lock, max_frame, refused},
+};
 use tokio::{
     task::AbortHandle,
     time::{Instant, timeout_at},
@@ -22,21 +26,13 @@ use super::{
     class::priority,
     driver::woken_after_poll,
     frame::{Decoder, FrameError, Head, Kind, Part},
-    hello::close,
-    limits::{MAX_CALL_TIME, READ_CHUNKS, max_frame},
+    limits::READ_CHUNKS,
     read::StreamError,
     served_limits::{ServedLimits, ServedPermit},
     shared::Shared,
     write::{Outbox, Outgoing},
 };
-use crate::{
-    Caller, Class, PeerIdentity, Rejection, TaskGroup, TraceContext,
-    identity::{Principal, Role},
-    metrics::refused,
-    mutex::lock,
-    refused::Refused,
-    router::NOT_ALLOWED,
-};
+use crate::identity::{Principal, Role};
 
 /// Answering side of a call stream.
 pub(super) struct ServedStream {
@@ -106,7 +102,10 @@ impl ServedStream {
             // Otherwise the peer would continue to call, and each call would wait for its deadline.
             if writing.close_reason().is_none() {
                 warn!(peer, %error, "closing connection: its peer takes no more answers");
-                writing.close(VarInt::from_u32(close::PROTOCOL), b"an answer stream ended");
+                writing.close(
+                    VarInt::from_u32(super::hello::close::PROTOCOL),
+                    b"an answer stream ended",
+                );
             }
         });
         let _close = CloseOnDrop(&outbox);
@@ -115,7 +114,7 @@ impl ServedStream {
             Ok(()) => drop(connection.closed().await),
             Err(error) if connection.close_reason().is_none() => {
                 warn!(peer = self.peer.node, %error, "closing connection: its peer breaks the protocol");
-                connection.close(VarInt::from_u32(close::PROTOCOL), b"protocol error");
+                connection.close(VarInt::from_u32(super::hello::close::PROTOCOL), b"protocol error");
             }
             Err(_) => {}
         }
@@ -218,12 +217,12 @@ impl ServedStream {
         let Some(sender) = self.principal.as_ref().filter(|_| rejection.code == NOT_ALLOWED) else {
             return;
         };
-        self.shared.router.report_refusal(Refused {
-            who: Some(&sender.name),
-            from: sender.address,
-            method: self.shared.router.spec(method).map(|spec| spec.name),
-            code: &rejection.code,
-        });
+        self.shared.router.report_refusal(Refused::new(
+            Some(&sender.name),
+            sender.address,
+            self.shared.router.spec(method).map(|spec| spec.name),
+            &rejection.code,
+        ));
     }
 
     /// Starts the handler of a request, and runs it until it has to wait.

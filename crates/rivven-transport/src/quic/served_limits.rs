@@ -6,10 +6,8 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use rivven_transport_rpc::internal::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, RESERVED_IN_FLIGHT, lock};
 use tokio_util::task::task_tracker::TaskTrackerToken;
-
-use super::limits::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES};
-use crate::{limits::RESERVED_IN_FLIGHT, mutex::lock};
 
 /// Maximum number of calls: all that a caller may have in flight.
 const MAX_CALLS: usize = MAX_IN_FLIGHT + RESERVED_IN_FLIGHT;

@@ -8,6 +8,8 @@ use std::{
 };
 
 use quinn::{Connection, Endpoint, VarInt};
+use rivven_transport_pki::internal::WallClock;
+use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, bind_udp, internal::lock, plain_addr};
 use rivven_types::{AddrScope, ClusterId, NodeId};
 use tokio::{
     sync::Semaphore,
@@ -20,7 +22,7 @@ use super::{
     connection_limits::{ConnectionLimits, ConnectionPermit, IncomingLimits, Kind},
     explain::Explained,
     guard::{Certified, Denied, Refused, Revoked, guard},
-    hello::{Hello, Purpose, Refusal, Versions, close},
+    hello::{Hello, Purpose, Refusal, Versions},
     limits::{HELLO_TIMEOUT, MAX_PEERS},
     lookup::Lookups,
     peer::Peer,
@@ -28,13 +30,7 @@ use super::{
     refusals::RefusalLog,
     trust::{Side, Trust},
 };
-use crate::{
-    LocalIdentity, Router, TaskGroup,
-    clock::WallClock,
-    identity::{CertificateName, Subject},
-    mutex::lock,
-    udp::{bind_udp, plain_addr},
-};
+use crate::identity::{CertificateName, Subject};
 
 /// State of an endpoint.
 pub(super) struct Shared {
@@ -176,7 +172,7 @@ impl Shared {
         let connection = connection.clone();
         self.tasks.spawn(async move {
             sleep(HELLO_TIMEOUT).await;
-            connection.close(VarInt::from_u32(close::DONE), b"discovered");
+            connection.close(VarInt::from_u32(super::hello::close::DONE), b"discovered");
         });
         Ok(permit)
     }

@@ -17,6 +17,7 @@ use std::{
 };
 
 use quinn::AsyncUdpSocket;
+use rivven_transport_rpc::internal::lock;
 use tokio::{
     runtime::Handle,
     time::{Instant, sleep, timeout},
@@ -27,7 +28,6 @@ use super::{
     driver::{Driver, StandbySignal},
     socket::Socket,
 };
-use crate::mutex::lock;
 
 /// Interval of the checks while packets are sent or received.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);

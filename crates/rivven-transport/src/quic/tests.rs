@@ -21,17 +21,16 @@ use std::{
     time::Duration,
 };
 
+use rivven_transport_rpc::{CallCtx, CallError, Class, Method, PeerStatus, Rejection, methods};
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::{
-    CallCtx, CallError, Class, Method, PeerStatus, Rejection,
     identity::{CertificateAuthority, IdentityWatch, NodeIdentity, NodeName},
     tests::{
         BulkEcho, Count, Echo, Events, Sleep, authority, client, ctx, echo, from_issued, identity,
-        identity_of, introduce, local, methods, network::on_loopback, quic, quic_at, router, start,
-        transfers, until,
+        identity_of, introduce, local, network::on_loopback, quic, quic_at, router, start, transfers, until,
     },
 };
 

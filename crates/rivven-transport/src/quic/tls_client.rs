@@ -2,12 +2,14 @@
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
+use rivven_transport_pki::internal::WallClock;
+use rivven_transport_rpc::{ByteStream, Router};
 use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
 use super::{config::SERVER_NAME, tls_server::HTTP_ALPN, trust::Trust};
-use crate::{Router, clock::WallClock, identity::NodeIdentity, tls::ByteStream};
+use crate::identity::NodeIdentity;
 
 /// Opens TLS 1.3 connections to the HTTP API of nodes, with a client certificate.
 ///

@@ -3,6 +3,10 @@
 use std::{io, net::SocketAddr, sync::Arc};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_transport_pki::internal::WallClock;
+use rivven_transport_rpc::{
+    ByteStream, Refused, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, internal::AcceptTls,
+};
 use rustls::{
     DistinguishedName, SignatureScheme,
     client::danger::HandshakeSignatureValid,
@@ -16,16 +20,11 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::{
-    greet::report_refused,
     guard::{Certified, End, end_of_authorisation},
     hello::Refusal,
+    hello_exchange::report_refused,
     shared::Shared,
     trust::{Side, Trust},
-};
-use crate::{
-    Refused,
-    clock::WallClock,
-    tls::{AcceptTls, ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer},
 };
 
 /// Application protocol of the HTTP API (RFC 7301).
@@ -66,12 +65,9 @@ impl EndpointTls {
     fn report(&self, remote: SocketAddr, error: &io::Error) {
         let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
         if let Some(rustls::Error::InvalidCertificate(_)) = cause {
-            self.0.router.report_refusal(Refused {
-                who: None,
-                from: Some(remote),
-                method: None,
-                code: "tls",
-            });
+            self.0
+                .router
+                .report_refusal(Refused::new(None, Some(remote), None, "tls"));
         }
     }
 

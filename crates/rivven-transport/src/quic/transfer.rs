@@ -5,6 +5,10 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 use futures_util::{FutureExt, future::BoxFuture};
 use quinn::{RecvStream, SendStream, VarInt};
+use rivven_transport_rpc::{
+    Caller, PeerIdentity, TaskGroup, TransferPipe,
+    internal::{Broken, Frame, FrameReader, FrameWriter, LEN_BYTES, TransferCheck},
+};
 use tokio::{
     io::AsyncReadExt,
     sync::Semaphore,
@@ -18,11 +22,7 @@ use super::{
     outbound::Outbound,
     shared::Shared,
 };
-use crate::{
-    Caller, PeerIdentity, TaskGroup, TransferPipe,
-    identity::Role,
-    stream::{Broken, Frame, FrameReader, FrameWriter, LEN_BYTES, TransferCheck},
-};
+use crate::identity::Role;
 
 /// Code with which a stream is reset or stopped when its transfer is aborted.
 const GIVEN_UP: VarInt = VarInt::from_u32(0);

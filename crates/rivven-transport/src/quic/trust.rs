@@ -4,6 +4,8 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use rivven_crypto::Provider;
+use rivven_transport_pki::internal::validity;
+use rivven_transport_rpc::Router;
 use rustls::{
     DistinguishedName, RootCertStore, SignatureScheme,
     client::{
@@ -20,10 +22,7 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tracing::error;
 
-use crate::{
-    Router,
-    identity::{self, IdentityWatch, NodeIdentity},
-};
+use crate::identity::{IdentityWatch, NodeIdentity};
 
 /// Application protocol of joining nodes, which have no certificate yet. See `join_server`.
 pub(super) const JOIN_ALPN: &[u8] = b"rivven-join/0";
@@ -215,7 +214,7 @@ const fn is_expired(error: &rustls::Error) -> bool {
 pub(super) fn end_of<'a>(chain: impl Iterator<Item = &'a CertificateDer<'a>>) -> Option<u64> {
     let mut first = u64::MAX;
     for certificate in chain {
-        let last = identity::validity(certificate)?.not_after;
+        let last = validity(certificate)?.not_after;
         first = first.min(last.as_secs().saturating_add(1));
     }
     Some(first)

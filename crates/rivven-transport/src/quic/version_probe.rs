@@ -9,9 +9,8 @@ use std::{net::SocketAddr, time::Duration};
 
 use bytes::{Buf, BufMut};
 use rivven_crypto::random_bytes;
+use rivven_transport_rpc::connect_udp_from;
 use tokio::time::{Instant, timeout_at};
-
-use crate::udp::connect_udp_from;
 
 /// Smallest datagram that is answered, in bytes (RFC 9000, section 14.1).
 const LEN: usize = 1_200;

@@ -14,6 +14,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures_util::task::AtomicWaker;
 use quinn::{SendStream, WriteError};
+use rivven_transport_rpc::internal::lock;
 
 use super::{
     driver::send_now,
@@ -21,7 +22,6 @@ use super::{
     limits::{COPY_BELOW, MAX_BATCH, MAX_BATCH_BYTES},
     served_limits::ServedPermit,
 };
-use crate::mutex::lock;
 
 /// Frame to be written.
 #[derive(Debug)]

@@ -3,15 +3,17 @@
 use std::{io, time::Duration};
 
 use bytes::Bytes;
+use rivven_transport_rpc::{
+    CallError, MemoryNetwork, Method, Outcome, PeerStatus, Router, TransferCtx, Transport, methods,
+};
 use tokio::time::sleep;
 
 use super::{
-    BulkEcho, Echo, Events, Fail, Sleep, authority, ctx, echo, identity, introduce, methods, quic, router,
-    transfers,
+    BulkEcho, Echo, Events, Fail, Sleep, authority, ctx, echo, first_start, identity, introduce, quic,
+    router, transfers,
 };
 use crate::{
-    CallError, LocalIdentity, MemoryNetwork, Method, NodeId, Outcome, PeerStatus, Router, TransferCtx,
-    Transport,
+    NodeId,
     identity::{Role, Roles},
 };
 
@@ -20,7 +22,7 @@ pub(crate) type Start = fn([Router; 2]) -> [Transport; 2];
 
 pub(crate) fn in_memory([one, two]: [Router; 2]) -> [Transport; 2] {
     let network = MemoryNetwork::new();
-    [(1, one), (2, two)].map(|(node, router)| network.join(LocalIdentity::test(node), router).unwrap())
+    [(1, one), (2, two)].map(|(node, router)| network.join(first_start(node), router).unwrap())
 }
 
 pub(crate) fn on_loopback([one, two]: [Router; 2]) -> [Transport; 2] {

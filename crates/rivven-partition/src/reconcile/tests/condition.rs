@@ -4,8 +4,9 @@ mod model;
 
 use super::*;
 use crate::{
-    InSyncReport, InSyncRule, LeaderEpoch, Partition, PartitionError, Position, REBUILD_HOLD_MS,
-    ReplicaCommand, Rule, Start, TopicId,
+    InSyncReport, LeaderEpoch, PartitionError, REBUILD_HOLD_MS, Rule, Start, TopicId,
+    cell::condition::ReplicaCommand, ids::position::Position, map::partition::Partition,
+    settings::policy::InSyncRule,
 };
 
 const POLICY: Policy = Policy {

@@ -4,7 +4,7 @@
 use rivven_types::InstanceId;
 
 use super::*;
-use crate::{InSyncReport, InSyncRule, Start, UncleanElection};
+use crate::{InSyncReport, Start, UncleanElection, settings::policy::InSyncRule};
 
 const POLICY: Policy = Policy {
     in_sync: InSyncRule::Reported,
@@ -28,7 +28,7 @@ fn start(state: &PartitionState, node: NodeId) -> Start {
     state.map().node(node).unwrap().registration.start()
 }
 
-fn partition(state: &PartitionState) -> crate::Partition<'_> {
+fn partition(state: &PartitionState) -> crate::map::partition::Partition<'_> {
     state.map().partition("orders", 0).unwrap()
 }
 

@@ -1,8 +1,13 @@
 //! Model test of eligible replicas: after random kills, lost disks, reports and elections, each leader has every
 //! acknowledged record.
 
+use rivven_types::SplitMix64;
+
 use super::*;
-use crate::{InSyncReport, InSyncRule, LeaderEpoch, Liveness, Policy, Reconciler, Start};
+use crate::{
+    InSyncReport, LeaderEpoch, Reconciler, Start,
+    settings::policy::{InSyncRule, Liveness, Policy},
+};
 
 const POLICY: Policy = Policy {
     in_sync: InSyncRule::Reported,
@@ -40,7 +45,7 @@ const ALL: Rules = Rules {
 };
 
 struct World {
-    random: u64,
+    random: SplitMix64,
     rules: Rules,
     state: PartitionState,
     members: BTreeMap<NodeId, Liveness>,
@@ -68,7 +73,7 @@ impl World {
         };
         apply(&mut state, lease);
         let mut world = Self {
-            random: seed,
+            random: SplitMix64(seed),
             rules,
             state,
             members,
@@ -87,13 +92,8 @@ impl World {
         world
     }
 
-    /// SplitMix64.
     fn below(&mut self, limit: u64) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut next = self.random;
-        next = (next ^ (next >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        next = (next ^ (next >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (next ^ (next >> 31)) % limit
+        self.random.below(limit)
     }
 
     fn apply(&mut self, command: PartitionCommand) -> bool {

@@ -1,7 +1,7 @@
 //! Effects that begin with level 2 of the feature `rivven`, and the snapshot format that stores them.
 
 use super::*;
-use crate::{InSyncReport, LEADER_LEASE_MS, LeaderLease, SettingError, Start};
+use crate::{InSyncReport, LEADER_LEASE_MS, SettingError, Start, node::level2::LeaderLease};
 
 fn begin(state: &mut PartitionState) {
     let (minimum_ms, settled) = (375, None);

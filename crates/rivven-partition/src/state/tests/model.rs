@@ -11,9 +11,9 @@ use proptest::{
 use rivven_types::{BootEpoch, InstanceId};
 
 use crate::{
-    Applied, InSyncReport, LeaderEpoch, MovePhase, NodeStatus, Partition, PartitionChange, PartitionCommand,
+    Applied, InSyncReport, LeaderEpoch, MovePhase, NodeStatus, PartitionChange, PartitionCommand,
     PartitionEpoch, PartitionResponse, PartitionState, PlannedMove, RebalanceCommand, Start, Step, TopicId,
-    UncleanElection, testing::registration,
+    UncleanElection, map::partition::Partition, testing::registration,
 };
 
 /// Random command with numbers that sometimes match a small cluster.

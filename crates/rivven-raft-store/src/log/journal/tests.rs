@@ -3,21 +3,10 @@
 use std::collections::VecDeque;
 
 use rivven_disk::SimulatedFiles;
+use rivven_types::SplitMix64;
 
 use super::*;
 use crate::log::queue::Change;
-
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % bound
-    }
-}
 
 fn batch(number: u64, len: u64) -> BatchBytes {
     let content = number.to_le_bytes().into_iter().cycle();
@@ -42,7 +31,7 @@ fn read_from(file: &JournalFile, mut at: Position) -> (Vec<Vec<u8>>, Position) {
 fn every_frame_that_is_not_in_redb_is_found_after_a_power_cut() {
     let (mut full, mut wrapped) = (0, 0);
     for seed in 0..20 {
-        let (disk, mut random) = (SimulatedFiles::mount(seed), Random(seed));
+        let (disk, mut random) = (SimulatedFiles::mount(seed), SplitMix64(seed));
         let path = disk.path().join("log.journal");
         let mut journal = Journal::new(JournalFile::create(&path).unwrap(), 64 << 10);
         let mut expected = VecDeque::new();

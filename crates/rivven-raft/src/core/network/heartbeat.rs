@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::RPCTypes;
-use rivven_transport::CallError;
+use rivven_transport_rpc::CallError;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Peer, RpcResult, link::heartbeat_timeout};

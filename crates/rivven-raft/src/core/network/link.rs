@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_transport::LinkEstimate;
+use rivven_transport_rpc::LinkEstimate;
 
 use crate::wire::MAX_APPEND_BYTES;
 

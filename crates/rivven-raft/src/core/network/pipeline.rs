@@ -24,8 +24,7 @@ use openraft::{
     errors::{NetworkError, RPCError},
     raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError},
 };
-
-use rivven_transport::LinkEstimate;
+use rivven_transport_rpc::LinkEstimate;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
@@ -33,7 +32,7 @@ use super::{
     link::{APPEND_TIMEOUT, SMALL_APPEND_BYTES, append_bytes, append_timeout},
     overlap::trim,
 };
-use crate::{clock::NodeInstant, types::TypeConfig};
+use crate::{runtime::clock::NodeInstant, types::TypeConfig};
 
 /// Maximum number of requests in flight to one follower. Each contains everything appended since the previous one, so a
 /// few are enough even if the follower's disk is slow.

@@ -2,10 +2,11 @@
 
 use std::io;
 
+use rivven_raft_proto::{ApplyCtx, ProposeError, RaftConfig, StateMachine};
 use tokio::time::Instant;
 
 use super::*;
-use crate::{ApplyCtx, Fabric, ProposeError, RaftConfig, RaftNode, Role, StateMachine};
+use crate::{Fabric, RaftNode, Role};
 
 #[test]
 fn a_majority_of_all_voters_decides() {

@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Weak, time::Duration};
 
+use rivven_raft_proto::{ObservedResult, OwnChange};
 use tokio::time::{Instant, sleep};
 
 use super::FeatureView;
-use crate::{ObservedResult, OwnChange, node::Inner};
+use crate::node::Inner;
 
 /// Interval at which the leader asks the members, unless levels are to be finalised sooner.
 const LOOK: Duration = Duration::from_secs(10);

@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_transport::{LocalIdentity, Router, identity::Role};
+use rivven_raft_client::Client;
+use rivven_raft_proto::{
+    Consistency, MemberError, ProposeError, RIVVEN_LEVEL, RaftConfig,
+    command::{LogCommand, NAMESPACE_SYSTEM},
+};
+use rivven_transport_rpc::{LocalIdentity, Router, identity::Role};
 
 use super::*;
-use crate::{
-    Client, Consistency, Fabric, JoinAs, KvCommand, KvStore, MemberError, ProposeError, RIVVEN_LEVEL,
-    RaftBuilder, RaftConfig,
-    fabric::fabric_addr,
-    types::{LogCommand, NAMESPACE_SYSTEM},
-};
+use crate::{Fabric, JoinAs, KvCommand, KvStore, RaftBuilder, fabric::fabric_addr};
 
 const WAIT: Duration = Duration::from_secs(10);
 

@@ -4,51 +4,26 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use rivven_transport::{CallCtx, Outcome, Transport};
+use rivven_raft_client::submit::{Attempt, may_retry, unless_replaced};
+use rivven_raft_proto::{
+    MemberError, MemberOptions, StateMachine,
+    error::{Down, leader_replaced, not_leader},
+    system::membership::{
+        AskMembership, JoinRequest, Joiner, MAX_REASON_BYTES, MemberChange, MemberRefusal, MemberRole,
+        MembershipPlan, MembershipView, StepBlocker, WireAnswer, WireAsk,
+    },
+};
+use rivven_transport_rpc::{CallCtx, Outcome, Transport};
 use rivven_types::{InstanceId, NodeId};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::{
-    RaftNode, Refusal, StateMachine,
-    error::{leader_replaced, not_leader},
-    node::Inner,
-    state::membership::{
-        JoinRequest, Joiner, MAX_REASON_BYTES, MemberChange, MemberInfo, MemberRefusal, MemberRole,
-        MembershipPlan, MembershipView, StepBlocker,
-        wire::{AskMembership, WireAnswer, WireAsk},
-    },
-    status::Down,
-    submit::{Attempt, may_retry, unless_replaced},
-};
+use crate::{RaftNode, Refusal, node::Inner};
 
 /// Time limit for an answer of the leader. A change has to be committed within it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval at which the progress of a change is polled.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Options of a membership change.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberOptions {
-    /// Reason to apply the change although the group then tolerates no further failure. Default: none, so
-    /// such a change is refused.
-    ///
-    /// 1 to 256 bytes. Kept in the log and shown in the membership events.
-    pub force: Option<String>,
-    /// Time to wait for completion after the change is committed. Default 30 s.
-    ///
-    /// The change continues after this time and survives a change of leader.
-    pub wait: Duration,
-}
-
-impl Default for MemberOptions {
-    fn default() -> Self {
-        Self {
-            force: None,
-            wait: Duration::from_secs(30),
-        }
-    }
-}
 
 /// An accepted membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,57 +35,6 @@ pub struct MemberChanged {
     pub finished: bool,
     /// Conditions that the change waits for, as last seen.
     pub holds: Vec<StepBlocker>,
-}
-
-/// Failure of a membership query or change. [`MemberError::outcome`] says whether anything was changed.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum MemberError {
-    /// The change was refused and not applied. The message names the remedy.
-    #[error(transparent)]
-    Refused(#[from] MemberRefusal),
-    /// No leader answered before the deadline. Nothing was changed; retry once there is a leader.
-    #[error("no leader answered within {waited:?}: {cause}")]
-    NoLeader {
-        /// Time waited.
-        waited: Duration,
-        /// Error of the last attempt.
-        cause: String,
-    },
-    /// The node has stopped. Nothing was changed.
-    #[error("the node has stopped: {cause}")]
-    Stopped {
-        /// Reason of the stop.
-        cause: String,
-    },
-    /// The change may or may not be in the log. Check the membership before retrying.
-    #[error("the outcome is unknown: {cause}; check the membership before retrying")]
-    Unknown {
-        /// Error that interrupted the wait.
-        cause: String,
-    },
-}
-
-impl MemberError {
-    /// Whether the change may be in the log.
-    #[must_use]
-    pub const fn outcome(&self) -> Outcome {
-        match self {
-            Self::Refused(_) | Self::NoLeader { .. } | Self::Stopped { .. } => Outcome::NotDone,
-            Self::Unknown { .. } => Outcome::Unknown,
-        }
-    }
-
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &str {
-        match self {
-            Self::Refused(refusal) => refusal.code(),
-            Self::NoLeader { .. } => "no-leader",
-            Self::Stopped { .. } => "stopped",
-            Self::Unknown { .. } => "unknown-outcome",
-        }
-    }
 }
 
 impl<S: StateMachine> RaftNode<S> {
@@ -431,21 +355,5 @@ fn attempt(asked: NodeId, answer: WireAnswer) -> Attempt<Answer> {
         WireAnswer::NotSettled => Attempt::Retry("the new leader is not ready yet".into()),
         WireAnswer::Unknown { cause } => Attempt::Ended(Err(MemberError::Unknown { cause })),
         answer => Attempt::Ended(Ok(answer)),
-    }
-}
-
-impl MembershipView {
-    /// Returns one member.
-    #[must_use]
-    pub fn member(&self, node: NodeId) -> Option<&MemberInfo> {
-        self.members.iter().find(|member| member.node == node)
-    }
-
-    /// Whether the plan waits for `node` to catch up.
-    fn catches_up(&self, node: NodeId) -> bool {
-        let catches_up = |hold: &StepBlocker| matches!(hold, StepBlocker::CatchingUp { .. });
-        self.holds
-            .iter()
-            .any(|hold| catches_up(hold) && hold.node() == Some(node))
     }
 }

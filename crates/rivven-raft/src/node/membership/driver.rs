@@ -13,21 +13,23 @@ use openraft::{
     errors::{ClientWriteError, RaftError},
     raft::Precondition,
 };
-use rivven_transport::{CallCtx, Transport};
-use rivven_types::NodeId;
+use rivven_raft_proto::{
+    CommandObserver, ObservedResult, OwnChange,
+    system::{
+        SystemCommand, SystemResponse,
+        membership::{
+            Health, MemberCommand, MemberStep, MemberView, Next, Policy, Preference, RemovedNotice,
+            SenderCheck, StepBlocker, View, WireAnswer, changes, next,
+        },
+    },
+};
+use rivven_transport_rpc::{CallCtx, Transport};
+use rivven_types::{Backoff, NodeId};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
-    CommandObserver, ObservedResult, OwnChange,
     core::{CoreHandle, CoreSlot, factory::CoreFactory, hand_over::hand_over},
-    state::{
-        applied::Shared,
-        membership::{
-            Health, MemberCommand, MemberStep, MemberView, Next, Policy, Preference, RemovedNotice,
-            SenderCheck, StepBlocker, View, changes, next, wire::WireAnswer,
-        },
-        system::{SystemCommand, SystemResponse},
-    },
+    state::applied::Shared,
     status::StatusSource,
     types::{LogId, Member, RaftMetrics, term_of},
 };
@@ -46,7 +48,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Delay after a failed step: doubles from the first value up to the second.
-const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 type Change = ChangeMembers<NodeId, Member>;
 
@@ -128,16 +130,15 @@ impl Driver {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut changes = self.sender_check.watch();
         let mut logged = BTreeSet::new();
-        let (first, longest) = RETRY;
-        let mut pause = first;
+        let mut backoff = RETRY;
         loop {
             if self.source.stop_reason().is_some() {
                 return;
             }
-            let wait = match self.run_once(&mut logged, pause > first).await {
+            let wait = match self.run_once(&mut logged, backoff.has_grown()).await {
                 StepOutcome::Idle => POLL_INTERVAL,
                 StepOutcome::Done => {
-                    pause = first;
+                    backoff.reset();
                     Duration::ZERO
                 }
                 StepOutcome::Failed(cause) => {
@@ -146,8 +147,8 @@ impl Driver {
                         cause,
                         "membership change failed, retrying"
                     );
-                    pause = (pause * 2).min(longest);
-                    pause
+                    backoff.grow();
+                    backoff.pause()
                 }
             };
             tokio::select! {
@@ -368,6 +369,8 @@ impl Driver {
                     Err(answer) => Err(format!("{answer:?}")),
                 };
             }
+            // The planner is of the same release, so it has no other steps.
+            other => return Err(format!("the step {other:?} has no implementation")),
         };
         // Fails if the membership has changed since the decision. The next iteration then decides anew.
         let unchanged = Precondition::LastMembershipLogId {

@@ -5,23 +5,19 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport::LocalIdentity;
-use rivven_types::{NodeId, PeerAddr};
+use rivven_raft_proto::{
+    MemberError, StateMachine,
+    system::membership::{DEFAULT_PRIORITY, JoinRequest, Joiner, MemberRole, WireAsk},
+};
+use rivven_transport_rpc::LocalIdentity;
+use rivven_types::{Backoff, NodeId, PeerAddr};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{
-    MemberError,
-    api::{ask_to_join_as, joined},
-};
-use crate::{
-    RaftNode, StateMachine,
-    fabric::fabric_addr,
-    node::Inner,
-    state::membership::{DEFAULT_PRIORITY, JoinRequest, Joiner, MemberRole, wire::WireAsk},
-};
+use super::api::{ask_to_join_as, joined};
+use crate::{RaftNode, fabric::fabric_addr, node::Inner};
 
 /// Delay between attempts: doubles from the first value up to the second.
-const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// Time limit for the leader to register a member.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -117,8 +113,7 @@ impl From<JoinRequest> for JoinAs {
 
 /// Announces this node until it is a member and registered with the leader. Ends with the node.
 pub(crate) async fn announce_until_known(node: Weak<Inner>, contacts: Vec<NodeId>, request: JoinRequest) {
-    let (first, longest) = RETRY;
-    let mut pause = first;
+    let mut backoff = RETRY;
     loop {
         let Some(inner) = node.upgrade().filter(|node| node.stop_reason().is_none()) else {
             return;
@@ -149,8 +144,7 @@ pub(crate) async fn announce_until_known(node: Weak<Inner>, contacts: Vec<NodeId
             Err(error) => tracing::debug!(node_id = request.node, %error, "join request failed, retrying"),
         }
         drop(inner);
-        sleep(pause).await;
-        pause = (pause * 2).min(longest);
+        sleep(backoff.advance()).await;
     }
 }
 

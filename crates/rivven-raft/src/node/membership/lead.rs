@@ -1,24 +1,20 @@
 //! Leader side of membership queries and changes.
 
-use std::time::Duration;
-
 use metrics::counter;
-use rivven_types::{InstanceId, NodeId};
-
-use super::driver::{Basis, Driver};
-use crate::{
-    MembershipEventKind, ObservedResult, OwnChange, Refusal,
-    metrics::MEMBERS_REFUSED,
-    state::{
+use rivven_raft_proto::{
+    ObservedResult, OwnChange,
+    system::{
+        SystemResponse,
         membership::{
-            JoinRequest, MAX_PRIORITY, MemberChange, MemberCommand, MemberInfo, MemberRefusal,
-            MemberStanding, MembershipView, View, next, plan,
-            replace::{self, may_replace},
-            wire::{WireAnswer, WireAsk},
+            JoinRequest, MAX_PRIORITY, MemberChange, MemberCommand, MemberRefusal, MembershipEventKind,
+            MembershipView, View, WireAnswer, WireAsk, describe, may_replace, plan, refusal,
         },
-        system::SystemResponse,
     },
 };
+use rivven_types::InstanceId;
+
+use super::driver::{Basis, Driver};
+use crate::{Refusal, metrics::MEMBERS_REFUSED};
 
 impl Driver {
     /// Answers a request as the leader.
@@ -105,7 +101,7 @@ impl Driver {
     ) -> Result<View, WireAnswer> {
         let (node, found) = (request.node, request.instance);
         may_replace(view, &self.policy, node).map_err(|why| {
-            let refusal = replace::refusal(&self.policy, (node, lost, found), &why);
+            let refusal = refusal(&self.policy, (node, lost, found), &why);
             WireAnswer::Refused(MemberRefusal::Refused(refusal))
         })?;
         tracing::warn!(
@@ -163,52 +159,8 @@ impl Driver {
 
     /// Builds the public view of the membership.
     fn view(&self, view: &View, basis: &Basis) -> MembershipView {
-        let next = next(view, &self.policy);
-        let in_log = view.members.keys().copied();
-        let others = view.records.iter().map(|(node, _)| node);
-        let mut members: Vec<NodeId> = in_log.chain(others).collect();
-        members.sort_unstable();
-        members.dedup();
-        MembershipView {
-            leader: self.node_id,
-            term: basis.term,
-            index: basis.membership.map_or(0, |id| id.index),
-            members: members.into_iter().map(|node| self.info(view, node)).collect(),
-            removed: view.records.removed(),
-            quorum: view.quorum(&view.voters(), &self.policy),
-            next: next.step,
-            holds: next.holds,
-            events: self.shared.journal().events(),
-        }
-    }
-
-    fn info(&self, view: &View, node: NodeId) -> MemberInfo {
-        let record = view.records.get(node);
-        let member = view.members.get(&node);
-        let votes = view.configs.iter().any(|voters| voters.contains(&node));
-        let silent = member.map_or(Duration::ZERO, |member| member.health.silent);
-        MemberInfo {
-            node,
-            standing: match member {
-                _ if node == view.leader => MemberStanding::Leader,
-                Some(_) if votes => MemberStanding::Voter,
-                Some(_) => MemberStanding::Learner,
-                None => MemberStanding::Awaited,
-            },
-            role: view.records.role(node),
-            zone: record.map_or_else(String::new, |record| record.zone.clone()),
-            addr: member
-                .map(|member| member.addr.clone())
-                .or_else(|| record?.addr.clone()),
-            instance: member
-                .and_then(|member| member.instance)
-                .or_else(|| record?.instance),
-            lives: member.is_some() && view.lives(node, &self.policy),
-            silent_ms: u64::try_from(silent.as_millis()).unwrap_or(u64::MAX),
-            lag: member.and_then(|member| member.health.lag),
-            leaving: record.is_some_and(|record| record.leaving),
-            priority: view.records.priority(node),
-        }
+        let position = (basis.term, basis.membership.map_or(0, |id| id.index));
+        describe(view, &self.policy, position, self.shared.journal().events())
     }
 }
 

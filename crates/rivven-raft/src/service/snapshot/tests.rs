@@ -2,13 +2,14 @@
 
 use std::sync::Mutex as StdMutex;
 
-use rivven_transport::{MAX_CHUNK_BYTES, TransferCtx, TransferError, Transport};
+use rivven_raft_proto::{ApplyCtx, Consistency, StateMachine as _, system::System};
+use rivven_transport_rpc::{MAX_CHUNK_BYTES, TransferCtx, TransferError, Transport};
 
 use super::*;
 use crate::{
-    Consistency, KvCommand, KvStore, RaftNode, StateMachine as _,
+    KvCommand, KvStore, RaftNode, fabric,
     service::tests::{call, node_and_peer},
-    types::{StoredMembership, log_id, vote},
+    types::{Member, StoredMembership, log_id, vote},
     wire::RequestVote,
 };
 
@@ -17,9 +18,9 @@ fn snapshot(keys: u64) -> (WireSnapshotOffer, Bytes) {
     let mut kv = KvStore::new();
     for key in 0..keys {
         let command = KvCommand::put(key.to_string(), vec![7; 300_000]);
-        kv.apply(&crate::ApplyCtx::new(key, 9), command);
+        kv.apply(&ApplyCtx::new(key, 9), command);
     }
-    let voters = [1_u64, 2].map(|id| (id, crate::types::Member::unbound(crate::fabric::fabric_addr(id))));
+    let voters = [1_u64, 2].map(|id| (id, Member::unbound(fabric::fabric_addr(id))));
     let membership = openraft::Membership::new(
         vec![[1, 2].into()],
         voters.into_iter().collect::<std::collections::BTreeMap<_, _>>(),
@@ -31,7 +32,7 @@ fn snapshot(keys: u64) -> (WireSnapshotOffer, Bytes) {
     };
     let data = Snapshots::memory()
         .write(&meta, |out| {
-            crate::state::system::System::default().encode(out)?;
+            System::default().encode(out)?;
             KvStore::encode_snapshot(&kv, out)
         })
         .unwrap();

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use rivven_transport::{MemoryNetwork, Router, TaskGroup};
+use rivven_transport_rpc::{MemoryNetwork, Router, TaskGroup};
 
 use super::{super::peers, *};
 

@@ -22,7 +22,8 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use rivven_transport::{LocalIdentity, datagram::GossipKey};
+use rivven_transport_rpc::LocalIdentity;
+use rivven_transport_seal::datagram::GossipKey;
 use rivven_types::{BootEpoch, ClusterId, InstanceId};
 
 use crate::{MemberEvent, SwimConfig, SwimNode};

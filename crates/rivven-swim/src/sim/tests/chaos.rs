@@ -3,7 +3,7 @@
 use std::println;
 
 use super::*;
-use crate::MemberEvent;
+use crate::{MemberEvent, rng::Rng};
 
 #[test]
 fn ten_percent_packet_loss_evicts_no_member() {
@@ -73,7 +73,7 @@ fn chaos(seed: u64) {
     let mut cluster = Cluster::converged(10, seed);
     cluster.loss = 50;
     let mut epochs = [1; 11];
-    let mut dice = crate::rng::Rng::new(seed);
+    let mut dice = Rng::new(seed);
     for _ in 0..40 {
         let host = Host::try_from(1 + dice.below(10)).unwrap();
         match dice.below(8) {

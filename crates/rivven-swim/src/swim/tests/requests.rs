@@ -1,6 +1,7 @@
 //! Tests of requests for views, and of the addresses in them.
 
 use super::*;
+use crate::table;
 
 #[test]
 fn a_comparison_brings_what_differs_and_nothing_else() {
@@ -31,7 +32,7 @@ fn a_comparison_brings_what_differs_and_nothing_else() {
         Item::Update(update) => Some(update.node),
         _ => None,
     });
-    let same_bucket = |node: &NodeId| crate::table::bucket_of(*node) == crate::table::bucket_of(77);
+    let same_bucket = |node: &NodeId| table::bucket_of(*node) == table::bucket_of(77);
     assert_eq!(
         claimed.collect::<Vec<_>>(),
         (2..200).filter(same_bucket).collect::<Vec<_>>()

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use rivven_types::SplitMix64;
+
 use super::*;
-use crate::seeded::Seeded;
 
 const RUN: Duration = Duration::from_secs(30);
 
@@ -54,7 +55,7 @@ fn run(path: Path) -> Outcome {
         delivered: 0.0,
     };
     let mut senders: Vec<_> = (0..path.senders).map(sender).collect();
-    let mut chance = Seeded::of_link(1, 1, 2);
+    let mut chance = SplitMix64::of_link(1, 1, 2);
     let per_packet = Duration::from_secs_f64(PACKET * 8.0 / (path.mbit * 1e6));
     let (mut now, mut busy, mut packets, mut outcome) = (start, start, 0_u32, Outcome::default());
     // Sender, sending time and fate of each packet, by the time at which its sender learns of it.

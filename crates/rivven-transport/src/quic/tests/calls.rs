@@ -1,9 +1,12 @@
 //! Tests of calls: order, limits, trace contexts.
 
 use futures_util::future::join_all;
+use rivven_transport_rpc::{
+    MethodSpec, Outcome, TraceContext,
+    internal::{MAX_IN_FLIGHT, MAX_WAITING},
+};
 
 use super::*;
-use crate::{MethodSpec, Outcome, TraceContext};
 
 #[tokio::test]
 async fn concurrent_calls_are_answered_in_any_order() {
@@ -65,7 +68,7 @@ async fn the_number_of_calls_that_wait_for_a_connection_is_limited() {
     let one = start(identity(&authority(), 1));
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     one.set_address(2, silent.local_addr().unwrap().into());
-    let calls = (0..=crate::limits::MAX_WAITING).map(|_| echo(&one, 2, ctx(300)));
+    let calls = (0..=MAX_WAITING).map(|_| echo(&one, 2, ctx(300)));
     let codes = join_all(calls).await;
     let overloaded = codes.iter().flat_map(|call| call.as_ref().err());
     let overloaded = overloaded.filter(|error| error.code() == "overloaded").count();
@@ -79,7 +82,7 @@ async fn calls_over_the_limit_in_flight_wait_and_then_fail_as_overloaded() {
     let (one, _two) = pair();
     one.call::<Sleep>(2, &0, ctx(5000)).await.unwrap();
     let ctx = ctx(500);
-    let calls = (0..limits::MAX_IN_FLIGHT + 5).map(|_| one.call::<Sleep>(2, &60_000, ctx));
+    let calls = (0..MAX_IN_FLIGHT + 5).map(|_| one.call::<Sleep>(2, &60_000, ctx));
     let mut codes: Vec<_> = join_all(calls)
         .await
         .into_iter()

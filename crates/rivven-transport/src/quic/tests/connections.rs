@@ -6,6 +6,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use rivven_transport_rpc::{Caller, Outcome};
 
 use super::*;
 use crate::quic::hello::Purpose;
@@ -30,7 +31,7 @@ impl Marked {
             Arc::<Mutex<Vec<_>>>::default(),
         );
         let marks = Arc::clone(&executed);
-        let mark = move |caller: crate::Caller, number: u64| {
+        let mark = move |caller: Caller, number: u64| {
             lock(&marks).push((caller.peer.node, number));
             async move { Ok(number) }
         };
@@ -125,7 +126,7 @@ async fn a_shutdown_under_load_leaves_no_call_with_an_unknown_outcome() {
         let executed: BTreeSet<_> = lock(&two.executed).iter().map(|(_, number)| *number).collect();
         assert_eq!(executed.len(), lock(&two.executed).len());
         for (refused, error) in refused {
-            assert_eq!(error.outcome(), crate::Outcome::NotDone, "{error}");
+            assert_eq!(error.outcome(), Outcome::NotDone, "{error}");
             assert!(!executed.contains(&refused), "{error}");
             let began = refused - refused % 1_000_000;
             assert!((began + 1..refused).all(|number| executed.contains(&number)));

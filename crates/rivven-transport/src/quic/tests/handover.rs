@@ -3,13 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use rivven_transport_rpc::{MAX_CHUNK_BYTES, TransferCtx};
 
 use super::*;
-use crate::{
-    TransferCtx,
-    identity::{Role, Roles},
-    stream::MAX_CHUNK_BYTES,
-};
+use crate::identity::{Role, Roles};
 
 methods! {
     /// Method for clients, answered after the given number of milliseconds.

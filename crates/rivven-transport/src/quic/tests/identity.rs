@@ -1,5 +1,7 @@
 //! Tests of accepted and refused peers.
 
+use rivven_transport_pki::internal::unchecked;
+use rivven_transport_rpc::Outcome;
 use rivven_types::PeerAddr;
 
 use super::*;
@@ -13,7 +15,7 @@ async fn check_refused(host: NodeIdentity, other: NodeIdentity, code: &str, reas
     introduce(&other, &host);
     let error = echo(&other, 1, ctx(1_500)).await.unwrap_err();
     assert_eq!(error.code(), code, "{error}");
-    assert_eq!(error.outcome(), crate::Outcome::NotDone);
+    assert_eq!(error.outcome(), Outcome::NotDone);
     let text = warnings.text();
     for reason in reasons {
         assert!(text.contains(reason), "no {reason:?} in\n{text}");
@@ -32,7 +34,7 @@ fn forged(ca: &CertificateAuthority, cluster: u8, node: NodeId, validity: Validi
         cluster: ClusterId::from_bytes([cluster; 16]),
         node,
     };
-    NodeIdentity::unchecked(name, ca.cert_pem(), &ca.issue_as(name, validity).unwrap())
+    unchecked(name, ca.cert_pem(), &ca.issue_as(name, validity).unwrap()).unwrap()
 }
 
 fn valid() -> Validity {
@@ -81,7 +83,7 @@ async fn nodes_without_a_common_version_refuse_each_other_and_name_both_ranges()
         let error = echo(from, to, ctx(1_500)).await.unwrap_err();
         assert_eq!(
             (error.code(), error.outcome()),
-            ("incompatible", crate::Outcome::NotDone)
+            ("incompatible", Outcome::NotDone)
         );
         let ranges = format!(
             "this node speaks {} to {}, the peer {} to {}",
@@ -150,7 +152,7 @@ async fn a_certificate_that_names_another_node_is_refused() {
         cluster: ca.cluster(),
         node: 2,
     };
-    let liar = NodeIdentity::unchecked(name, ca.cert_pem(), &ca.issue(4).unwrap());
+    let liar = unchecked(name, ca.cert_pem(), &ca.issue(4).unwrap()).unwrap();
     let reasons = [
         "the peer's hello claims node 2, its certificate names node 4",
         "refused",

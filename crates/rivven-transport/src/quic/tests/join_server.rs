@@ -3,6 +3,7 @@
 use bytes::BufMut;
 use futures_util::FutureExt;
 use quinn::{Connection, ConnectionError};
+use rivven_transport_rpc::MethodSpec;
 use rivven_types::PeerAddr;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
@@ -12,7 +13,6 @@ use super::{
     *,
 };
 use crate::{
-    MethodSpec,
     quic::{
         config,
         hello::{self, write_hello},
@@ -20,6 +20,7 @@ use crate::{
         lookup::Lookups,
         trust::tls13_signatures,
     },
+    tests::first_start,
 };
 
 /// Method for callers without a certificate.
@@ -167,7 +168,7 @@ async fn the_members_protocol_refuses_callers_without_a_certificate() {
         versions: hello::VERSIONS,
         purpose: hello::Purpose::Main,
         cluster: ca.cluster(),
-        identity: LocalIdentity::test(2).as_peer(),
+        identity: first_start(2).as_peer(),
         observed: "127.0.0.1:1".parse().unwrap(),
     };
     if let Ok((mut send, _recv)) = connection.open_bi().await {

@@ -3,10 +3,13 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
+use rivven_transport_rpc::{
+    TransferCtx,
+    internal::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES},
+};
 use tokio::time::timeout;
 
 use super::*;
-use crate::TransferCtx;
 
 methods! {
     /// Returns a text of the requested length.
@@ -41,7 +44,7 @@ async fn thousands_of_calls_that_expire_together_leave_no_handler_running() {
     })
     .await;
     assert_eq!(events.count("ended"), 4);
-    assert!(events.count("cancelled") >= 3 * limits::MAX_IN_FLIGHT);
+    assert!(events.count("cancelled") >= 3 * MAX_IN_FLIGHT);
 }
 
 /// A peer with a blocked runtime reads no answers. It still acknowledges packets, so it counts as alive.
@@ -97,7 +100,7 @@ async fn requests_of_a_peer_that_reads_no_answers_are_not_read_and_others_are_no
         sleep(Duration::from_millis(700)).await;
     }
     // Buffers of the call stream, of QUIC's retransmission, and of the peer's receive window.
-    let bytes = limits::MAX_IN_FLIGHT_BYTES + (limits::CONNECTION_WINDOW + limits::STREAM_WINDOW) as usize;
+    let bytes = MAX_IN_FLIGHT_BYTES + (limits::CONNECTION_WINDOW + limits::STREAM_WINDOW) as usize;
     assert!(last <= bytes / ANSWER + 2, "{last} answers of {ANSWER} bytes");
     echo(&three, 2, ctx(5000)).await.unwrap();
     blocked.send(()).unwrap();

@@ -2,16 +2,18 @@
 
 use std::path::Path;
 
+use rivven_transport_seal::internal::create_secret;
+
 use super::*;
-use crate::{KeyKind, secret_file};
+use crate::KeyKind;
 
 /// Writes the files of a node whose authority uses P-384.
 fn write_p384(dir: &Path, node: NodeId) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/identity/tests/p384");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/quic/tests/p384");
     std::fs::copy(folder.join("ca.pem"), dir.join("ca.pem")).unwrap();
     std::fs::copy(folder.join(format!("node-{node}.pem")), dir.join("node.pem")).unwrap();
     let key = std::fs::read_to_string(folder.join(format!("node-{node}.key"))).unwrap();
-    secret_file::create_secret(&dir.join("node.key"), &key).unwrap();
+    create_secret(&dir.join("node.key"), &key).unwrap();
 }
 
 /// Providers compiled into this build.

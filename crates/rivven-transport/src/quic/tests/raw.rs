@@ -6,7 +6,7 @@ use tokio::io::AsyncReadExt as _;
 use super::*;
 use crate::quic::{
     frame::{Head, Kind},
-    hello::{Hello, Purpose, close, read_hello, write_hello},
+    hello::{Hello, Purpose, close::PROTOCOL, read_hello, write_hello},
 };
 
 /// QUIC endpoint of a member without the transport.
@@ -85,10 +85,7 @@ async fn a_connection_without_a_hello_is_closed_when_its_time_is_over() {
     let one = start(identity(&ca, 1));
     let raw = Raw::dial(identity(&ca, 2), &one).await;
     let began = Instant::now();
-    assert_eq!(
-        raw.closed(limits::HELLO_TIMEOUT * 5).await,
-        u64::from(close::PROTOCOL)
-    );
+    assert_eq!(raw.closed(limits::HELLO_TIMEOUT * 5).await, u64::from(PROTOCOL));
     assert!(began.elapsed() > limits::HELLO_TIMEOUT / 2);
     drop(raw.endpoint);
 }
@@ -122,7 +119,7 @@ async fn a_peer_that_allows_too_few_streams_for_calls_loses_the_connection() {
     let called = echo(&one, 2, ctx(60_000));
     tokio::select! {
         biased;
-        code = answering => assert_eq!(code, u64::from(close::PROTOCOL)),
+        code = answering => assert_eq!(code, u64::from(PROTOCOL)),
         result = called => panic!("{result:?}"),
     }
 }
@@ -176,8 +173,5 @@ async fn a_peer_that_stops_the_stream_of_answers_loses_the_connection() {
     assert!(head.encode(&mut request));
     request.extend_from_slice(&body);
     send.write_all(&request).await.unwrap();
-    assert_eq!(
-        raw.closed(Duration::from_secs(10)).await,
-        u64::from(close::PROTOCOL)
-    );
+    assert_eq!(raw.closed(Duration::from_secs(10)).await, u64::from(PROTOCOL));
 }

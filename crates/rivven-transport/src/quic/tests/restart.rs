@@ -1,5 +1,6 @@
 //! Tests of peers that stop, crash and restart.
 
+use rivven_transport_rpc::internal::{IDLE_TIMEOUT, MAX_IN_FLIGHT};
 use tokio::time::timeout;
 
 use super::*;
@@ -178,7 +179,7 @@ async fn a_killed_peer_that_restarts_with_other_keys_is_called_again_after_misse
         took > limits::PING_INTERVAL,
         "the keys make the difference: {took:?}"
     );
-    assert!(took < limits::IDLE_TIMEOUT, "{took:?}");
+    assert!(took < IDLE_TIMEOUT, "{took:?}");
 }
 
 #[tokio::test]
@@ -238,7 +239,7 @@ async fn a_peer_that_dies_during_its_shutdown_is_detected_by_missed_pings() {
     };
     let (took, held, ()) = tokio::join!(killed, held, shutdown);
     assert_eq!(held.unwrap_err().code(), "maybe-executed");
-    assert!(took < limits::IDLE_TIMEOUT / 2, "{took:?}");
+    assert!(took < IDLE_TIMEOUT / 2, "{took:?}");
     tasks.abort();
 }
 
@@ -439,7 +440,7 @@ async fn calls_to_a_silent_peer_do_not_delay_calls_to_others() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     one.set_address(3, silent.local_addr().unwrap().into());
     // As many calls as may be in flight to the silent peer, and some that wait.
-    let waiting = (0..limits::MAX_IN_FLIGHT + 50).map(|_| echo(&one, 3, ctx(60_000)));
+    let waiting = (0..MAX_IN_FLIGHT + 50).map(|_| echo(&one, 3, ctx(60_000)));
     let answered = async {
         for _ in 0..100 {
             echo(&one, 2, ctx(60_000)).await.unwrap();

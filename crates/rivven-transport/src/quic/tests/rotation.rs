@@ -6,9 +6,11 @@ use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
+use rivven_transport_pki::internal::WallClock;
+use rivven_transport_rpc::Outcome;
+
 use super::*;
 use crate::{
-    clock::WallClock,
     identity::{CERT_FILE, KEY_FILE, Revocations, Subject, Validity},
     tests::{warnings::Warnings, write_identity},
 };
@@ -288,7 +290,7 @@ async fn a_removed_node_loses_its_connections_immediately_and_logs_the_reason() 
     );
     assert_eq!(slow.unwrap_err().code(), "maybe-executed");
     let error = echo(&one, 2, ctx(1_000)).await.unwrap_err();
-    assert_eq!(error.outcome(), crate::Outcome::NotDone);
+    assert_eq!(error.outcome(), Outcome::NotDone);
     assert!(error.to_string().contains("removed from the cluster"), "{error}");
     let (_, error) = until_refused(&two, 1).await;
     assert_eq!(error.code(), "member-removed");
@@ -320,7 +322,7 @@ async fn a_call_with_a_revoked_certificate_fails_at_once() {
             Ok(_) | Err(_) => assert!(began.elapsed() < Duration::from_secs(10)),
         }
     };
-    assert_eq!(error.outcome(), crate::Outcome::NotDone);
+    assert_eq!(error.outcome(), Outcome::NotDone);
     assert!(error.to_string().contains("is revoked; use a new one"), "{error}");
 }
 
@@ -351,7 +353,7 @@ async fn a_connection_ends_when_the_certificate_of_a_peer_expires() {
     }
     let text = warnings.text();
     assert!(text.contains("the certificate of node 2 has expired"), "{text}");
-    assert_eq!(until_refused(&two, 1).await.1.outcome(), crate::Outcome::NotDone);
+    assert_eq!(until_refused(&two, 1).await.1.outcome(), Outcome::NotDone);
     // The new certificate is used without a restart.
     assert!(watch.replace(identity(&ca, 2)).unwrap());
     echo(&two, 1, ctx(10_000)).await.unwrap();

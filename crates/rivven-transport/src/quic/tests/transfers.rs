@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rivven_transport_rpc::{MAX_TRANSFERS, TransferCtx, TransferSpec};
 
 use super::*;
-use crate::{TransferCtx, TransferSpec, stream::MAX_TRANSFERS};
 
 fn nodes() -> [Node; 2] {
     let ca = authority();

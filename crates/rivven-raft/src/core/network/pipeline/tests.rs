@@ -2,15 +2,17 @@
 
 use std::sync::Mutex;
 
+use Answer::{At, Conflict, Cut};
 use bytes::Bytes;
 use futures_util::future::join;
 use openraft::{EntryPayload, Instant as _, errors::Unreachable};
+use rivven_raft_proto::command::LogCommand;
 use tokio::time::sleep;
 
 use super::*;
 use crate::{
-    types::{LogCommand, LogEntry, log_id, vote},
-    wire::MAX_APPEND_BYTES,
+    types::{LogEntry, log_id, vote},
+    wire::{MAX_APPEND_BYTES, WireAppend},
 };
 
 /// Request with entries after `prev`.
@@ -36,8 +38,6 @@ enum Answer {
     Conflict,
     Cut,
 }
-
-use Answer::{At, Conflict, Cut};
 
 /// Name of a result.
 fn kind(result: &Appended) -> &'static str {
@@ -293,7 +293,7 @@ fn a_request_never_exceeds_its_frame() {
             entries: entries.into_iter().take(fits).collect(),
             leader_commit: Some(log_id(u64::MAX, u64::MAX)),
         };
-        let bytes = postcard::to_allocvec(&crate::wire::WireAppend::from(request)).unwrap();
+        let bytes = postcard::to_allocvec(&WireAppend::from(request)).unwrap();
         assert!(bytes.len() <= MAX_APPEND_BYTES, "{}", bytes.len());
     };
     check(1 << 20, 300, 7);

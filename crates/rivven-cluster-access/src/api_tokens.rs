@@ -1,0 +1,173 @@
+//! Named tokens for the HTTP API: created, listed, revoked and checked on any node.
+
+mod watch;
+
+use std::{future::Future, time::Duration};
+
+use rivven_cluster_client::{
+    API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, WriteError,
+    clock::now_s,
+    state::{ApiTokenCommand, DAY_S},
+};
+use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_transport::{
+    EntropyError,
+    identity::{Access, ApiSecret},
+};
+use tokio::time::sleep;
+
+use self::watch::propose;
+
+pub use self::watch::run;
+
+/// Longest pause between two comparisons of a token's expiry with the wall clock.
+const RECHECK: Duration = Duration::from_secs(60);
+
+/// Change of the API tokens that was not made.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ApiTokenError {
+    /// The requested life is out of range. Nothing was changed.
+    #[error("an API token lives for 1 minute to 10 years, not {asked:?}; ask for a life in between")]
+    Life {
+        /// Requested life.
+        asked: Duration,
+    },
+    /// The operating system provided no randomness. Nothing was changed.
+    #[error(transparent)]
+    Entropy(#[from] EntropyError),
+    /// Nothing was changed.
+    #[error(transparent)]
+    Refused(#[from] ApiTokenRefusal),
+    /// The change was not recorded, or its outcome is unknown: look at the list. The secret of a token that was created
+    /// is lost, so revoke it.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+}
+
+impl ApiTokenError {
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::Life { .. } => "api-token-life",
+            Self::Entropy(_) => "no-entropy",
+            Self::Refused(refusal) => refusal.code(),
+            Self::Write(error) => error.code(),
+        }
+    }
+}
+
+/// Holder of a presented token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PresentedToken {
+    /// The token is valid.
+    Valid(ApiToken),
+    /// The token has expired by the clock of this node.
+    Expired(ApiToken),
+    /// The token with this name was revoked while this node ran.
+    Revoked(String),
+    /// No token of this cluster has this secret: it never did, or the token was revoked.
+    Unknown,
+}
+
+/// Creates a token for the HTTP API of every node.
+///
+/// # Errors
+/// `life` is out of range, the name is not valid or in use, or no quorum has answered.
+pub async fn create_api_token(
+    raft: &LocalRaft,
+    name: impl Into<String>,
+    access: Access,
+    life: Duration,
+) -> Result<(ApiSecret, ApiToken), ApiTokenError> {
+    if !(API_TOKEN_LIFE.0..=API_TOKEN_LIFE.1).contains(&life) {
+        return Err(ApiTokenError::Life { asked: life });
+    }
+    let (secret, created_s) = (ApiSecret::generate()?, now_s());
+    let cluster = raft.context.local.cluster;
+    let token = ApiToken::new(
+        name.into(),
+        access,
+        created_s,
+        created_s.saturating_add(life.as_secs()),
+        None,
+    );
+    let command = ApiTokenCommand::Create {
+        cluster,
+        hash: secret.hash(cluster),
+        token: token.clone(),
+    };
+    change(raft, command).await?;
+    Ok((secret, token))
+}
+
+/// Revokes a token.
+///
+/// # Errors
+/// There is no such token, or no quorum has answered.
+pub async fn revoke_api_token(raft: &LocalRaft, name: impl Into<String>) -> Result<(), ApiTokenError> {
+    change(raft, ApiTokenCommand::Revoke { name: name.into() }).await
+}
+
+/// API tokens that this node knows, sorted by name.
+#[must_use]
+pub fn api_tokens(raft: &LocalRaft) -> Vec<ApiToken> {
+    let book = raft.published.api_tokens();
+    let mut tokens: Vec<_> = book.of(raft.context.local.cluster).cloned().collect();
+    tokens.sort_by(|a, b| a.name.cmp(&b.name));
+    tokens
+}
+
+/// Finds the holder of a presented token in the state that this node has applied, and records the day of its use.
+#[must_use]
+pub fn check_api_token(raft: &LocalRaft, presented: &ApiSecret) -> PresentedToken {
+    let cluster = raft.context.local.cluster;
+    let hash = presented.hash(cluster);
+    let book = raft.published.api_tokens();
+    let Some(token) = book.find(cluster, &hash).cloned() else {
+        let former = raft.published.former_api_token(&hash);
+        return former.map_or(PresentedToken::Unknown, PresentedToken::Revoked);
+    };
+    if token.is_expired() {
+        return PresentedToken::Expired(token);
+    }
+    if token
+        .last_used_s
+        .is_none_or(|used_s| used_s.saturating_add(DAY_S) <= now_s())
+    {
+        raft.token_uses.add(hash);
+    }
+    PresentedToken::Valid(token)
+}
+
+/// Waits until this node refuses a token.
+pub fn api_token_ended(raft: &LocalRaft, presented: &ApiSecret) -> impl Future<Output = ()> + Send + use<> {
+    let cluster = raft.context.local.cluster;
+    let hash = presented.hash(cluster);
+    let mut changes = raft.published.subscribe_api_tokens();
+    async move {
+        loop {
+            let expires_s = changes
+                .borrow_and_update()
+                .find(cluster, &hash)
+                .map(|token| token.expires_s);
+            let left = expires_s.unwrap_or_default().saturating_sub(now_s());
+            if left == 0 {
+                return;
+            }
+            // The wall clock may be set.
+            let pause = Duration::from_secs(left).min(RECHECK);
+            tokio::select! {
+                biased;
+                changed = changes.changed() => if changed.is_err() { return },
+                () = sleep(pause) => {}
+            }
+        }
+    }
+}
+
+async fn change(raft: &LocalRaft, command: ApiTokenCommand) -> Result<(), ApiTokenError> {
+    Ok(propose(raft, command).await??)
+}

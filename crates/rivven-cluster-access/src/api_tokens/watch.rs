@@ -1,0 +1,44 @@
+//! Task that records the days on which API tokens are used.
+
+use std::time::Duration;
+
+use rivven_cluster_client::{
+    ApiTokenRefusal, WriteError,
+    clock::now_s,
+    state::{ApiTokenCommand, DAY_S, Op, OpResponse},
+};
+use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_raft::ProposeOptions;
+use tokio::time::sleep;
+
+/// Time limit of a change.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time during which a node collects uses of tokens before it records them.
+const COLLECT: Duration = Duration::from_secs(5);
+
+/// Proposes a change of the tokens, and waits until it is applied.
+pub(crate) async fn propose(
+    raft: &LocalRaft,
+    command: ApiTokenCommand,
+) -> Result<Result<(), ApiTokenRefusal>, WriteError> {
+    let options = ProposeOptions::within(TIMEOUT);
+    match raft.propose(Op::ApiTokens(command), options).await? {
+        OpResponse::ApiTokens(response) => Ok(response),
+        other => Err(WriteError::unexpected(&other)),
+    }
+}
+
+/// Records the days on which tokens are used: one log entry per token and day, or a few if it is used on several nodes at
+/// once. Never returns.
+pub async fn run(raft: &LocalRaft) {
+    loop {
+        raft.token_uses.added().await;
+        sleep(COLLECT).await;
+        let (hashes, day_s) = (raft.token_uses.take(), now_s() / DAY_S * DAY_S);
+        // A use that is not recorded is added again by the next one.
+        if let Err(error) = propose(raft, ApiTokenCommand::Used { hashes, day_s }).await {
+            tracing::debug!(%error, "the use of API tokens was not recorded");
+        }
+    }
+}

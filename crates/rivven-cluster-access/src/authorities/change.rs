@@ -1,0 +1,41 @@
+//! Change of the authorities that members trust, by an operator.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::future::join_all;
+use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_raft::RaftNode;
+use rivven_transport::{CallCtx, CallError};
+use rivven_types::NodeId;
+
+use crate::authorities::{AskTrust, ChangeTrust, MemberTrust, TrustChange};
+
+/// Time limit for the answer of a member.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks all members for their certificates and the authorities that they trust.
+pub async fn trust(raft: &LocalRaft) -> BTreeMap<NodeId, Result<MemberTrust, CallError>> {
+    let status = raft.get().map(RaftNode::status);
+    let mut nodes = status.map_or_else(
+        || raft.context.contacts(),
+        |status| status.voters.union(&status.learners).copied().collect(),
+    );
+    nodes.insert(raft.context.local.node);
+    let transport = &raft.context.transport;
+    let asked = nodes.into_iter().map(async |node| {
+        let answer = transport.call::<AskTrust>(node, &(), CallCtx::timeout(TIMEOUT));
+        (node, answer.await)
+    });
+    join_all(asked).await.into_iter().collect()
+}
+
+/// Changes the authorities that `node` trusts, and its certificate.
+///
+/// # Errors
+/// The member does not answer, or refuses the change.
+pub async fn change_trust(raft: &LocalRaft, node: NodeId, change: &TrustChange) -> Result<(), CallError> {
+    let transport = &raft.context.transport;
+    transport
+        .call::<ChangeTrust>(node, change, CallCtx::timeout(TIMEOUT))
+        .await
+}

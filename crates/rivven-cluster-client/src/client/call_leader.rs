@@ -1,0 +1,161 @@
+//! Calls to the leader of a partition, wherever it is.
+
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use rivven_transport::{CallCtx, CallError, Method, Outcome, Rejection};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Client, LeaderWatch};
+use crate::{Lapsed, LeaderError, PartitionLeader};
+
+/// First pause before a call is repeated at the same leader. It doubles with each attempt.
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+
+/// Longest pause before a call is repeated at the same leader.
+const MAX_PAUSE: Duration = Duration::from_millis(250);
+
+/// Time for which the answer of a replaced leader is still awaited.
+const REPLACED_GRACE: Duration = Duration::from_secs(1);
+
+/// Results of [`Lead::check`](crate::Lead::check): the node does not act as the leader now.
+const NOT_LEADING: [Lapsed; 6] = [
+    Lapsed::NotOpen,
+    Lapsed::Unconfirmed,
+    Lapsed::Superseded,
+    Lapsed::Released,
+    Lapsed::Stopped,
+    Lapsed::Failed,
+];
+
+impl Client {
+    /// Calls method `M` of the node that leads a partition. The request is executed at most once.
+    ///
+    /// Until the deadline, the call waits for a partition without a leader, and is repeated if it certainly had no effect:
+    /// the node is unreachable, overloaded, starting or stopping, or its handler has returned the error of
+    /// `Lead::check`. A handler that fails after it has acted must therefore say so, with
+    /// [`Rejection::maybe_executed`].
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use rivven_cluster::{Client, TopicId, transport::{CallCtx, identity::Roles, methods}};
+    /// methods! {
+    ///     /// Appends a record to a partition, and returns its offset.
+    ///     Append = 0x8000, "log.append", Client, 1 << 20 => 16, (TopicId, u32, String) => u64, Roles::ANY;
+    /// }
+    /// # async fn run(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let request = (client.topic_id("orders").await?, 3, "record".to_owned());
+    /// let ctx = CallCtx::timeout(Duration::from_secs(10));
+    /// let offset = client.call_leader::<Append>("orders", 3, &request, ctx).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Cancel safety: if the future is dropped, the leader may have acted.
+    ///
+    /// # Errors
+    /// [`CallError`] of the last attempt; its [`outcome`](CallError::outcome) says whether a leader may have acted. That is
+    /// also the case if the leader is replaced and does not answer within a further second. A [`LeaderError`] arrives as a
+    /// rejection with its code, and so does `unknown-topic` if the topic is deleted meanwhile, even if it is created again.
+    pub async fn call_leader<M: Method>(
+        &self,
+        topic: &str,
+        partition: u32,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        let watch = self.topics.watch(&self.raft, topic, ctx.remaining()).boxed();
+        let mut watch = watch.await.map_err(not_called)?;
+        let (mut pause, mut is_fresh) = (MIN_PAUSE, false);
+        let id = watch.current().id();
+        loop {
+            self.topics.check_running().map_err(not_called)?;
+            let known = watch.current();
+            let leader = known.leader(partition);
+            let error = match leader.clone() {
+                Ok(_) if known.id().zip(id).is_some_and(|(now, then)| now != then) => {
+                    let topic = topic.to_owned();
+                    return Err(not_called(LeaderError::UnknownTopic { topic }));
+                }
+                Ok(leader) => match self
+                    .call_at::<M>(&watch, (partition, leader), request, ctx)
+                    .boxed()
+                    .await
+                {
+                    Ok(response) => return Ok(response),
+                    Err(error) if may_repeat::<M>(&error, request) => error,
+                    Err(error) => {
+                        if error.outcome() == Outcome::Unknown {
+                            self.topics.recheck(topic);
+                        }
+                        return Err(error);
+                    }
+                },
+                Err(error @ LeaderError::Leaderless { .. }) => not_called(error),
+                Err(error) if is_fresh => return Err(not_called(error)),
+                // The topic or the partition may have been created a moment ago.
+                Err(_) => {
+                    is_fresh = true;
+                    let asked = self.topics.ask(&self.raft, topic, ctx.remaining()).boxed();
+                    watch = asked.await.map_err(not_called)?;
+                    continue;
+                }
+            };
+            if Instant::now() + pause >= ctx.deadline {
+                self.topics.recheck(topic);
+                return Err(error);
+            }
+            let _ = timeout(pause, watch.until_other(partition, &leader)).await;
+            pause = MAX_PAUSE.min(2 * pause);
+        }
+    }
+
+    /// Calls `leader` once, as long as it leads.
+    async fn call_at<M: Method>(
+        &self,
+        watch: &LeaderWatch,
+        (partition, leader): (u32, PartitionLeader),
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        let (node, known) = (leader.node, Ok(leader));
+        let cause = || format!("node {node} was replaced as the leader of the partition");
+        // A request that waits for a connection to a dead node could not be told from one that was sent.
+        tokio::select! {
+            biased;
+            reached = self.raft.reach(node, ctx) => reached?,
+            () = watch.until_other(partition, &known) => return Err(CallError::NotSent { cause: cause() }),
+        }
+        let replaced = async {
+            watch.until_other(partition, &known).await;
+            sleep(REPLACED_GRACE).await;
+        };
+        tokio::select! {
+            biased;
+            answer = self.endpoint.0.call::<M>(node, request, ctx) => answer,
+            () = replaced => Err(CallError::MaybeExecuted { node, cause: cause() }),
+        }
+    }
+}
+
+/// Whether a call had no effect, and may succeed later or at another leader.
+fn may_repeat<M: Method>(error: &CallError, request: &M::Request) -> bool {
+    match error {
+        CallError::Rejected(Rejection { code, .. }) => {
+            let lapsed = NOT_LEADING.map(Lapsed::code);
+            lapsed.contains(&code.as_str()) || ["shutting-down", "unknown-method"].contains(&code.as_str())
+        }
+        CallError::NotSent { .. } => {
+            postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)
+        }
+        CallError::Unreachable { .. } | CallError::Overloaded { .. } => true,
+        _ => false,
+    }
+}
+
+fn not_called(error: LeaderError) -> CallError {
+    match error {
+        LeaderError::NoAnswer { cause } => CallError::Unreachable { node: 0, cause },
+        error => CallError::Rejected(Rejection::new(error.code(), error.to_string())),
+    }
+}

@@ -1,0 +1,178 @@
+//! Errors of writes and reads. Each variant says whether anything was changed.
+
+use rivven_kv::{KvReadError, Refusal};
+use rivven_partition::PartitionError;
+use rivven_raft_proto::ProposeError;
+use rivven_transport::Outcome;
+
+/// Failure of a write. [`WriteError::outcome`] tells whether it may have taken effect.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum WriteError {
+    /// The cluster is not founded yet, or this node is stopping. Not done; wait or ask another node.
+    #[error("this node cannot accept writes: {cause}")]
+    NotReady {
+        /// Condition that the node waits for.
+        cause: String,
+    },
+    /// The key, the value or the command exceeds a limit. Not done; correct it.
+    #[error("the write was refused: {0}")]
+    Refused(Refusal),
+    /// The topic or partition does not permit the command: it already exists, or does not exist. Not done; correct it.
+    #[error(transparent)]
+    Partition(PartitionError),
+    /// Too many writes are in flight. Not done; back off and repeat.
+    #[error("too many writes are in flight; back off and repeat")]
+    Overloaded,
+    /// No Raft leader was reached in time, or this node has stopped. Not done; repeat on another node.
+    #[error("no leader accepted the write: {cause}")]
+    NoLeader {
+        /// Cause of the last failed attempt.
+        cause: String,
+    },
+    /// The disk of this node is full. Not done; write through another node, or wait until there is space: this node
+    /// then accepts writes again.
+    #[error("this node cannot accept writes: {cause}")]
+    DiskFull {
+        /// Cause.
+        cause: String,
+    },
+    /// The session has expired, or has already used a higher sequence number. This attempt did nothing; an earlier one
+    /// with the same number may have taken effect. Read, and open a new session.
+    #[error("{cause}")]
+    SessionLost {
+        /// Session and the reason for its end.
+        cause: String,
+    },
+    /// The write may or may not take effect. Read before repeating a write that is not idempotent.
+    #[error("the outcome of the write is unknown: {cause}; read before repeating it")]
+    Unknown {
+        /// Cause.
+        cause: String,
+    },
+}
+
+impl WriteError {
+    /// Error for a response of the wrong type, which means that the answering peer runs another version. The command
+    /// was applied, so the outcome is unknown rather than "not done".
+    #[doc(hidden)]
+    pub fn unexpected(response: &dyn std::fmt::Debug) -> Self {
+        Self::Unknown {
+            cause: format!("the leader answered with {response:?}, which this release does not understand"),
+        }
+    }
+
+    /// Error of a handle that outlived its node.
+    #[doc(hidden)]
+    pub fn dropped() -> Self {
+        Self::NotReady {
+            cause: DROPPED.into(),
+        }
+    }
+
+    /// Whether the write may have taken effect.
+    #[must_use]
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::NotReady { .. }
+            | Self::Refused(_)
+            | Self::Partition(_)
+            | Self::Overloaded
+            | Self::NoLeader { .. }
+            | Self::DiskFull { .. } => Outcome::NotDone,
+            Self::SessionLost { .. } | Self::Unknown { .. } => Outcome::Unknown,
+        }
+    }
+
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::NotReady { .. } => "not-ready",
+            Self::Refused(refusal) => &refusal.code,
+            Self::Partition(error) => error.code(),
+            Self::Overloaded => "overloaded",
+            Self::NoLeader { .. } => "no-leader",
+            Self::DiskFull { .. } => "disk-full",
+            Self::SessionLost { .. } => "session-lost",
+            Self::Unknown { .. } => "unknown-outcome",
+        }
+    }
+}
+
+impl From<ProposeError> for WriteError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::Refused(refusal) => Self::Refused(refusal),
+            ProposeError::Overloaded => Self::Overloaded,
+            ProposeError::Unknown { cause } => Self::Unknown { cause },
+            ProposeError::DiskFull { cause } => Self::DiskFull { cause },
+            ProposeError::SessionLost { .. } => Self::SessionLost {
+                cause: error.to_string(),
+            },
+            ProposeError::TooLarge { .. } => Self::Refused(Refusal::new(error.code(), error.to_string())),
+            // Errors that rivven-raft adds later count as unknown outcomes, unless they say otherwise.
+            error if error.outcome() == Outcome::NotDone => Self::NoLeader {
+                cause: error.to_string(),
+            },
+            error => Self::Unknown {
+                cause: error.to_string(),
+            },
+        }
+    }
+}
+
+/// Failure of a read. Reads change nothing and can always be repeated.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReadError {
+    /// The cluster is not founded yet, or this node is stopping. Wait or ask another node.
+    #[error("this node cannot serve reads: {cause}")]
+    NotReady {
+        /// Condition that the node waits for.
+        cause: String,
+    },
+    /// The read could not be confirmed in time.
+    #[error(transparent)]
+    Raft(rivven_raft_proto::ReadError),
+    /// The requested revision is compacted, or lies in the future.
+    #[error(transparent)]
+    Revision(KvReadError),
+}
+
+impl ReadError {
+    /// Error of a handle that outlived its node.
+    pub(crate) fn dropped() -> Self {
+        Self::NotReady {
+            cause: DROPPED.into(),
+        }
+    }
+
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::NotReady { .. } => "not-ready",
+            Self::Raft(error) => error.code(),
+            Self::Revision(error) => error.code(),
+        }
+    }
+}
+
+impl From<rivven_raft_proto::ReadError> for ReadError {
+    fn from(error: rivven_raft_proto::ReadError) -> Self {
+        match error {
+            rivven_raft_proto::ReadError::Revision(error) => Self::Revision(error),
+            error => Self::Raft(error),
+        }
+    }
+}
+
+impl From<KvReadError> for ReadError {
+    fn from(error: KvReadError) -> Self {
+        Self::Revision(error)
+    }
+}
+
+/// Cause of errors after the last [`Cluster`](crate::Cluster) of a node was dropped.
+const DROPPED: &str = "the cluster handle was dropped";

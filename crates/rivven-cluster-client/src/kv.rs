@@ -1,0 +1,475 @@
+//! [`Kv`]: the key-value map of the cluster.
+#![allow(
+    clippy::missing_errors_doc,
+    reason = "`Kv` describes the errors of all its methods"
+)]
+
+mod contender;
+mod election;
+mod guards;
+mod held;
+mod lock;
+mod lock_error;
+mod node;
+mod watch;
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use rivven_kv::{KeyRange, KvCommand, KvEntry, KvLease, KvOpResult, KvResponse, KvTxn, LeaseId, Lifetime};
+use rivven_raft_client::{Client, ProposalId, ProposeOptions};
+use rivven_raft_proto::{Consistency, Read, SessionId, WatchFrom};
+
+use crate::{
+    ReadError, WriteError,
+    state::{ClusterState, Op, OpResponse},
+};
+
+pub use self::contender::check_name;
+pub use self::guards::Guards;
+pub use self::held::Held;
+pub use self::held::Holder;
+pub use self::held::validity;
+pub use self::node::KvNode;
+pub use self::watch::Updates;
+pub use self::{
+    election::{Election, ElectionGuard, ElectionLeader, ElectionWatch},
+    lock::{Lock, LockGuard},
+    lock_error::{LockError, LockLost, MAX_LOCK_NAME_BYTES},
+    watch::KvWatch,
+};
+
+/// Replicated key-value map: linearizable, durable on a quorum. From `Cluster::kv` on a node, and
+/// from [`Client::kv`](crate::Client::kv) elsewhere.
+///
+/// Cheap to clone. Works on every node; writes are forwarded to the Raft leader.
+///
+/// Cancel safety: a write whose future is dropped may still take effect. A read has no effect.
+///
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # use std::time::Duration;
+/// # use rivven_cluster::{Cluster, ClusterConfig};
+/// # let dir = tempfile::tempdir()?;
+/// # let cluster = Cluster::start(ClusterConfig::dev_cluster(dir.path(), 1)?.remove(0)).await?;
+/// # cluster.wait_ready(Duration::from_secs(30)).await?;
+/// use rivven_cluster::{Consistency, KvCompare, KvOp, KvTxn, Lifetime, Swap};
+///
+/// let kv = cluster.kv();
+/// let revision = kv.put("color", "red").await?;
+/// // Only if nobody has changed it since.
+/// let swapped = kv.swap("color", Some(revision), Some("blue".into())).await?;
+/// assert!(matches!(swapped, Swap::Done { .. }));
+/// let entry = kv.get("color", Consistency::Linearizable).await?.ok_or("lost")?;
+/// assert_eq!(entry.value, "blue");
+///
+/// // Several keys at once, and a key that ends after a minute.
+/// let txn = KvTxn::new().when(KvCompare::absent("shape")).then(KvOp::put("shape", "round")).then(KvOp::delete("color"));
+/// assert!(kv.txn(txn).await?.succeeded);
+/// kv.put_for("session/7", "ann", Lifetime::Ttl(60_000)).await?;
+/// # cluster.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// Writes fail with [`WriteError`], whose [`outcome`](WriteError::outcome) tells whether the write may have happened. Reads
+/// fail with [`ReadError`] if they could not be confirmed in time. Conflicts and failed comparisons are no errors.
+#[derive(Clone, Debug)]
+pub struct Kv {
+    backend: Backend,
+    timeout: Duration,
+    id: Option<ProposalId>,
+    guards: Guards,
+}
+
+/// Executes the calls.
+#[derive(Clone, Debug)]
+enum Backend {
+    /// Node of this process.
+    Node(Weak<dyn KvNode>),
+    /// Remote client: writes go to the leader, reads to any node.
+    Client(Client<ClusterState>),
+}
+
+/// Result of setting a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KvWritten {
+    /// Revision of the change.
+    pub revision: u64,
+    /// Lease that the key is attached to, if any.
+    pub lease: Option<LeaseId>,
+}
+
+/// Result of a conditional write. Both variants are definite.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Swap {
+    /// The expected revision matched, and the change was made.
+    Done {
+        /// Revision of the change.
+        revision: u64,
+        /// Lease that the key is attached to, if any.
+        lease: Option<LeaseId>,
+    },
+    /// The expected revision did not match. Nothing was changed.
+    Conflict {
+        /// Current revision of the key; `None` if it does not exist.
+        current: Option<u64>,
+    },
+}
+
+/// Result of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KvCommitted {
+    /// Revision of its changes, or the current one if it changed nothing.
+    pub revision: u64,
+    /// Whether every comparison held.
+    pub succeeded: bool,
+    /// Results of the executed operations, in order.
+    pub results: Vec<KvOpResult>,
+}
+
+/// Keys of a range at one revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KvListing {
+    /// Revision of the listing. Watch from the next one to receive later changes.
+    pub revision: u64,
+    /// Keys and values, in key order.
+    pub entries: Vec<(String, KvEntry)>,
+    /// Whether the range has more keys than the limit.
+    pub more: bool,
+}
+
+impl Kv {
+    #[doc(hidden)]
+    pub fn new(node: Weak<dyn KvNode>, guards: &Guards, timeout: Duration) -> Self {
+        Self::by(Backend::Node(node), guards, timeout)
+    }
+
+    pub(crate) fn remote(client: Client<ClusterState>, guards: &Guards, timeout: Duration) -> Self {
+        Self::by(Backend::Client(client), guards, timeout)
+    }
+
+    fn by(backend: Backend, guards: &Guards, timeout: Duration) -> Self {
+        let (id, guards) = (None, guards.clone());
+        Self {
+            backend,
+            timeout,
+            id,
+            guards,
+        }
+    }
+
+    /// Sets the timeout of every call. The default is ten seconds.
+    #[must_use]
+    pub const fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Makes the next write idempotent: it is applied once, however often it is sent with this id.
+    ///
+    /// The session comes from [`Self::open_session`]; each write needs its own `seq`.
+    #[must_use]
+    pub const fn with_id(mut self, session: SessionId, seq: u64) -> Self {
+        self.id = Some(ProposalId { session, seq });
+        self
+    }
+
+    /// Sets `key` to `value`. Returns once it is durable on a quorum, with the revision of the change.
+    pub async fn put(&self, key: impl Into<String>, value: impl Into<Bytes>) -> Result<u64, WriteError> {
+        let written = self.put_for(key, value, Lifetime::Unlimited).await?;
+        Ok(written.revision)
+    }
+
+    /// Same as [`Self::put`], for a key with a limited `lifetime`.
+    pub async fn put_for(
+        &self,
+        key: impl Into<String>,
+        value: impl Into<Bytes>,
+        lifetime: Lifetime,
+    ) -> Result<KvWritten, WriteError> {
+        match self.propose(KvCommand::put_for(key, value, lifetime)).await? {
+            KvResponse::Written { revision, lease, .. } => Ok(KvWritten { revision, lease }),
+            other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    /// Deletes `key`. Returns the revision of the change, or the current one if the key did not exist.
+    pub async fn delete(&self, key: impl Into<String>) -> Result<u64, WriteError> {
+        match self.propose(KvCommand::delete(key)).await? {
+            KvResponse::Deleted { revision, .. } => Ok(revision),
+            other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    /// Sets `key` to `value`, or deletes it if `value` is `None`, provided that its last change was at revision
+    /// `expected`; `None` expects that the key does not exist.
+    pub async fn swap(
+        &self,
+        key: impl Into<String>,
+        expected: Option<u64>,
+        value: Option<Bytes>,
+    ) -> Result<Swap, WriteError> {
+        self.swap_for(key, expected, value, Lifetime::Unlimited).await
+    }
+
+    /// Same as [`Self::swap`], for a key with a limited `lifetime`.
+    pub async fn swap_for(
+        &self,
+        key: impl Into<String>,
+        expected: Option<u64>,
+        value: Option<Bytes>,
+        lifetime: Lifetime,
+    ) -> Result<Swap, WriteError> {
+        let key = key.into();
+        let command = KvCommand::Cas {
+            key,
+            expected,
+            value,
+            lifetime,
+        };
+        match self.propose(command).await? {
+            KvResponse::Written { revision, lease, .. } => Ok(Swap::Done { revision, lease }),
+            KvResponse::Deleted { revision, .. } => Ok(Swap::Done {
+                revision,
+                lease: None,
+            }),
+            KvResponse::Conflict { current } => Ok(Swap::Conflict { current }),
+            other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    /// Executes a transaction atomically.
+    pub async fn txn(&self, txn: KvTxn) -> Result<KvCommitted, WriteError> {
+        match self.propose(KvCommand::Txn(txn)).await? {
+            KvResponse::Txn {
+                revision,
+                succeeded,
+                results,
+            } => Ok(KvCommitted {
+                revision,
+                succeeded,
+                results,
+            }),
+            other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    /// Creates a lease that expires unless it is renewed within `ttl` of log time.
+    pub async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, WriteError> {
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        self.leased(KvCommand::GrantLease { ttl_ms }).await
+    }
+
+    /// Renews a lease for its full time to live.
+    /// Refused with `lease-not-found` if the lease has expired.
+    pub async fn renew_lease(&self, lease: LeaseId) -> Result<(), WriteError> {
+        self.leased(KvCommand::RenewLease { lease }).await.map(|_| ())
+    }
+
+    /// Revokes a lease and deletes its keys.
+    pub async fn revoke_lease(&self, lease: LeaseId) -> Result<(), WriteError> {
+        match self.propose(KvCommand::RevokeLease { lease }).await? {
+            KvResponse::DeletedRange { .. } => Ok(()),
+            other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    /// Current state of a lease; `None` once it has ended.
+    pub async fn lease(
+        &self,
+        lease: LeaseId,
+        consistency: Consistency,
+    ) -> Result<Option<KvLease>, ReadError> {
+        let lease = match &self.backend {
+            Backend::Node(raft) => {
+                let read = |state: &ClusterState| state.kv.lease(lease);
+                read_on(raft, consistency, self.timeout, read).await?
+            }
+            Backend::Client(client) => self.within(client).lease(lease, consistency).boxed().await?,
+        };
+        Ok(lease.value)
+    }
+
+    /// Discards the history before `revision`. Returns the oldest readable revision.
+    /// Refused with `future-revision` if the revision does not exist yet.
+    pub async fn compact(&self, revision: u64) -> Result<u64, WriteError> {
+        match self.propose(KvCommand::Compact { revision }).await? {
+            KvResponse::Compacted { oldest } => Ok(oldest),
+            other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    /// Opens a session for [`Self::with_id`]. It expires unless it is used within `ttl` of log time.
+    pub async fn open_session(&self, ttl: Duration) -> Result<SessionId, WriteError> {
+        let session = match &self.backend {
+            Backend::Node(raft) => for_write(raft)?.open_session(ttl).await?,
+            Backend::Client(client) => client.open_session(ttl).boxed().await?.id(),
+        };
+        Ok(session)
+    }
+
+    /// Renews a session for its full time to live, as every write in it does.
+    /// Fails with [`WriteError::SessionLost`] if it has expired.
+    pub async fn renew_session(&self, session: SessionId) -> Result<(), WriteError> {
+        match &self.backend {
+            Backend::Node(raft) => for_write(raft)?.renew_session(session).await?,
+            Backend::Client(client) => client.renew_session(session).boxed().await?,
+        }
+        Ok(())
+    }
+
+    /// Closes a session.
+    pub async fn close_session(&self, session: SessionId) -> Result<(), WriteError> {
+        match &self.backend {
+            Backend::Node(raft) => for_write(raft)?.close_session(session).await?,
+            Backend::Client(client) => client.close_session(session).boxed().await?,
+        }
+        Ok(())
+    }
+
+    /// Value of `key` with its revisions.
+    pub async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KvEntry>, ReadError> {
+        Ok(self.get_at(key, consistency).await?.value)
+    }
+
+    /// Same as [`Self::get`], with the applied log index of the node that answered.
+    pub async fn get_at(
+        &self,
+        key: &str,
+        consistency: Consistency,
+    ) -> Result<Read<Option<KvEntry>>, ReadError> {
+        match &self.backend {
+            Backend::Node(raft) => {
+                let read = |state: &ClusterState| state.kv.get(key).cloned();
+                read_on(raft, consistency, self.timeout, read).await
+            }
+            Backend::Client(client) => Ok(self.within(client).get(key, consistency).boxed().await?),
+        }
+    }
+
+    /// Up to `limit` keys that start with `prefix`, in order, with their values.
+    pub async fn list(
+        &self,
+        prefix: &str,
+        limit: usize,
+        consistency: Consistency,
+    ) -> Result<Vec<(String, KvEntry)>, ReadError> {
+        let range = KeyRange::prefix(prefix);
+        Ok(self.range(&range, None, limit, consistency).await?.entries)
+    }
+
+    /// Up to `limit` keys of `range`, at the current revision or at `revision`.
+    /// Fails with [`ReadError::Revision`] for a revision that is compacted or in the future.
+    pub async fn range(
+        &self,
+        range: &KeyRange,
+        revision: Option<u64>,
+        limit: usize,
+        consistency: Consistency,
+    ) -> Result<KvListing, ReadError> {
+        let client = match &self.backend {
+            Backend::Node(raft) => {
+                // The state is locked only while the map is cloned, which shares its contents.
+                let clone = |state: &ClusterState| state.kv.clone();
+                let kv = read_on(raft, consistency, self.timeout, clone).await?.value;
+                let revision = revision.unwrap_or(kv.revision());
+                let mut left = kv.range_at(range, revision)?;
+                let owned = |(key, entry): (&str, &KvEntry)| (key.to_owned(), entry.clone());
+                return Ok(KvListing {
+                    revision,
+                    entries: left.by_ref().take(limit).map(owned).collect(),
+                    more: left.next().is_some(),
+                });
+            }
+            Backend::Client(client) => self.within(client),
+        };
+        let (mut range, mut entries, mut revision) = (range.clone(), Vec::new(), revision);
+        // Responses are limited in size; further pages are read at the same revision.
+        loop {
+            let left = u64::try_from(limit - entries.len()).unwrap_or(u64::MAX);
+            let page = client.range(range.clone(), left, revision, consistency);
+            let page = page.boxed().await?.value;
+            entries.extend(page.entries);
+            match entries.last() {
+                Some((last, _)) if page.more && entries.len() < limit => range = range.after(last),
+                _ => {
+                    return Ok(KvListing {
+                        revision: page.revision,
+                        entries,
+                        more: page.more,
+                    });
+                }
+            }
+            revision = Some(page.revision);
+        }
+    }
+
+    /// Watches the keys of `range`: delivers changes as this node applies them. A client watches through one of the
+    /// nodes.
+    pub fn watch(&self, range: KeyRange, from: WatchFrom) -> Result<KvWatch, ReadError> {
+        let watch = match &self.backend {
+            Backend::Node(raft) => for_read(raft)?.watch(range, from)?,
+            Backend::Client(client) => Box::new(self.within(client).watch_kv(range, from)),
+        };
+        Ok(KvWatch(watch))
+    }
+
+    async fn leased(&self, command: KvCommand) -> Result<LeaseId, WriteError> {
+        match self.propose(command).await? {
+            KvResponse::Leased { lease, .. } => Ok(lease),
+            other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    async fn propose(&self, command: KvCommand) -> Result<KvResponse, WriteError> {
+        let options = ProposeOptions {
+            deadline: self.timeout,
+            id: self.id,
+        };
+        let op = Op::Kv(command);
+        let response = match &self.backend {
+            Backend::Node(raft) => for_write(raft)?.propose(op, options).await?,
+            Backend::Client(client) => client.propose_with(op.into(), options).boxed().await?.only()?,
+        };
+        match response {
+            OpResponse::Kv(KvResponse::Refused(refusal)) => Err(WriteError::Refused(refusal)),
+            OpResponse::Kv(response) => Ok(response),
+            other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    fn within(&self, client: &Client<ClusterState>) -> Client<ClusterState> {
+        client.clone().with_timeout(self.timeout)
+    }
+}
+
+fn for_write(raft: &Weak<dyn KvNode>) -> Result<Arc<dyn KvNode>, WriteError> {
+    raft.upgrade().ok_or_else(WriteError::dropped)
+}
+
+fn for_read(raft: &Weak<dyn KvNode>) -> Result<Arc<dyn KvNode>, ReadError> {
+    raft.upgrade().ok_or_else(ReadError::dropped)
+}
+
+/// Calls `read` with the state of the local node.
+async fn read_on<T: Send>(
+    node: &Weak<dyn KvNode>,
+    consistency: Consistency,
+    timeout: Duration,
+    read: impl Fn(&ClusterState) -> T + Sync,
+) -> Result<Read<T>, ReadError> {
+    let (node, mut value) = (for_read(node)?, None);
+    let mut keep = |state: &ClusterState| value = Some(read(state));
+    let applied_index = node.read(consistency, timeout, &mut keep).await?;
+    Ok(Read::new(value.ok_or_else(ReadError::dropped)?, applied_index))
+}

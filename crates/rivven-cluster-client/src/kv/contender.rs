@@ -1,0 +1,361 @@
+//! [`Queue`] of the contenders for a lock or an election, and [`Contender`], one place in it.
+//!
+//! Each contender creates a key under the prefix of the queue, with a lease of its own. The key with the lowest creation
+//! revision is first and holds the lock. The others wait, each for the deletion of the key before its own, so that a
+//! release wakes one contender. This is the recipe of etcd's package `concurrency`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rivven_kv::{KeyRange, KvCompare, KvEntry, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime};
+use rivven_raft_proto::{Consistency, KvUpdate, WatchFrom};
+use rivven_transport::{Outcome, TaskGroup, random_bytes};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::{
+    Kv,
+    guards::Awaited,
+    held::{Held, Holder, validity},
+    lock_error::{LockError, LockLost, MAX_LOCK_NAME_BYTES},
+};
+use crate::WriteError;
+
+/// Default time to live of a contender's lease.
+const DEFAULT_TTL: Duration = Duration::from_secs(10);
+
+/// Delay before a failed read or watch of the queue, or a write with an unknown outcome, is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Characters of a name besides ASCII letters and digits. The separator between the name and the id is not among them.
+const NAME_PUNCTUATION: &str = ".-_:/";
+
+/// Receives the result of the release.
+type ReleaseReply = oneshot::Sender<Result<(), WriteError>>;
+
+/// Queue of the contenders for one name.
+#[derive(Clone, Debug)]
+pub(super) struct Queue {
+    pub(super) kv: Kv,
+    /// Prefix of the keys of all queues of this kind.
+    root: &'static str,
+    name: String,
+    pub(super) ttl: Duration,
+}
+
+impl Queue {
+    pub(super) fn new(kv: &Kv, root: &'static str, name: String) -> Self {
+        let mut kv = kv.clone();
+        // The id belongs to a single write of the caller.
+        kv.id = None;
+        Self {
+            kv,
+            root,
+            name,
+            ttl: DEFAULT_TTL,
+        }
+    }
+
+    /// Range of the contenders' keys. Fails if the name is invalid.
+    pub(super) fn range(&self) -> Result<KeyRange, LockError> {
+        check_name(&self.name)?;
+        Ok(KeyRange::prefix(format!("{}{}@", self.root, self.name)))
+    }
+
+    /// Contenders in key order, at most `limit`.
+    pub(super) async fn contenders(&self, limit: usize) -> Result<Vec<(String, KvEntry)>, LockError> {
+        let range = self.range()?;
+        let listing = self.kv.range(&range, None, limit, Consistency::Linearizable);
+        Ok(listing.await?.entries)
+    }
+
+    /// Joins the queue, and waits until the contender is first.
+    pub(super) async fn acquire(&self, value: Bytes) -> Result<Contender, LockError> {
+        let contender = self.join(value).await?;
+        if !contender.joined_first {
+            tokio::select! {
+                () = contender.wait_until_first() => {}
+                () = contender.lost() => {}
+            }
+        }
+        contender.check()?;
+        Ok(contender)
+    }
+
+    /// Joins the end of the queue.
+    pub(super) async fn join(&self, value: Bytes) -> Result<Contender, LockError> {
+        let range = self.range()?;
+        let id = u128::from_be_bytes(random_bytes()?);
+        let place = Place {
+            kv: self.kv.clone(),
+            key: format!("{}{id:032x}", range.start()),
+            range: range.clone(),
+            ttl: self.ttl,
+        };
+        let (joined, joining) = oneshot::channel();
+        let (release, released) = oneshot::channel();
+        // If the caller leaves while the key is being created, the task still waits for the result and then deletes the
+        // key. Tasks end with their runtime only.
+        TaskGroup::current().spawn(place.keep(value, joined, released, self.kv.guards.register()));
+        let joined = joining.await.unwrap_or_else(|_| Err(runtime_ended()))?;
+        Ok(Contender {
+            kv: self.kv.clone(),
+            range,
+            token: joined.token,
+            joined_first: joined.first,
+            held: joined.held,
+            release,
+        })
+    }
+}
+
+/// Checks the name of a lock, an election or a singleton.
+pub fn check_name(name: &str) -> Result<(), LockError> {
+    let found = match name.chars().find(|char| !is_name_char(*char)) {
+        Some(char) => format!("contains {char:?}"),
+        None if name.is_empty() => "is empty".into(),
+        None if name.len() > MAX_LOCK_NAME_BYTES => format!("has {}", name.len()),
+        None => return Ok(()),
+    };
+    Err(LockError::InvalidName { found })
+}
+
+fn is_name_char(char: char) -> bool {
+    char.is_ascii_alphanumeric() || NAME_PUNCTUATION.contains(char)
+}
+
+fn runtime_ended() -> WriteError {
+    let cause = "the tokio runtime of the lock has ended".into();
+    WriteError::Unknown { cause }
+}
+
+/// One place in a queue. Dropping it deletes its key in the background.
+#[derive(Debug)]
+pub(super) struct Contender {
+    kv: Kv,
+    range: KeyRange,
+    /// Creation revision of the key.
+    pub(super) token: u64,
+    /// Whether the queue was empty.
+    pub(super) joined_first: bool,
+    held: Held,
+    /// Dropping it releases the place as well.
+    release: oneshot::Sender<ReleaseReply>,
+}
+
+impl Contender {
+    /// Fails once the lease may have ended, and always from then on.
+    pub(super) fn check(&self) -> Result<(), LockLost> {
+        self.held.check()
+    }
+
+    /// Waits until [`Self::check`] fails.
+    pub(super) async fn lost(&self) {
+        self.held.lost().await;
+    }
+
+    /// Deletes the key, and waits until this is confirmed.
+    pub(super) async fn release(self) -> Result<(), WriteError> {
+        let (reply, released) = oneshot::channel();
+        // Without the task, `released` fails.
+        let _ = self.release.send(reply);
+        released.await.unwrap_or_else(|_| Err(runtime_ended()))
+    }
+
+    async fn wait_until_first(&self) {
+        let mut seen = self.token;
+        loop {
+            let deleted = match self.position(seen).await {
+                Some(Position::First) => return,
+                Some(Position::After { key, revision }) => self.deleted(key, revision + 1).await,
+                None => None,
+            };
+            match deleted {
+                Some(revision) => seen = revision,
+                None => sleep(RETRY_DELAY).await,
+            }
+        }
+    }
+
+    /// Position at revision `seen` or later. `None` if the queue cannot be read, or does not contain this contender any
+    /// more, which the next renewal notices too.
+    async fn position(&self, seen: u64) -> Option<Position> {
+        let read = |consistency| self.kv.range(&self.range, None, usize::MAX, consistency);
+        // A node has applied what its watches deliver, so the read usually needs no message.
+        let mut listing = read(Consistency::Stale).await.ok()?;
+        if listing.revision < seen {
+            listing = read(Consistency::Linearizable).await.ok()?;
+        }
+        let entries = listing.entries.into_iter();
+        let mut queue: Vec<_> = entries.map(|(key, entry)| (entry.create_revision, key)).collect();
+        queue.sort_unstable();
+        let place = queue.iter().position(|(token, _)| *token == self.token)?;
+        Some(match place.checked_sub(1) {
+            None => Position::First,
+            Some(previous) => Position::After {
+                key: queue.swap_remove(previous).1,
+                revision: listing.revision,
+            },
+        })
+    }
+
+    /// Waits until `key` is deleted, and returns the revision; `None` if the watch fails.
+    async fn deleted(&self, key: String, from: u64) -> Option<u64> {
+        let watch = self.kv.watch(KeyRange::key(key), WatchFrom::Revision(from));
+        let mut watch = watch.ok()?;
+        loop {
+            if let KvUpdate::Changes { events } = watch.next().await.ok()?
+                && let Some(event) = events.iter().find(|event| event.entry.is_none())
+            {
+                return Some(event.revision);
+            }
+        }
+    }
+}
+
+/// Position of a contender in its queue.
+enum Position {
+    First,
+    /// Directly after `key`, as read at `revision`.
+    After {
+        key: String,
+        revision: u64,
+    },
+}
+
+/// Result of joining a queue.
+struct Joined {
+    token: u64,
+    first: bool,
+    held: Held,
+}
+
+/// Key of a contender, as its task sees it.
+struct Place {
+    kv: Kv,
+    key: String,
+    range: KeyRange,
+    ttl: Duration,
+}
+
+impl Place {
+    /// Creates the key, renews its lease until the contender releases it, and deletes it.
+    async fn keep(
+        self,
+        value: Bytes,
+        joined: oneshot::Sender<Result<Joined, WriteError>>,
+        mut released: oneshot::Receiver<ReleaseReply>,
+        mut awaited: Awaited,
+    ) {
+        let asked = Instant::now();
+        let (entry, lease, first) = match self.create(value).await {
+            Ok(created) => created,
+            Err(error) => {
+                let may_exist = error.outcome() == Outcome::Unknown;
+                let _ = joined.send(Err(error));
+                if may_exist {
+                    let _ = self.delete().await;
+                }
+                return;
+            }
+        };
+        let holder = Holder::new(asked + validity(self.ttl));
+        let _ = joined.send(Ok(Joined {
+            token: entry.create_revision,
+            first,
+            held: holder.held(),
+        }));
+        let given_up = async {
+            tokio::select! {
+                biased;
+                reply = &mut released => reply,
+                // The key of a lost lock stays until the holder has stopped, or until the lease ends.
+                () = self.renew(lease, asked, &holder) => released.await,
+            }
+        };
+        let reply = awaited.unless_held(given_up).await;
+        let deleted = self.delete().await;
+        if let Ok(reply) = reply {
+            let _ = reply.send(deleted);
+        }
+    }
+
+    /// Creates the key. Returns its entry and lease, and whether it is the only one of the queue.
+    async fn create(&self, value: Bytes) -> Result<(KvEntry, LeaseId, bool), WriteError> {
+        let put = KvOp::Put {
+            key: self.key.clone(),
+            value,
+            lifetime: Lifetime::Ttl(u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX)),
+        };
+        let others = KvOp::Range {
+            range: self.range.clone(),
+            limit: 2,
+        };
+        // The second branch runs if the write is repeated after an unknown outcome.
+        let txn = KvTxn::new()
+            .when(KvCompare::absent(&self.key))
+            .then(put)
+            .then(KvOp::get(&self.key))
+            .then(others.clone())
+            .otherwise(KvOp::get(&self.key))
+            .otherwise(others);
+        let committed = repeat_unknown(self.kv.timeout, || self.kv.txn(txn.clone())).await?;
+        if let [
+            ..,
+            KvOpResult::Range { entries: own, .. },
+            KvOpResult::Range { entries, more },
+        ] = &committed.results[..]
+            && let [(_, entry)] = &own[..]
+            && let Some(lease) = entry.lease
+        {
+            return Ok((entry.clone(), lease, entries.len() == 1 && !more));
+        }
+        Err(WriteError::unexpected(&committed))
+    }
+
+    /// Renews a lease that was requested at `asked`, until it may have ended.
+    async fn renew(&self, lease: LeaseId, asked: Instant, holder: &Holder) {
+        // Three attempts fit into the time to live, even if none is answered.
+        let kv = self.kv.clone().with_timeout(self.ttl / 4);
+        let mut next = asked + self.ttl / 3;
+        while !holder.has_ended() {
+            sleep_until(next).await;
+            let asked = Instant::now();
+            next = match kv.renew_lease(lease).await {
+                Ok(()) => {
+                    holder.extend(asked + validity(self.ttl));
+                    asked + self.ttl / 3
+                }
+                // The key was deleted, or the lease has expired.
+                Err(error) if error.code() == "lease-not-found" => {
+                    holder.end();
+                    return;
+                }
+                Err(_) => Instant::now() + self.ttl / 20,
+            };
+        }
+    }
+
+    async fn delete(&self) -> Result<(), WriteError> {
+        let deleted = repeat_unknown(self.kv.timeout, || self.kv.delete(&self.key));
+        deleted.await.map(drop)
+    }
+}
+
+/// Repeats an idempotent write while its outcome is unknown, for example because the leader failed.
+async fn repeat_unknown<T, W: Future<Output = Result<T, WriteError>>>(
+    within: Duration,
+    write: impl Fn() -> W,
+) -> Result<T, WriteError> {
+    let deadline = Instant::now() + within;
+    loop {
+        match write().await {
+            Err(error) if error.outcome() == Outcome::Unknown && Instant::now() < deadline => {
+                sleep(RETRY_DELAY).await;
+            }
+            settled => return settled,
+        }
+    }
+}

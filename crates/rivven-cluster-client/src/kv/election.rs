@@ -1,0 +1,220 @@
+//! [`Election`]: one leader among the programs that campaign, with a value that all can read.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use rivven_kv::KvEntry;
+use rivven_raft_proto::{KvUpdate, KvWatchError, WatchFrom};
+
+use super::{
+    Kv, KvWatch,
+    contender::{Contender, Queue},
+    lock_error::{LockError, LockLost},
+};
+use crate::WriteError;
+
+/// Prefix of the keys of all elections.
+const ELECTIONS: &str = "rivven/elections/";
+
+/// Election of one leader among programs: a [`Lock`](crate::Lock) whose holder publishes a value, such as its address.
+/// From `Cluster::election`, [`Client::election`](crate::Client::election) and
+/// [`Kv::election`].
+///
+/// Candidates lead in the order in which they began to campaign. Each has a key `rivven/elections/NAME@ID`. Fencing
+/// tokens are as necessary as for a [`Lock`](crate::Lock).
+///
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # use std::time::Duration;
+/// # use rivven_cluster::{Cluster, ClusterConfig};
+/// # let dir = tempfile::tempdir()?;
+/// # let cluster = Cluster::start(ClusterConfig::dev_cluster(dir.path(), 1)?.remove(0)).await?;
+/// # cluster.wait_ready(Duration::from_secs(10)).await?;
+/// let election = cluster.election("scheduler");
+/// let mut leaders = election.watch()?;
+/// assert_eq!(leaders.next().await?, None);
+///
+/// let guard = election.campaign("10.0.0.7:8080").await?; // waits until this program leads
+/// let leader = leaders.next().await?.ok_or("no leader")?;
+/// assert_eq!((&leader.value[..], leader.token), (&b"10.0.0.7:8080"[..], guard.token()));
+///
+/// guard.resign().await?;
+/// assert_eq!(election.leader().await?, None);
+/// # cluster.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Election(Queue);
+
+/// Leader of an [`Election`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ElectionLeader {
+    /// Value that the leader published.
+    pub value: Bytes,
+    /// Fencing token of the leader.
+    pub token: u64,
+}
+
+impl Kv {
+    /// The election `name`, which has the form of the name of a [lock](Self::lock). Locks and elections with the same
+    /// name are independent.
+    #[must_use]
+    pub fn election(&self, name: impl Into<String>) -> Election {
+        Election(Queue::new(self, ELECTIONS, name.into()))
+    }
+}
+
+impl Election {
+    /// Sets the time to live, as [`Lock::with_ttl`](crate::Lock::with_ttl). Default 10 s.
+    #[must_use]
+    pub const fn with_ttl(mut self, ttl: Duration) -> Self {
+        self.0.ttl = ttl;
+        self
+    }
+
+    /// Waits until this program leads, and publishes `value`. Keep the value short: those of all candidates are read
+    /// together.
+    ///
+    /// Cancel safety: a dropped future ends the candidacy.
+    ///
+    /// # Errors
+    /// [`LockError`].
+    pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<ElectionGuard, LockError> {
+        Ok(ElectionGuard(self.0.acquire(value.into()).await?))
+    }
+
+    /// Current leader. Linearizable.
+    ///
+    /// # Errors
+    /// [`LockError::InvalidName`] and [`LockError::Read`].
+    pub async fn leader(&self) -> Result<Option<ElectionLeader>, LockError> {
+        let candidates = self.0.contenders(usize::MAX).await?;
+        let candidates = candidates.into_iter().map(|(_, entry)| leader(entry));
+        Ok(candidates.min_by_key(|candidate| candidate.token))
+    }
+
+    /// Watches the leader.
+    ///
+    /// # Errors
+    /// [`LockError::InvalidName`] and [`LockError::Read`].
+    pub fn watch(&self) -> Result<ElectionWatch, LockError> {
+        let range = self.0.range()?;
+        Ok(ElectionWatch {
+            watch: self.0.kv.watch(range, WatchFrom::Current)?,
+            election: self.clone(),
+            candidates: BTreeMap::new(),
+            delivered: None,
+        })
+    }
+}
+
+fn leader(entry: KvEntry) -> ElectionLeader {
+    ElectionLeader {
+        value: entry.value,
+        token: entry.create_revision,
+    }
+}
+
+/// Leadership of this program, won in an [`Election`]. Behaves like a [`LockGuard`](crate::LockGuard): renewed in the
+/// background, and given up when dropped.
+#[derive(Debug)]
+#[must_use = "dropping the guard gives up the leadership"]
+pub struct ElectionGuard(Contender);
+
+impl ElectionGuard {
+    /// Fencing token: higher than that of every earlier leader.
+    #[must_use]
+    pub const fn token(&self) -> u64 {
+        self.0.token
+    }
+
+    /// Whether this program certainly still leads, as [`LockGuard::check`](crate::LockGuard::check).
+    ///
+    /// # Errors
+    /// The leadership was lost.
+    pub fn check(&self) -> Result<(), LockLost> {
+        self.0.check()
+    }
+
+    /// Waits until [`Self::check`] fails.
+    ///
+    /// Cancel safety: a dropped future has no effect.
+    pub async fn lost(&self) {
+        self.0.lost().await;
+    }
+
+    /// Gives up the leadership. The next candidate leads at once.
+    ///
+    /// Cancel safety: the leadership is given up even if the future is dropped.
+    ///
+    /// # Errors
+    /// The resignation was not confirmed. The leadership ends after its time to live at the latest.
+    pub async fn resign(self) -> Result<(), WriteError> {
+        self.0.release().await
+    }
+}
+
+/// Watch of the leader of an [`Election`]. From [`Election::watch`].
+#[derive(Debug)]
+pub struct ElectionWatch {
+    watch: KvWatch,
+    election: Election,
+    /// Values of all candidates by token. The first one leads.
+    candidates: BTreeMap<u64, Bytes>,
+    /// Token that was delivered last; `None` before the first one.
+    delivered: Option<Option<u64>>,
+}
+
+impl ElectionWatch {
+    /// Returns the current leader at the first call, and later waits for another one. `None` means that nobody leads.
+    /// Leaders that were replaced before the call are left out.
+    ///
+    /// Cancel safety: a dropped future loses no change.
+    ///
+    /// # Errors
+    /// After [`KvWatchError::Lost`] the next call resumes the watch. Other errors end it.
+    pub async fn next(&mut self) -> Result<Option<ElectionLeader>, KvWatchError> {
+        loop {
+            let is_complete = match self.watch.next().await {
+                Ok(KvUpdate::Snapshot { entries, last, .. }) => {
+                    let entries = entries.into_iter();
+                    let candidates = entries.map(|(_, entry)| (entry.create_revision, entry.value));
+                    self.candidates.extend(candidates);
+                    last
+                }
+                Ok(KvUpdate::Changes { events }) => {
+                    for event in events {
+                        if let Some(previous) = event.previous {
+                            self.candidates.remove(&previous.create_revision);
+                        }
+                        if let Some(entry) = event.entry {
+                            self.candidates.insert(entry.create_revision, entry.value);
+                        }
+                    }
+                    true
+                }
+                // The next changes are gone from the history, so the watch starts anew.
+                Err(KvWatchError::Compacted { .. }) => {
+                    let again = self.election.watch().map_err(|_| KvWatchError::Stopped)?;
+                    self.watch = again.watch;
+                    self.candidates.clear();
+                    false
+                }
+                Err(error) => return Err(error),
+                Ok(_) => false,
+            };
+            let first = self.candidates.first_key_value();
+            let token = first.map(|(token, _)| *token);
+            if is_complete && self.delivered != Some(token) {
+                self.delivered = Some(token);
+                return Ok(first.map(|(token, value)| ElectionLeader {
+                    value: value.clone(),
+                    token: *token,
+                }));
+            }
+        }
+    }
+}

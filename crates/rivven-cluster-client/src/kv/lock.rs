@@ -1,0 +1,155 @@
+//! [`Lock`]: mutual exclusion between programs, with fencing tokens.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{
+    Kv,
+    contender::{Contender, Queue},
+    lock_error::{LockError, LockLost},
+};
+use crate::WriteError;
+
+/// Prefix of the keys of all locks.
+const LOCKS: &str = "rivven/locks/";
+
+/// Lock that one contender in the cluster holds at a time. From `Cluster::lock`,
+/// [`Client::lock`](crate::Client::lock) and [`Kv::lock`].
+///
+/// Contenders get the lock in the order in which they asked for it, wherever they run. Each has a key
+/// `rivven/locks/NAME@ID`, which expires if its program dies or is cut off.
+///
+/// A holder can be suspended between a [check](LockGuard::check) and the action that follows, and other clocks say
+/// nothing about that. So send the [token](LockGuard::token) with each request to the protected resource, which must
+/// refuse tokens lower than the highest one that it has seen.
+///
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # use std::time::Duration;
+/// # use rivven_cluster::{Cluster, ClusterConfig};
+/// # let dir = tempfile::tempdir()?;
+/// # let cluster = Cluster::start(ClusterConfig::dev_cluster(dir.path(), 1)?.remove(0)).await?;
+/// # cluster.wait_ready(Duration::from_secs(10)).await?;
+/// let lock = cluster.lock("reports/daily");
+/// let guard = lock.lock().await?;
+/// assert!(lock.try_lock().await?.is_none(), "it is held");
+/// for page in 1..=3 {
+///     guard.check()?; // stop if the lock was lost
+///     println!("write page {page} with token {}", guard.token());
+/// }
+/// guard.unlock().await?;
+/// # cluster.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Lock(Queue);
+
+impl Kv {
+    /// The lock `name`: 1 to [`MAX_LOCK_NAME_BYTES`](crate::MAX_LOCK_NAME_BYTES) ASCII letters, digits and characters of
+    /// `.-_:/`. Other names fail when the lock is acquired.
+    #[must_use]
+    pub fn lock(&self, name: impl Into<String>) -> Lock {
+        Lock(Queue::new(self, LOCKS, name.into()))
+    }
+}
+
+impl Lock {
+    /// Sets the time to live: how long the lock stays held after its holder died or was cut off. 1 s to 30 days;
+    /// default 10 s.
+    ///
+    /// Holders and waiting contenders write a renewal to the log three times per time to live. With a short one, a slow
+    /// disk or an election of a Raft leader costs the lock.
+    #[must_use]
+    pub const fn with_ttl(mut self, ttl: Duration) -> Self {
+        self.0.ttl = ttl;
+        self
+    }
+
+    /// Waits for the lock without a time limit.
+    ///
+    /// Cancel safety: a dropped future gives up its place among the waiting contenders.
+    ///
+    /// # Errors
+    /// [`LockError`].
+    pub async fn lock(&self) -> Result<LockGuard, LockError> {
+        Ok(LockGuard(self.0.acquire(Bytes::new()).await?))
+    }
+
+    /// Acquires the lock if it is free, and returns `None` otherwise. Writes nothing while it is held.
+    ///
+    /// # Errors
+    /// [`LockError`].
+    pub async fn try_lock(&self) -> Result<Option<LockGuard>, LockError> {
+        if !self.0.contenders(1).await?.is_empty() {
+            return Ok(None);
+        }
+        let contender = self.0.join(Bytes::new()).await?;
+        if contender.joined_first {
+            return Ok(Some(LockGuard(contender)));
+        }
+        // Another contender was faster. The next call must not find the key of this one.
+        contender.release().await?;
+        Ok(None)
+    }
+
+    /// Same as [`Self::lock`], but returns `None` if the lock is not acquired within `limit`.
+    ///
+    /// # Errors
+    /// [`LockError`].
+    pub async fn try_lock_for(&self, limit: Duration) -> Result<Option<LockGuard>, LockError> {
+        match tokio::time::timeout(limit, self.lock()).await {
+            Ok(locked) => locked.map(Some),
+            Err(_) => Ok(None),
+        }
+    }
+}
+
+/// Lock held by this program. Renewed in the background by a task on the runtime that acquired it.
+///
+/// Dropping the guard releases the lock in the background, while that runtime runs; a `shutdown` that follows waits
+/// for that. If this fails, the lock is released when its time to live ends.
+/// The `Cluster` or [`Client`](crate::Client) must live as long as the
+/// guard, or the lock is lost.
+#[derive(Debug)]
+#[must_use = "dropping the guard releases the lock"]
+pub struct LockGuard(Contender);
+
+impl LockGuard {
+    /// Fencing token: higher than that of every earlier holder, also after a restore from a backup.
+    #[must_use]
+    pub const fn token(&self) -> u64 {
+        self.0.token
+    }
+
+    /// Whether the lock is certainly still held. Needs no message.
+    ///
+    /// Succeeds for nine tenths of the time to live after the last confirmed renewal was sent, so it fails before another
+    /// contender can hold the lock. After a failure it always fails. Two exceptions, in which only the token protects:
+    /// the whole machine was suspended, because its clock then stands still; or someone deleted the key of the lock.
+    ///
+    /// # Errors
+    /// The lock was lost.
+    pub fn check(&self) -> Result<(), LockLost> {
+        self.0.check()
+    }
+
+    /// Waits until [`Self::check`] fails. Use it in `select!` to cancel the protected work.
+    ///
+    /// Cancel safety: a dropped future has no effect.
+    pub async fn lost(&self) {
+        self.0.lost().await;
+    }
+
+    /// Releases the lock. The next contender gets it at once.
+    ///
+    /// Cancel safety: the lock is released even if the future is dropped.
+    ///
+    /// # Errors
+    /// The release was not confirmed. The lock is free after its time to live at the latest.
+    pub async fn unlock(self) -> Result<(), WriteError> {
+        self.0.release().await
+    }
+}

@@ -1,0 +1,25 @@
+//! Client of a cluster for other programs: keys, locks, elections and partition leaders, without a Raft node.
+//!
+//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that family,
+//! which require exactly this version, and may change in any release.
+#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+
+pub mod client;
+pub mod clock;
+mod error;
+pub mod kv;
+mod leader;
+pub mod mutex;
+pub mod state;
+
+pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
+pub use error::{ReadError, WriteError};
+pub use kv::{
+    Election, ElectionGuard, ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten,
+    Lock, LockError, LockGuard, LockLost, MAX_LOCK_NAME_BYTES, Swap,
+};
+pub use leader::{Lapsed, LeaderError, PartitionLeader};
+pub use state::{
+    api_tokens::{API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS},
+    certificates::{Revocation, Revoke, RevokeRefusal},
+};

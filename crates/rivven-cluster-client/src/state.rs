@@ -1,0 +1,483 @@
+//! [`ClusterState`]: the replicated state of key-value map, partitions, join tokens, certificates and API tokens. One
+//! command can change several of them atomically.
+
+#[cfg(test)]
+#[path = "../../rivven-raft/src/state/applied/altered.rs"]
+mod altered;
+pub(super) mod api_tokens;
+pub mod certificates;
+mod join_tokens;
+mod op;
+#[cfg(test)]
+mod property_tests;
+pub mod published;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    io::{self, Read, Write},
+    sync::Arc,
+};
+
+use rivven_kv::{KvCommand, KvQuotas, KvResponse, KvStore, KvUse, Refusal};
+use rivven_partition::{PartitionCommand, PartitionResponse, PartitionState, Quotas, ReplicaCommand};
+use rivven_raft_proto::{ApplyCtx, ClientLimits, REFOUNDING_GAP, RIVVEN_FEATURE, StateMachine};
+use rivven_transport::{
+    identity::{KeyGrants, Role},
+    join::{TokenBook, TokenRefusal},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use self::{
+    api_tokens::ApiTokenRegistry,
+    certificates::{CertificateRegistry, LEARNING_LEVEL},
+    op::{API_TOKENS, unknown_namespace},
+    published::Published,
+};
+use crate::{ApiTokenRefusal, RevokeRefusal, WriteError};
+
+pub use api_tokens::{ApiTokenCommand, DAY_S};
+pub use certificates::{BEFORE_REVOCATION, CertificateCommand, MAX_REVOCATIONS, checked};
+pub use join_tokens::TokenCommand;
+pub use op::Op;
+
+/// Level of the feature `rivven` that commands about API tokens need.
+const API_TOKENS_LEVEL: u32 = 4;
+
+/// Level of the feature `rivven` that commands about certificates need.
+pub const CERTIFICATES_LEVEL: u32 = 3;
+
+/// Version of a snapshot without certificates.
+const SNAPSHOT_VERSION: u8 = 0;
+
+/// Version of a snapshot that ends with the certificates.
+const SNAPSHOT_WITH_CERTIFICATES: u8 = 1;
+
+/// Version of a snapshot that ends with the certificates and a list of further modules by namespace.
+const SNAPSHOT_WITH_MODULES: u8 = 2;
+
+/// Maximum number of operations in one command (design section 6).
+pub(crate) const MAX_OPS: usize = 128;
+
+/// Response to an [`Op`], in the variant of the same name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum OpResponse {
+    /// Response of the key-value store.
+    Kv(KvResponse),
+    /// Response of the partition map, also to commands about replicas.
+    Partitions(PartitionResponse),
+    /// Result of a change of the join tokens.
+    Tokens(Result<(), TokenRefusal>),
+    /// Id of the revocation, if the command concerns one.
+    Certificates(Result<u64, RevokeRefusal>),
+    /// Result of a change of the API tokens.
+    ApiTokens(Result<(), ApiTokenRefusal>),
+}
+
+impl AsRef<KvStore> for ClusterState {
+    fn as_ref(&self) -> &KvStore {
+        &self.kv
+    }
+}
+
+/// Log entry: operations on several modules that take effect together, or not at all if one is refused.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClusterCommand {
+    /// Operations, in the order in which they are applied.
+    pub ops: Vec<Op>,
+}
+
+/// One response per operation, up to and including the first refusal.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClusterResponse {
+    /// One response for each operation.
+    pub results: Vec<OpResponse>,
+}
+
+/// Replicated state, and the channel that publishes its partition changes.
+///
+/// All modules share unchanged data with their clones, so a snapshot costs a few reference counts.
+#[derive(Debug)]
+pub struct ClusterState {
+    /// Keys and leases.
+    pub kv: KvStore,
+    /// Nodes, topics and partitions.
+    pub partitions: PartitionState,
+    /// Join tokens.
+    pub tokens: Arc<TokenBook>,
+    pub(crate) certificates: Arc<CertificateRegistry>,
+    pub(crate) api_tokens: Arc<ApiTokenRegistry>,
+    /// Quotas in the settings of `partitions`.
+    quotas: Quotas,
+    published: Arc<Published>,
+}
+
+impl ClusterState {
+    /// Creates an empty state that publishes its partitions once per applied batch.
+    pub fn new(published: Arc<Published>) -> Self {
+        let partitions = PartitionState::default();
+        Self {
+            kv: KvStore::new(),
+            quotas: partitions.map().effective().quotas(),
+            partitions,
+            tokens: Arc::default(),
+            certificates: Arc::default(),
+            api_tokens: Arc::default(),
+            published,
+        }
+    }
+
+    fn publish(&self) {
+        self.published.publish(&self.partitions);
+        self.published.publish_certificates(&self.certificates);
+        self.published.publish_kv_use(self.kv.used());
+        self.published.publish_api_tokens(&self.api_tokens);
+    }
+
+    /// Replaces the state by a snapshot.
+    fn replace(&mut self, snapshot: <Self as StateMachine>::Snapshot) {
+        (
+            self.kv,
+            self.partitions,
+            self.tokens,
+            self.certificates,
+            self.api_tokens,
+        ) = snapshot;
+        self.quotas = self.partitions.map().effective().quotas();
+    }
+
+    /// Applies a command, of a client if one is named.
+    fn apply_of(&mut self, ctx: &ApplyCtx, client: Option<&str>, command: ClusterCommand) -> ClusterResponse {
+        // A single refused operation changes nothing; several may need a rollback.
+        let before = (command.ops.len() > 1).then(|| self.snapshot());
+        let mut results = Vec::with_capacity(command.ops.len().min(MAX_OPS));
+        for op in command.ops {
+            let result = self.apply_op(ctx, client, op);
+            let refused = result.is_refusal();
+            results.push(result);
+            if refused {
+                if let Some(before) = before {
+                    self.replace(before);
+                }
+                break;
+            }
+        }
+        ClusterResponse { results }
+    }
+
+    fn apply_op(&mut self, ctx: &ApplyCtx, client: Option<&str>, op: Op) -> OpResponse {
+        match op {
+            Op::Kv(command) => OpResponse::Kv(match client {
+                Some(client) if ctx.of_restricted_client => {
+                    let quotas = kv_quotas(&self.quotas);
+                    self.kv.execute_for_restricted(client, &quotas, command)
+                }
+                Some(client) => self.kv.execute_for(client, &kv_quotas(&self.quotas), command),
+                None => self.kv.apply(ctx, command),
+            }),
+            Op::Partitions(command) => {
+                let changes_quotas = matches!(
+                    command,
+                    PartitionCommand::Configure { .. } | PartitionCommand::ConfigureQuotas { .. }
+                );
+                let response = self
+                    .partitions
+                    .apply_at_level(ctx.rivven_level, ctx.log_index, command);
+                if changes_quotas {
+                    self.quotas = self.partitions.map().effective().quotas();
+                }
+                OpResponse::Partitions(response)
+            }
+            Op::Replicas(command) => {
+                OpResponse::Partitions(self.partitions.apply_replicas(ctx.log_index, command))
+            }
+            Op::Tokens(command) => {
+                OpResponse::Tokens(join_tokens::apply(Arc::make_mut(&mut self.tokens), command))
+            }
+            Op::Certificates(command) => {
+                let book = Arc::make_mut(&mut self.certificates);
+                OpResponse::Certificates(book.apply((ctx.log_index, ctx.rivven_level), command))
+            }
+            Op::ApiTokens(command) => {
+                OpResponse::ApiTokens(Arc::make_mut(&mut self.api_tokens).apply(command))
+            }
+        }
+    }
+}
+
+impl From<Op> for ClusterCommand {
+    fn from(op: Op) -> Self {
+        Self { ops: vec![op] }
+    }
+}
+
+impl ClusterResponse {
+    /// Response to a command with a single operation.
+    ///
+    /// # Errors
+    /// The response has no result.
+    pub fn only(mut self) -> Result<OpResponse, WriteError> {
+        match (self.results.pop(), self.results.is_empty()) {
+            (Some(result), true) => Ok(result),
+            (result, _) => Err(WriteError::unexpected(&result)),
+        }
+    }
+}
+
+impl OpResponse {
+    /// Whether the operation was refused and changed nothing.
+    fn is_refusal(&self) -> bool {
+        match self {
+            Self::Kv(response) => response.is_refusal(),
+            Self::Partitions(response) => response.is_err(),
+            Self::Tokens(response) => response.is_err(),
+            Self::Certificates(response) => response.is_err(),
+            Self::ApiTokens(response) => response.is_err(),
+        }
+    }
+}
+
+impl StateMachine for ClusterState {
+    type Command = ClusterCommand;
+    type Response = ClusterResponse;
+    type Snapshot = (
+        KvStore,
+        PartitionState,
+        Arc<TokenBook>,
+        Arc<CertificateRegistry>,
+        Arc<ApiTokenRegistry>,
+    );
+
+    const HAS_FEATURES: bool = false;
+
+    fn check(command: &ClusterCommand) -> Result<(), Refusal> {
+        if command.ops.is_empty() || command.ops.len() > MAX_OPS {
+            let message = format!("{} operations; give 1 to {MAX_OPS}", command.ops.len());
+            return Err(Refusal::new("operations-out-of-range", message));
+        }
+        // Each transaction may return as much as fits in a message, and every node holds the whole response in memory.
+        let is_txn = |op: &&Op| matches!(op, Op::Kv(KvCommand::Txn(_)));
+        if command.ops.iter().filter(is_txn).count() > 1 {
+            let message = "several transactions in one command; propose each by itself";
+            return Err(Refusal::new("operations-out-of-range", message));
+        }
+        command.ops.iter().try_for_each(|op| match op {
+            Op::Kv(command) => KvStore::check(command),
+            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::Replicas(_) => {
+                Ok(())
+            }
+        })
+    }
+
+    fn requires(command: &ClusterCommand) -> Option<(&'static str, u32)> {
+        let level = |op: &Op| match op {
+            Op::Partitions(command) => command.level(),
+            Op::Certificates(_) => CERTIFICATES_LEVEL,
+            Op::ApiTokens(_) => API_TOKENS_LEVEL,
+            Op::Tokens(command) => command.level(),
+            Op::Replicas(_) => ReplicaCommand::LEVEL,
+            Op::Kv(_) => 0,
+        };
+        let level = command.ops.iter().map(level).max().filter(|level| *level > 0)?;
+        Some((RIVVEN_FEATURE, level))
+    }
+
+    /// Clients may change only the map. The rest is changed through a node, which checks the request.
+    fn open_to(role: Role, command: &ClusterCommand) -> bool {
+        command.ops.iter().all(|op| match op {
+            Op::Kv(command) => KvStore::open_to(role, command),
+            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::Replicas(_) => {
+                false
+            }
+        })
+    }
+
+    fn is_command_within(keys: &KeyGrants, command: &ClusterCommand) -> bool {
+        command.ops.iter().all(|op| match op {
+            Op::Kv(command) => KvStore::is_command_within(keys, command),
+            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::Replicas(_) => {
+                false
+            }
+        })
+    }
+
+    fn is_checked_for_owner(command: &ClusterCommand) -> bool {
+        matches!(&command.ops[..], [Op::Kv(command)] if KvStore::is_checked_for_owner(command))
+    }
+
+    fn is_query_within(keys: &KeyGrants, query: &[u8]) -> bool {
+        KvStore::is_query_within(keys, query)
+    }
+
+    /// Clients may query only the map.
+    fn query(&self, role: Role, query: &[u8]) -> Result<Vec<u8>, Refusal> {
+        self.kv.query(role, query)
+    }
+
+    fn apply(&mut self, ctx: &ApplyCtx, command: ClusterCommand) -> ClusterResponse {
+        self.apply_of(ctx, None, command)
+    }
+
+    fn apply_for(&mut self, ctx: &ApplyCtx, client: &str, command: ClusterCommand) -> ClusterResponse {
+        self.apply_of(ctx, Some(client), command)
+    }
+
+    fn client_limits(&self) -> ClientLimits {
+        let mut limits = ClientLimits::default();
+        limits.sessions = usize::try_from(self.quotas.client_sessions).unwrap_or(usize::MAX);
+        limits.requests_per_second =
+            u32::try_from(self.quotas.client_requests_per_second).unwrap_or(u32::MAX);
+        limits.watches = usize::try_from(self.quotas.client_watches).unwrap_or(usize::MAX);
+        limits
+    }
+
+    fn without_texts(response: &ClusterResponse) -> Option<ClusterResponse> {
+        // A refusal is always the last result.
+        let (last, before) = response.results.split_last()?;
+        let OpResponse::Kv(last) = last else { return None };
+        let last = OpResponse::Kv(KvStore::without_texts(last)?);
+        let results = before.iter().cloned().chain([last]).collect();
+        Some(ClusterResponse { results })
+    }
+
+    fn needs_ticks(&self) -> bool {
+        self.kv.needs_ticks()
+    }
+
+    fn tick(&mut self, ctx: &ApplyCtx) {
+        self.kv.tick(ctx);
+    }
+
+    /// After a recovery, revisions and leases of the map skip a gap, as do partition epochs, topic ids and generations
+    /// of the assignments.
+    fn refounded(&mut self, ctx: &ApplyCtx) {
+        self.kv.refounded(ctx);
+        self.partitions.refounded(ctx.log_index, REFOUNDING_GAP);
+    }
+
+    /// The join tokens name the authority of the earlier cluster, so no node can use them.
+    fn cluster_replaced(&mut self, ctx: &ApplyCtx) {
+        if ctx.rivven_level >= LEARNING_LEVEL {
+            self.tokens = Arc::default();
+        }
+    }
+
+    fn batch_applied(&mut self, _last: u64) {
+        self.publish();
+    }
+
+    fn snapshot(&self) -> Self::Snapshot {
+        (
+            self.kv.clone(),
+            self.partitions.clone(),
+            Arc::clone(&self.tokens),
+            Arc::clone(&self.certificates),
+            Arc::clone(&self.api_tokens),
+        )
+    }
+
+    /// Writes the version, the map in its own format, then partitions, tokens and, if there are any, certificates and
+    /// further modules, each with a length prefix.
+    fn encode_snapshot(
+        (kv, partitions, tokens, certificates, api_tokens): &Self::Snapshot,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
+        let version = if !api_tokens.is_empty() {
+            SNAPSHOT_WITH_MODULES
+        } else if !certificates.is_empty() {
+            SNAPSHOT_WITH_CERTIFICATES
+        } else {
+            SNAPSHOT_VERSION
+        };
+        out.write_all(&[version])?;
+        KvStore::encode_snapshot(kv, out)?;
+        write_part(partitions, out)?;
+        write_part(&**tokens, out)?;
+        if version >= SNAPSHOT_WITH_CERTIFICATES {
+            write_part(&**certificates, out)?;
+        }
+        if version >= SNAPSHOT_WITH_MODULES {
+            // Number of modules, then each with its namespace.
+            out.write_all(&[1])?;
+            out.write_all(&API_TOKENS.to_le_bytes())?;
+            write_part(&**api_tokens, out)?;
+        }
+        Ok(())
+    }
+
+    fn decode_snapshot(input: &mut dyn Read) -> io::Result<Self::Snapshot> {
+        let mut version = [0];
+        input.read_exact(&mut version)?;
+        if version > [SNAPSHOT_WITH_MODULES] {
+            let what = "the snapshot of the cluster has an unknown version; upgrade this node";
+            return Err(invalid(what));
+        }
+        let kv = KvStore::decode_snapshot(input)?;
+        let partitions = read_part(input)?;
+        let tokens = read_part(input)?;
+        let certificates = if version >= [SNAPSHOT_WITH_CERTIFICATES] {
+            read_part(input)?
+        } else {
+            CertificateRegistry::default()
+        };
+        let mut api_tokens = Arc::default();
+        if version >= [SNAPSHOT_WITH_MODULES] {
+            let mut modules = [0];
+            input.read_exact(&mut modules)?;
+            let [modules] = modules;
+            for _ in 0..modules {
+                let mut namespace = [0; 2];
+                input.read_exact(&mut namespace)?;
+                match u16::from_le_bytes(namespace) {
+                    API_TOKENS => api_tokens = Arc::new(read_part(input)?),
+                    other => return Err(invalid(unknown_namespace(other))),
+                }
+            }
+        }
+        let (tokens, certificates) = (Arc::new(tokens), Arc::new(certificates));
+        Ok((kv, partitions, tokens, certificates, api_tokens))
+    }
+
+    fn restore(&mut self, snapshot: Self::Snapshot) {
+        self.replace(snapshot);
+        self.publish();
+    }
+}
+
+/// Quotas of the key-value store that the settings of the cluster contain.
+pub fn kv_quotas(quotas: &Quotas) -> KvQuotas {
+    let default = KvQuotas::default();
+    KvQuotas {
+        client: KvUse {
+            keys: quotas.client_keys,
+            bytes: quotas.client_bytes,
+            leases: quotas.client_leases,
+        },
+        total: KvUse {
+            keys: quotas.total_keys,
+            bytes: quotas.total_bytes,
+            ..default.total
+        },
+    }
+}
+
+/// Writes a module's state in postcard format with a length prefix.
+fn write_part(part: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
+    let bytes = postcard::to_allocvec(part).map_err(io::Error::other)?;
+    out.write_all(&(bytes.len() as u64).to_le_bytes())?;
+    out.write_all(&bytes)
+}
+
+/// Reads the output of [`write_part`]. Without a length limit, since a state that outgrew it could not be restored.
+fn read_part<T: DeserializeOwned>(input: &mut dyn Read) -> io::Result<T> {
+    let mut len = [0; 8];
+    input.read_exact(&mut len)?;
+    // The buffer grows as bytes arrive, so that a corrupt length allocates nothing.
+    let mut bytes = Vec::new();
+    input.take(u64::from_le_bytes(len)).read_to_end(&mut bytes)?;
+    postcard::from_bytes(&bytes).map_err(|error| invalid(error.to_string()))
+}
+
+fn invalid(what: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what.into())
+}

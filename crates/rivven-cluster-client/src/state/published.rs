@@ -1,0 +1,132 @@
+//! [`Published`]: the last applied partition state and certificates, readable without a lock.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+};
+
+use arc_swap::ArcSwap;
+use rivven_kv::KvUse;
+use rivven_partition::PartitionState;
+use rivven_transport::identity::ApiSecretHash;
+use tokio::sync::watch;
+
+use super::{api_tokens::ApiTokenRegistry, certificates::CertificateRegistry};
+use crate::{MAX_API_TOKENS, mutex::lock};
+
+/// Partition state with one writer, the state machine, and any number of wait-free readers.
+#[derive(Debug)]
+pub struct Published {
+    state: ArcSwap<PartitionState>,
+    generation: watch::Sender<u64>,
+    certificates: watch::Sender<Arc<CertificateRegistry>>,
+    /// Size of the key-value store.
+    kv_use: Mutex<KvUse>,
+    api_tokens: watch::Sender<Arc<ApiTokenRegistry>>,
+    /// Names of the tokens that were revoked or replaced while this process ran, the latest last.
+    former_tokens: Mutex<VecDeque<(ApiSecretHash, String)>>,
+}
+
+impl Default for Published {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Published {
+    /// Creates the copy of an empty state.
+    pub fn new() -> Self {
+        Self {
+            state: ArcSwap::default(),
+            generation: watch::Sender::new(0),
+            certificates: watch::Sender::default(),
+            kv_use: Mutex::default(),
+            api_tokens: watch::Sender::default(),
+            former_tokens: Mutex::default(),
+        }
+    }
+
+    /// Publishes `state` if its generation has changed.
+    pub(crate) fn publish(&self, state: &PartitionState) {
+        let generation = state.generation();
+        if self.state.load().generation() != generation {
+            self.state.store(Arc::new(state.clone()));
+            self.generation.send_replace(generation);
+        }
+    }
+
+    /// Publishes `certificates` if they have changed.
+    pub(crate) fn publish_certificates(&self, certificates: &Arc<CertificateRegistry>) {
+        publish(&self.certificates, certificates);
+    }
+
+    pub(crate) fn publish_kv_use(&self, used: KvUse) {
+        *lock(&self.kv_use) = used;
+    }
+
+    /// Resources that the keys use.
+    pub fn kv_use(&self) -> KvUse {
+        *lock(&self.kv_use)
+    }
+
+    /// Known certificates and revocations.
+    pub fn certificates(&self) -> Arc<CertificateRegistry> {
+        Arc::clone(&self.certificates.borrow())
+    }
+
+    /// Receiver of every change of [`Self::certificates`].
+    pub fn subscribe_certificates(&self) -> watch::Receiver<Arc<CertificateRegistry>> {
+        self.certificates.subscribe()
+    }
+
+    /// Publishes `tokens` if they have changed.
+    pub(crate) fn publish_api_tokens(&self, tokens: &Arc<ApiTokenRegistry>) {
+        let known = self.api_tokens();
+        if Arc::ptr_eq(&known, tokens) {
+            return;
+        }
+        let mut former = lock(&self.former_tokens);
+        former.extend(known.missing_in(tokens));
+        let surplus = former.len().saturating_sub(MAX_API_TOKENS);
+        former.drain(..surplus);
+        drop(former);
+        self.api_tokens.send_replace(Arc::clone(tokens));
+    }
+
+    /// Name that a token had before it was revoked, if this process has seen that.
+    pub fn former_api_token(&self, hash: &ApiSecretHash) -> Option<String> {
+        let former = lock(&self.former_tokens);
+        let found = former.iter().find(|(known, _)| known == hash);
+        found.map(|(_, name)| name.clone())
+    }
+
+    /// API tokens.
+    pub fn api_tokens(&self) -> Arc<ApiTokenRegistry> {
+        Arc::clone(&self.api_tokens.borrow())
+    }
+
+    /// Receiver of every change of [`Self::api_tokens`].
+    pub fn subscribe_api_tokens(&self) -> watch::Receiver<Arc<ApiTokenRegistry>> {
+        self.api_tokens.subscribe()
+    }
+
+    /// Calls `read` with the latest partition state, without a lock.
+    pub fn read<T>(&self, read: impl FnOnce(&PartitionState) -> T) -> T {
+        read(&self.state.load())
+    }
+
+    /// Subscribes to changes of the generation from now on.
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
+        self.generation.subscribe()
+    }
+}
+
+fn publish<T>(published: &watch::Sender<Arc<T>>, latest: &Arc<T>) {
+    published.send_if_modified(|known| {
+        let changed = !Arc::ptr_eq(known, latest);
+        if changed {
+            *known = Arc::clone(latest);
+        }
+        changed
+    });
+}

@@ -1,0 +1,152 @@
+//! [`ConfigError`]: a configuration error and its source position.
+
+pub(super) mod origin;
+
+use std::{fmt, path::Path};
+
+use self::origin::Origin;
+
+/// Kind of a configuration error. Nothing was started or changed; correct the configuration and try again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConfigErrorKind {
+    /// The file is missing, not readable for this user, too long, or not UTF-8.
+    Unreadable,
+    /// The text is not YAML.
+    Syntax,
+    /// The key names no setting.
+    UnknownKey,
+    /// A setting occurs twice in one mapping.
+    DuplicateKey,
+    /// The value has the wrong type: text for a number, a list for an address.
+    WrongType,
+    /// The value has the right type, but is out of range or conflicts with other settings.
+    InvalidValue,
+    /// A required setting is missing.
+    MissingKey,
+}
+
+impl ConfigErrorKind {
+    /// Stable code in kebab case.
+    #[must_use]
+    pub const fn code(self) -> &'static str {
+        match self {
+            Self::Unreadable => "config-unreadable",
+            Self::Syntax => "config-syntax",
+            Self::UnknownKey => "config-unknown-key",
+            Self::DuplicateKey => "config-duplicate-key",
+            Self::WrongType => "config-wrong-type",
+            Self::InvalidValue => "config-invalid-value",
+            Self::MissingKey => "config-missing-key",
+        }
+    }
+}
+
+/// Configuration error. `Display` shows its position like a compiler: line, column, caret, help.
+#[derive(Clone, PartialEq)]
+pub struct ConfigError(Box<Diagnostic>);
+
+#[derive(Clone, Debug, PartialEq)]
+struct Diagnostic {
+    kind: ConfigErrorKind,
+    message: String,
+    origin: Origin,
+    help: Vec<String>,
+}
+
+impl ConfigError {
+    pub(super) fn new(kind: ConfigErrorKind, origin: Origin, message: impl Into<String>) -> Self {
+        Self(Box::new(Diagnostic {
+            kind,
+            message: message.into(),
+            origin,
+            help: Vec::new(),
+        }))
+    }
+
+    pub(super) fn unreadable(path: &Path, cause: &dyn fmt::Display) -> Self {
+        let message = format!("cannot read {}: {cause}", path.display());
+        Self::new(ConfigErrorKind::Unreadable, Origin::Unknown, message)
+            .help("name a file that this user may read, and save it as UTF-8")
+    }
+
+    pub(super) fn help(mut self, help: impl Into<String>) -> Self {
+        self.0.help.push(help.into());
+        self
+    }
+
+    /// Kind of the error.
+    #[must_use]
+    pub fn kind(&self) -> ConfigErrorKind {
+        self.0.kind
+    }
+
+    /// Stable code in kebab case.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        self.0.kind.code()
+    }
+
+    /// Line and column in the file, counted in characters from 1, if the error is in a file.
+    #[must_use]
+    pub fn line_column(&self) -> Option<(usize, usize)> {
+        match &self.0.origin {
+            Origin::File { line, column, .. } => Some((*line, *column)),
+            Origin::Unknown | Origin::Variable { .. } | Origin::Flag { .. } => None,
+        }
+    }
+}
+
+impl fmt::Debug for ConfigError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // `main() -> Result<(), Box<dyn Error>>` prints the `Debug` form, so it must be readable.
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl std::error::Error for ConfigError {}
+
+impl fmt::Display for ConfigError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Diagnostic {
+            message,
+            origin,
+            help,
+            ..
+        } = &*self.0;
+        write!(f, "{message} ({})", self.code())?;
+        let mut gutter = 1;
+        match origin {
+            Origin::Unknown => {}
+            Origin::File {
+                file,
+                line,
+                column,
+                width,
+            } => {
+                gutter = line.to_string().len();
+                write!(f, "\n{:gutter$}--> {}:{line}:{column}", "", file.name)?;
+                write!(f, "\n{:gutter$} |", "")?;
+                let excerpt = file.line(*line);
+                // A tab counts as one character to the parser, so it is shown as one space.
+                write!(f, "\n{line} | {}", excerpt.replace('\t', " "))?;
+                let indent = column.saturating_sub(1);
+                write!(
+                    f,
+                    "\n{:gutter$} | {:indent$}{}",
+                    "",
+                    "",
+                    "^".repeat((*width).max(1))
+                )?;
+            }
+            Origin::Variable { name, value } => {
+                write!(f, "\n --> environment variable {name}={value}")?;
+            }
+            Origin::Flag { name, value } => write!(f, "\n --> {name} {value}")?,
+        }
+        for line in help {
+            write!(f, "\n{:gutter$} = help: {line}", "")?;
+        }
+        Ok(())
+    }
+}

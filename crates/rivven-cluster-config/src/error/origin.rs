@@ -1,0 +1,78 @@
+//! [`Origin`]: source of a setting, shown in errors about it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde_saphyr::Location;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Origin {
+    /// No specific source.
+    Unknown,
+    /// File position: line and column count characters from 1.
+    File {
+        file: Arc<File>,
+        line: usize,
+        column: usize,
+        width: usize,
+    },
+    /// Environment variable.
+    Variable { name: String, value: String },
+    /// Command-line flag or call of [`ClusterConfig::set`](super::ClusterConfig::set).
+    Flag { name: String, value: String },
+}
+
+impl Origin {
+    pub(crate) fn at(location: Location, file: &Arc<File>) -> Self {
+        let number = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
+        let (line, column) = (number(location.line()), number(location.column()));
+        if line == 0 {
+            return Self::Unknown;
+        }
+        let excerpt = file.line(line);
+        // The marker of a value that spans several lines ends at the end of the first line.
+        let rest = excerpt.chars().count().saturating_sub(column - 1);
+        let width = number(location.span().len()).clamp(1, rest.max(1));
+        let file = Arc::clone(file);
+        Self::File {
+            file,
+            line,
+            column,
+            width,
+        }
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct File {
+    pub(crate) name: String,
+    pub(crate) text: String,
+}
+
+impl File {
+    /// Line `number`, counted from 1; empty if the file is shorter.
+    pub(crate) fn line(&self, number: usize) -> &str {
+        self.text.lines().nth(number.saturating_sub(1)).unwrap_or("")
+    }
+}
+
+/// Source of each setting by its full path.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origins(pub(crate) BTreeMap<String, Origin>);
+
+/// Configurations with the same values are equal, whatever their sources.
+impl PartialEq for Origins {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Origins {
+    pub(crate) fn origin(&self, path: &str) -> Origin {
+        let list = path.split_once('[').map_or(path, |(list, _)| list);
+        // An error about a missing or invalid entry points at the mapping.
+        let mapping = path.rsplit_once('.').map_or(path, |(mapping, _)| mapping);
+        let origin = self.0.get(path).or_else(|| self.0.get(list));
+        let origin = origin.or_else(|| self.0.get(mapping));
+        origin.cloned().unwrap_or(Origin::Unknown)
+    }
+}

@@ -1,0 +1,27 @@
+//! Configuration of a cluster node: its settings, their YAML form, and errors that say what to change.
+//!
+//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that family,
+//! which require exactly this version, and may change in any release.
+#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+
+mod check;
+mod dev;
+mod error;
+mod load;
+mod schema;
+pub mod settings;
+#[cfg(test)]
+mod tests;
+pub mod validate;
+mod yaml;
+
+pub use error::{ConfigError, ConfigErrorKind};
+pub use load::MAX_CONFIG_BYTES;
+pub use settings::{
+    AdminSection, ClusterConfig, GossipSection, IssuerSection, PartitioningSection, Profile, RaftSection,
+    Renewal, TlsSection,
+    api_access::{AnonymousAccess, ApiAccessSection},
+    audit::{AuditSection, AuditTarget},
+    backup::BackupSection,
+    founding::{Found, FoundingSection},
+};

@@ -1,0 +1,209 @@
+//! Schema of the configuration: reading, writing and suggestions all visit this one list of keys.
+
+use super::{
+    error::ConfigError,
+    settings::{AdminSection, ClusterConfig},
+};
+use crate::{
+    AnonymousAccess, ApiAccessSection, AuditSection, BackupSection, Found,
+    check::node_id::OwnId,
+    yaml::value::{Value, Written},
+};
+
+/// Visitor of the keys, in order.
+pub(super) trait Visit {
+    fn field<T: Value>(&mut self, key: &'static str, value: &mut T) -> Result<(), ConfigError>;
+
+    /// Visits a mapping of settings; `fields` visits its keys.
+    fn section(
+        &mut self,
+        key: &'static str,
+        fields: impl FnOnce(&mut Self) -> Result<(), ConfigError>,
+    ) -> Result<(), ConfigError>;
+}
+
+/// Visits all settings of `config` from the root of the file.
+pub(super) fn root<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), ConfigError> {
+    visit.section("cluster", |visit| cluster(visit, config))
+}
+
+fn cluster<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), ConfigError> {
+    let mut own = OwnId {
+        number: config.node_id,
+        bad_hostname: config.bad_hostname.take(),
+    };
+    visit.field("node_id", &mut own)?;
+    (config.node_id, config.bad_hostname) = (own.number, own.bad_hostname);
+    visit.field("bind_address", &mut config.bind_address)?;
+    visit.field("advertise_address", &mut config.advertise_address)?;
+    visit.field("data_dir", &mut config.data_dir)?;
+    visit.field("tls_dir", &mut config.tls_dir)?;
+    visit.field("tls_provider", &mut config.tls_provider)?;
+    let (tls, grace) = (&mut config.tls, &mut config.expired_grace_days);
+    visit.section("tls", |visit| {
+        visit.field("name_template", &mut tls.name_template)?;
+        visit.field("renewal", &mut tls.renewal)?;
+        visit.field("expired_grace_days", grace)?;
+        let issuer = &mut tls.issuer;
+        visit.section("issuer", |visit| {
+            visit.field("ca_key", &mut issuer.ca_key)?;
+            visit.field("certificate_life_days", &mut issuer.certificate_life_days)
+        })
+    })?;
+    visit.field("zone", &mut config.zone)?;
+    visit.field("role", &mut config.role)?;
+    visit.field("weight", &mut config.weight)?;
+    visit.field("endpoints", &mut config.endpoints)?;
+    visit.field("profile", &mut config.profile)?;
+    visit.field("log", &mut config.log)?;
+    let (raft, founding) = (&mut config.raft, &mut config.founding);
+    visit.section("raft", |visit| {
+        visit.field("peers", &mut raft.peers)?;
+        visit.field("founders", &mut founding.founders)?;
+        // Not written unless set, because releases without this setting refuse it.
+        let mut found = (founding.found != Found::Auto).then_some(founding.found);
+        visit.field("found", &mut found)?;
+        founding.found = found.unwrap_or_default();
+        visit.field("voter_target", &mut raft.voter_target)?;
+        visit.field("voter_replace_after_ms", &mut raft.voter_replace_after_ms)?;
+        visit.field("priority", &mut raft.priority)?;
+        visit.field("priority_hold_ms", &mut raft.priority_hold_ms)?;
+        visit.field("replace", &mut raft.replace)?;
+        visit.field("election_timeout_min_ms", &mut raft.election_timeout_min_ms)?;
+        visit.field("election_timeout_max_ms", &mut raft.election_timeout_max_ms)?;
+        visit.field("heartbeat_interval_ms", &mut raft.heartbeat_interval_ms)?;
+        visit.field("lease_reads", &mut raft.lease_reads)?;
+        visit.field("auto_finalize_after_ms", &mut raft.auto_finalize_after_ms)?;
+        visit.field("max_snapshot_rate", &mut raft.max_snapshot_rate)
+    })?;
+    let gossip = &mut config.gossip;
+    visit.section("gossip", |visit| {
+        visit.field("bind_port", &mut gossip.bind_port)?;
+        visit.field("bind_address", &mut gossip.bind_address)?;
+        visit.field("advertise_address", &mut gossip.advertise_address)?;
+        visit.field("known_peers", &mut gossip.known_peers)?;
+        visit.field("protocol_period_ms", &mut gossip.protocol_period_ms)?;
+        visit.field("suspect_timeout_ms", &mut gossip.suspect_timeout_ms)?;
+        visit.field("key_rotation_hours", &mut gossip.key_rotation_hours)
+    })?;
+    let partitioning = &mut config.partitioning;
+    visit.section("partitioning", |visit| {
+        visit.field("virtual_nodes", &mut partitioning.virtual_nodes)?;
+        visit.field("replication_factor", &mut partitioning.replication_factor)
+    })?;
+    let section = &mut config.backup;
+    visit.section("backup", |visit| backup(visit, section))?;
+    let section = &mut config.audit;
+    visit.section("audit", |visit| audit(visit, section))?;
+    let section = (&mut config.admin, &mut config.api_access);
+    visit.section("admin", |visit| admin(visit, section))
+}
+
+fn admin<V: Visit>(
+    visit: &mut V,
+    (admin, access): (&mut AdminSection, &mut ApiAccessSection),
+) -> Result<(), ConfigError> {
+    visit.field("address", &mut admin.address)?;
+    visit.field("health_address", &mut admin.health_address)?;
+    visit.field("insecure", &mut admin.insecure)?;
+    // Not written unless set, because releases without this setting refuse it.
+    let mut anonymous = (access.anonymous != AnonymousAccess::Read).then_some(access.anonymous);
+    visit.field("anonymous", &mut anonymous)?;
+    access.anonymous = anonymous.unwrap_or_default();
+    Ok(())
+}
+
+fn backup<V: Visit>(visit: &mut V, backup: &mut BackupSection) -> Result<(), ConfigError> {
+    visit.field("dir", &mut backup.dir)?;
+    visit.field("interval_minutes", &mut backup.interval_minutes)?;
+    visit.field("keep", &mut backup.keep)
+}
+
+fn audit<V: Visit>(visit: &mut V, audit: &mut AuditSection) -> Result<(), ConfigError> {
+    visit.field("target", &mut audit.target)?;
+    visit.field("keys", &mut audit.keys)?;
+    visit.field("file", &mut audit.file)?;
+    visit.field("max_size_mib", &mut audit.max_size_mib)?;
+    visit.field("keep", &mut audit.keep)
+}
+
+/// Keys of the sections that contain a setting, and of the setting itself.
+pub(super) type Path = Vec<&'static str>;
+
+/// Path and value of every setting of `config`, in the order of the schema.
+pub(super) fn settings(config: &ClusterConfig) -> Vec<(Path, Written)> {
+    let mut collect = Collect::default();
+    // Collecting cannot fail: neither method below returns an error.
+    let _ = root(&mut collect, &mut config.clone());
+    collect.settings
+}
+
+#[derive(Default)]
+struct Collect {
+    sections: Path,
+    settings: Vec<(Path, Written)>,
+}
+
+impl Visit for Collect {
+    fn field<T: Value>(&mut self, key: &'static str, value: &mut T) -> Result<(), ConfigError> {
+        let path = self.sections.iter().copied().chain([key]).collect();
+        self.settings.push((path, value.write()));
+        Ok(())
+    }
+
+    fn section(
+        &mut self,
+        key: &'static str,
+        fields: impl FnOnce(&mut Self) -> Result<(), ConfigError>,
+    ) -> Result<(), ConfigError> {
+        self.sections.push(key);
+        fields(self)?;
+        self.sections.pop();
+        Ok(())
+    }
+}
+
+/// Configuration as YAML, in the order of the schema.
+pub(super) fn to_yaml(config: &ClusterConfig) -> String {
+    let mut out = String::new();
+    let mut line = |depth: usize, text: &str| {
+        let indent = 2 * depth;
+        out.push_str(&format!("{:indent$}{text}\n", ""));
+    };
+    let mut open: Vec<&str> = Vec::new();
+    for (mut path, value) in settings(config) {
+        // Releases without a section refuse its name, so it is written only with a value.
+        if matches!(value, Written::Absent) {
+            continue;
+        }
+        let key = path.pop().unwrap_or_default();
+        let shared = open
+            .iter()
+            .zip(&path)
+            .take_while(|(open, section)| open == section);
+        for (depth, section) in path.iter().enumerate().skip(shared.count()) {
+            line(depth, &format!("{section}:"));
+        }
+        let depth = path.len();
+        open = path;
+        match value {
+            Written::Absent => {}
+            Written::Scalar(text) => line(depth, &format!("{key}: {text}")),
+            Written::List(items) if items.is_empty() => line(depth, &format!("{key}: []")),
+            Written::Map(entries) if entries.is_empty() => line(depth, &format!("{key}: {{}}")),
+            Written::Map(entries) => {
+                line(depth, &format!("{key}:"));
+                for (name, text) in entries {
+                    line(depth + 1, &format!("{name}: {text}"));
+                }
+            }
+            Written::List(items) => {
+                line(depth, &format!("{key}:"));
+                for item in items {
+                    line(depth + 1, &format!("- {item}"));
+                }
+            }
+        }
+    }
+    out
+}

@@ -1,0 +1,358 @@
+//! Controller: the Raft leader, which adapts the partition assignments to the live nodes.
+//!
+//! It keeps no state of its own except an index of the partitions. Every decision follows from the replicated state and
+//! from the current liveness reported by gossip and by the checks of `node_watch` (`rivven_partition::Reconciler`), so a
+//! new controller continues where the previous one stopped.
+
+pub(crate) mod lease;
+mod node_watch;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use rivven_cluster_client::clock;
+use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
+use rivven_partition::{Liveness, NodeStatus, PartitionCommand, PartitionState, Policy, Reconciler};
+use rivven_raft::{Consistency, RIVVEN_FEATURE, RaftNode, Role};
+use rivven_swim::{MemberState, MemberView};
+use rivven_types::NodeId;
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior, interval},
+};
+
+use self::{lease::LeaseKeeper, node_watch::Judgements};
+use crate::{
+    failure_detector::Judgement,
+    fitness::{Verdict, Verdicts},
+};
+
+/// Interval of rounds without a change of state: rebalancing depends on elapsed time, and refused commands must be
+/// decided again.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Timeout for committing one decision.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time in ms that a leader with data gets to release a partition before another leader is elected anyway.
+const RELEASE_MS: u64 = 10_000;
+
+/// Maximum number of consecutive rounds before the task yields; each round moves tens of thousands of leaders.
+const MAX_ROUNDS: usize = 16;
+
+/// Liveness entry for this process if the map holds another data directory under its node id. No node has id 0.
+const THIS_PROCESS: NodeId = 0;
+
+/// Liveness of a member according to gossip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Evidence {
+    /// The member is alive, or its state is not certain.
+    Here(Liveness),
+    /// The member is believed dead or gone. Counts only if it does not answer the controller either.
+    Gone(Liveness),
+}
+
+/// Runs the controller whenever this node is the Raft leader. Never returns.
+///
+/// A member that gossip has not seen since the election counts as dead after twice the suspect timeout.
+pub async fn run(raft: &LocalRaft) {
+    let (judged, verdicts) = (watch::Sender::default(), watch::Sender::default());
+    tokio::join!(
+        node_watch::run(raft, &judged, &verdicts),
+        decide(raft, judged.subscribe(), verdicts.subscribe())
+    );
+}
+
+async fn decide(
+    raft: &LocalRaft,
+    mut judged: watch::Receiver<Judgements>,
+    mut verdicts: watch::Receiver<Verdicts>,
+) {
+    let node = raft.started().await;
+    let status = node.watch();
+    let mut changes = raft.published.subscribe();
+    let mut events = raft.context.swim.events();
+    let mut tick = interval(TICK);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut leading: Option<(u64, Instant)> = None;
+    let (mut reconciler, mut leases) = (Reconciler::default(), LeaseKeeper::default());
+    loop {
+        judged.mark_unchanged();
+        verdicts.mark_unchanged();
+        let now = status.leadership();
+        if now.role == Role::Leader {
+            let since = match leading {
+                Some((term, since)) if term == now.term => since,
+                _ => {
+                    tracing::info!(
+                        node_id = raft.context.local.node,
+                        term = now.term,
+                        "became controller"
+                    );
+                    let since = Instant::now();
+                    leading = Some((now.term, since));
+                    since
+                }
+            };
+            let controller = Controller {
+                raft,
+                term: now.term,
+                grace_end: since + 2 * raft.context.config.suspect_timeout,
+                judged: judged.clone(),
+                verdicts: verdicts.clone(),
+            };
+            for _ in 0..MAX_ROUNDS {
+                if !controller.round(&mut reconciler, &mut leases).await {
+                    break;
+                }
+            }
+        } else {
+            leading = None;
+            // The index is useful only to a controller, and takes memory.
+            reconciler = Reconciler::default();
+            leases = LeaseKeeper::default();
+        }
+        tokio::select! {
+            biased;
+            _ = status.leadership_changed(now) => {}
+            _ = judged.changed() => {}
+            _ = verdicts.changed() => {}
+            _ = changes.changed() => {}
+            Some(_) = events.next() => {}
+            _ = tick.tick() => {}
+        }
+    }
+}
+
+/// Handles of the controller during one term.
+struct Controller<'a> {
+    raft: &'a LocalRaft,
+    term: u64,
+    /// Time from which a member that gossip has never seen counts as dead, not as late.
+    grace_end: Instant,
+    judged: watch::Receiver<Judgements>,
+    verdicts: watch::Receiver<Verdicts>,
+}
+
+impl Controller<'_> {
+    /// Runs one reconciliation on the latest state. Returns `true` if it changed something, so that more may follow.
+    async fn round(&self, reconciler: &mut Reconciler, leases: &mut LeaseKeeper) -> bool {
+        let asked = Instant::now();
+        // The state of a linearizable read includes everything that earlier controllers have decided.
+        let state = self
+            .raft
+            .read(Consistency::Linearizable, PROPOSE_TIMEOUT, |state| {
+                state.partitions.clone()
+            });
+        let state = match state.await {
+            Ok(read) => read.value,
+            Err(error) => {
+                tracing::debug!(node_id = self.raft.context.local.node, %error, "the controller cannot read its state");
+                return false;
+            }
+        };
+        let answered = asked.elapsed();
+        if !self.leads() {
+            // The new leader has answered the read, possibly long after this node was cut off.
+            return false;
+        }
+        let policy = Policy {
+            in_sync: state.map().effective().in_sync(),
+            // A new leader itself waits out the lease of its predecessor, by its own clock (`duty::machine`).
+            lease_ms: 0,
+            release_ms: RELEASE_MS,
+        };
+        if reconciler.policy() != policy {
+            *reconciler = Reconciler::new(policy);
+        }
+        let liveness = self.liveness(&state);
+        let mut changed = false;
+        let mut decided = reconciler.reconcile(&state, &liveness, clock::unix_ms());
+        decided.extend(self.remove_non_members(&state));
+        decided.extend(self.leader_lease(&state, leases, answered).await);
+        for command in decided {
+            let what = describe(&command);
+            match self.raft.propose_partitions(command, PROPOSE_TIMEOUT).await {
+                Ok(_) => {
+                    tracing::info!(
+                        node_id = self.raft.context.local.node,
+                        decision = what,
+                        "applied a decision of the controller"
+                    );
+                    changed = true;
+                }
+                Err(error) => {
+                    // While this node stops, failures are expected; the next controller decides again.
+                    if *self.raft.stage().borrow() == Stage::Up {
+                        tracing::warn!(
+                            node_id = self.raft.context.local.node,
+                            decision = what,
+                            %error,
+                            "a decision of the controller was not applied"
+                        );
+                    }
+                    return false;
+                }
+            }
+        }
+        changed
+    }
+
+    fn leads(&self) -> bool {
+        let status = self.raft.get().map(RaftNode::status);
+        status.is_some_and(|status| status.role == Role::Leader && status.term == self.term)
+    }
+
+    /// Change of the lease of partition leaders, once every member understands it.
+    async fn leader_lease(
+        &self,
+        state: &PartitionState,
+        leases: &mut LeaseKeeper,
+        answered: Duration,
+    ) -> Option<PartitionCommand> {
+        if state.map().leader_lease().is_none() {
+            let finalized = self.raft.get()?.finalized_features().await;
+            finalized.get(RIVVEN_FEATURE).filter(|level| **level >= 2)?;
+        }
+        let shortest_ms = lease::shortest_ms(self.raft.context.config.election_timeout_ms.end);
+        // A distant node needs a lease of two round trips, which is four times this value.
+        let round_trips = state
+            .map()
+            .nodes()
+            .map(|node| self.raft.context.round_trip(node.id()) / 2);
+        let answered = round_trips.fold(answered, Duration::max);
+        leases.decide(state.map(), shortest_ms, (answered, Instant::now()))
+    }
+
+    /// Marks nodes that were removed from the Raft membership as removed from the partition map, once they lead no
+    /// partition.
+    fn remove_non_members(&self, state: &PartitionState) -> Vec<PartitionCommand> {
+        let shut_out = state.map().nodes().filter(|node| {
+            let registration = &node.registration;
+            node.status != NodeStatus::Removed
+                && self.raft.is_shut_out(registration.node, registration.instance)
+                && state.map().leaders_of(registration.node) == 0
+        });
+        let commands = shut_out.map(|node| PartitionCommand::SetNodeStatus {
+            node: node.registration.node,
+            boot_epoch: node.registration.boot_epoch,
+            status: NodeStatus::Removed,
+            at_ms: clock::unix_ms(),
+        });
+        commands.collect()
+    }
+
+    /// Liveness of the registered nodes, from gossip and from the controller's own checks.
+    fn liveness(&self, state: &PartitionState) -> BTreeMap<NodeId, Liveness> {
+        let context = &self.raft.context;
+        let local = context.local.node;
+        let grace_over = Instant::now() >= self.grace_end;
+        let (judged, verdicts) = (self.judged.borrow(), self.verdicts.borrow());
+        let nodes = state
+            .map()
+            .nodes()
+            .filter(|node| node.status != NodeStatus::Removed);
+        let seen = nodes.map(|node| {
+            let id = node.registration.node;
+            let (instance, epoch) = (node.registration.instance, node.registration.boot_epoch);
+            // A removed member must lead nothing, whether it is alive or not.
+            if self.raft.is_shut_out(id, instance) {
+                return (id, Liveness::Dead);
+            }
+            if id == local {
+                return (id, Liveness::Alive);
+            }
+            let view = context.swim.member(id);
+            let view = view.filter(|view| view.instance == instance && view.boot_epoch >= epoch);
+            let judgement = judged.get(&id).copied().unwrap_or(unchecked(node.status));
+            let seen = liveness(evidence(view.as_ref(), grace_over), judgement);
+            let verdict = verdicts.get(&node.registration.start()).copied();
+            let duty = (node.status, state.map().leaders_of(id) > 0);
+            (id, serving(seen, verdict.unwrap_or(Verdict::Unknown), duty))
+        });
+        let mut seen: BTreeMap<NodeId, Liveness> = seen.collect();
+        // After a recovery the map may know only data directories that were given up.
+        if seen.get(&local) != Some(&Liveness::Alive) {
+            seen.insert(THIS_PROCESS, Liveness::Alive);
+        }
+        seen
+    }
+}
+
+/// Judgement of a node that was not checked: gossip decides, except that it gets time to learn of a new node.
+const fn unchecked(status: NodeStatus) -> Judgement {
+    match status {
+        NodeStatus::Joining => Judgement::Answers,
+        NodeStatus::Active | NodeStatus::Draining | NodeStatus::Down | NodeStatus::Removed => {
+            Judgement::Unreachable
+        }
+    }
+}
+
+/// Liveness of a node that gossip and the controller's own checks describe. A node that answers is never dead, and one
+/// that is being checked keeps its partitions until the result.
+const fn liveness(gossip: Evidence, judgement: Judgement) -> Liveness {
+    match (judgement, gossip) {
+        (Judgement::Answers | Judgement::Unreachable, Evidence::Here(seen))
+        | (Judgement::Unreachable | Judgement::Lost, Evidence::Gone(seen)) => seen,
+        (Judgement::Answers, Evidence::Gone(_)) | (Judgement::Unsure, _) => Liveness::Suspect,
+        (Judgement::Lost, Evidence::Here(_)) => Liveness::Dead,
+    }
+}
+
+/// Liveness of a node that was `seen` so, if only a node that can serve counts as alive.
+///
+/// A node that is down must prove that it can. So it stays down under the next controller too.
+const fn serving(seen: Liveness, verdict: Verdict, (status, leads): (NodeStatus, bool)) -> Liveness {
+    match (seen, verdict, status) {
+        (Liveness::Dead | Liveness::Left, ..) | (_, Verdict::Fit, _) => seen,
+        // A drained node renews nothing while it restarts.
+        (_, Verdict::LeaseLapsed, NodeStatus::Draining) if !leads => Liveness::Suspect,
+        (_, Verdict::LeaseLapsed | Verdict::DiskHung, _) | (_, Verdict::Doubtful, NodeStatus::Down) => {
+            Liveness::Dead
+        }
+        // A node that has just returned gets no leaders yet, but stays in sync where a leader has admitted it.
+        (_, Verdict::Doubtful, _) | (_, Verdict::Unknown, NodeStatus::Down) => Liveness::Suspect,
+        (_, Verdict::Unknown, _) => seen,
+    }
+}
+
+/// Evidence from the gossip view of a member; `view` excludes news about its earlier starts.
+fn evidence(view: Option<&MemberView>, grace_over: bool) -> Evidence {
+    let Some(view) = view else {
+        return if grace_over {
+            Evidence::Gone(Liveness::Dead)
+        } else {
+            Evidence::Here(Liveness::Unknown)
+        };
+    };
+    match view.state {
+        MemberState::Alive => Evidence::Here(Liveness::Alive),
+        MemberState::Suspect if view.confirmed => Evidence::Gone(Liveness::Dead),
+        MemberState::Suspect => Evidence::Here(Liveness::Suspect),
+        MemberState::Dead => Evidence::Gone(Liveness::Dead),
+        MemberState::Left => Evidence::Gone(Liveness::Left),
+    }
+}
+
+fn describe(command: &PartitionCommand) -> String {
+    match command {
+        PartitionCommand::ChangePartitions { changes, .. } => format!("change {} partitions", changes.len()),
+        PartitionCommand::SetNodeStatus { node, status, .. } => format!("node {node} is {status:?}"),
+        PartitionCommand::RegisterNode(registration) => format!("register node {}", registration.node),
+        PartitionCommand::CreateTopic { name, .. } => format!("create topic {name}"),
+        PartitionCommand::DeleteTopic { name } => format!("delete topic {name}"),
+        PartitionCommand::Rebalance(command) => format!("rebalance: {command:?}"),
+        PartitionCommand::SetLeaderLease { minimum_ms, .. } => {
+            format!("partition leaders have leases of at least {minimum_ms} ms")
+        }
+        PartitionCommand::SetNodeWeight { .. }
+        | PartitionCommand::AddPartitions { .. }
+        | PartitionCommand::SetReplicationFactor { .. }
+        | PartitionCommand::Configure { .. }
+        | PartitionCommand::ConfigureQuotas { .. }
+        | PartitionCommand::ReportInSync { .. }
+        | PartitionCommand::Release { .. }
+        | PartitionCommand::ElectUnclean(_)
+        | PartitionCommand::KeepsMinimum(_) => "a command that only operators or leaders propose".into(),
+    }
+}

@@ -1,0 +1,131 @@
+//! Watches the nodes for the controller: runs the failure detector and its checks, and the survey of their fitness.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_partition::NodeStatus;
+use rivven_raft::{Leadership, RaftWatch, Role};
+use rivven_types::NodeId;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout},
+};
+
+use crate::{
+    failure_detector::{FailureDetector, Judgement, Timing, probe},
+    fitness::{self, Verdicts},
+};
+
+/// Conclusion about every other registered node. Empty while this node is not the controller.
+pub(crate) type Judgements = BTreeMap<NodeId, Judgement>;
+
+/// Keeps `judged` and `verdicts` up to date while this node is the Raft leader. Never returns.
+pub(crate) async fn run(
+    raft: &LocalRaft,
+    judged: &watch::Sender<Judgements>,
+    verdicts: &watch::Sender<Verdicts>,
+) {
+    let node = raft.started().await;
+    let config = &raft.context.config;
+    let heartbeat = Duration::from_millis(config.heartbeat_interval_ms);
+    let timing = Timing::new(heartbeat, &config.election_timeout_ms);
+    let status = node.watch();
+    let mut now = status.leadership();
+    let mut predecessor = None;
+    loop {
+        if now.role == Role::Leader {
+            now = tokio::select! {
+                biased;
+                changed = end_of_lead(&status, now, config.suspect_timeout / 2) => changed,
+                () = detect(raft, judged, FailureDetector::new(timing, predecessor.take()), &timing) => now,
+                () = fitness::survey(raft, verdicts) => now,
+            };
+            judged.send_replace(Judgements::new());
+            verdicts.send_replace(Verdicts::new());
+        } else {
+            predecessor = now.leader.or(predecessor);
+            now = status.leadership_changed(now).await;
+        }
+    }
+}
+
+/// Waits until this node no longer leads as in `led`, unless its quorum returns within `grace`.
+///
+/// A quorum that needs a slow disk is lost and regained with every sync. Checks that began anew each time would never end.
+async fn end_of_lead(status: &RaftWatch, led: Leadership, grace: Duration) -> Leadership {
+    loop {
+        let now = status.leadership_changed(led).await;
+        if now.term != led.term || now.role != Role::Follower {
+            return now;
+        }
+        let next = timeout(grace, status.leadership_changed(now))
+            .await
+            .unwrap_or(now);
+        if next != led {
+            return next;
+        }
+    }
+}
+
+/// Checks the other nodes during one term. Never returns.
+async fn detect(
+    raft: &LocalRaft,
+    judged: &watch::Sender<Judgements>,
+    mut detector: FailureDetector,
+    timing: &Timing,
+) {
+    let node = raft.started().await;
+    let mut checks = FuturesUnordered::new();
+    loop {
+        let now = Instant::now();
+        detector.observe(now, &heard(raft, &node.heartbeat_ages(), now));
+        while let Some(check) = detector.poll_check(now) {
+            let voters = node.status().voters;
+            checks.push(async move {
+                let finding = probe::check(&raft.context, check, &voters, timing).await;
+                (check.node, finding)
+            });
+        }
+        let judgements = detector.judgements(now);
+        judged.send_if_modified(|known| {
+            let changed = *known != judgements;
+            *known = judgements;
+            changed
+        });
+        tokio::select! {
+            biased;
+            Some((checked, finding)) = checks.next() => {
+                tracing::debug!(
+                    node_id = raft.context.local.node,
+                    peer = checked,
+                    ?finding,
+                    "checked a node that answers no heartbeats"
+                );
+                detector.handle_finding(Instant::now(), checked, finding);
+            }
+            () = sleep_until(detector.poll_timeout(now)) => {}
+        }
+    }
+}
+
+/// Last answered heartbeat of every other registered node.
+fn heard(
+    raft: &LocalRaft,
+    ages: &BTreeMap<NodeId, Duration>,
+    now: Instant,
+) -> BTreeMap<NodeId, Option<Instant>> {
+    let heard = |id| {
+        // An age counts from the sending of the heartbeat, so on a long link it is never below the round trip.
+        let age = ages.get(&id)?.saturating_sub(raft.context.round_trip(id) * 3 / 2);
+        now.checked_sub(age)
+    };
+    raft.published.read(|state| {
+        let nodes = state.map().nodes();
+        let nodes = nodes.filter(|node| node.status != NodeStatus::Removed);
+        let ids = nodes.map(|node| node.registration.node);
+        ids.filter(|id| *id != raft.context.local.node)
+            .map(|id| (id, heard(id)))
+            .collect()
+    })
+}

@@ -1,0 +1,153 @@
+//! [`PlaneHost`]: the data plane of one node from its start to its stop.
+
+use std::{
+    fmt,
+    panic::AssertUnwindSafe,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use rivven_partition::Start;
+use rivven_transport::{LocalIdentity, TaskGroup};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use super::{
+    erased::AnyPlane,
+    inventory::{self, CleanStop, Inventory, digest},
+    restart::Restart,
+};
+
+/// Minimum interval between writes of the inventory.
+const SAVE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Time limit for releasing the partitions that no other node has taken over, and for the calls of `follow` to return.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Progress of a shutdown, between the node and the driver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    Serving,
+    Releasing,
+    Released,
+}
+
+/// Data plane of a node, with its inventory.
+pub struct PlaneHost {
+    pub(super) plane: Arc<dyn AnyPlane>,
+    pub(super) tasks: TaskGroup,
+    pub(super) inventory: watch::Sender<Inventory>,
+    pub(super) phase: watch::Sender<Phase>,
+    /// Report about the previous end of this node, for its registration.
+    pub restart: Arc<Restart>,
+    me: Start,
+    path: PathBuf,
+}
+
+impl PlaneHost {
+    /// Asks the plane, if there is one, for its data, and compares it with the last stop. The caller has locked the data directory `dir`.
+    pub async fn open(
+        plane: Option<Arc<dyn AnyPlane>>,
+        dir: &Path,
+        local: &LocalIdentity,
+        tasks: &TaskGroup,
+    ) -> Option<Arc<Self>> {
+        let plane = plane?;
+        let me = Start {
+            node: local.node,
+            instance: local.instance,
+            boot_epoch: local.boot_epoch,
+        };
+        let path = dir.join(inventory::FILE);
+        let mut inventory = Inventory::read(&path);
+        let positions = plane.positions().await;
+        let found = digest(positions.as_deref());
+        let clean_stop = inventory.clean_stop.take();
+        let clean_stop = clean_stop.filter(|stop| stop.is_continued_by(me, found));
+        let boot_epoch = clean_stop.map_or(me.boot_epoch, |stop| stop.intact_since);
+        let intact_since = Start { boot_epoch, ..me };
+        Some(Arc::new(Self {
+            plane,
+            tasks: tasks.clone(),
+            inventory: watch::Sender::new(inventory),
+            phase: watch::Sender::new(Phase::Serving),
+            restart: Arc::new(Restart {
+                intact_since,
+                positions,
+            }),
+            me,
+            path,
+        }))
+    }
+
+    /// Writes the inventory whenever it changes. No duty waits for that. Never returns.
+    pub(super) async fn save(&self) {
+        let mut changes = self.inventory.subscribe();
+        // The sender is part of `self`.
+        while changes.changed().await.is_ok() {
+            if let Err(error) = self.write(None).await {
+                tracing::debug!(
+                    node_id = self.me.node,
+                    error,
+                    "the list of replicas was not written"
+                );
+                changes.mark_changed();
+            }
+            sleep(SAVE_INTERVAL).await;
+        }
+    }
+
+    /// Ends the duties, and lets the plane release the partitions that it still leads. Returns a warning if it has not.
+    pub(crate) async fn release(&self) -> Option<String> {
+        self.phase
+            .send_modify(|phase| *phase = Phase::Releasing.max(*phase));
+        let mut phase = self.phase.subscribe();
+        let released = timeout(RELEASE_TIMEOUT, phase.wait_for(|phase| *phase == Phase::Released));
+        let is_late = released.await.is_err();
+        is_late.then(|| {
+            format!("the data plane has not returned from `release` or `follow` within {RELEASE_TIMEOUT:?}")
+        })
+    }
+
+    /// Lets the plane flush after its last call, and records a clean stop if `is_intact`. Returns a warning if that fails.
+    pub async fn stop(&self, is_intact: bool) -> Option<String> {
+        let stop = async {
+            self.plane.flush().await;
+            let clean_stop = CleanStop {
+                start: self.me,
+                intact_since: self.restart.intact_since.boot_epoch,
+                digest: digest(self.plane.positions().await.as_deref()),
+            };
+            self.write(is_intact.then_some(clean_stop)).await
+        };
+        let limit = self.plane.time_limit();
+        let cause = match timeout(limit, AssertUnwindSafe(stop).catch_unwind()).await {
+            Ok(Ok(Ok(()))) => return None,
+            Ok(Ok(Err(error))) => format!("{} was not written: {error}", self.path.display()),
+            Ok(Err(_)) => "the data plane panicked while it stopped".to_owned(),
+            Err(_) => format!("the data plane has not stopped within {limit:?}"),
+        };
+        Some(format!("{cause}; the next start counts as one after a crash"))
+    }
+
+    async fn write(&self, clean_stop: Option<CleanStop>) -> Result<(), String> {
+        let (mut inventory, path) = (self.inventory.borrow().clone(), self.path.clone());
+        inventory.clean_stop = clean_stop;
+        let written = self.tasks.blocking(move || inventory.write(&path)).await;
+        written
+            .unwrap_or_else(|error| Err(error.into()))
+            .map_err(|error| error.to_string())
+    }
+}
+
+impl fmt::Debug for PlaneHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PlaneHost")
+            .field("path", &self.path)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,98 @@
+//! This node's part in draining: hands over Raft leadership, and keeps the mark.
+
+use std::time::Duration;
+
+use rivven_cluster_client::state::ClusterState;
+use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
+use rivven_partition::{Node, NodeStatus};
+use rivven_raft::{RaftNode, Role};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::led_partitions::Led;
+
+/// Interval at which a drained node checks whether it leads Raft.
+const TICK: Duration = Duration::from_millis(250);
+
+/// Timeout for committing the mark.
+const MARK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Follows the mark of this process. Never returns.
+pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
+    let mut mark = Mark::default();
+    let mut changes = raft.published.subscribe();
+    let mut tick = interval(TICK);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let seen = raft.own_node(Node::clone);
+        if raft.context.stage() == Stage::Up
+            && let Some(seen) = seen
+        {
+            if mark.is_lost(&seen) {
+                let marked = raft.mark_draining(MARK_TIMEOUT).await;
+                tracing::info!(node_id = seen.id(), error = ?marked.err(), "drained again after an interruption");
+            } else if seen.status == NodeStatus::Draining && node.status().role == Role::Leader {
+                hand_over(raft, node).await;
+            }
+        }
+        tokio::select! {
+            biased;
+            _ = changes.changed() => {}
+            _ = tick.tick() => {}
+        }
+    }
+}
+
+/// Transfers Raft leadership to a voter that is not drained, once the partition leaders have moved.
+async fn hand_over(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
+    let local = raft.context.local.node;
+    if movable(raft) > 0 {
+        return;
+    }
+    for to in raft.successors(local, &node.status().voters) {
+        match node.transfer_leader(to).await {
+            Ok(()) => {
+                tracing::info!(
+                    node_id = local,
+                    to,
+                    "this node is drained: handed over Raft leadership"
+                );
+                return;
+            }
+            Err(error) => tracing::info!(node_id = local, to, %error, "Raft leadership was not handed over"),
+        }
+    }
+}
+
+/// Memory that this process was drained. The controller marks a node that it cannot reach as down, and as active once it
+/// is back.
+#[derive(Debug, Default)]
+struct Mark {
+    /// While drained: time of the last failure before.
+    last_down_ms: Option<u64>,
+}
+
+impl Mark {
+    /// Whether the mark was lost through a failure, not through an operator.
+    fn is_lost(&mut self, node: &Node) -> bool {
+        match node.status {
+            NodeStatus::Draining => self.last_down_ms = Some(node.last_down_ms),
+            NodeStatus::Joining | NodeStatus::Active => {
+                let failed = self.last_down_ms.is_some_and(|last| last != node.last_down_ms);
+                if !failed {
+                    self.last_down_ms = None;
+                }
+                return failed;
+            }
+            NodeStatus::Down | NodeStatus::Removed => {}
+        }
+        false
+    }
+}
+
+/// Number of partitions that this node leads and another node could take over.
+pub(crate) fn movable(raft: &LocalRaft) -> u64 {
+    raft.published.read(|state| {
+        let map = state.map();
+        Led::of(map, raft.context.local.node, |node| raft.may_lead(map, node)).movable
+    })
+}

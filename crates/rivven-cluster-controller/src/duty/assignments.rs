@@ -1,0 +1,108 @@
+//! [`Assignments`]: state shared by all duties of one node.
+
+use std::sync::{
+    Arc, Weak,
+    atomic::{AtomicBool, Ordering},
+};
+
+use rivven_cluster_client::state::published::Published;
+use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
+use rivven_partition::{PartitionMap, Start};
+use rivven_transport::TaskGroup;
+use tokio::sync::{mpsc, watch};
+
+use super::{
+    FailureCause,
+    conditions::{Conditions, Flags},
+    lease::{self, Lease},
+    replica::PartitionKey,
+    report::{self, Report},
+};
+
+/// Lease, reports and known partitions of this node.
+#[derive(Debug)]
+pub(crate) struct Assignments {
+    /// This process.
+    pub(crate) me: Start,
+    pub(super) lease: Arc<Lease>,
+    pub(super) reports: mpsc::Sender<Report>,
+    pub(super) published: Arc<Published>,
+    pub(super) stage: watch::Receiver<Stage>,
+    /// Notifies of failures, repairs and resignations.
+    pub(crate) conditions: watch::Sender<Conditions>,
+    /// Set when a shutdown asks the followers to end.
+    pub(super) follows_ended: AtomicBool,
+    /// Weak, because programs keep duties after the node has ended.
+    pub(super) raft: Weak<LocalRaft>,
+}
+
+impl Assignments {
+    /// Creates the shared state and spawns the tasks that renew the lease and send reports.
+    pub(super) fn open(raft: &Arc<LocalRaft>, tasks: &TaskGroup) -> Arc<Self> {
+        let local = &raft.context.local;
+        let me = Start {
+            node: local.node,
+            instance: local.instance,
+            boot_epoch: local.boot_epoch,
+        };
+        let (reports, asked) = mpsc::channel(report::MAX_WAITING);
+        let lease = Arc::new(Lease::new());
+        tasks.spawn(lease::renew(Arc::clone(raft), Arc::clone(&lease), me.node));
+        tasks.spawn(report::run(Arc::clone(raft), me, asked));
+        Arc::new(Self {
+            me,
+            lease,
+            reports,
+            published: Arc::clone(&raft.published),
+            stage: raft.stage(),
+            conditions: watch::Sender::default(),
+            follows_ended: AtomicBool::new(false),
+            raft: Arc::downgrade(raft),
+        })
+    }
+
+    pub(crate) fn fail(&self, key: PartitionKey, cause: FailureCause, reason: &str) {
+        self.conditions
+            .send_modify(|conditions| conditions.fail(key, cause, reason));
+    }
+
+    /// Ends every [`Follow`](super::Follow), and wakes the calls that wait for that.
+    pub(crate) fn end_follows(&self) {
+        self.follows_ended.store(true, Ordering::Release);
+        self.conditions.send_modify(|_| {});
+    }
+
+    /// Changes the conditions without a notification.
+    pub(crate) fn quietly<T: Default>(&self, change: impl FnOnce(&mut Conditions) -> T) -> T {
+        let mut result = T::default();
+        self.conditions.send_if_modified(|conditions| {
+            result = change(conditions);
+            false
+        });
+        result
+    }
+
+    /// Flags for a new duty of a partition.
+    pub(super) fn flags(&self, key: PartitionKey) -> Arc<Flags> {
+        self.quietly(|conditions| Some(conditions.flags(key)))
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn map(&self) -> PartitionMap {
+        self.published.read(|state| state.map().clone())
+    }
+
+    /// Waits until the map has this start, and so everything that was committed before it.
+    pub(crate) async fn registered(&self) {
+        let start = |map: &PartitionMap| Some(map.node(self.me.node)?.registration.start());
+        self.map_shows(|map| start(map) == Some(self.me)).await;
+    }
+
+    pub(super) async fn map_shows(&self, holds: impl Fn(&PartitionMap) -> bool) {
+        let mut changes = self.published.subscribe();
+        // The sender is part of `published`, so waiting cannot fail.
+        let _ = changes
+            .wait_for(|_| self.published.read(|state| holds(state.map())))
+            .await;
+    }
+}

@@ -1,0 +1,169 @@
+//! Leader lease: lets a leader verify locally that no other node can lead.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwapOption;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster_client::Lapsed;
+use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_partition::{LeaderEpoch, PartitionMap, Start};
+use rivven_raft::{Consistency, ReadError};
+use rivven_types::NodeId;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep_until},
+};
+
+use super::replica::PartitionKey;
+
+/// Default time that a leader may act after a quorum last confirmed its leadership.
+///
+/// A successor waits this long plus a tenth, unless the leader has released the partition or its process is known to
+/// have ended. From level 2 of the feature `rivven` on, the controller replaces the default by a lease that fits the
+/// election timeout, and the setting `leader-lease-ms` can lengthen it.
+pub const LEADER_LEASE: Duration = Duration::from_millis(rivven_partition::LEADER_LEASE_MS);
+
+/// Time after which a lease that another node was granted has expired, although clocks run at different rates.
+pub(crate) const fn outlast(lease_ms: u64) -> Duration {
+    Duration::from_millis(lease_ms.saturating_add(lease_ms.div_ceil(10)))
+}
+
+/// Renewals within one lease. A lease exceeds the longest election timeout by one renewal interval.
+const RENEWALS: u32 = 5;
+
+/// Result of the last renewal.
+#[derive(Debug)]
+struct LeaseGrant {
+    /// Start of the renewal.
+    asked: Instant,
+    until: Instant,
+    /// Assignments from the renewal's read, including everything committed before the read began.
+    map: PartitionMap,
+}
+
+/// Lease of this process, shared by all its leaderships.
+///
+/// A successor is elected by a committed command. A renewal that starts after the commit reads the command and grants
+/// nothing. A renewal that started before the commit expires at most one lease length later, and the successor waits
+/// that long from when it learns of the command. Clocks of different nodes are never compared.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    granted: ArcSwapOption<LeaseGrant>,
+    /// Set when the node ends. Other nodes may lead from then on, whatever the remaining time of the lease.
+    ended: AtomicBool,
+    wanted: Notify,
+    renewals: watch::Sender<u64>,
+}
+
+impl Lease {
+    pub(super) fn new() -> Self {
+        Self {
+            granted: ArcSwapOption::empty(),
+            ended: AtomicBool::new(false),
+            wanted: Notify::new(),
+            renewals: watch::Sender::new(0),
+        }
+    }
+
+    /// Ends the lease permanently.
+    pub(super) fn end(&self) {
+        self.ended.store(true, Ordering::Release);
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.ended.load(Ordering::Acquire)
+    }
+
+    /// Time until which `me` may act as the leader of `epoch`. `since` is the generation that granted the leadership.
+    pub(super) fn check(
+        &self,
+        (topic, partition): PartitionKey,
+        me: Start,
+        (epoch, since): (LeaderEpoch, u64),
+    ) -> Result<Instant, Lapsed> {
+        let granted = self.granted.load();
+        let granted = granted.as_ref().ok_or(Lapsed::Unconfirmed)?;
+        let found = granted.map.partition_of(topic, partition);
+        let leads = found
+            .is_some_and(|found| found.leader_epoch() == epoch && found.leader_start() == Some(me))
+            || rivven_types::is_planted("ignored-successor");
+        match leads {
+            true if Instant::now() < granted.until || rivven_types::is_planted("endless-lease") => {
+                Ok(granted.until)
+            }
+            // The map that was read is newer than the leadership, and names another leader or none.
+            false if granted.map.generation() >= since => Err(Lapsed::Superseded),
+            true | false => Err(Lapsed::Unconfirmed),
+        }
+    }
+
+    /// Grants the lease of a renewal that started at `asked` and read `map`, unless a later one has ended first.
+    fn grant(&self, asked: Instant, map: PartitionMap) {
+        if self
+            .granted
+            .load()
+            .as_ref()
+            .is_none_or(|known| known.asked <= asked)
+        {
+            let until = asked + length(&map);
+            self.granted
+                .store(Some(Arc::new(LeaseGrant { asked, until, map })));
+            self.renewals.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Requests a renewal and returns a receiver that is notified of renewals.
+    pub(super) fn renew_soon(&self) -> watch::Receiver<u64> {
+        let renewals = self.renewals.subscribe();
+        self.wanted.notify_one();
+        renewals
+    }
+}
+
+/// Renews the lease until the node stops. Renewals overlap, so that neither a long round trip nor a lost message leaves a
+/// gap; their time limit bounds their number.
+pub(super) async fn renew(raft: Arc<LocalRaft>, lease: Arc<Lease>, node_id: NodeId) {
+    let (raft, lease) = (&*raft, &*lease);
+    let node = &raft.started().await;
+    raft.fitness.renewals.begin_lease();
+    let (mut running, mut next) = (FuturesUnordered::new(), Instant::now());
+    loop {
+        // Read every time: a slow quorum gets longer leases.
+        let known = raft.published.read(|state| length(state.map()));
+        tokio::select! {
+            biased;
+            Some(renewed) = running.next() => {
+                if let Err(error) = renewed {
+                    tracing::debug!(node_id, %error, "the leader lease was not renewed");
+                    if running.is_empty() {
+                        next = next.min(Instant::now() + known / RENEWALS / 5);
+                    }
+                }
+                continue;
+            }
+            () = lease.wanted.notified(), if running.is_empty() => {}
+            () = sleep_until(next) => {}
+        }
+        // Taken before the read starts, since the read may miss commands committed after this moment.
+        let asked = Instant::now();
+        next = asked + known / RENEWALS;
+        running.push(async move {
+            // A later answer would grant nothing.
+            node.read_barrier(known).await?;
+            let map = node.read(Consistency::Stale, |state| state.partitions.map().clone());
+            lease.grant(asked, map.await?.value);
+            raft.fitness.renewals.record(asked);
+            Ok::<(), ReadError>(())
+        });
+    }
+}
+
+fn length(map: &PartitionMap) -> Duration {
+    Duration::from_millis(map.leader_lease_ms())
+}

@@ -1,0 +1,69 @@
+//! Records the [`Conditions`](super::conditions::Conditions) of this process in the map, and shows its failures in the
+//! status.
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_cluster_client::clock;
+use rivven_cluster_runtime::{ProblemKind, local_raft::LocalRaft};
+use rivven_partition::{PartitionMap, ReplicaCommand};
+use rivven_raft::RIVVEN_FEATURE;
+use tokio::time::sleep;
+
+use super::{assignments::Assignments, conditions::Conditions};
+
+/// Timeout for committing one command.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Interval at which commands that were not committed are repeated.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Proposes commands whenever the map differs from the conditions. Never returns.
+pub(super) async fn run(raft: Arc<LocalRaft>, assignments: Arc<Assignments>) {
+    assignments.registered().await;
+    let mut given_up = assignments.conditions.subscribe();
+    let mut changes = assignments.published.subscribe();
+    loop {
+        given_up.mark_unchanged();
+        changes.mark_unchanged();
+        let (map, can_record) = (assignments.map(), raft.records_replicas().await);
+        let mut commands = Vec::new();
+        assignments.conditions.send_if_modified(|conditions| {
+            let ended;
+            (commands, ended) = conditions.reconcile(&map, (assignments.me, can_record), clock::unix_ms());
+            ended
+        });
+        let problem = problem(&given_up.borrow(), &map, can_record);
+        raft.context.problems.note(ProblemKind::ReplicaFailed, problem);
+        for command in commands {
+            if let Err(error) = raft.propose_replicas(command, TIMEOUT).await {
+                tracing::debug!(node_id = assignments.me.node, %error, "the condition of replicas was not recorded");
+                sleep(RETRY_INTERVAL).await;
+                break;
+            }
+        }
+        let is_busy = !given_up.borrow().is_idle();
+        tokio::select! {
+            biased;
+            _ = given_up.changed() => {}
+            _ = changes.changed(), if is_busy => {}
+            () = sleep(RETRY_INTERVAL), if is_busy => {}
+        }
+    }
+}
+
+/// Message about the failed replicas, if there are any.
+fn problem(conditions: &Conditions, map: &PartitionMap, can_record: bool) -> Option<String> {
+    let ((topic, partition), first) = conditions.failed().first_key_value()?;
+    let (name, reason) = (&map.topic_of(*topic)?.get().name, &first.reason);
+    let failed = match conditions.failed().len() {
+        1 => format!("its replica of {name}/{partition} has failed"),
+        count => format!("{count} of its replicas have failed, for example {name}/{partition}"),
+    };
+    let remedy = if can_record {
+        "remove the cause, and restart the program if the replica does not return within a minute".to_owned()
+    } else {
+        let level = ReplicaCommand::LEVEL;
+        format!("other replicas take over only after `rivven-node feature finalize {RIVVEN_FEATURE} {level}`")
+    };
+    Some(format!("{failed}: {reason}; {remedy}"))
+}

@@ -1,0 +1,27 @@
+//! Chooses the leaders and replicas of partitions, and has a cluster node carry out its share.
+//!
+//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that family,
+//! which require exactly this version, and may change in any release.
+#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+
+pub mod controller;
+pub mod data_plane;
+pub mod drain;
+pub mod duty;
+pub mod failure_detector;
+pub mod fitness;
+mod partitions;
+pub mod registration;
+pub mod shutdown;
+pub mod singleton;
+
+pub use drain::{DrainBlocker, DrainStatus};
+pub use duty::{
+    Duties, Duty, Failure, FailureCause, Fence, Follow, LEADER_LEASE, Lead, Release, Replica, ReportError,
+};
+pub use partitions::{
+    AssignmentUpdate, AssignmentWatch, PartitionManager,
+    rebalance::{RebalanceAction, TopicChange},
+};
+pub use shutdown::ShutdownReport;
+pub use singleton::{Singleton, SingletonRun};

@@ -1,0 +1,306 @@
+//! [`PartitionManager`]: topics, partitions and their leaders. Changes are replicated; reads are local.
+
+pub(super) mod rebalance;
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_cluster_client::{LeaderError, PartitionLeader, WriteError, state::published::Published};
+use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_partition::{
+    Applied, Changes, Compacted, NodeStatus, PartitionCommand, PartitionError, PartitionMap, PartitionState,
+    Topic, TopicId, TopicSpec, place_with,
+};
+use rivven_raft::Consistency;
+use rivven_types::{NodeId, PeerAddr};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use crate::duty::{Duties, DutySource};
+
+/// Longest wait for voters that are starting, when a topic is created. One node can be ready before the others.
+const STARTING_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Interval of the attempts during that wait.
+const STARTING_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Topics and the leaders of their partitions. From `Cluster::partitions`.
+///
+/// Cheap to clone. Reads are local and never wait. They return the state that this node has applied, which may briefly
+/// lag behind other nodes. A leader must therefore send its [`LeaderEpoch`](rivven_partition::LeaderEpoch) with every request, and receivers must
+/// reject epochs lower than the highest one that they have seen.
+///
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # use std::time::Duration;
+/// # use rivven_cluster::{Cluster, ClusterConfig};
+/// # let dir = tempfile::tempdir()?;
+/// # let cluster = Cluster::start(ClusterConfig::dev_cluster(dir.path(), 1)?.remove(0)).await?;
+/// # cluster.wait_ready(Duration::from_secs(30)).await?;
+/// use rivven_cluster::TopicSpec;
+///
+/// let partitions = cluster.partitions();
+/// let mut watch = partitions.watch();
+/// let spec = TopicSpec::new(12).replication_factor(1).setting("zones", "hard");
+/// partitions.ensure_topic("orders", spec).await?;
+///
+/// let leader = partitions.leader("orders", 3)?;
+/// println!("node {} leads orders/3, with the fencing token {}", leader.node, leader.epoch.0);
+/// let map = watch.changed().await; // all assignments, whenever one changes
+/// assert_eq!(map.topic("orders").ok_or("no topic")?.partition_count(), 12);
+/// # cluster.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+///
+#[doc = include_str!("settings.md")]
+#[derive(Clone, Debug)]
+pub struct PartitionManager {
+    duties: Weak<DutySource>,
+    published: Arc<Published>,
+    pub(crate) timeout: Duration,
+}
+
+/// Watch on the partition assignments. From [`PartitionManager::watch`].
+#[derive(Debug)]
+pub struct AssignmentWatch {
+    published: Arc<Published>,
+    changed: watch::Receiver<u64>,
+    /// Generation of the assignments returned last.
+    seen: u64,
+}
+
+/// New assignments and their changes. From [`AssignmentWatch::next`].
+#[derive(Clone, Debug)]
+pub struct AssignmentUpdate {
+    /// New assignments.
+    pub map: PartitionMap,
+    /// Changes since the assignments returned before. An error if the change history does not reach back that far; then
+    /// process the whole `map`.
+    pub changes: Result<Changes, Compacted>,
+}
+
+impl AssignmentWatch {
+    /// Current assignments.
+    #[must_use]
+    pub fn current(&self) -> PartitionMap {
+        self.published.read(|state| state.map().clone())
+    }
+
+    /// Waits for the next change and returns the latest assignments; intermediate ones are skipped.
+    ///
+    /// Cancel safety: no change is lost.
+    pub async fn changed(&mut self) -> PartitionMap {
+        // The sender is part of `published`, which this watch keeps alive, so `changed` cannot fail.
+        if self.changed.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        let map = self.current();
+        self.seen = map.generation();
+        map
+    }
+
+    /// Waits for the next change and returns the latest assignments, with the changes since those returned before, or
+    /// since the watch started.
+    ///
+    /// Cancel safety: no change is lost.
+    pub async fn next(&mut self) -> AssignmentUpdate {
+        let seen = self.seen;
+        let map = self.changed().await;
+        let changes = map.changes_since(seen);
+        AssignmentUpdate { map, changes }
+    }
+}
+
+/// Whether there are at least `wanted` voters, and one of them has not yet registered, become active, or met gossip.
+fn voters_are_starting(raft: &LocalRaft, map: &PartitionMap, wanted: usize) -> bool {
+    let voters = raft.get().map(|node| node.status().voters).unwrap_or_default();
+    let is_starting = |id: &NodeId| match map.node(*id).map(|node| node.status) {
+        None | Some(NodeStatus::Joining) => true,
+        Some(NodeStatus::Active) => *id != raft.context.local.node && raft.context.swim.member(*id).is_none(),
+        Some(NodeStatus::Draining | NodeStatus::Down | NodeStatus::Removed) => false,
+    };
+    voters.len() >= wanted && voters.iter().any(is_starting)
+}
+
+impl PartitionManager {
+    #[doc(hidden)]
+    pub fn new(duties: &Arc<DutySource>, timeout: Duration) -> Self {
+        Self {
+            duties: Arc::downgrade(duties),
+            published: Arc::clone(&duties.raft.published),
+            timeout,
+        }
+    }
+
+    /// Creates a topic and places its partitions on live nodes. Returns once this is durable on a quorum.
+    ///
+    /// The replication factor defaults to that of the configuration. If too few nodes are live because voters are still
+    /// starting, waits up to 5 s for them.
+    ///
+    /// Cancel safety: if the future is dropped, the topic may still be created.
+    ///
+    /// # Errors
+    /// [`WriteError`]: the topic exists, there are too few nodes, or no quorum answered.
+    pub async fn create_topic(&self, name: &str, spec: TopicSpec) -> Result<TopicId, WriteError> {
+        let raft = self.running()?;
+        let context = &raft.context;
+        let mut spec = spec;
+        spec.replication_factor
+            .get_or_insert(context.config.replication_factor);
+        let deadline = Instant::now() + self.timeout.min(STARTING_PATIENCE);
+        let command = loop {
+            let state = self.newest(&raft).await?;
+            let (virtual_nodes, members) = (context.config.virtual_nodes, context.liveness(&state));
+            match place_with(virtual_nodes, &state, &members, name, &spec) {
+                Err(PartitionError::NotEnoughNodes { wanted, .. })
+                    if Instant::now() < deadline
+                        && voters_are_starting(&raft, state.map(), wanted.into()) =>
+                {
+                    sleep(STARTING_INTERVAL).await;
+                }
+                placed => break placed.map_err(WriteError::Partition)?,
+            }
+        };
+        match self.propose(command).await? {
+            Applied::TopicCreated { topic, .. } => Ok(topic),
+            other @ (Applied::Changed { .. } | Applied::Unchanged { .. }) => {
+                Err(WriteError::unexpected(&other))
+            }
+        }
+    }
+
+    /// Creates a topic unless it exists, and returns its id. An existing topic is not changed.
+    ///
+    /// Cancel safety: if the future is dropped, the topic may still be created.
+    ///
+    /// # Errors
+    /// [`WriteError`]: there are too few nodes, or no quorum answered.
+    pub async fn ensure_topic(&self, name: &str, spec: TopicSpec) -> Result<TopicId, WriteError> {
+        let refused = match self.create_topic(name, spec).await {
+            Err(refused @ WriteError::Partition(PartitionError::TopicExists { .. })) => refused,
+            result => return result,
+        };
+        let state = self.newest(&*self.running()?).await?;
+        // It may have been deleted meanwhile.
+        state.map().topic(name).map(|topic| topic.get().id).ok_or(refused)
+    }
+
+    /// Deletes a topic and its partitions. Returns the generation of the assignments without it.
+    ///
+    /// # Errors
+    /// [`WriteError`]: the topic does not exist, or no quorum answered.
+    pub async fn delete_topic(&self, name: &str) -> Result<u64, WriteError> {
+        let command = PartitionCommand::DeleteTopic {
+            name: name.to_owned(),
+        };
+        Ok(self.propose(command).await?.generation())
+    }
+
+    pub(crate) fn running(&self) -> Result<Arc<LocalRaft>, WriteError> {
+        let duties = self.duties.upgrade().ok_or_else(WriteError::dropped)?;
+        Ok(Arc::clone(&duties.raft))
+    }
+
+    /// Latest committed state, including recent changes through other nodes.
+    pub(crate) fn newest<'a>(
+        &'a self,
+        raft: &'a LocalRaft,
+    ) -> BoxFuture<'a, Result<PartitionState, WriteError>> {
+        async move {
+            let read = raft.read(Consistency::Linearizable, self.timeout, |state| {
+                state.partitions.clone()
+            });
+            let read = read.await.map_err(|error| WriteError::NoLeader {
+                cause: error.to_string(),
+            })?;
+            Ok(read.value)
+        }
+        .boxed()
+    }
+
+    pub(crate) async fn propose(&self, command: PartitionCommand) -> Result<Applied, WriteError> {
+        let raft = self.running()?;
+        raft.propose_partitions(command, self.timeout).await
+    }
+
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&PartitionMap) -> T) -> T {
+        self.published.read(|state| read(state.map()))
+    }
+
+    /// Topics that this node knows, in order of creation. [`Self::assignments`] has their partitions.
+    #[must_use]
+    pub fn topics(&self) -> Vec<Topic> {
+        self.published
+            .read(|state| state.map().topics().map(|topic| topic.get().clone()).collect())
+    }
+
+    /// Leader of a partition. Local, takes a few nanoseconds.
+    ///
+    /// # Errors
+    /// The topic or partition does not exist, or has no leader.
+    pub fn leader(&self, topic: &str, partition: u32) -> Result<PartitionLeader, LeaderError> {
+        self.published.read(|state| {
+            let found = state.map().leader(topic, partition);
+            let leader = found.map(|(node, epoch)| PartitionLeader { node, epoch });
+            leader.ok_or_else(|| match state.map().topic(topic) {
+                None => LeaderError::UnknownTopic {
+                    topic: topic.to_owned(),
+                },
+                Some(known) if known.partition_count() <= partition => LeaderError::UnknownPartition {
+                    topic: topic.to_owned(),
+                    partition,
+                    partitions: known.partition_count(),
+                },
+                Some(_) => LeaderError::Leaderless {
+                    topic: topic.to_owned(),
+                    partition,
+                },
+            })
+        })
+    }
+
+    /// Application address that `node` registered under `name`, from `endpoints` of its configuration.
+    ///
+    /// `None` if the node has no such endpoint, or is not known here yet.
+    #[must_use]
+    pub fn endpoint(&self, node: NodeId, name: &str) -> Option<PeerAddr> {
+        self.read(|map| map.node(node)?.registration.endpoints.get(name).cloned())
+    }
+
+    /// All nodes, topics and partitions at one generation. Cheap: unchanged parts are shared.
+    #[must_use]
+    pub fn assignments(&self) -> PartitionMap {
+        self.published.read(|state| state.map().clone())
+    }
+
+    /// Stream of this node's duties for its partitions: lead, follow, release, close.
+    ///
+    /// For programs that manage partitions themselves. Programs that store data should use
+    /// `Cluster::start_with`: without it every live replica counts as in sync, and
+    /// leaders are not asked to release a partition before another takes over. [`Lead::check`](crate::Lead::check) is
+    /// safe in both cases: a successor without a confirmed release waits until the lease has expired.
+    #[must_use]
+    pub fn local(&self) -> Duties {
+        let duties = self.duties.upgrade();
+        duties.map_or_else(Duties::ended, |duties| duties.duties())
+    }
+
+    /// Watches the assignments from now on.
+    #[must_use]
+    pub fn watch(&self) -> AssignmentWatch {
+        // Must precede reading the generation, so that no change in between is missed.
+        let changed = self.published.subscribe();
+        AssignmentWatch {
+            published: Arc::clone(&self.published),
+            changed,
+            seen: self.published.read(PartitionState::generation),
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Registration of this node in the partition map.
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_cluster_client::WriteError;
+use rivven_cluster_runtime::{
+    AuditEntry, AuditOutcome, ProblemKind, context::Context, links::Contacts, local_raft::LocalRaft,
+};
+use rivven_partition::{
+    Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration, Start,
+};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::data_plane::restart::Restart;
+
+/// Interval at which failed registrations are repeated.
+const TICK: Duration = Duration::from_millis(250);
+
+/// Consecutive registration failures without a warning, since elections cause some.
+const ORDINARY_FAILURES: u32 = 3;
+
+/// Timeout for committing a registration.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Properties of the `DataPlane` that the cluster must know.
+#[derive(Clone, Debug)]
+pub struct DataPlaneKind {
+    /// See `DataPlane::HOLDS_DATA`.
+    pub holds_data: bool,
+    /// See `DataPlane::KEEPS_MINIMUM`.
+    pub keeps_minimum: bool,
+    /// Data that this start has found, if the plane holds any.
+    pub restart: Option<Arc<Restart>>,
+}
+
+/// Code of the error with which the partition map refuses another data directory.
+const MISMATCH: &str = "instance-mismatch";
+
+/// Registers this node whenever the partition map lacks its current registration. Never returns.
+pub async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneKind) {
+    let node = raft.started().await;
+    let mut changes = raft.published.subscribe();
+    let mut tick = interval(TICK);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut failures = 0;
+    loop {
+        let status = node.status();
+        if status.leader.is_some() {
+            // Must precede readiness, so that a ready node names the leader through an election.
+            contacts.steady_leader(&status);
+            register(raft, &plane, &mut failures).await;
+        }
+        tokio::select! {
+            biased;
+            _ = changes.changed() => {}
+            _ = tick.tick() => {}
+        }
+    }
+}
+
+/// Sets `in-sync: reported` for the cluster before a node with a data plane gets replicas, since a live replica may
+/// then lack data. Returns `false` if that failed.
+async fn in_sync_is_reported(raft: &LocalRaft, holds_data: bool) -> bool {
+    let rule = raft.published.read(|state| state.map().effective().in_sync());
+    let gets_replicas = raft.published.read(|state| {
+        let own = state.map().node(raft.context.local.node);
+        own.is_some_and(|own| own.weight() > 0)
+    });
+    let missing = rule == InSyncRule::Reported && !holds_data && gets_replicas;
+    let problem = "the other nodes store partition data, and this one has no data plane: the partitions that it \
+                   leads are blocked; start it with a data plane, or give it the weight 0";
+    let problems = &raft.context.problems;
+    problems.note(ProblemKind::NoDataPlane, missing.then(|| problem.to_owned()));
+    if rule == InSyncRule::Reported || !holds_data {
+        return true;
+    }
+    let command = PartitionCommand::Configure {
+        topic: None,
+        changes: [("in-sync".to_owned(), Some("reported".to_owned()))].into(),
+    };
+    match raft.propose_partitions(command, REGISTER_TIMEOUT).await {
+        Ok(applied) => {
+            if matches!(applied, Applied::Changed { .. }) {
+                let mut entry = AuditEntry::new("setting.change", "in-sync", AuditOutcome::Done);
+                entry.parameters = Some(r#"{"settings":{"in-sync":"reported"}}"#.to_owned());
+                entry.reason = Some("this node stores partition data".to_owned());
+                raft.context.audit.record(entry);
+            }
+            true
+        }
+        Err(error) => {
+            tracing::warn!(
+                node_id = raft.context.local.node,
+                code = error.code(),
+                %error,
+                "cannot set `in-sync` to `reported` for the data plane; trying again"
+            );
+            false
+        }
+    }
+}
+
+/// Records that this process acknowledges no write below `min-in-sync-replicas`. Must precede its registration, or the
+/// controller makes it a leader that might. Returns `false` if that failed.
+async fn minimum_is_kept(raft: &LocalRaft, plane: &DataPlaneKind) -> bool {
+    let local = &raft.context.local;
+    let start = Start {
+        node: local.node,
+        instance: local.instance,
+        boot_epoch: local.boot_epoch,
+    };
+    let known = raft.published.read(|state| {
+        let map = state.map();
+        map.leader_lease().is_none() || map.keeps_minimum(start)
+    });
+    if known || !(plane.holds_data && plane.keeps_minimum) {
+        return true;
+    }
+    let command = PartitionCommand::KeepsMinimum(start);
+    let result = raft.propose_partitions(command, REGISTER_TIMEOUT).await;
+    if let Err(error) = &result {
+        tracing::info!(node_id = local.node, code = error.code(), %error, "not registered yet; trying again");
+    }
+    result.is_ok()
+}
+
+/// Proposes this node's registration unless the state already contains it. Counts consecutive failures.
+async fn register(raft: &LocalRaft, plane: &DataPlaneKind, failures: &mut u32) {
+    if let Some(restart) = &plane.restart
+        && !restart.record(raft).await
+    {
+        return;
+    }
+    if !in_sync_is_reported(raft, plane.holds_data).await || !minimum_is_kept(raft, plane).await {
+        return;
+    }
+    let Context {
+        local,
+        config,
+        problems,
+        ..
+    } = &raft.context;
+    let quic = raft.context.quic_address().await;
+    let registration = Registration {
+        node: local.node,
+        instance: local.instance,
+        boot_epoch: local.boot_epoch,
+        addrs: NodeAddrs {
+            gossip: raft.context.gossip_address(&quic),
+            quic,
+            admin: None,
+        },
+        zone: config.zone.clone(),
+        weight: config.weight,
+        endpoints: config.endpoints.clone(),
+    };
+    let known = raft.published.read(|state| {
+        let node = state.map().node(local.node);
+        node.is_some_and(|node| node.registration == registration)
+    });
+    if known {
+        return;
+    }
+    let command = PartitionCommand::RegisterNode(registration);
+    match raft.propose_partitions(command, REGISTER_TIMEOUT).await {
+        Ok(_) => {
+            *failures = 0;
+            tracing::info!(node_id = local.node, "registered");
+            problems.set(MISMATCH, None);
+        }
+        // The controller removes the replaced disk from the assignments shortly.
+        Err(WriteError::Partition(PartitionError::InstanceMismatch { registered, .. }))
+            if raft.is_shut_out(local.node, registered) => {}
+        Err(WriteError::Partition(error @ PartitionError::InstanceMismatch { .. })) => {
+            problems.note_error(MISMATCH, &error);
+        }
+        Err(error) => {
+            *failures += 1;
+            let (node_id, code) = (local.node, error.code());
+            if *failures > ORDINARY_FAILURES {
+                tracing::warn!(node_id, code, %error, "not registered yet; trying again");
+            } else {
+                tracing::info!(node_id, code, %error, "not registered yet; trying again");
+            }
+        }
+    }
+}

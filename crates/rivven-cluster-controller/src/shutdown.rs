@@ -1,0 +1,154 @@
+//! Moves leaderships away from a node that shuts down.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use rivven_cluster_client::state::ClusterState;
+use rivven_cluster_runtime::local_raft::{JOB_GRACE, LocalRaft};
+use rivven_raft::{RaftNode, Role};
+use rivven_types::NodeId;
+use serde::Serialize;
+use tokio::time::timeout;
+
+use crate::{data_plane::host::PlaneHost, drain::local::movable};
+
+/// Timeout for moving partition leaderships.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time limit for the jobs of singletons to end and to be released.
+const JOBS_TIMEOUT: Duration = JOB_GRACE.saturating_add(Duration::from_secs(1));
+
+/// Time limit for the results of writes that were sent through this node.
+const WRITES_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Interval at which the node checks whether other nodes are left.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Result of a shutdown. Other nodes take over any remaining leaderships, as after a crash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ShutdownReport {
+    /// Partitions that this node led when the shutdown began.
+    pub led: u64,
+    /// Partitions that it still led at the end, because no other node could take over in time.
+    pub still_led: u64,
+    /// New Raft leader, if this node was the leader.
+    pub leadership_to: Option<NodeId>,
+    /// Descriptions of steps that failed.
+    pub warnings: Vec<String>,
+}
+
+/// Moves leaderships to other nodes before this one stops: those of partitions and the jobs of singletons, then that
+/// of Raft. Then accepts no more writes, and waits for the results of the others.
+pub async fn hand_over(local: &LocalRaft, plane: Option<&PlaneHost>) -> ShutdownReport {
+    let mut report = ShutdownReport::default();
+    if let Some(raft) = local.get() {
+        let jobs = timeout(JOBS_TIMEOUT, local.jobs.ended());
+        let ((), ended) = tokio::join!(drain(local, raft, &mut report), jobs);
+        if ended.is_err() {
+            let warning =
+                "the job of a singleton has not ended in time; another node starts it after this one has";
+            report.warnings.push(warning.into());
+        }
+        if let Some(plane) = plane {
+            report.warnings.extend(plane.release().await);
+        }
+        if !local.guards.release_dropped().await {
+            let warning = "a lock or an election was not released in time; it is free after its time to live";
+            report.warnings.push(warning.into());
+        }
+        transfer(local, raft, &mut report).await;
+        if timeout(WRITES_TIMEOUT, local.writes.close()).await.is_err() {
+            report
+                .warnings
+                .push("some writes have no result yet; their outcome is unknown".into());
+        }
+    }
+    report
+}
+
+fn led(local: &LocalRaft) -> u64 {
+    let led = local
+        .published
+        .read(|state| state.map().leaders_of(local.context.local.node));
+    led.into()
+}
+
+/// Other voters that gossip does not consider dead.
+fn live_voters(local: &LocalRaft, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    let others = voters
+        .iter()
+        .copied()
+        .filter(|voter| *voter != local.context.local.node);
+    others
+        .filter(|voter| local.context.may_be_alive(*voter))
+        .collect()
+}
+
+/// Waits until the live voters are too few for a quorum.
+async fn quorum_lost(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
+    loop {
+        let voters = raft.status().voters;
+        if live_voters(local, &voters).len() < voters.len() / 2 {
+            return;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Marks this node as draining and waits until it leads no partition that another node could lead.
+///
+/// The mark applies only to this boot epoch, so it ends with the process in any case.
+async fn drain(local: &LocalRaft, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
+    report.led = led(local);
+    if raft.status().voters.len() > 1 {
+        let drained = tokio::select! {
+            biased;
+            drained = timeout(DRAIN_TIMEOUT, drained(local)) => {
+                drained.unwrap_or_else(|_| Err("some partitions did not get another leader in time".into()))
+            }
+            () = quorum_lost(local, raft) => Err("no quorum is left to move partition leaderships".into()),
+        };
+        report.warnings.extend(drained.err());
+    }
+    report.still_led = led(local);
+}
+
+async fn drained(local: &LocalRaft) -> Result<(), String> {
+    let mut changes = local.published.subscribe();
+    let marked = local.mark_draining(DRAIN_TIMEOUT).await;
+    marked.map_err(|error| format!("cannot mark this node as draining: {error}"))?;
+    while movable(local) > 0 {
+        // Gossip may declare the other replicas dead, which changes no partition.
+        if let Ok(changed) = timeout(CHECK_INTERVAL, changes.changed()).await {
+            // The sender lives as long as this node.
+            changed.map_err(|error| error.to_string())?;
+        }
+    }
+    Ok(())
+}
+
+/// Transfers Raft leadership to the first live voter that accepts it. Drained voters come last.
+async fn transfer(local: &LocalRaft, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
+    let status = raft.status();
+    if status.role != Role::Leader {
+        return;
+    }
+    let mut voters = local.successors(local.context.local.node, &status.voters);
+    let drained = live_voters(local, &status.voters).into_iter();
+    voters.extend(
+        drained
+            .filter(|voter| !voters.contains(voter))
+            .collect::<Vec<_>>(),
+    );
+    for voter in voters {
+        match raft.transfer_leader(voter).await {
+            Ok(()) => {
+                report.leadership_to = Some(voter);
+                return;
+            }
+            Err(error) => report
+                .warnings
+                .push(format!("node {voter} did not take over: {error}")),
+        }
+    }
+}

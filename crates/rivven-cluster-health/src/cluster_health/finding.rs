@@ -1,0 +1,173 @@
+//! Parts that all findings share: how they are made from the catalogue and folded, and names of nodes.
+
+use rivven_cluster_runtime::{HealthState, ProblemKind, catalogue::Command};
+use rivven_types::NodeId;
+
+use super::{report::PathReport, survey::Survey, types::HealthFinding};
+use crate::node_health::shell_quoted;
+
+/// Machine on which certificates are issued.
+const CA_MACHINE: &str = "the machine with ca.key";
+
+impl HealthFinding {
+    /// Entry of the catalogue; `None` for a check of the doctor, and for a code that this release does not know.
+    #[must_use]
+    pub fn kind(&self) -> Option<ProblemKind> {
+        ProblemKind::from_code(&self.code)
+    }
+
+    pub(crate) fn new(code: &str, state: HealthState, nodes: &[NodeId], title: String) -> Self {
+        Self {
+            code: code.to_owned(),
+            state,
+            nodes: nodes.to_vec(),
+            title,
+            ..Self::default()
+        }
+    }
+
+    /// Finding with the texts of the catalogue. The command concerns the first of `nodes`.
+    pub(super) fn of(kind: ProblemKind, nodes: &[NodeId]) -> Self {
+        let finding = Self {
+            message: kind.cause().to_owned(),
+            remedy: kind.remedy().to_owned(),
+            ..Self::new(kind.code(), kind.state(), nodes, kind.title().to_owned())
+        };
+        finding.remedy_of(kind, nodes.first().copied().unwrap_or_default())
+    }
+
+    /// Takes the command that resolves the problem `kind` of `node`.
+    pub(super) fn remedy_of(mut self, kind: ProblemKind, node: NodeId) -> Self {
+        let (command, run_on) = match kind.entry().command {
+            Command::Anywhere(command) => (command, None),
+            Command::OnNode(command) => (command, Some(nodes(&[node]))),
+            Command::OnAuthority(command) => (command, Some(CA_MACHINE.to_owned())),
+        };
+        (self.command, self.run_on) = (command.replace("{node}", &node.to_string()), run_on);
+        self
+    }
+
+    pub(super) fn title(mut self, title: impl Into<String>) -> Self {
+        self.title = title.into();
+        self
+    }
+
+    pub(crate) fn message(mut self, message: impl Into<String>) -> Self {
+        self.message = message.into();
+        self
+    }
+
+    /// Sets a command that runs anywhere, unless [`Self::run_on`] follows.
+    pub(crate) fn command(mut self, command: impl Into<String>) -> Self {
+        (self.command, self.run_on) = (command.into(), None);
+        self
+    }
+
+    pub(crate) fn run_on(mut self, machine: String) -> Self {
+        self.run_on = Some(machine);
+        self
+    }
+
+    fn explains(&self, other: &Self) -> bool {
+        let kinds = self.kind().zip(other.kind());
+        kinds.is_some_and(|(cause, effect)| cause.explains(effect))
+            && (self.nodes.iter().any(|node| other.nodes.contains(node)) || self.nodes == other.nodes)
+    }
+
+    /// Adds an effect. A worse one decides the state, so the title names it.
+    fn add_effect(&mut self, effect: Self) {
+        if effect.state > self.state {
+            self.state = effect.state;
+            self.title = format!("{}, so {}", self.title, effect.title);
+        }
+        self.effects.push(effect);
+    }
+}
+
+impl Survey {
+    /// [`HealthFinding::of`] with the address and the paths of the first of `nodes`.
+    pub(super) fn finding(&self, kind: ProblemKind, nodes: &[NodeId]) -> HealthFinding {
+        let finding = HealthFinding::of(kind, nodes);
+        match nodes.first() {
+            Some(node) => self.with_remedy(finding, kind, *node),
+            None => finding,
+        }
+    }
+
+    /// [`HealthFinding::remedy_of`] with the address and the paths of `node`.
+    pub(super) fn with_remedy(
+        &self,
+        finding: HealthFinding,
+        kind: ProblemKind,
+        node: NodeId,
+    ) -> HealthFinding {
+        let mut finding = finding.remedy_of(kind, node);
+        if matches!(kind.entry().command, Command::OnNode(_)) {
+            finding.run_on = Some(self.machine(node));
+        }
+        let report = self.report(node);
+        let path =
+            |of: fn(&PathReport) -> &Option<String>| report.and_then(|report| of(&report.paths).as_ref());
+        for (name, path, unknown) in [
+            ("{data_dir}", report.map(|report| &report.data_dir), "DIR"),
+            ("{audit_dir}", path(|paths| &paths.audit_dir), "DIR"),
+            ("{backup_dir}", path(|paths| &paths.backup_dir), "DIR"),
+            ("{ca_key}", path(|paths| &paths.ca_key), "FILE"),
+        ] {
+            let path = shell_quoted(path.map_or(unknown, String::as_str));
+            finding.command = finding.command.replace(name, &path);
+        }
+        finding
+    }
+
+    /// Node with its address, to find its machine.
+    pub(super) fn machine(&self, node: NodeId) -> String {
+        let registered = self.answers.get(&node).and_then(|answer| answer.address.as_ref());
+        match registered.or_else(|| self.report(node)?.address.as_ref()) {
+            Some(address) => format!("node {node} ({address})"),
+            None => format!("node {node}"),
+        }
+    }
+}
+
+/// Moves each finding that another one explains to the effects of its first cause, so that one fault gives one finding.
+pub(super) fn fold(findings: Vec<HealthFinding>) -> Vec<HealthFinding> {
+    let cause_of = |at: &usize| {
+        let effect = findings.get(*at)?;
+        findings.iter().position(|cause| cause.explains(effect))
+    };
+    // The catalogue has no cycles, so each chain of causes ends.
+    let root_of = |at: usize| std::iter::successors(Some(at), cause_of).last();
+    let roots: Vec<Option<usize>> = (0..findings.len()).map(root_of).collect();
+    let mut folded = Vec::new();
+    for (at, finding) in findings.iter().enumerate() {
+        if roots.get(at) != Some(&Some(at)) {
+            continue;
+        }
+        let mut root = finding.clone();
+        for (other, (effect, its_root)) in findings.iter().zip(&roots).enumerate() {
+            if other != at && *its_root == Some(at) {
+                root.add_effect(effect.clone());
+            }
+        }
+        folded.push(root);
+    }
+    folded
+}
+
+/// Node as the subject of a title, or several.
+pub(crate) fn nodes(nodes: &[NodeId]) -> String {
+    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    match names.as_slice() {
+        [node] => format!("node {node}"),
+        _ => format!("nodes {}", names.join(", ")),
+    }
+}
+
+/// Number with a noun, such as `2 partitions`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    match count {
+        1 => format!("1 {noun}"),
+        _ => format!("{count} {noun}s"),
+    }
+}

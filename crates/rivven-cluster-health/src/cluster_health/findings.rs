@@ -1,0 +1,165 @@
+//! Findings of a survey: what is wrong, and the command that resolves it.
+
+use rivven_cluster_runtime::{HealthState, ProblemKind};
+use rivven_types::NodeId;
+
+use super::{
+    HealthFinding,
+    group::Group,
+    report::NodeReport,
+    survey::{NoReport, Survey},
+};
+
+mod certificates;
+mod network;
+mod partitions;
+mod quorum;
+mod releases;
+mod replication;
+mod reported;
+
+pub(crate) use self::certificates::{finding as certificate_finding, remaining};
+
+/// All findings, causes and effects alike; within a state the most important first. Takes the nodes that they impair
+/// out of the counts of `group`.
+pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<HealthFinding> {
+    if let Some(cut_off) = removed(survey).or_else(|| expired(survey, now_s)) {
+        return vec![cut_off];
+    }
+    let Some(group) = group else {
+        let mut causes = [reported::of(survey), certificates::of(survey, now_s)].concat();
+        // A node whose log was emptied knows no members, although the cluster is founded.
+        let is_refill = |cause: &&mut HealthFinding| cause.kind() == Some(ProblemKind::LogRefilling);
+        match causes.iter_mut().find(is_refill) {
+            Some(refill) => refill.state = HealthState::Unhealthy,
+            None => causes.insert(0, not_founded(survey)),
+        }
+        return causes;
+    };
+    let mut causes = stopping(survey);
+    causes.extend(silent(survey));
+    causes.extend(reported::of(survey));
+    causes.extend(certificates::of(survey, now_s));
+    causes.extend(network::of(survey, group));
+    causes.extend(replication::of(survey, group));
+    // A leader that is too far from its quorum refuses writes, and so does any if most voters are that far.
+    let holds_leader = |cause: &&mut HealthFinding| {
+        let leads = group.leader.is_some_and(|leader| cause.nodes.contains(&leader));
+        cause.kind() == Some(ProblemKind::LinkTooSlow) && (leads || cause.nodes.len() >= group.needed)
+    };
+    for cause in causes.iter_mut().filter(holds_leader) {
+        cause.state = HealthState::Unhealthy;
+    }
+    group.discount(survey, &causes);
+    let mut findings: Vec<HealthFinding> = quorum::of(survey, group, &causes).into_iter().collect();
+    findings.extend(causes);
+    findings.extend(partitions::of(survey, group));
+    findings.extend(releases::of(survey));
+    if findings.iter().all(|found| found.state == HealthState::Healthy) {
+        findings.extend(replication::writes_slow(survey, group));
+    }
+    findings
+}
+
+/// Finding if the asked node was removed: it cannot judge the cluster then.
+fn removed(survey: &Survey) -> Option<HealthFinding> {
+    let (node, kind) = (survey.asked, ProblemKind::MemberRemoved);
+    let mut problems = survey.report(node)?.problems.iter();
+    problems.any(|problem| problem.kind() == Some(kind)).then(|| {
+        let finding = survey
+            .finding(kind, &[node])
+            .title(format!("node {node} was removed from the cluster and still runs"))
+            .message(
+                "The other members refuse this node, so it cannot judge the cluster: ask another one. Stop its process, \
+                 or readmit its id and start it with an empty data directory.",
+            );
+        HealthFinding { state: HealthState::Unhealthy, ..finding }
+    })
+}
+
+/// Finding if all others refuse the asked node because its certificate has expired: it cannot judge the cluster then.
+fn expired(survey: &Survey, now_s: u64) -> Option<HealthFinding> {
+    let node = survey.asked;
+    let until_s = survey.report(node)?.certificate.until_s;
+    let mut others = survey.answers.keys().filter(|other| **other != node).peekable();
+    if until_s == 0
+        || until_s > now_s
+        || others.peek().is_none()
+        || others.any(|other| survey.answers(*other))
+    {
+        return None;
+    }
+    let finding = survey
+        .finding(ProblemKind::CertificateExpired, &[node])
+        .title(format!("the certificate of node {node} has expired, so the others refuse it"))
+        .message(
+            "This node cannot judge the cluster: ask another one. Issue a new certificate, and replace `node.pem` with it; \
+             the node reads it without a restart.",
+        );
+    Some(HealthFinding {
+        state: HealthState::Unhealthy,
+        ..finding
+    })
+}
+
+fn not_founded(survey: &Survey) -> HealthFinding {
+    let waits = survey
+        .report(survey.asked)
+        .and_then(|report| report.waits.clone())
+        .unwrap_or_else(|| "the founders have not met yet".to_owned());
+    let nodes: Vec<NodeId> = survey.answers.keys().copied().collect();
+    let finding = survey.finding(ProblemKind::NotFounded, &nodes).message(&waits);
+    match survey.unanswered.first() {
+        Some((addr, _)) => finding
+            .title(format!("the cluster is not founded: no node answers at {addr}"))
+            .message(format!(
+                "{waits}. If a node runs at {addr}, a firewall blocks UDP to this port, or the way back."
+            ))
+            .remedy_of(ProblemKind::MemberUnreachable, survey.asked)
+            .run_on(addr.clone()),
+        None => finding,
+    }
+}
+
+/// Findings about nodes that are shutting down, as in a rolling restart.
+fn stopping(survey: &Survey) -> Vec<HealthFinding> {
+    let stopping = survey.reports().filter(|(_, report)| report.is_stopping());
+    let findings = stopping.map(|(node, _)| {
+        survey
+            .finding(ProblemKind::MemberStopping, &[node])
+            .title(format!("node {node} is stopping"))
+            .message("It hands over what it leads. Start it again when its machine is ready.")
+    });
+    findings.collect()
+}
+
+/// Findings about members that answer nobody.
+fn silent(survey: &Survey) -> Vec<HealthFinding> {
+    let silent = survey
+        .answers
+        .iter()
+        .filter_map(|(node, answer)| match &answer.report {
+            Err(NoReport::Silent(cause)) => Some((*node, cause)),
+            Ok(_) | Err(NoReport::EarlierRelease | NoReport::Removed(_) | NoReport::CutOff(_)) => None,
+        });
+    let findings = silent.map(|(node, cause)| {
+        let finding = survey.finding(ProblemKind::MemberUnreachable, &[node]);
+        // The transport has only the text of a refused handshake.
+        if cause.contains("certificate") && cause.contains("expired") {
+            return finding
+                .title(format!("node {node} has an expired certificate"))
+                .message(format!("{cause}. Issue a new certificate, and replace `node.pem` of the node with it."))
+                .remedy_of(ProblemKind::CertificateExpired, node);
+        }
+        let left = |(_, report): (NodeId, &NodeReport)| report.gossip.get(&node).is_some_and(|state| state == "left");
+        let (state, advice) = if survey.reports().any(left) {
+            ("is stopped", "If nobody stopped it, the end of its log has the cause, such as a failed disk. Start the node")
+        } else {
+            ("does not answer", "Start the node, or repair the network")
+        };
+        finding.title(format!("node {node} {state}")).message(format!(
+            "{cause}. {advice}. If its machine is lost for good: `rivven-node member remove {node}`."
+        ))
+    });
+    findings.collect()
+}

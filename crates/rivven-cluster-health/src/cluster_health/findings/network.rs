@@ -1,0 +1,130 @@
+//! Findings about nodes that run, but do not reach each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivven_cluster_runtime::ProblemKind;
+use rivven_types::NodeId;
+
+use crate::cluster_health::{
+    HealthFinding,
+    finding::nodes,
+    group::Group,
+    survey::{NoReport, Survey},
+};
+
+/// Age from which on gossip must know a node.
+const GOSSIP_GRACE_S: u64 = 10;
+
+pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
+    let mut findings = cut_links(survey, group);
+    findings.extend(blocked_gossip(survey));
+    findings
+}
+
+/// One finding for the cut links of the node that has most, then for the remaining ones in the same way. Without the
+/// first node of each finding, all nodes reach each other.
+fn cut_links(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
+    let mut cuts = cuts(survey);
+    let mut findings = Vec::new();
+    loop {
+        // Among equals, the node that is less useful: its state is unknown, it does not vote, it does not lead.
+        let blame = |(node, peers): &(&NodeId, &BTreeMap<NodeId, &str>)| {
+            let votes = group.voters.contains(node);
+            (
+                peers.len(),
+                survey.is_cut_off(**node),
+                !votes,
+                group.leader != Some(**node),
+            )
+        };
+        let worst = cuts
+            .iter()
+            .filter(|(_, peers)| !peers.is_empty())
+            .max_by_key(blame);
+        let worst = worst.map(|(node, _)| *node);
+        let Some((node, peers)) = worst.and_then(|node| cuts.remove_entry(&node)) else {
+            return findings;
+        };
+        for others in cuts.values_mut() {
+            others.remove(&node);
+        }
+        let cause = peers.values().next().copied().unwrap_or_default();
+        let peers: Vec<NodeId> = peers.into_keys().collect();
+        let finding = survey
+            .finding(
+                ProblemKind::MemberUnreachable,
+                &[&[node], peers.as_slice()].concat(),
+            )
+            .title(format!("node {node} does not reach {}", nodes(&peers)))
+            .message(format!(
+                "{cause}. These nodes run: let UDP pass between them in both directions."
+            ));
+        findings.push(finding.command("rivven-node doctor"));
+    }
+}
+
+/// Peers that each running node exchanges no calls with, and the causes. A call needs both directions of a link.
+fn cuts(survey: &Survey) -> BTreeMap<NodeId, BTreeMap<NodeId, &str>> {
+    let reported = survey.reports().flat_map(|(node, report)| {
+        let silent = report.silent.iter();
+        silent.map(move |(peer, cause)| (node, *peer, cause))
+    });
+    let surveyed = survey
+        .answers
+        .iter()
+        .filter_map(|(peer, answer)| match &answer.report {
+            Err(NoReport::CutOff(cause)) => Some((survey.asked, *peer, cause)),
+            Ok(_) | Err(NoReport::EarlierRelease | NoReport::Removed(_) | NoReport::Silent(_)) => None,
+        });
+    let mut cuts: BTreeMap<NodeId, BTreeMap<NodeId, &str>> = BTreeMap::new();
+    for (node, peer, cause) in reported.chain(surveyed) {
+        // The members refuse a node that is shut out, which it reports itself.
+        if survey.takes_part(node) && survey.takes_part(peer) {
+            cuts.entry(node).or_default().insert(peer, cause);
+            cuts.entry(peer).or_default().insert(node, cause);
+        }
+    }
+    cuts
+}
+
+/// Finding about nodes that answer calls, while gossip considers them dead, does not know them, or reaches them
+/// only over QUIC.
+fn blocked_gossip(survey: &Survey) -> Option<HealthFinding> {
+    let settled: BTreeSet<NodeId> = survey
+        .reports()
+        .filter(|(_, report)| {
+            report.age_s >= GOSSIP_GRACE_S && report.member().is_some() && !report.is_stopping()
+        })
+        .map(|(node, _)| node)
+        .collect();
+    let mut pairs: BTreeMap<NodeId, usize> = BTreeMap::new();
+    for (node, report) in survey.reports().filter(|(node, _)| settled.contains(node)) {
+        let is_missing = |peer: &&NodeId| {
+            let state = report.gossip.get(*peer).map(String::as_str);
+            **peer != node && (report.datagrams_blocked || matches!(state, None | Some("dead" | "left")))
+        };
+        for peer in settled.iter().filter(is_missing) {
+            *pairs.entry(node).or_default() += 1;
+            *pairs.entry(*peer).or_default() += 1;
+        }
+    }
+    // The node that most pairs have in common is the cause.
+    let most = pairs.values().copied().max()?;
+    let concerned: Vec<NodeId> = pairs
+        .into_iter()
+        .filter(|(_, count)| *count == most)
+        .map(|(node, _)| node)
+        .collect();
+    let title = format!("gossip does not reach {}", nodes(&concerned));
+    let ports = survey.reports().filter(|(node, _)| concerned.contains(node));
+    let ports: Vec<String> = ports
+        .map(|(node, report)| format!("{} of node {node}", report.gossip_port))
+        .collect();
+    let finding = survey.finding(ProblemKind::GossipBlocked, &concerned).title(title)
+        .message(format!(
+            "The nodes answer calls, but not gossip, so failures are detected late. Let UDP pass to port {} in both \
+             directions, and check `gossip.advertise_address` and `gossip.key`.",
+            ports.join(", port ")
+        ));
+    Some(finding)
+}

@@ -1,0 +1,160 @@
+//! Findings about partitions.
+
+use rivven_cluster_runtime::ProblemKind;
+use rivven_types::NodeId;
+
+use crate::cluster_health::{
+    HealthFinding,
+    finding::{counted, nodes},
+    group::Group,
+    partitions::{PartitionReport, ReplicaReport},
+    survey::Survey,
+};
+
+pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
+    let findings = [
+        leaderless(survey, group),
+        below_minimum(survey, group),
+        under_replicated(survey, group),
+        single_replica(&group.partitions),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+/// Title about some partitions, with the verb for one and for several.
+fn title(count: u64, (one, several): (&str, &str), rest: &str) -> String {
+    let verb = if count == 1 { one } else { several };
+    format!("{} {verb} {rest}", counted(count, "partition"))
+}
+
+fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
+    let report = &group.partitions;
+    if report.leaderless == 0 {
+        return None;
+    }
+    let finding = |nodes: &[NodeId]| {
+        let title = title(report.leaderless, ("has", "have"), "no leader");
+        HealthFinding::of(ProblemKind::PartitionsLeaderless, nodes).title(title)
+    };
+    if !group.has_quorum() {
+        let voters: Vec<NodeId> = group.voters.iter().copied().collect();
+        return Some(finding(&voters).message("No leader is confirmed or elected without a quorum."));
+    }
+    let first = report
+        .first_leaderless
+        .as_ref()
+        .filter(|first| first.complete == 0);
+    if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
+        let finding = finding(&[holder]).message(format!(
+            "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it, or \
+             elect another replica, which loses data: `POST /v1/unclean-elections`.",
+            first.name()
+        ));
+        return Some(survey.with_remedy(finding, ProblemKind::ReplicaFailed, holder));
+    }
+    let Some((first, holder)) = first.and_then(|first| Some((first, *first.candidates.first()?))) else {
+        let leaders: Vec<NodeId> = group.failed_leaders.iter().copied().collect();
+        return Some(finding(&leaders).message("Other replicas take over in a moment, if they are in sync."));
+    };
+    let (holders, name) = (nodes(&first.candidates), first.name());
+    let (others, loses) = match first.unverified.first() {
+        Some(node) => (format!("node {node} has crashed and may lack"), "may lose"),
+        None => ("no other replica has all".to_owned(), "loses"),
+    };
+    let finding = finding(&first.candidates).message(format!(
+        "Only {holders} may lead {name}, since {others} acknowledged data. Start it. If its disk is lost for good, elect \
+         another replica, which {loses} data: `POST /v1/unclean-elections`."
+    ));
+    Some(survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder))
+}
+
+fn below_minimum(survey: &Survey, group: &Group) -> Option<HealthFinding> {
+    let count = group.partitions.below_minimum;
+    let first = group.partitions.tightest.as_ref().filter(|_| count > 0)?;
+    let (name, in_sync, minimum) = (first.name(), first.in_sync, first.minimum);
+    let finding = HealthFinding::of(ProblemKind::PartitionsBelowMinimum, &[])
+        .title(title(count, ("accepts", "accept"), "no writes"))
+        .message(format!(
+            "{name} has {in_sync} in sync, and `min-in-sync-replicas` is {minimum}."
+        ));
+    // No number of nodes helps a topic that has fewer replicas than its minimum.
+    if minimum > first.wanted.min(survey.answers.len() as u64) {
+        let (topic, most) = (&first.topic, first.wanted.min(survey.answers.len() as u64));
+        return Some(finding.command(format!(
+            "rivven-node topic change {topic} --set min-in-sync-replicas={most}"
+        )));
+    }
+    Some(with_cause(survey, group, first, finding))
+}
+
+fn under_replicated(survey: &Survey, group: &Group) -> Option<HealthFinding> {
+    let first = group.partitions.first_under_replicated.as_ref()?;
+    let count = group.partitions.under_replicated;
+    let finding = HealthFinding::of(ProblemKind::PartitionsUnderReplicated, &[])
+        .title(title(count, ("has", "have"), "too few replicas in sync"))
+        .message(format!(
+            "{} has {} of {} in sync.",
+            first.name(),
+            first.complete,
+            first.wanted
+        ));
+    Some(with_cause(survey, group, first, finding))
+}
+
+/// Adds to `finding` why `example` lacks replicas in sync, the nodes concerned, and the command.
+fn with_cause(
+    survey: &Survey,
+    group: &Group,
+    example: &ReplicaReport,
+    mut finding: HealthFinding,
+) -> HealthFinding {
+    // Removed nodes still hold replicas for a while, but are not asked.
+    let holds = |node: &NodeId| {
+        group
+            .partitions
+            .nodes
+            .get(node)
+            .is_some_and(|share| share.held > 0)
+    };
+    let holders = survey.answers.keys().copied().filter(holds);
+    finding.nodes = holders.filter(|node| group.impaired.contains(node)).collect();
+    let members = survey.answers.len() as u64;
+    let (cause, finding) = match finding.nodes.iter().copied().find(|node| !survey.answers(*node)) {
+        Some(node) => (
+            format!(
+                "Node {node} holds replicas and does not answer: start it. Otherwise other nodes take its replicas over \
+                 after a while."
+            ),
+            survey.with_remedy(finding, ProblemKind::MemberUnreachable, node),
+        ),
+        None if members < example.wanted => (
+            "The cluster has too few nodes: add some, or ask for fewer replicas.".to_owned(),
+            finding.command(format!(
+                "rivven-node topic change {} --replication-factor {members}",
+                example.topic
+            )),
+        ),
+        None => ("The others are being filled.".to_owned(), finding),
+    };
+    let message = format!("{} {cause}", finding.message);
+    finding.message(message)
+}
+
+/// Information about a topic that was created with one replica, if the cluster has more nodes.
+fn single_replica(report: &PartitionReport) -> Option<HealthFinding> {
+    let weakest = report.weakest.as_ref().filter(|weakest| weakest.wanted == 1)?;
+    let nodes = report.nodes.len().min(3);
+    if nodes < 2 {
+        return None;
+    }
+    let topic = &weakest.topic;
+    let title = format!("topic {topic} has 1 replica");
+    let finding = HealthFinding::of(ProblemKind::SingleReplica, &[]).title(title);
+    Some(
+        finding
+            .message("The failure of one node stops some of its partitions, and may lose their data.")
+            .command(format!(
+                "rivven-node topic change {topic} --replication-factor {nodes}"
+            )),
+    )
+}

@@ -1,0 +1,98 @@
+//! Findings about a cluster that has no leader.
+
+use rivven_cluster_runtime::ProblemKind;
+use rivven_types::NodeId;
+
+use crate::{
+    cluster_health::{HealthFinding, finding::nodes, group::Group, survey::Survey},
+    node_health::shell_quoted,
+};
+
+/// Finding if nothing can be written. It takes its command from the first of `causes` that keeps a voter away.
+pub(super) fn of(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> Option<HealthFinding> {
+    let mut finding = match (group.has_quorum(), group.leader) {
+        (true, Some(_)) => return None,
+        (true, None) => no_leader(survey, group),
+        (false, _) => too_few(survey, group, causes),
+    };
+    let impairs = |cause: &&HealthFinding| {
+        let node = cause.nodes.first().filter(|node| finding.nodes.contains(node));
+        node.is_some() && cause.kind().is_some_and(|kind| kind.entry().impairs.voting())
+    };
+    if let Some(cause) = causes.iter().find(impairs)
+        && finding.kind() == Some(ProblemKind::NoQuorum)
+    {
+        (finding.command, finding.run_on) = (cause.command.clone(), cause.run_on.clone());
+        if group.has_quorum() {
+            finding.title = format!("{}; {}", finding.title, cause.title);
+        }
+    }
+    Some(finding)
+}
+
+fn too_few(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> HealthFinding {
+    let missing: Vec<NodeId> = group.voters.difference(&group.live).copied().collect();
+    let verb = if missing.len() == 1 { "does" } else { "do" };
+    let title = format!("no quorum: {} {verb} not take part", nodes(&missing));
+    let data_dir = survey
+        .report(survey.asked)
+        .map_or("DIR", |report| &report.data_dir);
+    let is_alone = |voter: &NodeId| *voter == survey.asked || !survey.answers(*voter);
+    let cut_off = if group.voters.iter().all(is_alone) && missing.len() > 1 {
+        " The asked node reaches no other voter, so it may be the one that is cut off: ask another one too."
+    } else {
+        ""
+    };
+    let causes = survey.answers.iter().filter_map(|(node, answer)| {
+        let cause = match &answer.report {
+            Err(cause) => cause.to_string(),
+            Ok(_) if missing.contains(node) => abstention(*node, causes)?.title().to_owned(),
+            Ok(_) => return None,
+        };
+        Some(format!(" Node {node}: {cause}."))
+    });
+    let causes: String = causes.collect();
+    let message = format!(
+        "Nothing can be written: {} of {} voters take part, and {} must agree.{causes} Start more of them, or repair the \
+         network between them.{cut_off} Only if their disks are lost for good: stop node {}, and see what `rivven-node recover \
+         --plan --data-dir {}` says.",
+        group.live.len(),
+        group.voters.len(),
+        group.needed,
+        survey.asked,
+        shell_quoted(data_dir),
+    );
+    survey
+        .finding(ProblemKind::NoQuorum, &missing)
+        .title(title)
+        .message(message)
+}
+
+/// Problem that keeps a voter from voting, although it answers.
+fn abstention(node: NodeId, causes: &[HealthFinding]) -> Option<ProblemKind> {
+    let own = causes.iter().filter(|cause| cause.nodes.first() == Some(&node));
+    own.filter_map(HealthFinding::kind)
+        .find(|kind| kind.entry().impairs.voting())
+}
+
+/// Finding about a quorum without a leader: an election, or voters that elect none.
+fn no_leader(survey: &Survey, group: &Group) -> HealthFinding {
+    let lacks_quorum = |node: &NodeId| survey.report(*node)?.member()?.no_quorum.as_ref();
+    let lacking: Vec<&String> = group.live.iter().filter_map(lacks_quorum).collect();
+    // A sick minority has had no quorum for long, and does not hinder the election.
+    let is_hindered = group.live.len().saturating_sub(lacking.len()) < group.needed;
+    let Some(cause) = lacking.first().filter(|_| is_hindered) else {
+        let voters: Vec<NodeId> = group.voters.iter().copied().collect();
+        return survey
+            .finding(ProblemKind::Election, &voters)
+            .message("Writes wait until the voters have elected a leader, which takes a moment.");
+    };
+    let live: Vec<NodeId> = group.live.iter().copied().collect();
+    survey
+        .finding(ProblemKind::NoQuorum, &live)
+        .title("no quorum: the voters elect no leader")
+        .message(format!(
+            "Nothing can be written: {cause}. Enough voters answer the asked node, so look for a blocked or slow \
+             connection between them, and for a slow disk."
+        ))
+}

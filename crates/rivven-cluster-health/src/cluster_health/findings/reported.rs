@@ -1,0 +1,76 @@
+//! Findings from the problems that nodes report about themselves.
+
+use rivven_cluster_runtime::{HealthState, ProblemKind};
+use rivven_types::NodeId;
+
+use crate::cluster_health::{HealthFinding, HealthProblem, survey::Survey};
+
+/// Problems that the survey finds by itself, from the views of all nodes.
+const SURVEYED: [ProblemKind; 4] = [
+    ProblemKind::CertificateExpired,
+    ProblemKind::GossipBlocked,
+    ProblemKind::MemberUnreachable,
+    ProblemKind::NoQuorum,
+];
+
+/// Problems between nodes: all that report one describe the same fault.
+const MUTUAL: [ProblemKind; 8] = [
+    ProblemKind::ClusterRecovered,
+    ProblemKind::FoundersDiffer,
+    ProblemKind::FoundersUnset,
+    ProblemKind::FoundingOff,
+    ProblemKind::LinkTooSlow,
+    ProblemKind::OtherFounding,
+    ProblemKind::PeerUnreachable,
+    ProblemKind::ReplicasDiffer,
+];
+
+/// Command that shows all that a node knows of its problems.
+const SHOW_NODE: &str = "rivven-node status --node";
+
+pub(super) fn of(survey: &Survey) -> Vec<HealthFinding> {
+    // A node that stops reports the end of its parts as problems.
+    let mut reports: Vec<_> = survey
+        .reports()
+        .filter(|(_, report)| !report.is_stopping())
+        .collect();
+    // Of the nodes with a mutual problem, one that has left Raft is the cause.
+    reports.sort_by_key(|(node, _)| survey.takes_part(*node));
+    let mut findings: Vec<HealthFinding> = Vec::new();
+    for (node, report) in reports {
+        for problem in &report.problems {
+            let is = |kinds: &[ProblemKind]| problem.kind().is_some_and(|kind| kinds.contains(&kind));
+            let same = findings.iter_mut().find(|found| found.code == problem.code);
+            match same.filter(|_| is(&MUTUAL)) {
+                _ if is(&SURVEYED) => {}
+                Some(same) if same.nodes.contains(&node) => {}
+                Some(same) => same.nodes.push(node),
+                None => findings.push(finding(survey, node, problem)),
+            }
+        }
+    }
+    findings
+}
+
+fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFinding {
+    let show_node = |finding: HealthFinding| finding.command(SHOW_NODE).run_on(survey.machine(node));
+    let finding = match problem.kind() {
+        // A node that goes on may be the intact one, and must not be replaced.
+        Some(kind @ ProblemKind::ReplicasDiffer) if survey.takes_part(node) => {
+            show_node(survey.finding(kind, &[node])).title("another replica differs from it")
+        }
+        Some(kind) => survey.finding(kind, &[node]),
+        // An error, or a problem of a later release. Messages begin with the cause.
+        None => {
+            let cause = problem.message.split("; ").next().unwrap_or_default();
+            show_node(HealthFinding::new(
+                &problem.code,
+                HealthState::Degraded,
+                &[node],
+                cause.to_owned(),
+            ))
+        }
+    };
+    let title = format!("node {node}: {}", finding.title);
+    finding.title(title).message(&problem.message)
+}

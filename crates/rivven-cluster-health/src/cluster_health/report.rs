@@ -1,0 +1,247 @@
+//! Health report of one node, and the call that asks for it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use rivven_cluster_client::mutex::lock;
+use rivven_cluster_config::{Renewal, settings::AuditOutput, validate::CheckedConfig};
+use rivven_cluster_runtime::{Members, context::Context};
+use rivven_partition::PartitionState;
+use rivven_raft::{RaftNode, RaftStatus};
+use rivven_transport::{Rejection, Router, methods};
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::{HealthProblem, partitions::PartitionReport};
+use crate::{
+    monitor::{Monitor, stalls::StallReport},
+    node_health::absolute,
+};
+
+methods! {
+    /// Call that returns a [`NodeReport`] as JSON. The request is a JSON object without fields: later releases may add
+    /// fields to both.
+    pub(super) AskReport = 0x0209, "cluster.health", Control, 4 << 10 => 256 << 10, String => String;
+}
+
+/// Request without conditions.
+pub(super) const REQUEST: &str = "{}";
+
+/// Time limit for reading the replicated state, which a blocked state machine keeps locked.
+const STATE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// State of a node, and its view of the cluster. Missing fields have their defaults, and unknown ones are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeReport {
+    pub(super) version: String,
+    pub(super) phase: String,
+    /// Id of the accepted founding.
+    pub(super) founding: Option<String>,
+    /// Condition that a node without a founding waits for.
+    pub(super) waits: Option<String>,
+    /// Seconds since the start of the node.
+    pub(super) age_s: u64,
+    pub(super) address: Option<String>,
+    pub(super) data_dir: String,
+    pub(super) paths: PathReport,
+    pub(super) problems: Vec<HealthProblem>,
+    /// `None` before Raft has started.
+    pub(super) raft: Option<RaftReport>,
+    /// UDP port for gossip.
+    pub(super) gossip_port: u16,
+    /// State of each member according to this node's gossip.
+    pub(super) gossip: BTreeMap<NodeId, String>,
+    /// Whether members answer this node's gossip only over QUIC.
+    pub(super) datagrams_blocked: bool,
+    /// Members that do not answer this node, with the causes.
+    pub(super) silent: BTreeMap<NodeId, String>,
+    /// Milliseconds since the last answer of each member that this node calls.
+    pub(super) unheard_ms: BTreeMap<NodeId, u64>,
+    pub(super) stalls: StallReport,
+    pub(super) partitions: PartitionReport,
+    pub(super) certificate: CertificateReport,
+    /// Highest supported level of each feature.
+    pub(super) features: BTreeMap<String, u32>,
+    /// Finalised level of each feature.
+    pub(super) finalized: BTreeMap<String, u32>,
+}
+
+/// Paths of a node that commands of the catalogue name, besides its data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct PathReport {
+    pub(super) audit_dir: Option<String>,
+    pub(super) backup_dir: Option<String>,
+    pub(super) ca_key: Option<String>,
+}
+
+impl PathReport {
+    fn of(config: &CheckedConfig) -> Self {
+        let audit_file = match &config.audit.output {
+            AuditOutput::File { path, .. } => Some(path),
+            AuditOutput::Off | AuditOutput::Log => None,
+        };
+        Self {
+            audit_dir: audit_file.and_then(|file| file.parent()).map(absolute),
+            backup_dir: config.backup.as_ref().map(|backup| absolute(&backup.dir)),
+            ca_key: config.issuer.as_ref().map(|issuer| absolute(&issuer.ca_key)),
+        }
+    }
+}
+
+/// Raft state of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct RaftReport {
+    pub(super) role: String,
+    pub(super) term: u64,
+    pub(super) leader: Option<NodeId>,
+    pub(super) committed: u64,
+    pub(super) applied: u64,
+    pub(super) last: u64,
+    pub(super) voters: BTreeSet<NodeId>,
+    pub(super) learners: BTreeSet<NodeId>,
+    /// Whether the node has ever been a member.
+    pub(super) initialized: bool,
+    pub(super) removed: bool,
+    /// Reason why the node takes no part.
+    pub(super) down: Option<String>,
+    /// Reason why no leader has had a quorum for longer than an election takes.
+    pub(super) no_quorum: Option<String>,
+}
+
+/// Certificate of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CertificateReport {
+    /// Validity, in seconds since 1970-01-01 UTC.
+    pub(crate) from_s: u64,
+    pub(crate) until_s: u64,
+    /// Whether the node asks an issuer for a new one in time.
+    pub(crate) renews: bool,
+    /// Whether the node issues certificates.
+    pub(crate) issues: bool,
+}
+
+impl CertificateReport {
+    /// Certificate in use.
+    pub(crate) fn of(context: &Context) -> Self {
+        let validity = context.identity.current().validity();
+        Self {
+            from_s: validity.not_before.as_secs(),
+            until_s: validity.not_after.as_secs(),
+            renews: context.config.renewal == Renewal::Automatic,
+            issues: context.config.issuer.is_some(),
+        }
+    }
+}
+
+impl From<RaftStatus> for RaftReport {
+    fn from(status: RaftStatus) -> Self {
+        Self {
+            role: status.role.as_str().to_owned(),
+            term: status.term,
+            leader: status.leader,
+            committed: status.commit_index.unwrap_or(0),
+            applied: status.applied_index.unwrap_or(0),
+            last: status.last_log_index.unwrap_or(0),
+            voters: status.voters,
+            learners: status.learners,
+            initialized: status.initialized,
+            removed: status.removed,
+            down: status.stopped.or(status.suspended),
+            no_quorum: status.no_quorum,
+        }
+    }
+}
+
+/// Makes the health reports of this node.
+#[derive(Debug)]
+pub struct Reporter {
+    /// Weak, since the monitor owns the router that holds the handler.
+    monitor: Weak<Monitor>,
+    /// Last summary, which is valid until an assignment or the liveness of a node changes.
+    partitions: Mutex<PartitionReport>,
+}
+
+impl Reporter {
+    /// Creates the reporter of the node that `monitor` observes, and answers the calls of other nodes.
+    pub fn serve(router: &Router, monitor: &Arc<Monitor>) -> Arc<Self> {
+        let reporter = Arc::new(Self {
+            monitor: Arc::downgrade(monitor),
+            partitions: Mutex::default(),
+        });
+        let reports = Arc::downgrade(&reporter);
+        router.register::<AskReport, _, _>(move |_caller, _request: String| {
+            let reporter = reports.upgrade();
+            async move {
+                let stopped = || Rejection::new("stopped", "this node has stopped; ask another one");
+                let reporter = reporter.ok_or_else(stopped)?;
+                let monitor = reporter.monitor.upgrade().ok_or_else(stopped)?;
+                let report = serde_json::to_string(&reporter.report(&monitor).await);
+                report.map_err(|error| Rejection::new("report-not-encodable", error.to_string()))
+            }
+        });
+        reporter
+    }
+
+    /// Report of this node.
+    pub(super) async fn report(&self, monitor: &Monitor) -> NodeReport {
+        let context = &monitor.raft.context;
+        let raft = monitor.raft.get();
+        let finalized = match raft {
+            Some(raft) => timeout(STATE_TIMEOUT, raft.finalized_features()).await.ok(),
+            None => None,
+        };
+        let status = monitor.status();
+        let raft_status = raft.map(RaftNode::status);
+        let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
+        let members = Members::new(context.swim.clone()).list().into_iter();
+        NodeReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            phase: status.phase.as_str().to_owned(),
+            founding: status.founding_id,
+            waits: (!is_member).then(|| context.waiting_for()),
+            age_s: monitor.contacts.age().as_secs(),
+            address: context.known_quic_address().map(|addr| addr.to_string()),
+            data_dir: absolute(&context.config.data_dir),
+            paths: PathReport::of(&context.config),
+            problems: status.problems.into_iter().map(Into::into).collect(),
+            raft: raft_status.map(Into::into),
+            gossip_port: context.swim.local_addr().port(),
+            gossip: members
+                .map(|member| (member.node_id, member.state.to_owned()))
+                .collect(),
+            datagrams_blocked: context.swim.datagrams_blocked(),
+            silent: monitor.contacts.silent(),
+            unheard_ms: monitor.contacts.unheard_ms(),
+            stalls: lock(&monitor.stalls).report(),
+            partitions: self.partitions(monitor),
+            certificate: CertificateReport::of(context),
+            features: raft.map(RaftNode::supported_features).unwrap_or_default(),
+            finalized: finalized.unwrap_or_default(),
+        }
+    }
+
+    /// Summary of the partitions, made again only if something has changed.
+    fn partitions(&self, monitor: &Monitor) -> PartitionReport {
+        let published = &monitor.raft.published;
+        let (generation, nodes): (u64, Vec<NodeId>) = published.read(|state| {
+            let nodes = state.map().nodes().map(|node| node.registration.node);
+            (state.generation(), nodes.collect())
+        });
+        let gone: BTreeSet<NodeId> = nodes.into_iter().filter(|node| monitor.is_gone(*node)).collect();
+        let mut last = lock(&self.partitions);
+        if (last.generation, &last.gone) != (generation, &gone) {
+            // A clone of the state shares its partitions.
+            let map = published.read(|state: &PartitionState| state.map().clone());
+            *last = PartitionReport::of(&map, gone);
+        }
+        last.clone()
+    }
+}

@@ -1,0 +1,195 @@
+//! Asks all known nodes for their reports.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use rivven_cluster_runtime::links::{Clock, call_repeatedly};
+use rivven_partition::NodeStatus;
+use rivven_raft::RaftNode;
+use rivven_transport::{CallError, Transport};
+use rivven_types::NodeId;
+
+use super::{
+    partitions::PartitionReport,
+    report::{AskReport, NodeReport, REQUEST, Reporter},
+};
+use crate::monitor::Monitor;
+
+/// Time limit of a call. Allows for several lost packets on a slow link.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time limit of a call to a node that has stopped answering this one.
+const GONE_TIMEOUT: Duration = Duration::from_millis(750);
+
+/// Time by which another node must have heard a member later than the asked node, to prove that the member has outlived
+/// the link. The last answers of a node that dies are up to one round of calls apart.
+const HEARD_LATER_MS: u64 = 1_500;
+
+/// Answers of all known nodes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Survey {
+    pub(super) cluster_id: String,
+    /// Node that asked the others.
+    pub(super) asked: NodeId,
+    pub(super) answers: BTreeMap<NodeId, Answer>,
+    /// Configured addresses at which no node has answered, with the causes.
+    pub(super) unanswered: Vec<(String, String)>,
+}
+
+/// Answer of one node.
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    /// Registered address.
+    pub(super) address: Option<String>,
+    pub(super) round_trip: Option<Duration>,
+    pub(super) report: Result<NodeReport, NoReport>,
+}
+
+/// Reason why a node sent no report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum NoReport {
+    /// The node runs an earlier release, which does not know the call.
+    EarlierRelease,
+    /// It refuses this node, which was removed from the cluster.
+    Removed(String),
+    Silent(String),
+    /// It does not answer this node, but others.
+    CutOff(String),
+}
+
+impl fmt::Display for NoReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::EarlierRelease => f.write_str("it runs an earlier release, which sends no details"),
+            Self::Removed(cause) | Self::Silent(cause) | Self::CutOff(cause) => f.write_str(cause),
+        }
+    }
+}
+
+/// Asks all nodes that `monitor` knows, at the same time.
+pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
+    let context = &monitor.raft.context;
+    let local = &context.local;
+    let others = known(monitor).into_iter().filter(|node| *node != local.node);
+    let asked = others.map(|node| async move {
+        let limit = if monitor.is_gone(node) {
+            context.transport.patience(node, GONE_TIMEOUT).min(ASK_TIMEOUT)
+        } else {
+            ASK_TIMEOUT
+        };
+        (node, ask_one(&context.transport, node, limit).await)
+    });
+    let (own, others) = tokio::join!(reporter.report(monitor), join_all(asked));
+    let mut answers: BTreeMap<NodeId, Answer> = others.into_iter().collect();
+    let own = Answer {
+        address: None,
+        round_trip: None,
+        report: Ok(own),
+    };
+    answers.insert(local.node, own);
+    monitor.raft.published.read(|state| {
+        for (id, answer) in &mut answers {
+            let node = state.map().node(*id);
+            answer.address = node.map(|node| node.registration.addrs.quic.to_string());
+        }
+    });
+    let unanswered = monitor.unanswered().into_iter();
+    Survey {
+        cluster_id: local.cluster.to_string(),
+        asked: local.node,
+        answers,
+        unanswered: unanswered
+            .map(|(addr, cause)| (addr.to_string(), cause))
+            .collect(),
+    }
+    .with_cut_links()
+    .without_strangers()
+}
+
+impl Survey {
+    /// Drops the views of nodes with another founding, whose terms and indexes say nothing about this cluster.
+    fn without_strangers(mut self) -> Self {
+        let own = self.report(self.asked).and_then(|report| report.founding.clone());
+        for report in self
+            .answers
+            .values_mut()
+            .filter_map(|answer| answer.report.as_mut().ok())
+        {
+            if own.is_some() && report.founding.is_some() && report.founding != own {
+                (report.raft, report.partitions) = (None, PartitionReport::default());
+                report.waits = Some("it belongs to another founding".to_owned());
+            }
+        }
+        self
+    }
+
+    /// Tells the members whose link to the asked node is cut from those that answer nobody.
+    pub(super) fn with_cut_links(mut self) -> Self {
+        let Some(own) = self.report(self.asked) else {
+            return self;
+        };
+        let is_heard = |node: &NodeId, unheard_ms: u64| {
+            let others = self
+                .reports()
+                .filter(|(_, report)| !report.silent.contains_key(node));
+            let mut heard = others.filter_map(|(_, report)| report.unheard_ms.get(node));
+            heard.any(|ms| ms.saturating_add(HEARD_LATER_MS) < unheard_ms)
+        };
+        let cut = own.unheard_ms.iter().filter(|(node, ms)| is_heard(node, **ms));
+        let cut: Vec<NodeId> = cut.map(|(node, _)| *node).collect();
+        for (node, answer) in &mut self.answers {
+            if let (true, Err(NoReport::Silent(cause))) = (cut.contains(node), &answer.report) {
+                answer.report = Err(NoReport::CutOff(cause.clone()));
+            }
+        }
+        self
+    }
+}
+
+/// Members of the cluster and nodes that join it. Before the founding, all nodes that have answered.
+pub(crate) fn known(monitor: &Monitor) -> BTreeSet<NodeId> {
+    let raft = &monitor.raft;
+    let mut known: BTreeSet<NodeId> = raft.published.read(|state| {
+        let nodes = state.map().nodes();
+        let present = nodes.filter(|node| node.status != NodeStatus::Removed);
+        present.map(|node| node.registration.node).collect()
+    });
+    match raft.get().map(RaftNode::status).filter(|raft| raft.initialized) {
+        Some(status) => known.extend(status.voters.into_iter().chain(status.learners)),
+        None => known.extend(raft.context.contacts()),
+    }
+    let members = raft.context.swim.members().into_iter();
+    let joining =
+        members.filter(|member| member.state.is_live() && !raft.is_shut_out(member.node, member.instance));
+    known.extend(joining.map(|member| member.node));
+    known
+}
+
+async fn ask_one(transport: &Transport, node: NodeId, limit: Duration) -> Answer {
+    let request = REQUEST.to_owned();
+    // The small call measures the round trip, since a node needs some time to make its report.
+    let ((answered, elapsed), (said, _)) = tokio::join!(
+        call_repeatedly::<Clock>(transport, node, &(), limit),
+        call_repeatedly::<AskReport>(transport, node, &request, limit)
+    );
+    let round_trip = matches!(answered, Ok(_) | Err(CallError::Rejected(_))).then_some(elapsed);
+    let report = match said {
+        Ok(text) => serde_json::from_str(&text)
+            .map_err(|error| NoReport::Silent(format!("its report is not understood: {error}"))),
+        Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
+            Err(NoReport::EarlierRelease)
+        }
+        Err(CallError::Removed { cause, .. }) => Err(NoReport::Removed(cause)),
+        Err(CallError::Unreachable { cause, .. }) => Err(NoReport::Silent(cause)),
+        Err(error) => Err(NoReport::Silent(error.to_string())),
+    };
+    Answer {
+        address: None,
+        round_trip,
+        report,
+    }
+}

@@ -1,0 +1,177 @@
+//! Nodes that answer, and do not work.
+
+use super::*;
+use crate::monitor::stalls::Stall;
+
+const STALL: Stall = Stall {
+    entries: 7,
+    seconds: 4,
+};
+
+/// Failures that the cluster survives after `change`, and the reason.
+fn survives(change: impl FnOnce(&mut Survey)) -> (Option<u64>, String) {
+    let mut survey = healthy();
+    change(&mut survey);
+    let tolerance = judge(&survey.with_cut_links(), NOW_S).tolerance;
+    (tolerance.failures, tolerance.reason)
+}
+
+fn cut(survey: &mut Survey, node: NodeId, peer: NodeId) {
+    survey.change(node, |report| {
+        report.silent.insert(peer, "no answer".into());
+        report.unheard_ms.insert(peer, 4_000);
+    });
+}
+
+#[test]
+fn a_voter_that_cannot_stand_in_is_not_counted() {
+    let faults: [fn(&mut Survey); 6] = [
+        |survey| cut(survey, 1, 3),
+        |survey| survey.change(2, |report| report.stalls.members = [(3, STALL)].into()),
+        |survey| survey.change(3, |report| report.stalls.apply = Some(STALL)),
+        |survey| survey.change(3, |report| report.raft.as_mut().unwrap().applied = 100),
+        |survey| survey.change(3, |report| report.phase = "stopping".into()),
+        |survey| survey.report_problem(3, "superseded", "an old copy"),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let expected = (Some(0), "2 of 3 voters, 2 must agree".to_owned());
+        assert_eq!(survives(fault), expected, "fault {number}");
+    }
+}
+
+#[test]
+fn the_minimum_of_replicas_in_sync_limits_what_is_survived() {
+    let needs = |survey: &mut Survey, minimum| {
+        survey.change_all(|report| report.partitions.tightest.as_mut().unwrap().minimum = minimum);
+    };
+    assert_eq!(survives(|survey| needs(survey, 2)).0, Some(1));
+    let reason = "orders/0 has 3 replicas in sync, and needs 3".to_owned();
+    assert_eq!(survives(|survey| needs(survey, 3)), (Some(0), reason));
+}
+
+#[test]
+fn a_node_that_others_hear_is_not_taken_for_dead() {
+    let heard = |survey: &mut Survey, unheard_ms| {
+        cut(survey, 1, 3);
+        survey.lose(3, "no answer");
+        survey.relieve(3);
+        survey.change(2, |report| report.unheard_ms = [(3, unheard_ms)].into());
+    };
+    check(
+        |survey| heard(survey, 600),
+        "DEGRADED · node 3 does not reach node 1 · rivven-node doctor",
+        &["member-unreachable"],
+    );
+    check(
+        |survey| heard(survey, 3_300),
+        "DEGRADED · node 3 does not answer · on node 3 (10.0.0.3:9093): rivven-node run --config FILE",
+        &["member-unreachable"],
+    );
+}
+
+#[test]
+fn a_follower_without_a_leader_serves_none_of_its_partitions() {
+    check(
+        |survey| {
+            cut(survey, 3, 2);
+            cut(survey, 2, 3);
+            survey.change(3, |report| {
+                let raft = report.raft.as_mut().unwrap();
+                (raft.leader, raft.no_quorum) = (None, Some("no leader answers".into()));
+            });
+        },
+        "UNHEALTHY · node 3 does not reach node 2, so 4 partitions have no leader · rivven-node doctor",
+        &["member-unreachable>follower-stalled>partitions-leaderless"],
+    );
+}
+
+#[test]
+fn a_sick_minority_does_not_turn_an_election_into_a_lost_quorum() {
+    let mut survey = healthy();
+    survey.change_all(|report| report.raft.as_mut().unwrap().leader = None);
+    survey.change(3, |report| {
+        report.raft.as_mut().unwrap().no_quorum = Some("no leader answers".into())
+    });
+    let findings = judge(&survey, NOW_S).findings;
+    let all = findings
+        .iter()
+        .flat_map(|found| found.effects.iter().chain([found]));
+    let codes: Vec<&str> = all.map(|found| found.code.as_str()).collect();
+    assert!(
+        codes.contains(&"election") && !codes.contains(&"no-quorum"),
+        "{codes:?}"
+    );
+}
+
+#[test]
+fn a_dead_node_is_not_blamed_for_the_stall_of_another() {
+    check(
+        |survey| {
+            survey.kill(3);
+            survey.change(2, |report| {
+                report.stalls.commit = Some(STALL);
+                report.stalls.members = [(1, STALL), (3, STALL)].into();
+            });
+        },
+        "UNHEALTHY · leader node 2 commits nothing: no entry is stored by node 1 · rivven-node doctor",
+        &["leader-stalled", "member-unreachable"],
+    );
+}
+
+#[test]
+fn only_the_replica_that_has_stopped_is_to_be_replaced() {
+    let differ = |survey: &mut Survey| {
+        for node in [1, 2, 3] {
+            survey.report_problem(node, "replicas-differ", "the digests differ");
+        }
+    };
+    check(
+        |survey| {
+            differ(survey);
+            survey.relieve(3);
+            survey.change(3, |report| {
+                report.raft.as_mut().unwrap().down = Some("it differs".into())
+            });
+        },
+        "DEGRADED · node 3: its state differs from that of others · rivven-node member replace 3",
+        &["replicas-differ>follower-stalled"],
+    );
+    check(
+        differ,
+        "DEGRADED · node 1: another replica differs from it · on node 1 (10.0.0.1:9093): rivven-node status --node",
+        &["replicas-differ"],
+    );
+}
+
+#[test]
+fn commands_name_the_paths_of_the_node() {
+    check(
+        |survey| {
+            survey.report_problem(3, "issuer-key-untrusted", "another key");
+            survey.change(3, |report| report.paths.ca_key = Some("/my keys/ca.key".into()));
+        },
+        "DEGRADED · node 3: its issuer key belongs to no trusted authority · on node 3 (10.0.0.3:9093): cp DIR/ca.key \
+         '/my keys/ca.key'",
+        &["issuer-key-untrusted"],
+    );
+    // An earlier release sends no paths, and reports effects besides their causes.
+    check(
+        |survey| {
+            survey.report_problem(3, "audit-failed", "no space");
+            survey.report_problem(1, "duplicate-node-id", "another directory");
+            survey.report_problem(1, "instance-differs", "another directory");
+            survey.relieve(1);
+        },
+        "DEGRADED · node 1: it has another data directory than before · rivven-node member replace 1",
+        &["instance-differs>duplicate-node-id", "audit-failed"],
+    );
+}
+
+#[test]
+fn a_problem_of_a_later_release_is_shown_with_its_own_words() {
+    check(
+        |survey| survey.report_problem(3, "fan-broken", "its fan has stopped; replace it"),
+        "DEGRADED · node 3: its fan has stopped · on node 3 (10.0.0.3:9093): rivven-node status --node",
+        &["fan-broken"],
+    );
+}

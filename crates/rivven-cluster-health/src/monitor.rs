@@ -1,0 +1,270 @@
+//! [`Monitor`]: status, problems and health checks of this node.
+
+pub(super) mod measurements;
+pub(super) mod stalls;
+pub(super) mod watch;
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use rivven_cluster_client::{mutex::lock, state::ClusterState};
+use rivven_cluster_runtime::{
+    ClusterStatus, Phase, Problem, ProblemKind,
+    catalogue::root_causes,
+    context::Context,
+    links::{self, Contacts},
+    local_raft::LocalRaft,
+    quotas,
+    status::Stage,
+};
+use rivven_partition::{Liveness, NodeStatus, PartitionState};
+use rivven_raft::{RaftNode, RaftStatus};
+use rivven_transport::{CallError, PeerStatus, gossip_keys::KeyRingStore};
+use rivven_types::{NodeId, PeerAddr};
+use tokio::time::sleep;
+
+use self::{
+    measurements::{DiskMonitor, failures_tolerated},
+    stalls::{OBSERVE_INTERVAL, Stalls},
+};
+use crate::{
+    Measurements, PartitionCounts,
+    node_health::{self, Facts, GOSSIP_GRACE},
+};
+
+/// Interval of a member's calls to the others while all answer.
+const ASK_INTERVAL: Duration = Duration::from_millis(750);
+
+/// Interval of the calls while some do not answer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Time after the start in which problems are logged as information, since other nodes may still be starting.
+const STARTING: Duration = Duration::from_secs(30);
+
+/// Observes this node and its connections to the others.
+#[derive(Debug)]
+pub struct Monitor {
+    /// The observed node.
+    pub raft: Arc<LocalRaft>,
+    /// Reachability of the other members.
+    pub contacts: Contacts,
+    pub(crate) stalls: Mutex<Stalls>,
+    pub(crate) keyring: Arc<KeyRingStore>,
+    /// Observer of the free space.
+    pub disk: Arc<DiskMonitor>,
+}
+
+impl Monitor {
+    /// Creates the monitor of a node that starts now.
+    pub fn new(raft: &Arc<LocalRaft>, keyring: &Arc<KeyRingStore>) -> Self {
+        Self {
+            raft: Arc::clone(raft),
+            contacts: Contacts::new(),
+            stalls: Mutex::default(),
+            keyring: Arc::clone(keyring),
+            disk: DiskMonitor::new(&raft.context.config.data_dir),
+        }
+    }
+
+    /// Observes the other members and the progress of replication. Never returns.
+    pub async fn watch(&self, raft: &RaftNode<ClusterState>) {
+        let observe_stalls = async {
+            loop {
+                lock(&self.stalls).observe(&raft.status(), &raft.stored_indexes());
+                sleep(OBSERVE_INTERVAL).await;
+            }
+        };
+        let slow_links = links::watch(&self.raft.context, raft);
+        tokio::join!(self.call_members(raft), slow_links, observe_stalls);
+    }
+
+    /// Calls the other members periodically, and logs problems when they appear and disappear. Never returns.
+    async fn call_members(&self, raft: &RaftNode<ClusterState>) {
+        let transport = &self.raft.context.transport;
+        let mut reported = BTreeSet::new();
+        loop {
+            let status = raft.status();
+            // Records the leader, for status requests during the next election.
+            self.contacts.steady_leader(&status);
+            let all = self.contacts.ask(transport, &status).await;
+            log_changes(&self.facts(), &mut reported);
+            sleep(if all { ASK_INTERVAL } else { RETRY_INTERVAL }).await;
+        }
+    }
+
+    /// Status of this node and its view of the cluster.
+    pub fn status(&self) -> ClusterStatus {
+        let context = &self.raft.context;
+        let founding = context.founders.accepted();
+        let facts = self.facts();
+        // The controller may have acted on the disk since the last sample.
+        context
+            .problems
+            .note(ProblemKind::DiskHung, facts.hung_disk.clone());
+        let mut problems = context.problems();
+        problems.extend(node_health::problems(&facts));
+        let mut status = ClusterStatus::new(&context.local, self.phase(), problems);
+        status.founding_id = founding.map(|founding| founding.id.to_string());
+        status.generation = self.raft.published.read(PartitionState::generation);
+        status.backup = self.raft.backups.borrow().clone();
+        status.gossip_key_epoch = self.keyring.keys().ring().map(|ring| ring.current().epoch());
+        if let Some(raft) = self.raft_status() {
+            status = status.with_raft(raft, self.raft.get().is_some_and(RaftNode::is_fenced));
+        }
+        status.problems = root_causes(status.problems);
+        status
+    }
+
+    /// Raft status. During an election it names the previous leader.
+    fn raft_status(&self) -> Option<RaftStatus> {
+        let mut status = self.raft.get()?.status();
+        status.leader = self.contacts.steady_leader(&status);
+        Some(status)
+    }
+
+    fn phase(&self) -> Phase {
+        let context = &self.raft.context;
+        match (context.stage(), self.raft_status()) {
+            (Stage::Stopping, _) => Phase::Stopping,
+            (Stage::Stopped, _) => Phase::Stopped,
+            (Stage::Up, None) if context.asks_to_join().is_some() => Phase::Joining,
+            (Stage::Up, None) => Phase::Founding,
+            (Stage::Up, Some(raft)) if !raft.initialized && context.is_joiner() => Phase::Joining,
+            (Stage::Up, Some(raft)) if raft.leader.is_none() => Phase::Electing,
+            (Stage::Up, Some(_)) => Phase::Running,
+        }
+    }
+
+    /// Observations from which checks and problems are derived.
+    pub fn facts(&self) -> Facts {
+        let context = &self.raft.context;
+        let Context {
+            local,
+            swim,
+            transport,
+            ..
+        } = context;
+        let raft = self.raft.get().map(RaftNode::status);
+        let founding = context.founders.accepted().filter(|_| raft.is_some());
+        let (registered, active) = self.raft.published.read(|state| {
+            let map = state.map();
+            let start = (local.instance, local.boot_epoch);
+            let own = map.node(local.node).map(|node| &node.registration);
+            let active = map.nodes().filter(|node| node.status == NodeStatus::Active);
+            let active: Vec<NodeId> = active.map(|node| node.registration.node).collect();
+            (
+                own.is_some_and(|own| (own.instance, own.boot_epoch) == start),
+                active,
+            )
+        });
+        let is_unknown_to_gossip =
+            |node: &NodeId| swim.member(*node).is_none() && transport.status(*node) == PeerStatus::Up;
+        let members = swim.members();
+        let mut silent = self.contacts.silent();
+        silent.retain(|node, _| raft.as_ref().is_some_and(|raft| raft.voters.contains(node)));
+        Facts {
+            stage: context.stage(),
+            founding: founding.map_or_else(
+                || Err(context.waiting_for()),
+                |founding| Ok(founding.id.to_string()),
+            ),
+            raft: raft.map(Into::into),
+            registered,
+            live_members: members.iter().filter(|view| view.state.is_live()).count(),
+            unknown_to_gossip: active.into_iter().filter(is_unknown_to_gossip).collect(),
+            unanswered: self.unanswered(),
+            datagrams_blocked: swim.datagrams_blocked(),
+            silent,
+            ahead_ms: self.contacts.ahead_ms(),
+            age: self.contacts.age(),
+            state: quotas::total(&self.raft),
+            revocations: self.raft.published.certificates().revocations.len(),
+            node: local.node,
+            data_dir: context.config.data_dir.clone(),
+            hung_disk: self.raft.hung_disk(),
+            lapsed_lease: self.raft.lapsed_lease(),
+        }
+    }
+
+    /// Configured addresses at which no node has answered, with the causes.
+    pub(crate) fn unanswered(&self) -> Vec<(PeerAddr, String)> {
+        let failures = self.raft.context.resolver.failures().into_iter();
+        let explained = failures.map(|(addr, error)| match error {
+            CallError::Unreachable { cause, .. } => (addr, cause),
+            error => (addr, error.to_string()),
+        });
+        explained.collect()
+    }
+
+    /// Numbers for monitoring.
+    pub fn measure(&self) -> Measurements {
+        let context = &self.raft.context;
+        let voters = self
+            .raft
+            .get()
+            .map(|raft| raft.status().voters)
+            .unwrap_or_default();
+        let is_live = |voter: &NodeId| *voter == context.local.node || !self.is_gone(*voter);
+        let (voters, live_voters) = (voters.len(), voters.iter().filter(|voter| is_live(voter)).count());
+        Measurements {
+            voters,
+            live_voters,
+            failures_tolerated: failures_tolerated(voters, live_voters),
+            partitions: self.partition_counts(),
+            certificate_expiry: context.identity.current().validity().not_after,
+            state: quotas::total(&self.raft),
+            disk: self.disk.latest(),
+        }
+    }
+
+    /// Numbers of the partitions, by their state.
+    pub fn partition_counts(&self) -> PartitionCounts {
+        let map = self.raft.published.read(|state| state.map().clone());
+        let leaders = map.leaders_per_node().into_iter();
+        let orphaned = leaders.filter(|(node, _)| self.is_gone(*node));
+        let orphaned: u64 = orphaned.map(|(_, led)| led).sum();
+        let counts = PartitionCounts::of(&map);
+        PartitionCounts {
+            leaderless: counts.leaderless.saturating_add(orphaned),
+            ..counts
+        }
+    }
+
+    /// Whether neither gossip nor calls reach `node`.
+    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
+        match self.raft.context.liveness_of(node) {
+            Liveness::Dead | Liveness::Left => true,
+            // After a restart of the whole cluster, gossip never discovers nodes that did not return.
+            Liveness::Unknown => self.contacts.age() >= GOSSIP_GRACE,
+            Liveness::Alive | Liveness::Suspect => self.contacts.silent().contains_key(&node),
+        }
+    }
+}
+
+/// Logs the problems that appeared or disappeared since the codes in `reported`.
+fn log_changes(facts: &Facts, reported: &mut BTreeSet<&'static str>) {
+    let (node_id, problems) = (facts.node, node_health::problems(facts));
+    for Problem { code, message } in &problems {
+        if reported.contains(code) {
+            continue;
+        }
+        if facts.age < STARTING {
+            tracing::info!(
+                node_id,
+                code,
+                problem = message,
+                "a problem while the cluster starts"
+            );
+        } else {
+            tracing::warn!(node_id, code, problem = message, "a problem needs attention");
+        }
+    }
+    let codes = problems.iter().map(|problem| problem.code).collect();
+    for code in reported.difference(&codes) {
+        tracing::info!(node_id, code, "a problem is resolved");
+    }
+    *reported = codes;
+}

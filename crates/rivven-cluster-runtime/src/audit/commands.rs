@@ -1,0 +1,166 @@
+//! Entries for the commands that clients and operators propose over QUIC.
+
+use rivven_cluster_client::state::{ClusterCommand, ClusterResponse, Op, OpResponse};
+use rivven_raft::{
+    CommandObserver, KeyRange, KvCommand, KvOp, KvQuery, KvResponse, ObservedCommand, ObservedResult,
+    OwnChange,
+};
+
+use super::{AuditEntry, AuditLog, AuditOutcome};
+
+impl CommandObserver for AuditLog {
+    fn observes_applied(&self) -> bool {
+        self.records_keys()
+    }
+
+    fn observe(&self, command: ObservedCommand<'_>, result: ObservedResult<'_>) {
+        let outcome = AuditOutcome::from(result);
+        let single = |action, object: String| vec![(action, object)];
+        let actions = match command {
+            ObservedCommand::Command(command) => {
+                let response = match result {
+                    ObservedResult::Applied(Some(response)) => postcard::from_bytes(response).ok(),
+                    _ => None,
+                };
+                return self.observe_command(command, response, &outcome);
+            }
+            ObservedCommand::Query(query) => single("key.read", keys_read(query)),
+            ObservedCommand::OpenSession => single("session.open", String::new()),
+            ObservedCommand::CloseSession(session) => single("session.close", session.0.to_string()),
+            ObservedCommand::Finalize(feature, level) => {
+                single("feature.finalize", format!("{feature} {level}"))
+            }
+            _ => single("request", String::new()),
+        };
+        self.record_all(actions, &outcome);
+    }
+
+    fn observe_own(&self, change: OwnChange<'_>, result: ObservedResult<'_>) {
+        self.changed_by_leader(change, result);
+    }
+}
+
+impl AuditLog {
+    /// Records the changes of an encoded command of the state machine.
+    fn observe_command(&self, command: &[u8], response: Option<ClusterResponse>, outcome: &AuditOutcome) {
+        let Ok(ClusterCommand { ops }) = postcard::from_bytes(command) else {
+            return;
+        };
+        let mut results = response
+            .map_or_else(Vec::new, |response| response.results)
+            .into_iter();
+        for op in ops {
+            let result = match results.next() {
+                Some(OpResponse::Kv(result)) => Some(result),
+                _ => None,
+            };
+            let outcome = match &result {
+                Some(KvResponse::Refused(refusal)) => AuditOutcome::refused(&refusal.code),
+                Some(KvResponse::Conflict { .. }) => AuditOutcome::Failed("condition-not-met".to_owned()),
+                _ => outcome.clone(),
+            };
+            match op {
+                Op::Kv(command) => self.record_all(actions(command, result.as_ref()), &outcome),
+                // Clients are refused all other commands.
+                Op::Partitions(_) | Op::Replicas(_) => {
+                    self.record_all(vec![("topic.change", String::new())], &outcome)
+                }
+                Op::Tokens(_) => self.record_all(vec![("join-token.change", String::new())], &outcome),
+                Op::ApiTokens(_) => self.record_all(vec![("token.change", String::new())], &outcome),
+                Op::Certificates(_) => self.record_all(vec![("certificate.change", String::new())], &outcome),
+            }
+        }
+    }
+
+    fn record_all(&self, actions: Vec<(&'static str, String)>, outcome: &AuditOutcome) {
+        for (action, object) in actions {
+            self.record(AuditEntry::of_caller(action, object, outcome.clone()));
+        }
+    }
+}
+
+/// Changes of a command, each with the key or lease that it is about. A transaction changes several keys.
+fn actions(command: KvCommand, result: Option<&KvResponse>) -> Vec<(&'static str, String)> {
+    let one = match command {
+        KvCommand::Put { key, .. }
+        | KvCommand::Cas {
+            key, value: Some(_), ..
+        } => ("key.put", key),
+        KvCommand::Delete { key } | KvCommand::Cas { key, value: None, .. } => ("key.delete", key),
+        KvCommand::DeleteRange { range } => ("key.delete-range", range_text(&range)),
+        KvCommand::GrantLease { .. } => match result {
+            Some(KvResponse::Leased { lease, .. }) => ("lease.grant", lease.to_string()),
+            _ => ("lease.grant", String::new()),
+        },
+        KvCommand::RevokeLease { lease } => ("lease.revoke", lease.to_string()),
+        // Clients renew leases all the time.
+        KvCommand::RenewLease { .. } => return Vec::new(),
+        KvCommand::Compact { revision } => ("key.compact", revision.to_string()),
+        KvCommand::Txn(txn) => {
+            let succeeded = !matches!(result, Some(KvResponse::Txn { succeeded: false, .. }));
+            let run = if succeeded { txn.then } else { txn.otherwise };
+            return run.into_iter().filter_map(operation).collect();
+        }
+        _ => ("key.change", String::new()),
+    };
+    vec![one]
+}
+
+/// Change of one operation in a transaction; `None` for a read.
+fn operation(op: KvOp) -> Option<(&'static str, String)> {
+    match op {
+        KvOp::Put { key, .. } => Some(("key.put", key)),
+        KvOp::Delete { key } => Some(("key.delete", key)),
+        KvOp::DeleteRange { range } => Some(("key.delete-range", range_text(&range))),
+        KvOp::Range { .. } => None,
+        _ => Some(("key.change", String::new())),
+    }
+}
+
+/// Keys that an encoded query reads; empty if it reads something else.
+fn keys_read(query: &[u8]) -> String {
+    match postcard::from_bytes(query) {
+        Ok(KvQuery::Get { key, .. }) => key,
+        Ok(KvQuery::Range { range, .. } | KvQuery::Changes { range, .. }) => range_text(&range),
+        Ok(KvQuery::Lease { .. }) | Err(_) => String::new(),
+    }
+}
+
+/// Range as its first key and the key behind its end, such as `a/ to a0`.
+fn range_text(range: &KeyRange) -> String {
+    match range.end() {
+        Some(end) => format!("{} to {end}", range.start()),
+        None => format!("{} to the last", range.start()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_raft::{KvCompare, KvTxn};
+
+    use super::*;
+
+    #[test]
+    fn a_transaction_is_recorded_as_the_changes_that_it_made() {
+        let txn = KvTxn::new()
+            .when(KvCompare::absent("a"))
+            .then(KvOp::put("a", "secret"))
+            .then(KvOp::get("b"))
+            .otherwise(KvOp::Delete { key: "c".into() });
+        let answered = |succeeded| KvResponse::Txn {
+            revision: 1,
+            succeeded,
+            results: Vec::new(),
+        };
+        let made = |result| actions(KvCommand::Txn(txn.clone()), Some(&result));
+        assert_eq!(made(answered(true)), [("key.put", "a".to_owned())]);
+        assert_eq!(made(answered(false)), [("key.delete", "c".to_owned())]);
+        let range = KvCommand::DeleteRange {
+            range: KeyRange::prefix("a/"),
+        };
+        assert_eq!(
+            actions(range, None),
+            [("key.delete-range", "a/ to a0".to_owned())]
+        );
+    }
+}

@@ -1,0 +1,255 @@
+//! Scheduled backups: each configured node writes its own, verifies it, and then deletes its oldest ones.
+
+use std::{
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use rivven_cluster_client::{clock, state::ClusterState};
+use rivven_cluster_config::validate::BackupConfig;
+use rivven_disk::{File, remove, rename};
+use rivven_raft::{RaftNode, verify_backup};
+use rivven_transport::{TaskGroup, identity::IdentityWatch};
+use tokio::time::{Instant, sleep};
+
+use super::names::{BackupName, prefix, surplus};
+use crate::{
+    AuditEntry, AuditOutcome, BackupStatus, ProblemKind, SavedBackup, local_raft::LocalRaft, status::Stage,
+};
+
+/// Time limit for the snapshot that a backup reads.
+const SNAPSHOT_TIME: Duration = Duration::from_secs(600);
+
+/// Interval at which a node checks whether a backup is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time until a failed backup is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Makes the backups of this node. Never returns.
+pub async fn run(raft: Arc<LocalRaft>, config: BackupConfig, tasks: TaskGroup) {
+    let node = raft.started().await;
+    let local = &raft.context.local;
+    let interval = config.interval;
+    let directory = Directory {
+        path: config.dir,
+        prefix: prefix(local.cluster, local.node),
+        keep: config.keep,
+        signer: raft.context.identity.clone(),
+        tasks,
+    };
+    // An unreadable directory is reported by the first attempt.
+    let mut status = BackupStatus {
+        last: directory.last().await.ok().flatten(),
+        failure: None,
+    };
+    let mut next = Next::after(status.last.as_ref(), interval);
+    loop {
+        raft.backups.send_replace(Some(status.clone()));
+        while raft.context.stage() != Stage::Up || node.status().leader.is_none() || !next.is_due(interval) {
+            sleep(CHECK_INTERVAL).await;
+        }
+        status.failure = match directory.save(&node).await {
+            Ok((name, saved)) => {
+                tracing::info!(
+                    node_id = local.node,
+                    file = %saved.file.display(),
+                    bytes = saved.bytes,
+                    "backup written and verified"
+                );
+                let file = saved.file.display().to_string();
+                let audited = AuditEntry::new("backup.save", file, AuditOutcome::Done);
+                raft.context.audit.record(audited);
+                next = Next::after(Some(&saved), interval);
+                status.last = Some(saved);
+                directory.delete_surplus(name).await.err()
+            }
+            Err(cause) => {
+                next = Next::retry();
+                Some(format!("it failed, and is repeated every minute: {cause}"))
+            }
+        };
+        raft.context
+            .problems
+            .note(ProblemKind::BackupFailed, problem(&status));
+    }
+}
+
+/// Problem to report while the last attempt has failed.
+fn problem(status: &BackupStatus) -> Option<String> {
+    let cause = status.failure.as_ref()?;
+    let last = status.last.as_ref().map_or_else(
+        || "there is no backup of this node yet".to_owned(),
+        |last| format!("the last good one is {}", last.file.display()),
+    );
+    Some(format!("scheduled backup: {cause}; {last}"))
+}
+
+/// Time of the next backup, by two clocks: one that is set to another time of day makes it early, never late.
+#[derive(Clone, Copy, Debug)]
+struct Next {
+    due: Instant,
+    /// Time of the last good backup in seconds since the Unix epoch.
+    last_s: Option<u64>,
+}
+
+impl Next {
+    fn after(last: Option<&SavedBackup>, interval: Duration) -> Self {
+        let now_s = clock::unix_ms() / 1_000;
+        // A backup from the future tells nothing about its age.
+        let last_s = last.map(|last| last.taken_s).filter(|last_s| *last_s <= now_s);
+        let wait = last_s.map_or(Duration::ZERO, |_| interval);
+        Self {
+            due: Instant::now() + wait,
+            last_s,
+        }
+    }
+
+    fn retry() -> Self {
+        Self {
+            due: Instant::now() + RETRY_INTERVAL,
+            last_s: None,
+        }
+    }
+
+    fn is_due(&self, interval: Duration) -> bool {
+        let now_s = clock::unix_ms() / 1_000;
+        let is_old = |last_s: u64| now_s.saturating_sub(last_s) >= interval.as_secs();
+        Instant::now() >= self.due || self.last_s.is_some_and(is_old)
+    }
+}
+
+/// Directory of the backups, which other nodes and programs may use too.
+#[derive(Clone, Debug)]
+struct Directory {
+    path: PathBuf,
+    prefix: String,
+    keep: usize,
+    signer: IdentityWatch,
+    tasks: TaskGroup,
+}
+
+impl Directory {
+    /// Last complete backup of this node.
+    async fn last(&self) -> Result<Option<SavedBackup>, String> {
+        let own = self.clone();
+        self.blocking(move || {
+            let Some(name) = own.list()?.into_iter().max() else {
+                return Ok(None);
+            };
+            let file = own.path.join(name.file_name(&own.prefix));
+            let bytes = File::open(&file)?.size()?;
+            Ok(Some(saved(name, file, bytes)))
+        })
+        .await
+    }
+
+    /// Complete backups of this node.
+    fn list(&self) -> io::Result<Vec<BackupName>> {
+        let names = rivven_disk::names(&self.path)?;
+        Ok(names
+            .iter()
+            .filter_map(|name| BackupName::parse(name, &self.prefix))
+            .collect())
+    }
+
+    /// Writes a backup, verifies it, and gives it its name. An interrupted one leaves a file that the next one replaces.
+    async fn save(&self, node: &RaftNode<ClusterState>) -> Result<(BackupName, SavedBackup), String> {
+        let partial = self.path.join(format!("{}partial", self.prefix));
+        let result = self.write(node, &partial).await;
+        if result.is_err() {
+            // Frees the space. A later attempt removes the file too.
+            let _ = self.blocking(move || remove(&partial)).await;
+        }
+        result
+    }
+
+    async fn write(
+        &self,
+        node: &RaftNode<ClusterState>,
+        partial: &Path,
+    ) -> Result<(BackupName, SavedBackup), String> {
+        let mut backup = node
+            .backup(SNAPSHOT_TIME)
+            .await
+            .map_err(|error| error.to_string())?
+            .signed_by(&self.signer.current())
+            .await
+            .map_err(|error| format!("the snapshot cannot be read: {error}"))?;
+        let path = partial.to_path_buf();
+        // Values are not encrypted, so only the owner may read the file.
+        let created = self.blocking(move || {
+            remove(&path)?;
+            File::create_new(&path, 0o600)
+        });
+        let file = Arc::new(created.await?);
+        while let Some(bytes) = backup.next().await.map_err(|error| error.to_string())? {
+            let file = Arc::clone(&file);
+            self.blocking(move || (&*file).write_all(&bytes)).await?;
+        }
+        let name = BackupName {
+            term: backup.last_term(),
+            index: backup.last_index(),
+            taken_s: clock::unix_ms() / 1_000,
+        };
+        let (from, to) = (
+            partial.to_path_buf(),
+            self.path.join(name.file_name(&self.prefix)),
+        );
+        let checksum = backup.checksum();
+        let finished = self.blocking(move || {
+            file.sync()?;
+            let report = verify_backup(&from).map_err(io::Error::other)?;
+            if report.crc32c != checksum {
+                return Err(io::Error::other("the written file differs from the backup"));
+            }
+            rename(&from, &to)?;
+            Ok(saved(name, to, report.bytes))
+        });
+        Ok((name, finished.await?))
+    }
+
+    /// Deletes the oldest backups of this node beyond the configured number.
+    async fn delete_surplus(&self, newest: BackupName) -> Result<(), String> {
+        let own = self.clone();
+        let deleted = self.blocking(move || {
+            for name in surplus(own.list()?, newest, own.keep) {
+                remove(&own.path.join(name.file_name(&own.prefix)))?;
+            }
+            Ok(())
+        });
+        deleted
+            .await
+            .map_err(|cause| format!("the new backup is good, but old ones cannot be deleted: {cause}"))
+    }
+
+    /// Runs disk operations, and describes their error.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let done = self.tasks.blocking(work).await.map_err(io::Error::other);
+        done.flatten().map_err(|error| {
+            let remedy = match error.kind() {
+                io::ErrorKind::NotFound => "create the directory, or mount its disk",
+                io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+                    "let the user of this process write there"
+                }
+                _ if rivven_disk::is_full(&error) => "make room there, or keep fewer backups",
+                _ => "check the disk",
+            };
+            format!("{}: {error}; {remedy}", self.path.display())
+        })
+    }
+}
+
+fn saved(name: BackupName, file: PathBuf, bytes: u64) -> SavedBackup {
+    SavedBackup {
+        file,
+        taken_s: name.taken_s,
+        bytes,
+        last_index: name.index,
+    }
+}

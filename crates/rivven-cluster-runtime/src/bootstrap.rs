@@ -1,0 +1,307 @@
+//! Bootstrap: agrees on a founding with the other founders, or joins an existing cluster. Retries without a time limit.
+
+mod joining;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use rivven_cluster_client::state::ClusterState;
+use rivven_raft::{FinalizeError, InitializeError, RIVVEN_FEATURE, RIVVEN_LEVEL, RaftNode};
+use rivven_transport::{CallCtx, CallError, Transport, random_bytes};
+use rivven_types::{Backoff, NodeId};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    AuditEntry, AuditOutcome, Problem, ProblemKind,
+    context::Context,
+    founding::{
+        Compare, Founder, Founders, Founding, FoundingId, Introduce, Propose, Report, View,
+        accept::{Findings, judge, names},
+        discovery::Discovery,
+        plan::{PeerReply, Planner, Step, Wait},
+    },
+    local_raft::LocalRaft,
+};
+
+pub use self::joining::announce;
+
+/// Timeout of calls to founders, including the durable acceptance.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Initial and maximum delay between rounds: doubles each round, and resets when there is news.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+
+/// Key for problems that concern no single peer. No node has id 0.
+const NOBODY: NodeId = 0;
+
+/// Agrees on a founding, starts Raft, and initialises it on the founder with the lowest id. No-op on an initialised
+/// node.
+pub async fn run(raft: Arc<LocalRaft>) {
+    let Context {
+        config,
+        local,
+        problems,
+        ..
+    } = &raft.context;
+    let founding = agree(&raft).await;
+    let node = match raft.get() {
+        Some(node) => node.clone(),
+        None => match raft.start(&founding).await {
+            Ok(node) => node,
+            Err(error) => return problems.note_error(error.code(), &error),
+        },
+    };
+    if !founding.is_led_by(local) || raft.is_initialized() {
+        return;
+    }
+    // Founders beyond the voter target join as learners.
+    let voters = founding.founders.iter().take(config.members.voter_target);
+    let voters = voters.map(|(node, founder)| (*node, (founder.addr.clone(), founder.instance)));
+    match node.initialize_bound(voters.collect()).await {
+        Ok(()) => {
+            tracing::info!(node_id = local.node, founding_id = %founding.id, "founded the cluster");
+            let mut entry = AuditEntry::new("cluster.found", local.cluster.to_string(), AuditOutcome::Done);
+            let nodes: Vec<_> = founding.founders.keys().collect();
+            entry.parameters = Some(json!({ "nodes": nodes }).to_string());
+            raft.context.audit.record(entry);
+            begin_with_newest_level(&raft.context, &node).await;
+        }
+        Err(InitializeError::AlreadyInitialized) => {}
+        Err(error) => problems.note_error(error.code(), &error),
+    }
+}
+
+/// Finalises the feature level of this release in a new cluster, once all founders are reachable. If one of them runs an
+/// earlier release, an operator does so after its upgrade.
+async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState>) {
+    let node_id = context.local.node;
+    let mut backoff = RETRY;
+    loop {
+        match node.finalize_feature(RIVVEN_FEATURE, RIVVEN_LEVEL).await {
+            Ok(level) => {
+                tracing::info!(node_id, level, "the cluster begins with this feature level");
+                let object = format!("{RIVVEN_FEATURE} {level}");
+                let reason = "the cluster is new, and every member supports the level";
+                return context.audit.record_own("feature.finalize", object, reason);
+            }
+            Err(error @ FinalizeError::Unsupported { .. }) => {
+                return tracing::info!(node_id, %error, "the cluster begins with an earlier feature level");
+            }
+            Err(error) => tracing::debug!(node_id, %error, "the feature level is not finalised yet"),
+        }
+        sleep(backoff.advance()).await;
+    }
+}
+
+/// Agrees on a founding with the other founders, or joins an existing cluster. Returns once this node has accepted a
+/// founding; on the node that leads the founding, once all founders have accepted.
+async fn agree(raft: &LocalRaft) -> Arc<Founding> {
+    let founding = agree_or_join(raft).await;
+    raft.context.resolver.set_member();
+    let founders = &raft.context.founders;
+    founders.note(NOBODY, None);
+    founders.wait_for(None);
+    founding
+}
+
+async fn agree_or_join(raft: &LocalRaft) -> Arc<Founding> {
+    let founders = &raft.context.founders;
+    let (began, mut backoff) = (Instant::now(), RETRY);
+    loop {
+        if let Some(founding) = founders.accepted()
+            && (!founding.is_led_by(&founders.local) || raft.is_initialized())
+        {
+            return founding;
+        }
+        if let Some(founding) = round(&raft.context, began).await {
+            return founding;
+        }
+        // Minimum delay, so that nodes do not keep each other busy with news.
+        sleep(RETRY.pause()).await;
+        tokio::select! {
+            biased;
+            // An accepted proposal ends the wait.
+            _ = founders.wait_accepted(), if founders.accepted().is_none() => {}
+            () = founders.news() => backoff.reset(),
+            () = sleep(backoff.pause()) => backoff.grow(),
+        }
+    }
+}
+
+/// Runs one attempt: queries all reachable nodes, decides on a step, and carries it out.
+async fn round(context: &Context, began: Instant) -> Option<Arc<Founding>> {
+    let Context {
+        config,
+        founders,
+        resolver,
+        transport,
+        ..
+    } = context;
+    let rule = config.founding;
+    let discovery = resolver.discovery();
+    let report = |joins| Report {
+        rule,
+        joins,
+        addr: context.known_quic_address(),
+        nodes_at: discovery.nodes_at(),
+    };
+    if let Some(founding) = founders.accepted() {
+        // A founder that restarted may need this report to learn its own address.
+        founders.set_findings(Findings {
+            resolved: None,
+            report: Some(report(false)),
+            looked: true,
+        });
+        return propose(founders, transport, &founding).await.then_some(founding);
+    }
+    let replies = query(founders, transport, &discovery).await;
+    let planner = Planner {
+        local: &founders.local,
+        rule,
+        discovery: &discovery,
+        replies: &replies,
+        waited: began.elapsed(),
+    };
+    let step = planner.next();
+    founders.set_findings(Findings {
+        resolved: planner.founders().ok(),
+        report: Some(report(matches!(step, Step::Join(_)))),
+        looked: discovery.all_tried(),
+    });
+    let (problem, waits) = match &step {
+        Step::Wait(Wait::NeedsOperator(problem)) => (Some(problem.clone()), None),
+        Step::Wait(Wait::For(text)) => (None, Some(text.clone())),
+        Step::Join(_) | Step::Found(_) => (None, None),
+    };
+    founders.note(NOBODY, problem);
+    founders.wait_for(waits);
+    match step {
+        Step::Join(contacts) => joining::join(context, contacts).await,
+        Step::Found(others) => found(context, others).await,
+        Step::Wait(_) => None,
+    }
+}
+
+/// Queries the view and report of every node that was discovered or has called.
+async fn query(
+    founders: &Founders,
+    transport: &Transport,
+    discovery: &Discovery,
+) -> BTreeMap<NodeId, PeerReply> {
+    let mut nodes = founders.callers();
+    nodes.extend(discovery.nodes().into_keys());
+    nodes.remove(&founders.local.node);
+    let asked = nodes.into_iter().map(|node| async move {
+        let report = transport.call::<Compare>(node, &(), CallCtx::timeout(CALL_TIMEOUT));
+        let introduced = introduce_to(founders, transport, node);
+        let (view, report) = tokio::join!(introduced, report);
+        let report = match report {
+            Ok(report) => report,
+            Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => None,
+            // A view without its report could hide a conflict between the two nodes.
+            Err(_) => return None,
+        };
+        let instance = transport.peer(node)?.instance;
+        let view = view?;
+        Some((
+            node,
+            PeerReply {
+                instance,
+                view,
+                report,
+            },
+        ))
+    });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// Proposes a founding of this node and `others`. Returns it once all have accepted.
+async fn found(context: &Context, others: BTreeMap<NodeId, Founder>) -> Option<Arc<Founding>> {
+    let founders = &context.founders;
+    let local = &founders.local;
+    let addr = context.quic_address().await;
+    let instance = local.instance;
+    let mut all = others;
+    all.insert(local.node, Founder { instance, addr });
+    let random = match random_bytes() {
+        Ok(random) => random,
+        Err(error) => {
+            founders.note(NOBODY, Some(Problem::of_error(error.code(), error.to_string())));
+            return None;
+        }
+    };
+    let founding = Founding::new(FoundingId::from_random(random), all);
+    // This node accepts first, so that it proposes the same founding again after a restart.
+    if let Err(rejection) = Arc::clone(founders).proposed(local.node, founding).await {
+        tracing::error!(
+            node_id = local.node,
+            code = rejection.code,
+            cause = rejection.message,
+            "cannot found"
+        );
+        return None;
+    }
+    let founding = founders.accepted()?;
+    propose(founders, &context.transport, &founding)
+        .await
+        .then_some(founding)
+}
+
+/// Exchanges views with one peer and records a problem between the two.
+pub(crate) async fn introduce_to(founders: &Founders, transport: &Transport, node: NodeId) -> Option<View> {
+    let mine = founders.view();
+    match transport
+        .call::<Introduce>(node, &mine, CallCtx::timeout(CALL_TIMEOUT))
+        .await
+    {
+        Ok(theirs) => {
+            founders.note(node, judge(&founders.local, &mine, node, &theirs));
+            Some(theirs)
+        }
+        Err(error) => {
+            tracing::debug!(node_id = founders.local.node, peer = node, %error, "peer did not answer yet");
+            None
+        }
+    }
+}
+
+/// Asks every other founder to accept. Returns `true` once all have.
+async fn propose(founders: &Founders, transport: &Transport, founding: &Founding) -> bool {
+    let local = founders.local.node;
+    let others = founding.founders.iter().filter(|(node, _)| **node != local);
+    let calls = others.map(|(node, founder)| async move {
+        if transport.peer(*node).is_none() {
+            transport.set_address(*node, founder.addr.clone());
+        }
+        let accepted = transport
+            .call::<Propose>(*node, founding, CallCtx::timeout(CALL_TIMEOUT))
+            .await;
+        founders.note(*node, accepted.as_ref().err().and_then(needs_operator));
+        if let Err(error) = &accepted {
+            tracing::debug!(node_id = local, peer = node, %error, "founding not accepted yet");
+        }
+        accepted.err().map(|_| *node)
+    });
+    let missing: Vec<NodeId> = join_all(calls).await.into_iter().flatten().collect();
+    if !missing.is_empty() {
+        let text = format!(
+            "every founder has to accept the founding; waiting for {}. If one is gone for good, stop the founders and \
+             start them with empty data directories",
+            names(&missing)
+        );
+        founders.wait_for(Some(text));
+    }
+    missing.is_empty()
+}
+
+/// Refusal that only an operator can resolve.
+fn needs_operator(error: &CallError) -> Option<Problem> {
+    let CallError::Rejected(rejection) = error else {
+        return None;
+    };
+    let errors = ["data-file-unusable", "not-lowest"];
+    let problems = ProblemKind::ALL.iter().map(|kind| kind.code());
+    let code = problems.chain(errors).find(|code| *code == rejection.code)?;
+    Some(Problem::of_error(code, rejection.message.clone()))
+}

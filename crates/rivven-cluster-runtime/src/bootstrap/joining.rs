@@ -1,0 +1,137 @@
+//! Asks the cluster to admit this node, and announces it to the other members.
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_cluster_client::state::ClusterState;
+use rivven_raft::{JoinAs, JoinRequest, MemberError, MemberRefusal, RaftNode, ask_to_join};
+use rivven_types::{Backoff, NodeId};
+use tokio::time::sleep;
+
+use crate::{
+    ProblemKind, catalogue::problems::Problems, context::Context, founding::Founding, local_raft::LocalRaft,
+    status::Stage,
+};
+
+/// Initial and maximum delay between announcement attempts; doubles with each attempt.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+
+/// Interval at which a known node checks whether its announced data has changed.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Refusals of an announcement that have a problem code of their own.
+const REFUSALS: [ProblemKind; 5] = [
+    ProblemKind::InstanceDiffers,
+    ProblemKind::InstanceFenced,
+    ProblemKind::MemberRemoved,
+    ProblemKind::ReleaseTooOld,
+    ProblemKind::TooManyMembers,
+];
+
+/// Asks the contacts to admit this node, which has an empty disk. Returns the founding of the cluster once it is
+/// admitted.
+pub(crate) async fn join(context: &Context, contacts: Vec<(NodeId, Founding)>) -> Option<Arc<Founding>> {
+    for (contact, founding) in contacts {
+        context.wait_to_join(contact, "it has not answered yet");
+        let asked = ask_to_join(&context.transport, contact, request(context).await).await;
+        note(&context.problems, asked.as_ref().err());
+        if let Err(error) = asked {
+            context.wait_to_join(contact, &error);
+            continue;
+        }
+        match Arc::clone(&context.founders).joined(founding).await {
+            Ok(()) => {
+                tracing::info!(node_id = context.local.node, contact, "admitted to the cluster");
+                return context.founders.accepted();
+            }
+            Err(rejection) => context.wait_to_join(contact, &rejection.message),
+        }
+    }
+    None
+}
+
+/// Announces this node to the group until it is a member, and again when the announced data changes. Never returns.
+///
+/// Also makes members of founders beyond the voter target, and of admitted nodes that restarted before the change
+/// was committed.
+///
+/// A drained node has the leadership priority 0, so that a leader with a lower priority than the configured one does not
+/// transfer leadership to it.
+pub async fn announce(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
+    let context = &local.context;
+    let mut backoff = RETRY;
+    let mut told = None;
+    loop {
+        let mut request = request(context).await;
+        if local.is_draining() && context.stage() == Stage::Up {
+            request.priority = 0;
+        }
+        let member = raft.status().initialized;
+        if member && told.as_ref() == Some(&request) {
+            sleep(LOOK_INTERVAL).await;
+            continue;
+        }
+        let said = if member {
+            raft.announce(JoinAs::from(request.clone())).await
+        } else {
+            ask_any(context, &request).await
+        };
+        match said {
+            Ok(()) => {
+                note(&context.problems, None);
+                told = member.then_some(request);
+                backoff.reset();
+            }
+            Err(error) => {
+                let node_id = context.local.node;
+                tracing::debug!(node_id, %error, "not a member yet; trying again");
+                note(&context.problems, Some(&error));
+            }
+        }
+        sleep(backoff.advance()).await;
+    }
+}
+
+/// Announcement of this node.
+async fn request(context: &Context) -> JoinRequest {
+    let (local, config) = (&context.local, &context.config);
+    JoinRequest {
+        node: local.node,
+        instance: local.instance,
+        addr: context.quic_address().await,
+        zone: config.zone.clone().unwrap_or_default(),
+        role: config.role,
+        priority: config.members.priority,
+    }
+}
+
+/// Asks all known nodes in turn to admit this one.
+async fn ask_any(context: &Context, request: &JoinRequest) -> Result<(), MemberError> {
+    let mut contacts = context.contacts();
+    contacts.remove(&request.node);
+    let mut last = MemberError::NoLeader {
+        waited: Duration::ZERO,
+        cause: "no other node has been reached yet".into(),
+    };
+    for contact in contacts {
+        match ask_to_join(&context.transport, contact, request.clone()).await {
+            Ok(()) => return Ok(()),
+            Err(error @ MemberError::Refused(_)) => return Err(error),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+/// Records or clears the problem that this node's announcement was refused.
+fn note(problems: &Problems, refusal: Option<&MemberError>) {
+    let refusal = match refusal {
+        Some(MemberError::Refused(refusal)) => Some(refusal),
+        Some(_) | None => None,
+    };
+    let known = |refusal: &MemberRefusal| REFUSALS.into_iter().find(|kind| kind.code() == refusal.code());
+    let current = refusal.map(|refusal| known(refusal).unwrap_or(ProblemKind::NotLetIn));
+    for kind in REFUSALS.into_iter().chain([ProblemKind::NotLetIn]) {
+        let message = refusal.filter(|_| current == Some(kind));
+        problems.note(kind, message.map(ToString::to_string));
+    }
+}

@@ -1,0 +1,396 @@
+//! Entries of the catalogue. The doc comment of an entry is its cause.
+
+use super::entry::{
+    Command::{Anywhere, OnAuthority, OnNode},
+    Entry, HealthState,
+    Impairs::{Both, Leading, Nothing, Voting},
+};
+
+macro_rules! catalogue {
+    ($(
+        $(#[doc = $cause:literal])+
+        $kind:ident($code:literal, $state:ident, $title:literal) {
+            remedy: $remedy:literal,
+            command: $command:expr,
+            $(impairs: $impairs:expr,)?
+            $(explains: &[$($effect:ident),+ $(,)?],)?
+        }
+    )+) => {
+        /// Entry of the catalogue of problems: code, title, cause and remedy.
+        ///
+        /// ```
+        /// use rivven_cluster::ProblemKind;
+        ///
+        /// let kind = ProblemKind::from_code("disk-full");
+        /// assert_eq!(kind, Some(ProblemKind::DiskFull));
+        /// assert!(ProblemKind::DiskFull.remedy().starts_with("free some space"));
+        /// ```
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
+        pub enum ProblemKind {
+            $($(#[doc = $cause])+ $kind,)+
+        }
+
+        impl ProblemKind {
+            /// All entries of this release.
+            pub const ALL: &[Self] = &[$(Self::$kind),+];
+
+            #[doc(hidden)]
+            pub const fn entry(self) -> Entry<Self> {
+                match self {
+                    $(Self::$kind => Entry {
+                        code: $code,
+                        state: HealthState::$state,
+                        title: $title,
+                        cause: concat!($($cause),+),
+                        remedy: $remedy,
+                        command: $command,
+                        impairs: catalogue!(@impairs $($impairs)?),
+                        explains: &[$($(Self::$effect),+)?],
+                    },)+
+                }
+            }
+        }
+    };
+    (@impairs) => { Nothing };
+    (@impairs $impairs:expr) => { $impairs };
+}
+
+const START: &str = "rivven-node run --config FILE";
+const CHECK_CONFIG: &str = "rivven-node config check FILE";
+const WATCH: &str = "rivven-node status --watch";
+const REPLACE: &str = "rivven-node member replace {node}";
+const MOVE_AWAY: &str = "mv {data_dir} {data_dir}.old";
+const ISSUE: &str = "rivven-node cert issue --ca DIR --node {node}";
+
+catalogue! {
+    // Founding
+
+    /// The founders have not all met.
+    NotFounded("not-founded", Unhealthy, "the cluster is not founded yet") {
+        remedy: "start the missing founders; if they run, let UDP pass between them",
+        command: Anywhere(WATCH),
+        explains: &[PeerUnreachable],
+    }
+    /// No node answers at an address in `raft.peers`, for example because its name does not resolve, or UDP is blocked.
+    PeerUnreachable("peer-unreachable", Degraded, "`raft.peers` has an address without a node") {
+        remedy: "start the node there, let UDP pass to it, or correct the address",
+        command: OnNode(CHECK_CONFIG),
+    }
+    /// `raft.peers` or `raft.founders` names different founders on two nodes.
+    FoundersDiffer("founders-differ", Degraded, "it expects other founders than another node") {
+        remedy: "name the same nodes, or set the same number, on every node",
+        command: OnNode(CHECK_CONFIG),
+        explains: &[NotFounded],
+    }
+    /// A name in `raft.peers` resolves to several nodes, or all names resolve to this node.
+    FoundersUnset("founders-unset", Degraded, "its settings do not determine the founders") {
+        remedy: "set `raft.founders` on every node",
+        command: OnNode(CHECK_CONFIG),
+        explains: &[NotFounded],
+    }
+    /// This node or another founder has `raft.found: never`, and no cluster was found.
+    FoundingOff("founding-off", Degraded, "it finds no cluster, and may found none") {
+        remedy: "make a member reachable; if all members lost their data, restore a backup, or remove the setting",
+        command: OnNode(CHECK_CONFIG),
+        explains: &[NotFounded],
+    }
+    /// Two nodes belong to different clusters under one certificate authority.
+    OtherFounding("other-founding", Degraded, "it has met a node of another cluster") {
+        remedy: "empty the data directories of the unwanted cluster",
+        command: OnNode("rivven-node status --node"),
+        explains: &[DuplicateNodeId, FollowerStalled, PartitionsLeaderless, PartitionsUnderReplicated],
+    }
+    /// The cluster was recovered from another node, which discarded the history in a data directory.
+    ClusterRecovered("cluster-recovered", Degraded, "a data directory dates from before the recovery") {
+        remedy: "move that directory away, and start its node with an empty one",
+        command: OnNode("rivven-node status --node"),
+        explains: &[InstanceFenced, MemberRemoved, DuplicateNodeId, FollowerStalled],
+    }
+
+    // Members
+
+    /// Another process uses this node id.
+    DuplicateNodeId("duplicate-node-id", Degraded, "another data directory uses its id") {
+        remedy: "give each process its own id and certificate",
+        command: OnAuthority("rivven-node cert issue --ca DIR --node NEW_ID"),
+    }
+    /// A member came back with a new data directory, without its vote and its log.
+    InstanceDiffers("instance-differs", Degraded, "it has another data directory than before") {
+        remedy: "start it with its old directory; if that is lost, replace the member",
+        command: Anywhere(REPLACE),
+        impairs: Both,
+        explains: &[DuplicateNodeId, Superseded, GossipBlocked, NotFounded],
+    }
+    /// The node runs with a data directory that was replaced.
+    InstanceFenced("instance-fenced", Degraded, "its data directory was replaced") {
+        remedy: "stop it, and start it with the directory that replaced this one, or with an empty one",
+        command: OnNode(MOVE_AWAY),
+        impairs: Both,
+        explains: &[DuplicateNodeId, Superseded, GossipBlocked, NotFounded],
+    }
+    /// The members know a later start of this data directory: it is an old copy, or in use twice.
+    Superseded("superseded", Degraded, "its data directory is an old copy, or in use twice") {
+        remedy: "stop the other process, or restore the latest copy",
+        command: OnNode("rivven-node status --node"),
+        impairs: Both,
+        explains: &[GossipBlocked],
+    }
+    /// The node was removed from the cluster, and still runs.
+    MemberRemoved("member-removed", Degraded, "it was removed from the cluster") {
+        remedy: "stop it; or add its id again, and start it with an empty data directory",
+        command: Anywhere("rivven-node member add {node}"),
+        impairs: Both,
+        explains: &[DuplicateNodeId, PeerUnreachable, GossipBlocked, NotFounded],
+    }
+    /// The cluster has finalised a feature level that a joining node does not support.
+    ReleaseTooOld("release-too-old", Degraded, "its release is too old to join") {
+        remedy: "run the release that the message names",
+        command: Anywhere("rivven-node feature list"),
+        explains: &[NotFounded],
+    }
+    /// A node asks to join a cluster that has 128 members.
+    TooManyMembers("too-many-members", Degraded, "the cluster has no room for it") {
+        remedy: "remove a member first",
+        command: Anywhere("rivven-node member list"),
+        explains: &[NotFounded],
+    }
+    /// The cluster does not let a node join, for the reason in the message.
+    NotLetIn("not-let-in", Degraded, "the cluster does not let it join") {
+        remedy: "correct the cause that the message names; the node asks again every 2 s",
+        command: Anywhere("rivven-node member list"),
+        explains: &[NotFounded],
+    }
+    /// A node is shutting down.
+    MemberStopping("member-stopping", Degraded, "it is stopping") {
+        remedy: "start it again when its machine is ready",
+        command: OnNode(START),
+        impairs: Voting,
+    }
+
+    // Network
+
+    /// Too few voters take part for a majority, or they elect no leader: writes and linearizable reads fail.
+    NoQuorum("no-quorum", Unhealthy, "no quorum") {
+        remedy: "start the missing voters, or repair the network; only if their disks are lost for good, recover",
+        command: Anywhere("rivven-node doctor"),
+        explains: &[MemberUnreachable, PartitionsLeaderless, PartitionsBelowMinimum, PartitionsUnderReplicated],
+    }
+    /// A member does not answer, or two members do not reach each other. The message gives the reason.
+    MemberUnreachable("member-unreachable", Degraded, "it does not answer") {
+        remedy: "start the node, or repair the network",
+        command: OnNode(START),
+        impairs: Voting,
+        explains: &[PeerUnreachable, GossipBlocked, GossipKeysUnacknowledged, LeaseNotRenewed],
+    }
+    /// The round trip from a voter to its nearest quorum exceeds three tenths of `raft.election_timeout_max_ms`.
+    LinkTooSlow("link-too-slow", Degraded, "round trips are too long for the election timeout") {
+        remedy: "set `profile: wan` or longer election timeouts on all nodes, or repair the network",
+        command: Anywhere("rivven-node doctor"),
+        impairs: Voting,
+        explains: &[NoQuorum, Election, LeaseNotRenewed],
+    }
+    /// A member answers over QUIC but not by gossip, so failures are detected late.
+    GossipBlocked("gossip-blocked", Degraded, "gossip does not reach it") {
+        remedy: "allow UDP to `gossip.bind_port` in both directions, and check `gossip.advertise_address`",
+        command: OnNode(CHECK_CONFIG),
+    }
+    /// A live member does not acknowledge the gossip keys to the controller, which blocks their rotation.
+    GossipKeysUnacknowledged("gossip-keys-unacknowledged", Degraded, "it cannot change the gossip keys") {
+        remedy: "repair the connection from the controller to the member, or stop the member",
+        command: Anywhere("rivven-node doctor"),
+    }
+
+    // Replication
+
+    /// The voters elect a Raft leader.
+    Election("election", Degraded, "an election is under way") {
+        remedy: "wait a moment",
+        command: Anywhere(WATCH),
+    }
+    /// The Raft leader has had entries for 3 s, and has committed or applied none.
+    LeaderStalled("leader-stalled", Unhealthy, "it leads, and commits nothing") {
+        remedy: "repair the disks or the links of the nodes that the message names",
+        command: Anywhere("rivven-node doctor"),
+    }
+    /// The Raft leader commits entries, but needs more than 3 s for each, and no other finding says why.
+    WritesSlow("writes-slow", Degraded, "writes take seconds") {
+        remedy: "write less, or give the nodes faster disks or links, or more CPU time",
+        command: Anywhere("rivven-node doctor"),
+    }
+    /// A member hears no leader, or has lacked committed entries for 3 s and has stored or applied none.
+    FollowerStalled("follower-stalled", Degraded, "it makes no progress") {
+        remedy: "repair its disk, or its link to the leader; wait if it receives a snapshot",
+        command: Anywhere("rivven-node doctor"),
+        impairs: Voting,
+    }
+    /// A member lacks more than 10,000 log entries.
+    FollowerBehind("follower-behind", Degraded, "it lacks many log entries") {
+        remedy: "wait; if it does not catch up, measure its disk and its network with `rivven-node doctor`",
+        command: Anywhere(WATCH),
+        impairs: Voting,
+    }
+    /// The digest of this node's state differs from that of others. If a majority agrees against it, the node stops.
+    ReplicasDiffer("replicas-differ", Degraded, "its state differs from that of others") {
+        remedy: "replace the member that differs; without a majority, back up every node, and look for faulty memory",
+        command: Anywhere(REPLACE),
+        explains: &[RaftStopped, FollowerStalled],
+    }
+
+    // Disk
+
+    /// The disk is full, so the node takes no part in Raft. No acknowledged write is lost.
+    DiskFull("disk-full", Degraded, "its disk is full") {
+        remedy: "free some space; the node resumes as soon as it can write 8 MiB",
+        command: OnNode("df -h {data_dir}"),
+        impairs: Both,
+        explains: &[SnapshotNotWritten],
+    }
+    /// A write to the data directory has not returned for seconds.
+    DiskHung("disk-hung", Degraded, "its disk does not answer") {
+        remedy: "repair or replace the disk; the node resumes by itself",
+        command: OnNode("dmesg --level err,warn"),
+        impairs: Both,
+        explains: &[LeaseNotRenewed, DutyHung],
+    }
+    /// The log was damaged. The node takes no part in elections until the leader has refilled it.
+    LogRefilling("log-refilling", Degraded, "its damaged log is being refilled") {
+        remedy: "keep the other voters running until it has ended, and check the disk",
+        command: Anywhere(WATCH),
+        impairs: Voting,
+        // Without its log a node does not know which addresses belong to members.
+        explains: &[LeaseNotRenewed, PeerUnreachable],
+    }
+    /// A file of the data directory was deleted while the node runs, so its next start lacks what it writes now.
+    FilesMissing("files-missing", Degraded, "files of its data directory are gone") {
+        remedy: "restart the node while the others are healthy: it restores single files; if all are gone, replace it",
+        command: OnNode("ls -la {data_dir}"),
+        impairs: Voting,
+    }
+    /// The disk has no space for a snapshot, so the log is not purged and grows.
+    SnapshotNotWritten("snapshot-not-written", Degraded, "it cannot write snapshots") {
+        remedy: "free some space; the node tries again at least once a minute",
+        command: OnNode("df -h {data_dir}"),
+    }
+    /// The log, the disk or the state machine failed. The message gives the reason.
+    RaftStopped("raft-stopped", Degraded, "Raft has stopped") {
+        remedy: "correct the cause, and restart the node",
+        command: OnNode("rivven-node check --data-dir {data_dir}"),
+        impairs: Both,
+    }
+    /// The last scheduled backup failed: its directory is missing, not writable or full, or no quorum answered.
+    BackupFailed("backup-failed", Degraded, "its scheduled backup failed") {
+        remedy: "make the directory writable, or free some space; the node tries again every minute",
+        command: OnNode("ls -ld {backup_dir} && df -h {backup_dir}"),
+    }
+    /// The audit log cannot be written, so entries are lost.
+    AuditFailed("audit-failed", Degraded, "it cannot write its audit log") {
+        remedy: "make the file writable, or free some space; the node resumes with the next entry",
+        command: OnNode("ls -la {audit_dir} && df -h {audit_dir}"),
+    }
+
+    // Partitions
+
+    /// A partition has no leader that can serve it.
+    PartitionsLeaderless("partitions-leaderless", Unhealthy, "partitions have no leader") {
+        remedy: "wait for a replica in sync to take over; if there is none, start the node that the message names",
+        command: Anywhere(WATCH),
+    }
+    /// A partition accepts no writes, because fewer replicas are in sync than `min-in-sync-replicas`.
+    PartitionsBelowMinimum("partitions-below-minimum", Unhealthy, "partitions accept no writes") {
+        remedy: "start or add nodes, wait until the replicas are filled, or lower the setting",
+        command: Anywhere(WATCH),
+        explains: &[PartitionsUnderReplicated],
+    }
+    /// Fewer replicas are in sync than the topic asks for.
+    PartitionsUnderReplicated("partitions-under-replicated", Degraded, "partitions lack replicas in sync") {
+        remedy: "start or add nodes, wait until the replicas are filled, or ask for fewer",
+        command: Anywhere(WATCH),
+    }
+    /// The node does not get or apply the log in time to renew its lease, so it can lead no partition.
+    LeaseNotRenewed("lease-not-renewed", Degraded, "it cannot renew its lease") {
+        remedy: "repair its link to the Raft leader, or lower the load of its machine",
+        command: Anywhere("rivven-node doctor"),
+        impairs: Both,
+    }
+    /// The data plane has given up a replica, has panicked, or has hung for too long.
+    ReplicaFailed("replica-failed", Degraded, "a replica has failed") {
+        remedy: "remove the cause, and restart the program if the replica does not return within a minute",
+        command: OnNode("rivven-node status --node"),
+        impairs: Voting,
+    }
+    /// A call of the data plane does not return, so its partition may not be served.
+    DutyHung("duty-hung", Unhealthy, "a call of its data plane hangs") {
+        remedy: "check the program and its disk; after the time limit of the data plane the replica fails",
+        command: OnNode("rivven-node status --node"),
+        impairs: Voting,
+    }
+    /// A topic was created with one replica, although the cluster has more nodes.
+    SingleReplica("single-replica", Healthy, "a topic has 1 replica") {
+        remedy: "raise its replication factor",
+        command: Anywhere("rivven-node topic list"),
+    }
+    /// The other nodes store partition data, and this one runs without a data plane.
+    NoDataPlane("no-data-plane", Degraded, "it has no data plane") {
+        remedy: "start it with a data plane, or set its weight to 0",
+        command: Anywhere("rivven-node node weight {node} 0"),
+        impairs: Leading,
+    }
+    /// Members have different `partitioning.virtual_nodes` or ring versions, so they route keys differently.
+    RingDiffers("ring-differs", Degraded, "its hash ring differs from that of others") {
+        remedy: "configure the same value and run the same release on every node",
+        command: OnNode(CHECK_CONFIG),
+    }
+
+    // Certificates and clocks
+
+    /// The clock differs by more than 10 s from those of most other members. With two nodes, both report it.
+    ClockOff("clock-off", Degraded, "its clock is wrong") {
+        remedy: "correct the time, and keep it with NTP",
+        command: OnNode("timedatectl set-ntp true"),
+        explains: &[CertificateExpired, CertificateExpiring],
+    }
+    /// The certificate of a node has expired, and no issuer has renewed it. Other nodes refuse it.
+    CertificateExpired("certificate-expired", Degraded, "its certificate has expired") {
+        remedy: "start a member that issues certificates, or issue one and replace `node.pem`",
+        command: OnAuthority(ISSUE),
+        impairs: Voting,
+        explains: &[NotFounded, PeerUnreachable],
+    }
+    /// A certificate expires within 14 days, and nothing has renewed it.
+    CertificateExpiring("certificate-expiring", Degraded, "its certificate expires soon") {
+        remedy: "issue a new one, and replace `node.pem`",
+        command: OnAuthority(ISSUE),
+    }
+    /// The key in `tls.issuer.ca_key` belongs to no authority in `ca.pem`, so the node issues no certificates.
+    IssuerKeyUntrusted("issuer-key-untrusted", Degraded, "its issuer key belongs to no trusted authority") {
+        remedy: "replace the file with `ca.key` of the present authority; the node reads it without a restart",
+        command: OnNode("cp DIR/ca.key {ca_key}"),
+    }
+
+    // Limits
+
+    /// The state has reached 80 % of what clients may add to it.
+    StateNearlyFull("state-nearly-full", Degraded, "the state of the cluster is nearly full") {
+        remedy: "delete keys, or raise the total if the nodes have the memory",
+        command: Anywhere("rivven-node quota list"),
+    }
+    /// 9,000 revocations of certificates are in force, and 10,000 are the limit.
+    RevocationsNearlyFull("revocations-nearly-full", Degraded, "soon no certificate can be revoked") {
+        remedy: "delete the revocations that no certificate needs any more",
+        command: Anywhere("rivven-node cert unrevoke --ended"),
+    }
+
+    // Releases
+
+    /// The nodes run different releases.
+    MixedReleases("mixed-releases", Healthy, "the nodes run different releases") {
+        remedy: "continue the upgrade",
+        command: Anywhere("rivven-node feature list"),
+    }
+    /// All nodes support a feature level that is not finalised.
+    FeatureLevelAvailable("feature-level-available", Healthy, "a feature level is available") {
+        remedy: "finalise it once you do not want to go back",
+        command: Anywhere("rivven-node feature list"),
+    }
+}

@@ -1,0 +1,70 @@
+//! [`Problems`]: problems that operations of this node ran into, until they are resolved.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use rivven_cluster_client::mutex::lock;
+use rivven_types::NodeId;
+
+use crate::{Problem, ProblemKind};
+
+/// Problems that an operator must fix, by code or by another key.
+#[derive(Debug)]
+pub struct Problems<K = &'static str> {
+    node_id: NodeId,
+    known: Mutex<BTreeMap<K, Problem>>,
+}
+
+impl<K: Ord> Problems<K> {
+    /// Creates an empty set for the node `node_id`.
+    pub const fn new(node_id: NodeId) -> Self {
+        let known = Mutex::new(BTreeMap::new());
+        Self { node_id, known }
+    }
+
+    /// Records or clears a problem; logs a new one.
+    pub fn set(&self, key: K, problem: Option<Problem>) {
+        let mut known = lock(&self.known);
+        let Some(problem) = problem else {
+            known.remove(&key);
+            return;
+        };
+        if known.get(&key) != Some(&problem) {
+            let Problem { code, message } = &problem;
+            tracing::error!(
+                node_id = self.node_id,
+                code,
+                problem = message,
+                "a problem needs an operator"
+            );
+            known.insert(key, problem);
+        }
+    }
+
+    pub(crate) fn list(&self) -> Vec<Problem> {
+        lock(&self.known).values().cloned().collect()
+    }
+}
+
+impl Problems {
+    /// Records the problem `kind` with a message that names cause and remedy, or clears it.
+    pub fn note(&self, kind: ProblemKind, message: Option<String>) {
+        self.set(kind.code(), message.map(|message| Problem::new(kind, message)));
+    }
+
+    /// Records an error that keeps the node from taking part, under the code of that error.
+    pub fn note_error(&self, code: &'static str, error: &impl ToString) {
+        self.set(code, Some(Problem::of_error(code, error.to_string())));
+    }
+
+    /// Whether a problem of `kind` is recorded.
+    pub fn has(&self, kind: ProblemKind) -> bool {
+        lock(&self.known).contains_key(kind.code())
+    }
+
+    /// Whether a recorded problem explains one of `kind`.
+    pub(crate) fn explains(&self, kind: ProblemKind) -> bool {
+        let known = lock(&self.known);
+        let mut kinds = known.values().filter_map(Problem::kind);
+        kinds.any(|cause| cause.explains(kind))
+    }
+}

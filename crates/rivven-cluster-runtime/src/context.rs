@@ -1,0 +1,116 @@
+//! [`Context`]: configuration, identity and connections of this node, and its progress in founding or joining.
+
+mod liveness;
+mod own_address;
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+};
+
+use rivven_cluster_client::mutex::lock;
+use rivven_cluster_config::validate::CheckedConfig;
+use rivven_swim::SwimNode;
+use rivven_transport::{LocalIdentity, Transport, identity::IdentityWatch};
+use rivven_types::NodeId;
+use tokio::sync::watch;
+
+use crate::{
+    AuditLog, Problem,
+    catalogue::problems::Problems,
+    certificates,
+    founding::{Founders, Resolver},
+    status::Stage,
+};
+
+/// Parts of this node that all others use. They exist before Raft starts.
+#[derive(Debug)]
+pub struct Context {
+    /// Settings of this node.
+    pub config: CheckedConfig,
+    /// Cluster, id, data directory and start of this node.
+    pub local: LocalIdentity,
+    /// Certificate and authorities of this node; updated on renewal.
+    pub identity: IdentityWatch,
+    /// Calls to other nodes.
+    pub transport: Transport,
+    /// Address that QUIC is bound to.
+    pub bound: SocketAddr,
+    /// Gossip.
+    pub swim: SwimNode,
+    /// Founding, or the agreement on one.
+    pub founders: Arc<Founders>,
+    /// Finder of the nodes behind `raft.peers`.
+    pub resolver: Arc<Resolver>,
+    /// Problems that tasks of this node have run into.
+    pub problems: Problems,
+    /// Audit log.
+    pub audit: AuditLog,
+    /// Whether the node runs or stops.
+    pub stage: watch::Receiver<Stage>,
+    /// While this node asks to join a running cluster: a message with the contact and its latest answer.
+    pub joins: Mutex<Option<String>>,
+}
+
+impl Context {
+    /// Whether the node runs or stops at present.
+    pub fn stage(&self) -> Stage {
+        *self.stage.borrow()
+    }
+
+    /// Ids of the nodes that have answered at a configured address, and of the founders.
+    pub fn contacts(&self) -> BTreeSet<NodeId> {
+        let mut nodes: BTreeSet<NodeId> = self.resolver.found().into_iter().collect();
+        if let Some(founding) = self.founders.accepted() {
+            nodes.extend(founding.founders.keys());
+        }
+        nodes
+    }
+
+    /// Problems recorded by failed operations, as opposed to those derived from health observations.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = self.problems.list();
+        problems.extend(self.founders.problems());
+        problems.extend(self.resolver.rejection());
+        problems.extend(certificates::problem(&self.identity, &self.config));
+        problems.extend(self.audit.problem());
+        problems
+    }
+
+    /// Records that this node asks to join through `contact`, with the latest answer.
+    pub(crate) fn wait_to_join(&self, contact: NodeId, cause: impl fmt::Display) {
+        let waits = format!("this node asks to join the cluster through node {contact}: {cause}");
+        *lock(&self.joins) = Some(waits);
+    }
+
+    /// Message about the cluster that this node asks to join.
+    pub fn asks_to_join(&self) -> Option<String> {
+        let joins = lock(&self.joins).clone();
+        joins.filter(|_| self.founders.accepted().is_none())
+    }
+
+    /// Whether this data directory is not among the founders.
+    pub fn is_joiner(&self) -> bool {
+        let founding = self.founders.accepted();
+        founding.is_some_and(|founding| !founding.names(&self.local))
+    }
+
+    /// Condition that a node without Raft waits for, as a message.
+    pub fn waiting_for(&self) -> String {
+        if self.stage() > Stage::Up {
+            return "this node is stopping; ask another one".into();
+        }
+        if let Some(problem) = self.problems().first() {
+            return format!("{} ({})", problem.message, problem.code);
+        }
+        if let Some(asked) = self.asks_to_join() {
+            return asked;
+        }
+        match self.founders.waiting_for() {
+            Some(waits) => format!("the cluster is not founded yet; {waits}"),
+            None => "the founders are agreeing on the founding; wait a moment".into(),
+        }
+    }
+}

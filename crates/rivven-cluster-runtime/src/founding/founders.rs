@@ -1,0 +1,250 @@
+//! [`Founders`]: answers other founders and durably accepts a founding.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+
+use rivven_cluster_client::mutex::lock;
+use rivven_transport::{LocalIdentity, Rejection, Router, TaskGroup};
+use rivven_types::NodeId;
+use tokio::sync::{Notify, watch};
+
+use super::{
+    Compare, Founding, Introduce, Propose, Report, View,
+    accept::{Decision, Findings, decide, judge, other_founding},
+    file,
+};
+use crate::{Problem, StartError, catalogue::problems::Problems};
+
+/// Maximum number of remembered callers; exceeds the maximum number of founders.
+const MAX_CALLERS: usize = 64;
+
+/// State of this node in the founding.
+#[derive(Debug)]
+pub struct Founders {
+    pub(crate) local: LocalIdentity,
+    path: PathBuf,
+    tasks: TaskGroup,
+    findings: Mutex<Findings>,
+    accepted: watch::Sender<Option<Arc<Founding>>>,
+    /// Serialises acceptances, from the decision to the disk write.
+    accepting: tokio::sync::Mutex<()>,
+    /// Problems that an operator must fix, by the peer concerned.
+    problems: Problems<NodeId>,
+    /// Message about a condition that resolves by itself.
+    waits: Mutex<Option<String>>,
+    /// Callers without a founding and their latest views. They may be at no configured address.
+    callers: Mutex<BTreeMap<NodeId, View>>,
+    /// Notifies the bootstrap loop of changes on this node or a caller.
+    news: Notify,
+}
+
+impl Founders {
+    /// Reads the accepted founding, if any, and writes it again to make it durable.
+    ///
+    /// # Errors
+    /// The file of the founding cannot be read.
+    pub fn open(local: LocalIdentity, path: PathBuf, tasks: TaskGroup) -> Result<Self, StartError> {
+        let accepted = file::read(&path, &local)?.map(Arc::new);
+        if let Some(founding) = &accepted {
+            // An earlier sync may have failed: the file is then readable, but lost in a power cut.
+            file::write(&path, &local, founding).map_err(|cause| StartError::file(&path, cause))?;
+        }
+        let problems = Problems::new(local.node);
+        Ok(Self {
+            local,
+            path,
+            tasks,
+            findings: Mutex::default(),
+            accepted: watch::Sender::new(accepted),
+            accepting: tokio::sync::Mutex::default(),
+            problems,
+            waits: Mutex::default(),
+            callers: Mutex::default(),
+            news: Notify::new(),
+        })
+    }
+
+    /// Registers the handlers of the founding. They answer from the first packet on.
+    pub fn serve(self: &Arc<Self>, router: &Router) {
+        let introduced = Arc::clone(self);
+        router.register::<Introduce, _, _>(move |caller, view: View| {
+            let mine = introduced.introduced(caller.peer.node, &view);
+            async move { Ok(mine) }
+        });
+        let proposed = Arc::clone(self);
+        router.register::<Propose, _, _>(move |caller, founding: Founding| {
+            Arc::clone(&proposed).proposed(caller.peer.node, founding)
+        });
+        let compared = Arc::clone(self);
+        router.register::<Compare, _, _>(move |_caller, ()| {
+            let report = compared.report();
+            async move { Ok(report) }
+        });
+    }
+
+    /// Accepted founding, if any.
+    pub fn accepted(&self) -> Option<Arc<Founding>> {
+        self.accepted.borrow().clone()
+    }
+
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        self.problems.list()
+    }
+
+    /// Condition that a node without a founding waits for, if no operator action is needed.
+    pub(crate) fn waiting_for(&self) -> Option<String> {
+        lock(&self.waits).clone()
+    }
+
+    pub(crate) fn wait_for(&self, text: Option<String>) {
+        *lock(&self.waits) = text;
+    }
+
+    pub(crate) fn view(&self) -> View {
+        if let Some(founding) = self.accepted() {
+            return View::Accepted(Founding::clone(&founding));
+        }
+        lock(&self.findings)
+            .resolved
+            .clone()
+            .map_or(View::Looking, View::Resolved)
+    }
+
+    pub(super) fn report(&self) -> Option<Report> {
+        lock(&self.findings).report.clone()
+    }
+
+    /// Replaces the discovery state and triggers a new round if it changed.
+    pub(crate) fn set_findings(&self, findings: Findings) {
+        let mut known = lock(&self.findings);
+        if *known != findings {
+            *known = findings;
+            self.news.notify_one();
+        }
+    }
+
+    /// Records or clears the problem with a peer.
+    pub(crate) fn note(&self, peer: NodeId, problem: Option<Problem>) {
+        self.problems.set(peer, problem);
+    }
+
+    /// Handles [`Introduce`](super::Introduce).
+    pub(crate) fn introduced(&self, peer: NodeId, theirs: &View) -> View {
+        let mine = self.view();
+        self.note(peer, judge(&self.local, &mine, peer, theirs));
+        let mut callers = lock(&self.callers);
+        let knows = callers.contains_key(&peer) || callers.len() < MAX_CALLERS;
+        // A founder whose view changed may accept a founding that it refused before.
+        let founds = self
+            .accepted()
+            .is_none_or(|founding| founding.is_led_by(&self.local));
+        if founds && knows && callers.get(&peer) != Some(theirs) {
+            callers.insert(peer, theirs.clone());
+            self.news.notify_one();
+        }
+        mine
+    }
+
+    /// Ids of the nodes that have called.
+    pub(crate) fn callers(&self) -> BTreeSet<NodeId> {
+        lock(&self.callers).keys().copied().collect()
+    }
+
+    /// Waits until this node or a caller has changed since the last call.
+    pub(crate) async fn news(&self) {
+        self.news.notified().await;
+    }
+
+    /// Handles [`Propose`](super::Propose): accepts durably, or returns the reason for a refusal.
+    pub(crate) async fn proposed(
+        self: Arc<Self>,
+        proposer: NodeId,
+        founding: Founding,
+    ) -> Result<(), Rejection> {
+        // On a separate task: a cancelled call must not interrupt between the disk write and the update in memory.
+        let this = Arc::clone(&self);
+        let accepting = self
+            .tasks
+            .spawn(async move { this.accept(proposer, founding).await });
+        let stopping = || Rejection::new("stopping", "this node is stopping; ask again when it is back");
+        accepting.await.ok().flatten().unwrap_or_else(|| Err(stopping()))
+    }
+
+    async fn accept(&self, proposer: NodeId, founding: Founding) -> Result<(), Rejection> {
+        let _one_at_a_time = self.accepting.lock().await;
+        let findings = lock(&self.findings).clone();
+        match decide(
+            &self.local,
+            self.accepted().as_deref(),
+            &findings,
+            (proposer, &founding),
+        )? {
+            Decision::AlreadyAccepted => Ok(()),
+            Decision::Accept => self.keep(founding).await,
+        }
+    }
+
+    /// Accepts the founding of a cluster that has admitted this node.
+    pub(crate) async fn joined(self: Arc<Self>, founding: Founding) -> Result<(), Rejection> {
+        // On a separate task, for the same reason as in [`Self::proposed`].
+        let this = Arc::clone(&self);
+        let accepting = self.tasks.spawn(async move {
+            let _one_at_a_time = this.accepting.lock().await;
+            match this.accepted() {
+                Some(accepted) if accepted.is_same(&founding) => Ok(()),
+                Some(accepted) => {
+                    let problem = other_founding(this.local.node, &accepted, this.local.node, &founding);
+                    Err(Rejection::new(problem.code, problem.message))
+                }
+                None => this.keep(founding).await,
+            }
+        });
+        let stopping = || Rejection::new("stopping", "this node is stopping");
+        accepting.await.ok().flatten().unwrap_or_else(|| Err(stopping()))
+    }
+
+    /// Writes a founding durably, then publishes it.
+    async fn keep(&self, founding: Founding) -> Result<(), Rejection> {
+        let (path, local, written) = (self.path.clone(), self.local.clone(), founding.clone());
+        let write = move || file::write(&path, &local, &written);
+        let written = self.tasks.blocking(write).await;
+        written
+            .unwrap_or_else(|error| Err(io::Error::other(error.to_string())))
+            .map_err(|cause| {
+                let (code, remedy) = match rivven_disk::is_full(&cause) {
+                    true => ("disk-full", "make room"),
+                    false => ("data-file-unusable", "make it writable"),
+                };
+                Rejection::new(
+                    code,
+                    format!("cannot write {}: {cause}; {remedy}", self.path.display()),
+                )
+            })?;
+        tracing::info!(
+            node_id = self.local.node,
+            founding_id = %founding.id,
+            founders = ?founding.founders.keys().collect::<Vec<_>>(),
+            "accepted the founding"
+        );
+        self.accepted.send_replace(Some(Arc::new(founding)));
+        Ok(())
+    }
+
+    /// Waits until a founding is accepted.
+    pub(crate) async fn wait_accepted(&self) -> Arc<Founding> {
+        let mut accepted = self.accepted.subscribe();
+        loop {
+            if let Some(founding) = accepted.borrow_and_update().clone() {
+                return founding;
+            }
+            // The sender is part of `self`, so `changed` cannot fail.
+            if accepted.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Base of a running cluster node: its Raft node, the founding, the audit log, and the catalogue of problems.
+//!
+//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that family,
+//! which require exactly this version, and may change in any release.
+#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+
+mod audit;
+pub mod backup;
+pub mod bootstrap;
+pub mod catalogue;
+pub mod certificates;
+pub mod context;
+pub mod error;
+pub mod founding;
+pub mod links;
+pub mod local_raft;
+pub mod machine;
+pub mod members;
+pub mod offline;
+pub mod quotas;
+pub mod status;
+
+pub use audit::{AuditEntry, AuditLog, AuditOutcome};
+pub use catalogue::{HealthState, ProblemKind, problem::Problem};
+pub use error::{RotateError, StartError, TransferError};
+pub use members::{Member, Members, changes::MembershipError};
+pub use quotas::{Resources, TotalUse, client_use::ClientUse};
+pub use status::{
+    Check, ClusterStatus, Phase,
+    backup::{BackupStatus, SavedBackup},
+};

@@ -1,0 +1,7 @@
+//! Links of this node to the other members: whether they answer, and how fast.
+
+mod contacts;
+mod slow;
+
+pub use contacts::{Clock, Contacts, call_repeatedly, serve};
+pub use slow::{to_quorum, watch};

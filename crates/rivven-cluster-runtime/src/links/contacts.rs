@@ -1,0 +1,247 @@
+//! [`Contacts`]: reachability of the other members, and the difference of their clocks.
+//!
+//! Gossip detects that a node is gone, and Raft that there is no quorum, but neither reports the cause: a name that
+//! does not resolve, another certificate authority, a wrong clock, a firewall. Calls between the members do.
+
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+
+use futures_util::future::{join_all, select_all};
+use rivven_cluster_client::{clock, mutex::lock};
+use rivven_raft::RaftStatus;
+use rivven_transport::{CallCtx, CallError, Method, Router, Transport, methods};
+use rivven_types::NodeId;
+use tokio::time::{Instant, sleep_until};
+
+/// Timeout of a call.
+const ASK_TIMEOUT: Duration = Duration::from_millis(750);
+
+/// Interval at which a call without an answer is sent again.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Number of consecutive failed calls after which a member counts as silent. One fails with every restart, and two on a
+/// slow link that loses packets.
+const SILENT_AFTER: u32 = 3;
+
+/// Time without an answer after which one failed call less suffices. Calls over a long link have long time limits.
+const SILENT_TIME: Duration = Duration::from_millis(3_500);
+
+/// Largest cluster in which all members call each other. In a larger one only the voters do.
+const MAX_CALLING_MEMBERS: usize = 16;
+
+methods! {
+    /// Call that returns the receiver's clock, in milliseconds since the Unix epoch.
+    pub Clock = 0x0206, "cluster.clock", Control, 16 => 16, () => u64;
+}
+
+/// Answers the calls of other members for the time.
+pub fn serve(router: &Router) {
+    router.register::<Clock, _, _>(|_caller, ()| async { Ok(clock::unix_ms()) });
+}
+
+/// Latest state of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Contact {
+    /// The member answers. `ahead_ms` is how far this node's clock is ahead of the member's; `None` for earlier releases.
+    Answers { ahead_ms: Option<i64> },
+    /// The last `times` calls failed, the latest one with `cause`.
+    Silent { times: u32, cause: String },
+}
+
+impl Contact {
+    /// State after one more call.
+    fn after(before: Option<&Self>, answer: Result<Option<i64>, String>) -> Self {
+        match (answer, before) {
+            (Ok(ahead_ms), _) => Self::Answers { ahead_ms },
+            (Err(cause), Some(Self::Silent { times, .. })) => Self::Silent {
+                times: times.saturating_add(1),
+                cause,
+            },
+            (Err(cause), Some(Self::Answers { .. }) | None) => Self::Silent { times: 1, cause },
+        }
+    }
+
+    /// Last error, if a member that was `unheard` for so long counts as silent.
+    fn silence(&self, unheard: Duration) -> Option<&str> {
+        let needed = SILENT_AFTER - u32::from(unheard >= SILENT_TIME);
+        match self {
+            Self::Silent { times, cause } if *times >= needed => Some(cause),
+            Self::Silent { .. } | Self::Answers { .. } => None,
+        }
+    }
+}
+
+/// State of the members that this node calls.
+#[derive(Debug)]
+pub struct Contacts {
+    /// State of each member, and the time of its last answer, or of the first call if it has given none.
+    known: Mutex<BTreeMap<NodeId, (Contact, Instant)>>,
+    /// Last known leader.
+    leader: Mutex<Option<NodeId>>,
+    since: Instant,
+}
+
+impl Default for Contacts {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Contacts {
+    /// Creates the state of a node that starts now.
+    pub fn new() -> Self {
+        Self {
+            known: Mutex::default(),
+            leader: Mutex::default(),
+            since: Instant::now(),
+        }
+    }
+
+    /// Time since the start of the node.
+    pub fn age(&self) -> Duration {
+        self.since.elapsed()
+    }
+
+    /// Current leader; during an election the previous one, since a new one follows shortly. `None` without a quorum,
+    /// or while this node does not take part in Raft.
+    pub fn steady_leader(&self, raft: &RaftStatus) -> Option<NodeId> {
+        let mut last = lock(&self.leader);
+        let elects = [&raft.no_quorum, &raft.suspended, &raft.stopped]
+            .iter()
+            .all(|cause| cause.is_none());
+        if raft.leader.is_some() || !elects {
+            *last = raft.leader;
+        }
+        *last
+    }
+
+    /// Calls each of the other members once. Returns `true` if all have answered.
+    pub async fn ask(&self, transport: &Transport, raft: &RaftStatus) -> bool {
+        let mut members = raft.voters.clone();
+        if raft.voters.len() + raft.learners.len() <= MAX_CALLING_MEMBERS {
+            members.extend(&raft.learners);
+        }
+        if !members.remove(&raft.node_id) {
+            members.clear();
+        }
+        lock(&self.known).retain(|node, _| members.contains(node));
+        let asking = members.into_iter().map(|node| async move {
+            let answer = ask(transport, node).await;
+            let answers = answer.is_ok();
+            let mut known = lock(&self.known);
+            let before = known.get(&node);
+            let heard = before
+                .filter(|_| !answers)
+                .map_or_else(Instant::now, |(_, heard)| *heard);
+            let contact = Contact::after(before.map(|(contact, _)| contact), answer);
+            known.insert(node, (contact, heard));
+            answers
+        });
+        join_all(asking).await.into_iter().all(|answers| answers)
+    }
+
+    /// Members that do not answer, with their last errors.
+    pub fn silent(&self) -> BTreeMap<NodeId, String> {
+        let known = lock(&self.known);
+        let silent = known.iter().filter_map(|(node, (contact, heard))| {
+            Some((*node, contact.silence(heard.elapsed())?.to_owned()))
+        });
+        silent.collect()
+    }
+
+    /// Milliseconds since the last answer of each member.
+    pub fn unheard_ms(&self) -> BTreeMap<NodeId, u64> {
+        let millis = |heard: &Instant| u64::try_from(heard.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let known = lock(&self.known);
+        known
+            .iter()
+            .map(|(node, (_, heard))| (*node, millis(heard)))
+            .collect()
+    }
+
+    /// Difference of this node's clock to that of each member that answers, in milliseconds.
+    pub fn ahead_ms(&self) -> BTreeMap<NodeId, i64> {
+        let known = lock(&self.known);
+        let ahead = known.iter().filter_map(|(node, (contact, _))| match contact {
+            Contact::Answers { ahead_ms } => Some((*node, (*ahead_ms)?)),
+            Contact::Silent { .. } => None,
+        });
+        ahead.collect()
+    }
+}
+
+/// Sends a call that changes nothing again and again until one ends, so that lost packets do not look like a fault.
+/// Returns its result and its duration.
+pub async fn call_repeatedly<M: Method>(
+    transport: &Transport,
+    node: NodeId,
+    request: &M::Request,
+    limit: Duration,
+) -> (Result<M::Response, CallError>, Duration) {
+    let mut at = Instant::now();
+    let deadline = at + limit;
+    let mut calls = Vec::new();
+    while calls.is_empty() || at < deadline {
+        calls.push(Box::pin(async move {
+            if Instant::now() < at {
+                sleep_until(at).await;
+            }
+            let sent = Instant::now();
+            let result = transport.call::<M>(node, request, CallCtx::until(deadline)).await;
+            (result, sent.elapsed())
+        }));
+        at += REPEAT_INTERVAL;
+    }
+    select_all(calls).await.0
+}
+
+/// Difference of the local clock to that of `member`, or the reason why it does not answer.
+async fn ask(transport: &Transport, member: NodeId) -> Result<Option<i64>, String> {
+    let asked = clock::unix_ms();
+    match call_repeatedly::<Clock>(transport, member, &(), transport.patience(member, ASK_TIMEOUT))
+        .await
+        .0
+    {
+        Ok(theirs) => {
+            // The member read its clock between the two local readings.
+            let ours = asked.midpoint(clock::unix_ms());
+            Ok(Some(ours.cast_signed().saturating_sub(theirs.cast_signed())))
+        }
+        // A refusal proves that the member is alive: earlier releases do not know the call.
+        Err(CallError::Rejected(_)) => Ok(None),
+        // Only the cause: the problem text already says that the member is silent.
+        Err(CallError::Unreachable { cause, .. }) => Err(cause),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_silent_from_the_third_question_without_an_answer_until_the_next_answer() {
+        let mut contact = None;
+        for (answer, silent) in [
+            (Err("a"), None),
+            (Ok(Some(3)), None),
+            (Err("b"), None),
+            (Err("c"), None),
+            (Err("d"), Some("d")),
+            (Err("e"), Some("e")),
+            (Ok(None), None),
+        ] {
+            let after = Contact::after(contact.as_ref(), answer.map_err(str::to_owned));
+            assert_eq!(after.silence(Duration::ZERO), silent, "{after:?}");
+            contact = Some(after);
+        }
+    }
+
+    #[test]
+    fn two_failed_calls_suffice_if_they_took_long() {
+        let silence = |times| {
+            let cause = String::new();
+            Contact::Silent { times, cause }.silence(SILENT_TIME).is_some()
+        };
+        assert_eq!([1, 2].map(silence), [false, true]);
+    }
+}

@@ -1,0 +1,74 @@
+//! Writes and reads of [`Kv`] on the local node.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_cluster_client::{
+    Kv, ReadError, WriteError,
+    kv::{KvNode, Updates},
+    state::{ClusterState, Op, OpResponse},
+};
+use rivven_raft::{
+    Consistency, KeyRange, KvUpdate, KvWatch, KvWatchError, ProposeOptions, RaftNode, SessionId, WatchFrom,
+};
+
+use super::LocalRaft;
+
+/// Time limit of a request to this node, unless the caller sets another.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl LocalRaft {
+    /// Handle to the keys, which does not keep the node alive.
+    pub fn kv(self: &Arc<Self>) -> Kv {
+        Kv::new(Arc::<Self>::downgrade(self), &self.guards, DEFAULT_TIMEOUT)
+    }
+
+    fn for_sessions(&self) -> Result<&RaftNode<ClusterState>, WriteError> {
+        self.running().map_err(|cause| WriteError::NotReady { cause })
+    }
+}
+
+impl KvNode for LocalRaft {
+    fn propose(&self, op: Op, options: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>> {
+        Self::propose(self, op, options).boxed()
+    }
+
+    fn read<'a>(
+        &'a self,
+        consistency: Consistency,
+        timeout: Duration,
+        read: &'a mut (dyn FnMut(&ClusterState) + Send),
+    ) -> BoxFuture<'a, Result<Option<u64>, ReadError>> {
+        async move { Ok(Self::read(self, consistency, timeout, read).await?.applied_index) }.boxed()
+    }
+
+    fn watch(&self, range: KeyRange, from: WatchFrom) -> Result<Box<dyn Updates>, ReadError> {
+        let raft = self.running().map_err(|cause| ReadError::NotReady { cause })?;
+        Ok(Box::new(LocalWatch(raft.watch_kv(range, from))))
+    }
+
+    fn open_session(&self, ttl: Duration) -> BoxFuture<'_, Result<SessionId, WriteError>> {
+        async move { Ok(self.for_sessions()?.open_session(ttl).await?.id()) }.boxed()
+    }
+
+    fn renew_session(&self, session: SessionId) -> BoxFuture<'_, Result<(), WriteError>> {
+        async move { Ok(self.for_sessions()?.renew_session(session).await?) }.boxed()
+    }
+
+    fn close_session(&self, session: SessionId) -> BoxFuture<'_, Result<(), WriteError>> {
+        async move { Ok(self.for_sessions()?.close_session(session).await?) }.boxed()
+    }
+}
+
+#[derive(Debug)]
+struct LocalWatch(KvWatch<ClusterState>);
+
+impl Updates for LocalWatch {
+    fn next(&mut self) -> BoxFuture<'_, Result<KvUpdate, KvWatchError>> {
+        self.0.next().boxed()
+    }
+
+    fn next_revision(&self) -> Option<u64> {
+        self.0.next_revision()
+    }
+}

@@ -1,0 +1,73 @@
+//! Part of this node in the partition map, and the nodes that may take over from it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use rivven_cluster_client::{WriteError, clock};
+use rivven_partition::{Node, NodeStatus, PartitionCommand, PartitionMap, ReplicaCommand};
+use rivven_raft::RIVVEN_FEATURE;
+use rivven_types::NodeId;
+
+use super::LocalRaft;
+
+impl LocalRaft {
+    /// Reads the registration of this process, if it is registered.
+    pub fn own_node<T>(&self, read: impl FnOnce(&Node) -> T) -> Option<T> {
+        let local = &self.context.local;
+        self.published.read(|state| {
+            let node = state.map().node(local.node);
+            let own = (local.instance, local.boot_epoch);
+            node.filter(|node| (node.registration.instance, node.registration.boot_epoch) == own)
+                .map(read)
+        })
+    }
+
+    /// Whether this process is marked as draining.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.own_node(|node| node.status == NodeStatus::Draining) == Some(true)
+    }
+
+    /// Marks this process as draining. The mark ends with the process in any case.
+    ///
+    /// # Errors
+    /// [`WriteError`], which says whether the change may have been made.
+    pub async fn mark_draining(&self, timeout: Duration) -> Result<(), WriteError> {
+        let mark = PartitionCommand::SetNodeStatus {
+            node: self.context.local.node,
+            boot_epoch: self.context.local.boot_epoch,
+            status: NodeStatus::Draining,
+            at_ms: clock::unix_ms(),
+        };
+        self.propose_partitions(mark, timeout).await.map(drop)
+    }
+
+    /// Whether `node` can become the leader of partitions, as far as this node knows.
+    pub fn may_lead(&self, map: &PartitionMap, node: NodeId) -> bool {
+        let active = map
+            .node(node)
+            .is_some_and(|node| node.status == NodeStatus::Active && node.weight() > 0);
+        active && self.context.may_be_alive(node)
+    }
+
+    /// Live voters other than `leader` that keep leadership, because they are neither drained nor unfit.
+    pub fn successors(&self, leader: NodeId, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        let gives_way = |voter: NodeId| {
+            self.published.read(|state| {
+                let node = state.map().node(voter);
+                node.is_some_and(|node| matches!(node.status, NodeStatus::Draining | NodeStatus::Down))
+            })
+        };
+        let others = voters.iter().copied().filter(|voter| *voter != leader);
+        others
+            .filter(|voter| self.context.may_be_alive(*voter) && !gives_way(*voter))
+            .collect()
+    }
+}
+
+impl LocalRaft {
+    /// Whether this node knows that the feature level of [`ReplicaCommand`] is finalised.
+    pub async fn records_replicas(&self) -> bool {
+        let Some(raft) = self.get() else { return false };
+        let levels = raft.finalized_features().await;
+        levels.get(RIVVEN_FEATURE) >= Some(&ReplicaCommand::LEVEL)
+    }
+}

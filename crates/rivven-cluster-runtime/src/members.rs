@@ -1,0 +1,77 @@
+//! [`Members`]: the cluster members as seen by this node's failure detector.
+
+pub(super) mod changes;
+mod ring_meta;
+mod watch;
+
+use rivven_swim::{MemberState, MemberView, SwimNode};
+use rivven_types::NodeId;
+use serde::Serialize;
+
+pub use changes::{change_membership, membership, plan_membership};
+pub use ring_meta::RingMeta;
+pub use watch::{compare_foundings, run, watch_gossip};
+
+pub use rivven_swim::{MemberEvent, MemberEvents};
+
+/// Members of the cluster as seen by this node. From `Cluster::members`.
+///
+/// Gossip is only a hint: other nodes may see other states for a while. Do not base decisions on it that must not be
+/// made twice.
+#[derive(Clone, Debug)]
+pub struct Members(SwimNode);
+
+/// Member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Member {
+    /// Node id.
+    pub node_id: NodeId,
+    /// `alive`, `suspect`, `dead` or `left`.
+    pub state: &'static str,
+    /// Gossip address.
+    pub address: String,
+    /// Id of its data directory.
+    pub instance_id: String,
+    /// Number of times that the data directory was started.
+    pub boot_epoch: u64,
+    /// Number of suspicions that the member has refuted since its start.
+    pub incarnation: u64,
+}
+
+impl Members {
+    #[doc(hidden)]
+    pub const fn new(swim: SwimNode) -> Self {
+        Self(swim)
+    }
+
+    /// All known members, including this node, sorted by node id.
+    #[must_use]
+    pub fn list(&self) -> Vec<Member> {
+        let mut members: Vec<Member> = self.0.members().iter().map(member).collect();
+        members.sort_by_key(|member| member.node_id);
+        members
+    }
+
+    /// Subscribes to changes from now on.
+    #[must_use]
+    pub fn events(&self) -> MemberEvents {
+        self.0.events()
+    }
+}
+
+fn member(view: &MemberView) -> Member {
+    Member {
+        node_id: view.node,
+        state: match view.state {
+            MemberState::Alive => "alive",
+            MemberState::Suspect => "suspect",
+            MemberState::Dead => "dead",
+            MemberState::Left => "left",
+        },
+        address: view.addr.to_string(),
+        instance_id: view.instance.to_string(),
+        boot_epoch: view.boot_epoch.0,
+        incarnation: view.incarnation.refutations(),
+    }
+}

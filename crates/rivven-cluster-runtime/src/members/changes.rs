@@ -1,0 +1,124 @@
+//! Raft membership: its current state, and changes by an operator.
+
+use rivven_cluster_client::state::{ClusterState, published::Published};
+use rivven_raft::{
+    MemberChange, MemberChanged, MemberError, MemberOptions, MembershipPlan, MembershipView, Outcome,
+    RaftNode,
+};
+use rivven_types::NodeId;
+
+use crate::local_raft::LocalRaft;
+
+/// Failure to read or change the membership. [`MembershipError::outcome`] tells whether anything was changed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MembershipError {
+    /// The cluster is not founded yet, or this node is stopping. Not done; wait, or ask another node.
+    #[error("this node cannot say who belongs to the cluster: {cause}")]
+    NotReady {
+        /// Condition that the node waits for.
+        cause: String,
+    },
+    /// The node holds the only in-sync replica of some partitions. Not done; wait until other replicas are in sync,
+    /// drain the node first, or force the change with a reason, which gives up the data of those partitions.
+    #[error(
+        "node {node} has the only replica in sync of {partitions} partitions; wait until others are in sync, drain \
+         the node first with the weight 0, or force the change with a reason, which loses their data"
+    )]
+    SoleReplica {
+        /// Node to remove.
+        node: NodeId,
+        /// Number of partitions.
+        partitions: usize,
+    },
+    /// The Raft group refused the change or did not answer.
+    #[error(transparent)]
+    Raft(#[from] MemberError),
+}
+
+impl MembershipError {
+    /// Whether the change may have been made.
+    #[must_use]
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::NotReady { .. } | Self::SoleReplica { .. } => Outcome::NotDone,
+            Self::Raft(error) => error.outcome(),
+        }
+    }
+
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub const fn code(&self) -> &str {
+        match self {
+            Self::NotReady { .. } => "not-ready",
+            Self::SoleReplica { .. } => "sole-replica",
+            Self::Raft(error) => error.code(),
+        }
+    }
+}
+
+/// Members, voters and pending membership changes, as seen by the Raft leader.
+///
+/// # Errors
+/// The node is not ready, or no leader has answered.
+pub async fn membership(raft: &LocalRaft) -> Result<MembershipView, MembershipError> {
+    Ok(founded(raft)?.membership().await?)
+}
+
+/// Plans a membership change.
+///
+/// # Errors
+/// The node is not ready, the leader refuses the change, or it would lose the last replica of a partition.
+pub async fn plan_membership(
+    raft: &LocalRaft,
+    change: Option<MemberChange>,
+    force: Option<String>,
+) -> Result<MembershipPlan, MembershipError> {
+    let node = founded(raft)?;
+    let forced = force.is_some();
+    // Refusals of the Raft group come first, since forcing does not override all of them.
+    let plan = node.plan_membership(change, force).await?;
+    check_replicas(&raft.published, change, forced)?;
+    Ok(plan)
+}
+
+/// Changes the membership.
+///
+/// # Errors
+/// The node is not ready, the leader refuses the change, or it would lose the last replica of a partition.
+pub async fn change_membership(
+    raft: &LocalRaft,
+    change: MemberChange,
+    options: MemberOptions,
+) -> Result<MemberChanged, MembershipError> {
+    let node = founded(raft)?;
+    check_replicas(&raft.published, Some(change), options.force.is_some())?;
+    Ok(node.change_membership(change, options).await?)
+}
+
+fn founded(raft: &LocalRaft) -> Result<&RaftNode<ClusterState>, MembershipError> {
+    raft.founded()
+        .map_err(|cause| MembershipError::NotReady { cause })
+}
+
+/// Refuses to remove the only in-sync replica of a partition unless the change is forced.
+fn check_replicas(
+    published: &Published,
+    change: Option<MemberChange>,
+    forced: bool,
+) -> Result<(), MembershipError> {
+    let Some(MemberChange::Remove { node } | MemberChange::Replace { node }) = change.filter(|_| !forced)
+    else {
+        return Ok(());
+    };
+    let partitions = published.read(|state| {
+        let partitions = state.map().topics().flat_map(|topic| topic.partitions());
+        partitions
+            .filter(|partition| partition.is_last_copy(node))
+            .count()
+    });
+    if partitions == 0 {
+        return Ok(());
+    }
+    Err(MembershipError::SoleReplica { node, partitions })
+}

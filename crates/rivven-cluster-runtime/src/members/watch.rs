@@ -1,0 +1,171 @@
+//! Keeps gossip and connections up to date with the membership, and reports conflicts with other nodes.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use rivven_swim::{MemberEvent, MemberState};
+use rivven_transport::{LocalIdentity, PeerStatus};
+use rivven_types::{InstanceId, NodeId, PeerAddr};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+
+use super::ring_meta::RingMeta;
+use crate::{ProblemKind, bootstrap::introduce_to, context::Context, local_raft::LocalRaft};
+
+/// Interval at which lost connections trigger gossip probes.
+const TICK: Duration = Duration::from_millis(250);
+
+/// Interval at which conflicts with other nodes are judged.
+const CONFLICT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time after which a conflict about the node id counts as resolved. Gossip repeats it every minute while it lasts.
+const CONFLICT_LIFE: Duration = Duration::from_secs(130);
+
+/// Interval at which nodes compare their foundings.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Follows the registered nodes and the membership. Never returns.
+pub async fn run(raft: &LocalRaft) {
+    let mut dialled = BTreeMap::new();
+    let mut tick = ticker(TICK);
+    loop {
+        tick.tick().await;
+        follow_addresses(raft, &mut dialled);
+        let Context {
+            local,
+            swim,
+            transport,
+            ..
+        } = &raft.context;
+        let others = swim
+            .members()
+            .into_iter()
+            .filter(|member| member.node != local.node);
+        for member in others {
+            if member.state == MemberState::Alive && transport.status(member.node) == PeerStatus::Down {
+                // The connection was lost, so the member may have died.
+                swim.hint(member.node);
+            }
+            // The id of a removed member can be used again with another disk.
+            if raft.is_shut_out(member.node, member.instance) {
+                swim.forget(member.node, member.instance);
+            }
+        }
+    }
+}
+
+/// Updates the transport with the addresses of registered nodes, so that a node that moved is found again.
+fn follow_addresses(raft: &LocalRaft, dialled: &mut BTreeMap<NodeId, PeerAddr>) {
+    let Context { local, transport, .. } = &raft.context;
+    raft.published.read(|state| {
+        for node in state.map().nodes() {
+            let (id, addr) = (node.registration.node, &node.registration.addrs.quic);
+            if id != local.node && dialled.get(&id) != Some(addr) {
+                transport.set_address(id, addr.clone());
+                dialled.insert(id, addr.clone());
+            }
+        }
+    });
+}
+
+/// Converts gossip that concerns this node into problems. Ends with gossip.
+pub async fn watch_gossip(raft: Arc<LocalRaft>) {
+    let Context {
+        local,
+        swim,
+        problems,
+        ..
+    } = &raft.context;
+    let mut events = swim.events();
+    let mut tick = ticker(CONFLICT_INTERVAL);
+    // Another data directory that gossip reports under this node's id, and the time of the latest report.
+    let mut duplicate: Option<(InstanceId, Instant)> = None;
+    loop {
+        let event = tokio::select! {
+            biased;
+            event = events.next() => event,
+            _ = tick.tick() => {
+                // Gossip also reports the disk that this one replaces.
+                duplicate.take_if(|(other, at)| at.elapsed() > CONFLICT_LIFE || raft.is_shut_out(local.node, *other));
+                let other = duplicate.filter(|_| !problems.explains(ProblemKind::DuplicateNodeId));
+                problems.note(ProblemKind::DuplicateNodeId, other.map(|(other, _)| duplicate_id(local, other)));
+                problems.note(ProblemKind::RingDiffers, other_ring(&raft.context));
+                continue;
+            }
+        };
+        match event {
+            None => return,
+            Some(MemberEvent::Conflict { node, other, .. }) if node == local.node => {
+                // After a lost disk the refusal of the leader names the cause, so it gets time to arrive.
+                if duplicate.replace((other, Instant::now())).is_none() {
+                    tick.reset();
+                }
+            }
+            Some(MemberEvent::Superseded { known }) => {
+                let problem = format!(
+                    "the members know start {known} of this data directory, and this is start {}: it is an old \
+                     copy, or in use twice; stop the other process, or restore the newest copy",
+                    local.boot_epoch
+                );
+                problems.note(ProblemKind::Superseded, Some(problem));
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+fn duplicate_id(local: &LocalIdentity, other: InstanceId) -> String {
+    let LocalIdentity { node, instance, .. } = local;
+    format!(
+        "the members know node id {node} with the data directory {other}, and this one is {instance}: if the disk was \
+         emptied or replaced, run `rivven-node member replace {node}` on the machine of a member; if another process \
+         runs as node {node}, give this one an id and a certificate of its own"
+    )
+}
+
+/// Message about the live members with another hash ring, unless most members share the ring of this node: then the
+/// others report it.
+fn other_ring(context: &Context) -> Option<String> {
+    let ours = RingMeta::of(&context.config);
+    let live = context
+        .swim
+        .members()
+        .into_iter()
+        .filter(|view| view.state.is_live());
+    let rings = live.filter_map(|view| Some((view.node, RingMeta::decode(&view.meta)?)));
+    let (same, other): (Vec<_>, Vec<_>) = rings.partition(|(_, ring)| *ring == ours);
+    let (node, theirs) = other.first().filter(|_| other.len() >= same.len())?;
+    Some(format!(
+        "node {node} has {} virtual nodes of ring version {}, this node {} of version {}: they route differently; give \
+         every node the same `partitioning.virtual_nodes` and release",
+        theirs.virtual_nodes, theirs.spec, ours.virtual_nodes, ours.spec
+    ))
+}
+
+/// Compares the founding with that of every other node, so that both detect two clusters under one certificate
+/// authority. Never returns.
+pub async fn compare_foundings(raft: &LocalRaft) {
+    let Context {
+        local,
+        founders,
+        transport,
+        ..
+    } = &raft.context;
+    let mut tick = ticker(COMPARE_INTERVAL);
+    loop {
+        tick.tick().await;
+        let nodes: Vec<NodeId> = raft.published.read(|state| {
+            let nodes = state.map().nodes().map(|node| node.registration.node);
+            nodes.filter(|node| *node != local.node).collect()
+        });
+        let compared = nodes
+            .into_iter()
+            .map(|node| introduce_to(founders, transport, node));
+        join_all(compared).await;
+    }
+}
+
+fn ticker(period: Duration) -> Interval {
+    let mut tick = interval(period);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    tick
+}

@@ -1,0 +1,341 @@
+//! Offline operations on the files of a stopped node: verifying and restoring backups, and recovery from a lost quorum.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+};
+
+use rivven_cluster_client::{clock, state::ClusterState};
+use rivven_cluster_config::{ClusterConfig, settings::AuditConfig, validate::CheckedConfig};
+use rivven_raft::{
+    BackupReport, BackupSignature, DirCheck, NodeDir, PartialDir, RecoveryPlan, Refounding, verify_backup,
+};
+use rivven_transport::{LocalIdentity, Provider, identity::Authorities, random_bytes};
+use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
+
+use crate::{
+    AuditLog, StartError, certificates,
+    founding::{Founder, Founding, FoundingId, file},
+};
+
+/// Name of the founding file in a data directory.
+pub const FOUNDING_FILE: &str = "founding.json";
+
+/// Name of the file with the new founding of a recovery, until the log is changed.
+const NEXT_FILE: &str = "founding.next.json";
+
+/// Failure of an offline operation. Nothing was changed unless a variant says so.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum OfflineError {
+    /// The configuration, the certificates or the data directory is unusable.
+    #[error(transparent)]
+    Setup(#[from] StartError),
+    /// The backup, the log or the snapshots are unusable.
+    #[error(transparent)]
+    Raft(#[from] rivven_raft::OfflineError),
+    /// The authority to check a backup with cannot be read. Name the `ca.pem` of the cluster that the backup is from.
+    #[error(
+        "cannot read the authority that the backup is to be checked with: {cause}; give `--ca` with the ca.pem of the \
+         cluster that made the backup: it lies beside ca.key, and in the TLS directory of every node and operator"
+    )]
+    NoAuthority {
+        /// Reason why it cannot be read.
+        cause: String,
+    },
+    /// The certificates are inside the data directory that is to be created. Move them elsewhere.
+    #[error(
+        "the certificates are looked for in {}, inside the data directory that is to be made; name another place with \
+         `--tls-dir`, and copy them there afterwards", path.display()
+    )]
+    TlsInside {
+        /// TLS directory.
+        path: PathBuf,
+    },
+    /// The configuration has no address for other nodes to dial. Set `cluster.advertise_address`, or a specific
+    /// `bind_address`.
+    #[error(
+        "the configuration does not say how other nodes reach this one; set `cluster.advertise_address`, or an address \
+         of this machine as `cluster.bind_address`"
+    )]
+    NoAddress,
+}
+
+impl OfflineError {
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Setup(error) => error.code(),
+            Self::Raft(error) => error.code(),
+            Self::NoAuthority { .. } => "backup-authority-unusable",
+            Self::TlsInside { .. } => "restore-tls-inside",
+            Self::NoAddress => "no-address",
+        }
+    }
+}
+
+impl From<rivven_raft::NodeDirError> for OfflineError {
+    fn from(error: rivven_raft::NodeDirError) -> Self {
+        Self::Raft(error.into())
+    }
+}
+
+/// Result of restoring a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Restored {
+    /// Id of the new cluster.
+    pub cluster: ClusterId,
+    /// Id of its founder, from the given certificate.
+    pub node: NodeId,
+    /// Data directory of the founder.
+    pub data_dir: PathBuf,
+    /// Record of the restore in the replicated state.
+    pub refounding: Refounding,
+    /// Signature of the backup; `None` if it has none.
+    pub signature: Option<BackupSignature>,
+}
+
+/// Result of a recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovered {
+    /// Record of the recovery in the replicated state.
+    pub refounding: Refounding,
+    /// Id of the node's new founding.
+    pub founding: InstanceId,
+}
+
+/// Restores a backup as a new cluster with one node, described by `config` and its certificates. Start that node
+/// afterwards; it leads alone, and others join as usual.
+///
+/// The data directory must be absent or empty. It is built next to its final path, with the suffix `.partial`, and
+/// appears completely or not at all; repeat an interrupted restore. Nodes of the old cluster in the restored state are
+/// excluded by their data directories, and the controller reassigns their partitions as if their disks were lost.
+/// Blocks for about as long as reading and writing the backup twice takes.
+///
+/// # Errors
+/// [`OfflineError`]; no files are left behind.
+pub async fn restore(config: ClusterConfig, backup: &Path) -> Result<Restored, OfflineError> {
+    restore_checked(config, (backup, None)).await
+}
+
+/// [`restore`] of a backup that must be signed by a node of its cluster. `ca` is the `ca.pem` of that cluster, or a directory
+/// that contains it.
+///
+/// # Errors
+/// As [`restore`]; also if the signature is missing or proves nothing.
+pub async fn restore_from(config: ClusterConfig, backup: &Path, ca: &Path) -> Result<Restored, OfflineError> {
+    restore_checked(config, (backup, Some(ca))).await
+}
+
+/// Verifies a backup like [`verify_backup`], and that a node of its cluster signed it. `ca` is the `ca.pem` of that cluster,
+/// or a directory that contains it.
+///
+/// # Errors
+/// The backup is damaged, not signed, or signed by somebody else; or `ca` is unusable.
+pub fn verify_backup_from(backup: &Path, ca: &Path) -> Result<BackupReport, OfflineError> {
+    let authorities = authorities(ca, &Provider::default())?;
+    Ok(rivven_raft::verify_backup_from(backup, &authorities)?)
+}
+
+fn authorities(ca: &Path, provider: &Provider) -> Result<Authorities, OfflineError> {
+    Authorities::read(ca, provider).map_err(|error| {
+        // The remedy of the error is for nodes, which need certificates of their own.
+        let text = error.to_string();
+        let cause = text
+            .split_once("; ")
+            .map_or(&*text, |(cause, _)| cause)
+            .to_owned();
+        OfflineError::NoAuthority { cause }
+    })
+}
+
+async fn restore_checked(
+    config: ClusterConfig,
+    (backup, ca): (&Path, Option<&Path>),
+) -> Result<Restored, OfflineError> {
+    let config = config.check().map_err(StartError::from)?;
+    if config.tls_dir.starts_with(&config.data_dir) {
+        return Err(OfflineError::TlsInside { path: config.tls_dir });
+    }
+    let (identity, _) = certificates::load(&config, FOUNDING_FILE)?;
+    let addr = address(&config).ok_or(OfflineError::NoAddress)?;
+    let (cluster, node) = (identity.cluster(), identity.node());
+    let authorities = ca.map(|ca| authorities(ca, &config.provider)).transpose()?;
+    // Checked first, so that a bad backup is reported before any file is created.
+    let verified = match &authorities {
+        Some(authorities) => rivven_raft::verify_backup_from(backup, authorities)?,
+        None => verify_backup(backup)?,
+    };
+    let random = random_bytes().map_err(StartError::from)?;
+    let partial = PartialDir::create(&config.data_dir, cluster, node, random)?;
+    let refounding = restore_into(partial.dir(), addr, (backup, authorities.as_ref())).await?;
+    partial.finish()?;
+    let file = backup.display().to_string();
+    AuditLog::new(node, config.audit).record_command("backup.restore", file);
+    Ok(Restored {
+        cluster,
+        node,
+        data_dir: config.data_dir,
+        refounding,
+        signature: verified.signature,
+    })
+}
+
+async fn restore_into(
+    dir: &NodeDir,
+    addr: PeerAddr,
+    (backup, authorities): (&Path, Option<&Authorities>),
+) -> Result<Refounding, OfflineError> {
+    let founder = rivven_raft::RestoreAs {
+        addr: addr.clone(),
+        features: BTreeMap::new(),
+        at_ms: clock::unix_ms(),
+    };
+    let refounding = match authorities {
+        Some(authorities) => {
+            rivven_raft::restore_backup_from::<ClusterState>(backup, authorities, dir, founder).await?
+        }
+        None => rivven_raft::restore_backup::<ClusterState>(backup, dir, founder).await?,
+    };
+    found(dir, FOUNDING_FILE, addr, None)?;
+    Ok(refounding)
+}
+
+/// Verifies everything that the node in `data_dir` reads on start: founding, log and newest snapshot. Changes nothing.
+/// The node must not run. Blocks, for about a second per million log entries and 300 MB of snapshot.
+///
+/// # Errors
+/// [`OfflineError`] names the damaged or missing part.
+pub fn check(data_dir: &Path) -> Result<DirCheck, OfflineError> {
+    let dir = NodeDir::open_existing(data_dir)?;
+    file::read(&data_dir.join(FOUNDING_FILE), &local(&dir))?;
+    Ok(rivven_raft::check_dir(&dir)?)
+}
+
+/// Plans a recovery of the node in `data_dir`. Changes nothing. Blocks.
+///
+/// # Errors
+/// The recovery is impossible; [`OfflineError`] names the cause.
+pub fn plan_recovery(data_dir: &Path) -> Result<RecoveryPlan, OfflineError> {
+    let dir = NodeDir::open_existing(data_dir)?;
+    // A recovery needs a readable founding.
+    file::read(&data_dir.join(FOUNDING_FILE), &local(&dir))?;
+    Ok(rivven_raft::plan_recovery(&dir)?)
+}
+
+/// Recovers a cluster that has **permanently** lost a majority of its voters: makes the node in `data_dir` its only
+/// member. Data committed without this node is lost.
+///
+/// The node leads alone once it is started. Every other member is excluded by its data directory, and can rejoin with
+/// an empty one; a member that returns with its old data gets the error `cluster-recovered`. Cluster id and
+/// certificates stay the same. The recovery is recorded in the replicated state
+/// (`Cluster::refoundings`), in `founding.json`, and in the log. An interruption before
+/// the log is changed undoes the recovery; after that, the next start of the node completes it. Blocks.
+///
+/// # Errors
+/// [`OfflineError`]; nothing was changed, except possibly after a disk error: then repeat the recovery.
+pub async fn recover(data_dir: &Path) -> Result<Recovered, OfflineError> {
+    recover_audited(data_dir, AuditConfig::of_data_dir(data_dir)).await
+}
+
+/// [`recover`], which writes to the audit log that `config` describes.
+///
+/// [`recover`] writes to `audit.log` in the data directory if that exists, otherwise to the log stream.
+///
+/// # Errors
+/// As [`recover`].
+pub async fn recover_configured(data_dir: &Path, config: &ClusterConfig) -> Result<Recovered, OfflineError> {
+    recover_audited(data_dir, config.audit_config()).await
+}
+
+async fn recover_audited(data_dir: &Path, audit: AuditConfig) -> Result<Recovered, OfflineError> {
+    let dir = NodeDir::open_existing(data_dir)?;
+    finish_recovery(&dir)?;
+    let plan = rivven_raft::plan_recovery(&dir)?;
+    let before = file::read(&data_dir.join(FOUNDING_FILE), &local(&dir))?;
+    let own = plan.members.iter().find(|member| member.node == plan.node);
+    let addr = own.map(|own| own.addr.clone());
+    let addr = addr.ok_or(rivven_raft::OfflineError::NoMember { node: plan.node })?;
+    // A recovered node must not keep the founding of the members that it gave up, and a node that is not recovered must
+    // not change its founding. So the new founding is written before the log is changed, and takes effect after.
+    let founding = found(&dir, NEXT_FILE, addr, before.as_ref())?;
+    let refounding = rivven_raft::recover(&dir, clock::unix_ms()).await?;
+    finish_recovery(&dir)?;
+    tracing::warn!(
+        node_id = plan.node,
+        founding_id = %founding,
+        before = before.as_ref().map(|before| before.id.to_string()),
+        "recovered the cluster with this node as its only member"
+    );
+    let cluster = refounding.cluster.to_string();
+    AuditLog::new(plan.node, audit).record_command("cluster.recover", cluster);
+    Ok(Recovered {
+        refounding,
+        founding: founding.0,
+    })
+}
+
+/// Completes a recovery that was interrupted after it changed the log; discards one that was interrupted earlier.
+///
+/// # Errors
+/// A disk error, or the log is unreadable. Nothing was changed.
+pub fn finish_recovery(dir: &NodeDir) -> Result<(), StartError> {
+    let (next, path) = (dir.path().join(NEXT_FILE), dir.path().join(FOUNDING_FILE));
+    let failed = |cause: io::Error| StartError::file(&next, cause);
+    if !rivven_disk::exists(&next).map_err(failed)? {
+        return Ok(());
+    }
+    let settled = match rivven_raft::plan_recovery(dir) {
+        // This node is the only voter in the log, so the log was changed.
+        Err(rivven_raft::OfflineError::NotNeeded { .. }) => file::rename(&next, &path),
+        Ok(_) => file::remove(&next),
+        Err(error) => Err(io::Error::other(error)),
+    };
+    settled.map_err(failed)
+}
+
+/// Writes the founding of a restored or recovered node, which continues alone.
+fn found(
+    dir: &NodeDir,
+    name: &str,
+    addr: PeerAddr,
+    before: Option<&Founding>,
+) -> Result<FoundingId, StartError> {
+    let id = FoundingId::from_random(random_bytes()?);
+    let founder = Founder {
+        instance: dir.instance(),
+        addr,
+    };
+    let founding = Founding::recovered(id, (dir.node(), founder), before);
+    let path = dir.path().join(name);
+    file::write(&path, &local(dir), &founding).map_err(|cause| StartError::file(&path, cause))?;
+    Ok(id)
+}
+
+/// Identity of the node that starts in `dir`.
+pub const fn local(dir: &NodeDir) -> LocalIdentity {
+    LocalIdentity {
+        cluster: dir.cluster(),
+        node: dir.node(),
+        instance: dir.instance(),
+        boot_epoch: dir.boot_epoch(),
+    }
+}
+
+/// Address at which other nodes reach this one, according to its configuration.
+fn address(config: &CheckedConfig) -> Option<PeerAddr> {
+    if let Some(addr) = &config.advertise_address {
+        return Some(addr.clone());
+    }
+    let bound = config.bind_address;
+    if !bound.ip().is_unspecified() {
+        return Some(bound.into());
+    }
+    // In a cluster of one, no peer observes the address and none needs it.
+    let alone = std::net::SocketAddr::new(std::net::Ipv4Addr::LOCALHOST.into(), bound.port());
+    config.peers.is_empty().then(|| alone.into())
+}

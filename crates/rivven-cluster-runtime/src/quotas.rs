@@ -1,0 +1,88 @@
+//! Use of the cluster by clients, and their quotas.
+
+pub(super) mod client_use;
+
+use rivven_cluster_client::state::kv_quotas;
+use rivven_partition::Quotas;
+use rivven_raft::{KvUse, MAX_SESSIONS, RESERVED_SESSIONS, RaftNode};
+
+use crate::local_raft::LocalRaft;
+
+pub use client_use::{client_use, limits_clients};
+
+/// Share of a limit, in percent, from which on it counts as nearly reached.
+pub(crate) const NEARLY_FULL_PERCENT: u64 = 80;
+
+/// Amounts of the resources that are limited per client and in all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Resources {
+    /// Open sessions.
+    pub sessions: u64,
+    /// Leases.
+    pub leases: u64,
+    /// Keys.
+    pub keys: u64,
+    /// Bytes of keys and values, and 160 for each key.
+    pub bytes: u64,
+}
+
+impl Resources {
+    pub(crate) const fn new(sessions: u64, kv: &KvUse) -> Self {
+        Self {
+            sessions,
+            leases: kv.leases,
+            keys: kv.keys,
+            bytes: kv.bytes,
+        }
+    }
+
+    /// Names of the resources with their amounts.
+    #[must_use]
+    pub const fn named(&self) -> [(&'static str, u64); 4] {
+        [
+            ("sessions", self.sessions),
+            ("leases", self.leases),
+            ("keys", self.keys),
+            ("bytes", self.bytes),
+        ]
+    }
+}
+
+/// Use of the whole cluster, and the limit from which on clients can add nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TotalUse {
+    /// Use by clients and members together.
+    pub used: Resources,
+    /// Limit for clients.
+    pub limit: Resources,
+}
+
+impl TotalUse {
+    /// Resources of which at least [`NEARLY_FULL_PERCENT`] are in use, with use and limit.
+    #[doc(hidden)]
+    pub fn nearly_full(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
+        let pairs = self.used.named().into_iter().zip(self.limit.named());
+        pairs
+            .map(|((name, used), (_, limit))| (name, used, limit))
+            .filter(|(_, used, limit)| {
+                u128::from(*used) * 100 >= u128::from(*limit) * u128::from(NEARLY_FULL_PERCENT) && *used > 0
+            })
+    }
+}
+
+/// Quotas of clients, as this node has applied them.
+pub(crate) fn quotas(raft: &LocalRaft) -> Quotas {
+    raft.published.read(|state| state.map().effective().quotas())
+}
+
+/// Use and limit of the whole cluster, as this node has applied them.
+pub fn total(raft: &LocalRaft) -> TotalUse {
+    let sessions = raft.get().map_or(0, RaftNode::session_count);
+    TotalUse {
+        used: Resources::new(sessions as u64, &raft.published.kv_use()),
+        limit: Resources::new(
+            (MAX_SESSIONS - RESERVED_SESSIONS) as u64,
+            &kv_quotas(&quotas(raft)).total,
+        ),
+    }
+}

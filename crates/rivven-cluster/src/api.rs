@@ -1,0 +1,10 @@
+//! Methods of [`Cluster`](crate::Cluster) by subject. Each forwards to the crate that does the work.
+
+mod access;
+pub(super) mod backup;
+mod data_plane;
+pub(super) mod features;
+mod health;
+mod members;
+mod singleton;
+mod start;

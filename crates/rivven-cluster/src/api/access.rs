@@ -1,0 +1,154 @@
+//! Methods of [`Cluster`] for certificates, tokens and the quotas of clients.
+
+use std::{collections::BTreeMap, future::Future, time::Duration};
+
+use rivven_cluster_access::{
+    ApiTokenError, Certificates, JoinTokenError, MemberTrust, PresentedToken, RevokeError, TrustChange,
+    api_tokens, authorities, join_tokens, revocation,
+};
+use rivven_cluster_client::{ApiToken, ReadError, Revoke};
+use rivven_cluster_runtime::{ClientUse, quotas};
+use rivven_transport::{
+    CallError,
+    identity::{Access, ApiSecret},
+    join::IssuedToken,
+};
+use rivven_types::NodeId;
+
+use crate::Cluster;
+
+impl Cluster {
+    /// Whether quotas of clients apply, which needs level 4 of the feature `rivven`.
+    #[must_use]
+    pub fn limits_clients(&self) -> bool {
+        quotas::limits_clients(self.raft())
+    }
+
+    /// Use and quota of each client, as this node has applied them.
+    ///
+    /// # Errors
+    /// This node has not started, or has stopped.
+    pub async fn client_use(&self) -> Result<ClientUse, ReadError> {
+        quotas::client_use(self.raft()).await
+    }
+
+    /// Asks all members for their certificates and the authorities that they trust.
+    ///
+    /// An error with the code `unknown-method` means that the member runs an earlier release.
+    pub async fn trust(&self) -> BTreeMap<NodeId, Result<MemberTrust, CallError>> {
+        authorities::change::trust(self.raft()).await
+    }
+
+    /// Changes the authorities that `node` trusts, and its certificate. The changes come from
+    /// [`Rotation`](rivven_transport::identity::Rotation).
+    ///
+    /// Cancel safety: the member may have changed its files. A repetition is harmless.
+    ///
+    /// # Errors
+    /// [`CallError`]; the code of a rejection is that of an [`IdentityError`](crate::identity::IdentityError).
+    pub async fn change_trust(&self, node: NodeId, change: &TrustChange) -> Result<(), CallError> {
+        authorities::change::change_trust(self.raft(), node, change).await
+    }
+
+    /// Join tokens that have not expired, whether or not they were used. Those that an issuer created before the
+    /// cluster was founded are missing.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn join_tokens(&self) -> Result<Vec<IssuedToken>, ReadError> {
+        join_tokens::join_tokens(self.raft()).await
+    }
+
+    /// Revokes the join token that is displayed as `id`. A certificate that was already obtained with it stays valid.
+    ///
+    /// Needs level 3 of the feature `rivven`. Cancel safety: a dropped future may have revoked it.
+    ///
+    /// # Errors
+    /// [`JoinTokenError::Refused`] with [`TokenRefusal::Unknown`](crate::join::TokenRefusal::Unknown) if there is no such token.
+    pub async fn revoke_join_token(&self, id: &str) -> Result<(), JoinTokenError> {
+        join_tokens::revoke_join_token(self.raft(), id).await
+    }
+
+    /// Creates a token for the HTTP API of every node. Its secret is returned once; the cluster keeps only a hash.
+    ///
+    /// Needs level 4 of the feature `rivven`. Cancel safety: a dropped future may have created it.
+    ///
+    /// # Errors
+    /// [`ApiTokenError`].
+    pub async fn create_api_token(
+        &self,
+        name: impl Into<String>,
+        access: Access,
+        life: Duration,
+    ) -> Result<(ApiSecret, ApiToken), ApiTokenError> {
+        api_tokens::create_api_token(self.raft(), name, access, life).await
+    }
+
+    /// Revokes a token. Every node refuses it as soon as it has applied the change.
+    ///
+    /// # Errors
+    /// [`ApiTokenError`].
+    pub async fn revoke_api_token(&self, name: impl Into<String>) -> Result<(), ApiTokenError> {
+        api_tokens::revoke_api_token(self.raft(), name).await
+    }
+
+    /// API tokens that this node knows, sorted by name. Expired ones stay in the list until it is full.
+    #[must_use]
+    pub fn api_tokens(&self) -> Vec<ApiToken> {
+        api_tokens::api_tokens(self.raft())
+    }
+
+    /// Finds the holder of a presented token in the state that this node has applied, and records the day of its use.
+    #[must_use]
+    pub fn check_api_token(&self, presented: &ApiSecret) -> PresentedToken {
+        api_tokens::check_api_token(self.raft(), presented)
+    }
+
+    /// Waits until this node refuses a token: it is revoked or has expired.
+    pub fn api_token_ended(&self, presented: &ApiSecret) -> impl Future<Output = ()> + Send + use<> {
+        api_tokens::api_token_ended(self.raft(), presented)
+    }
+
+    /// Revokes certificates: every member closes their connections at once and refuses new ones. Returns the number
+    /// of the revocation.
+    ///
+    /// Returns once a certificate that is issued later has a later date, so after a second at most. Needs level 3 of the
+    /// feature `rivven`. Cancel safety: a dropped future may have revoked them.
+    ///
+    /// # Errors
+    /// [`RevokeError`].
+    pub async fn revoke(&self, revoke: Revoke, reason: impl Into<String>) -> Result<u64, RevokeError> {
+        revocation::revoke(self.raft(), revoke, reason).await
+    }
+
+    /// Revokes all certificates of a removed node, whether it was a full member or an observer.
+    ///
+    /// # Errors
+    /// [`RevokeError`]. A repetition is harmless.
+    pub async fn revoke_removed(&self, node: NodeId, reason: impl Into<String>) -> Result<(), RevokeError> {
+        revocation::revoke_removed(self.raft(), node, reason).await
+    }
+
+    /// Checks that [`Self::revoke_removed`] would succeed for `node`, for a caller that removes the node first.
+    ///
+    /// # Errors
+    /// [`RevokeRefusal::Full`](crate::RevokeRefusal::Full), or the feature level is too low.
+    pub async fn check_revoke_removed(&self, node: NodeId) -> Result<(), RevokeError> {
+        revocation::check_revoke_removed(self.raft(), node).await
+    }
+
+    /// Deletes a revocation, so that its certificates are accepted again.
+    ///
+    /// # Errors
+    /// [`RevokeError`].
+    pub async fn unrevoke(&self, id: u64) -> Result<(), RevokeError> {
+        revocation::unrevoke(self.raft(), id).await
+    }
+
+    /// Certificates that were presented to members, and revocations. Certificates that were issued and never used are
+    /// missing.
+    #[must_use]
+    pub fn certificates(&self) -> Certificates {
+        revocation::certificates(self.raft())
+    }
+}

@@ -1,0 +1,66 @@
+//! Methods of [`Cluster`] for backups.
+
+use std::time::Duration;
+
+use rivven_raft::{Backup, Refounding};
+
+use crate::Cluster;
+
+/// Failure to back up a running cluster. Nothing was changed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// The cluster is not founded yet, or this node is stopping. Wait, or ask another node.
+    #[error("this node has no state to back up: {cause}")]
+    NotReady {
+        /// Condition that the node waits for.
+        cause: String,
+    },
+    /// No quorum confirmed the commit index to include, or the snapshot could not be written.
+    #[error(transparent)]
+    Raft(#[from] rivven_raft::BackupError),
+}
+
+impl BackupError {
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::NotReady { .. } => "not-ready",
+            Self::Raft(error) => error.code(),
+        }
+    }
+}
+
+impl Cluster {
+    /// Takes a consistent snapshot of the replicated state, including every write acknowledged before this call:
+    /// key-value map, partitions, sessions, leases and settings. Works on any node; the cluster keeps serving.
+    ///
+    /// Read it in chunks and store it; [`offline::verify_backup`](crate::offline::verify_backup) checks the file,
+    /// [`offline::restore`](crate::offline::restore) creates a new cluster from it. The backup contains no keys and no
+    /// certificates; values of the map are not encrypted. It is signed with the certificate of this node.
+    ///
+    /// Cancel safety: a dropped future leaves at most a newer snapshot on disk.
+    ///
+    /// # Errors
+    /// No backup was ready within `within`; [`BackupError`] names the cause.
+    pub async fn backup(&self, within: Duration) -> Result<Backup, BackupError> {
+        let raft = self.raft().running();
+        let raft = raft.map_err(|cause| BackupError::NotReady { cause })?;
+        let backup = raft.backup(within).await?;
+        let unread = |error: std::io::Error| BackupError::NotReady {
+            cause: format!("its snapshot cannot be read: {error}; ask another node"),
+        };
+        let signer = self.raft().context.identity.current();
+        backup.signed_by(&signer).await.map_err(unread)
+    }
+
+    /// Restores from a backup and recoveries from a single survivor that this cluster went through, newest first. Empty
+    /// until the cluster is founded.
+    pub async fn refoundings(&self) -> Vec<Refounding> {
+        match self.raft().running() {
+            Ok(raft) => raft.refoundings().await,
+            Err(_) => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Methods of [`Cluster`] that add, remove and drain members.
+
+use std::time::Duration;
+
+use rivven_cluster_client::WriteError;
+use rivven_cluster_controller::{DrainStatus, drain};
+use rivven_cluster_runtime::{MembershipError, TransferError, members};
+use rivven_raft::{MemberChange, MemberChanged, MemberOptions, MembershipPlan, MembershipView};
+use rivven_types::NodeId;
+
+use crate::Cluster;
+
+impl Cluster {
+    /// Members, voters and pending membership changes, as seen by the Raft leader.
+    ///
+    /// [`Self::members`] has the view of gossip.
+    ///
+    /// # Errors
+    /// [`MembershipError`]: there is no leader, or the cluster is not founded.
+    pub async fn membership(&self) -> Result<MembershipView, MembershipError> {
+        members::membership(self.raft()).await
+    }
+
+    /// Plans a membership change: every step, with the quorum before and after. Without a change, returns the steps
+    /// that are already pending. Changes nothing.
+    ///
+    /// # Errors
+    /// The errors that [`Self::change_membership`] would return.
+    pub async fn plan_membership(
+        &self,
+        change: Option<MemberChange>,
+        force: Option<String>,
+    ) -> Result<MembershipPlan, MembershipError> {
+        members::plan_membership(self.raft(), change, force).await
+    }
+
+    /// Changes the membership. The Raft leader carries the change out step by step.
+    ///
+    /// A node that is removed loses its partition leaderships, and its replicas are rebuilt on other nodes. Cancel
+    /// safety: if the future is dropped, the change may have been recorded, and then continues.
+    ///
+    /// # Errors
+    /// [`MembershipError::outcome`] tells whether the change may have been recorded.
+    pub async fn change_membership(
+        &self,
+        change: MemberChange,
+        options: MemberOptions,
+    ) -> Result<MemberChanged, MembershipError> {
+        members::change_membership(self.raft(), change, options).await
+    }
+
+    /// Drains a node before it is stopped: moves partition leaders, singletons and Raft leadership to other nodes, and
+    /// keeps them away until [`Self::resume`], or until the node restarts. Works on any node.
+    ///
+    /// The node keeps its replicas and its vote. To move its replicas too, set its weight to 0. Returns as soon as the node
+    /// can be stopped, and after `wait` in any case; [`DrainStatus::blockers`] says what is left. Draining continues
+    /// meanwhile and can be repeated. [`Self::shutdown`] drains the node by itself.
+    ///
+    /// Cancel safety: the node may be drained even if the future is dropped.
+    ///
+    /// # Errors
+    /// [`WriteError`]: the node does not exist, or no quorum answered.
+    pub async fn drain(&self, node: NodeId, wait: Duration) -> Result<DrainStatus, WriteError> {
+        drain::drain(self.raft(), &self.partitions(), node, wait).await
+    }
+
+    /// Lets a drained node lead again. The controller moves leaders back over time. Works on any node; does nothing if the
+    /// node is not drained, or is down: a drained node that fails is drained again once it is back.
+    ///
+    /// # Errors
+    /// [`WriteError`]: the node does not exist, or no quorum answered.
+    pub async fn resume(&self, node: NodeId) -> Result<(), WriteError> {
+        drain::resume(&self.partitions(), node).await
+    }
+
+    /// Transfers Raft leadership to any other voter that is alive and not drained, and returns it. Works on any node.
+    ///
+    /// # Errors
+    /// [`TransferError`]: no other voter can lead, or none took over. The group keeps its leader or elects one in any
+    /// case.
+    pub async fn replace_leader(&self) -> Result<NodeId, TransferError> {
+        drain::replace_leader(self.raft()).await
+    }
+}

@@ -1,0 +1,475 @@
+//! `Client`: proposals and reads from a process that is not a member of the group.
+
+mod kv;
+mod kv_watch;
+mod routes;
+mod search;
+
+use std::{collections::BTreeMap, fmt, marker::PhantomData, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use rivven_kv::Refusal;
+use rivven_raft_proto::{
+    Consistency, ProposeError, Read, ReadError, StateMachine,
+    error::{leader_replaced, not_leader},
+    wire::{ProposeResponse, Query, RelayQuery, WireQuery, WireQueryResponse, WireWait},
+};
+use rivven_transport_rpc::{CallCtx, CallError, Method, TaskGroup, Transport};
+use rivven_types::{NodeId, PeerAddr};
+use tokio::time::Instant;
+
+use self::{
+    routes::{Need, Route},
+    search::{NoRoute, Search},
+};
+use crate::submit::{
+    Attempt, Attempting, ProposalLimits, Proposer, answered,
+    forward_batch::BatchForwarder,
+    may_retry,
+    proposal::{Proposal, ProposeOptions},
+    propose, propose_many, replaced, unless_replaced,
+};
+
+pub use self::kv_watch::KvClientWatch;
+
+/// Default time limit of a proposal or a read of a key.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// External client of a group: submits proposals and reads the state.
+///
+/// Requires its own transport, with a certificate of role `client` or `operator`. The client finds the leader,
+/// follows changes of it, and batches concurrent proposals. Outcomes are those of
+/// `RaftNode::propose`. A [session](Self::open_session) can repeat a proposal with an
+/// unknown outcome without applying it twice.
+///
+/// The client learns of added members, dials its seeds again when no member helps, and goes through a follower while it
+/// cannot reach the leader.
+///
+/// Clones share the connection and its state. When the last one is dropped, proposals in flight have an unknown
+/// outcome.
+///
+/// ```no_run
+/// # async fn run(transport: rivven_transport::Transport) -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+/// use rivven_raft::{Client, Consistency, KvCommand, KvStore};
+///
+/// let seeds = ["node1:9093".parse()?, "node2:9093".parse()?];
+/// let client = Client::<KvStore>::connect(transport, &seeds, Duration::from_secs(5)).await?;
+/// client.propose(KvCommand::put("greeting", "hello")).await?;
+/// let read = client.get("greeting", Consistency::Linearizable).await?;
+/// assert_eq!(read.value.map(|entry| entry.value), Some("hello".into()));
+/// # Ok(())
+/// # }
+/// ```
+pub struct Client<S: StateMachine> {
+    inner: Arc<Inner>,
+    timeout: Duration,
+    machine: PhantomData<fn() -> S>,
+}
+
+/// State that the clones of a [`Client`] share.
+pub struct Inner {
+    transport: Transport,
+    group: TaskGroup,
+    forwarder: Arc<BatchForwarder>,
+    /// Forwarder of proposals to a follower.
+    relay: Arc<BatchForwarder>,
+    search: Arc<Search>,
+    proposal_limits: ProposalLimits,
+}
+
+impl fmt::Debug for Inner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Inner").finish_non_exhaustive()
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.group.abort();
+    }
+}
+
+/// Error when connecting: no node of the group answered, or one has refused the certificate. Nothing was changed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{}", self.text())]
+#[non_exhaustive]
+pub struct ConnectError {
+    /// Time waited.
+    pub waited: Duration,
+    /// Error of the last attempt.
+    pub cause: String,
+    /// Whether the certificate is revoked. A retry is useless until there is another one.
+    pub is_revoked: bool,
+}
+
+impl ConnectError {
+    fn text(&self) -> String {
+        let Self { waited, cause, .. } = self;
+        if self.is_revoked {
+            return cause.clone();
+        }
+        format!(
+            "no node of the cluster answered within {waited:?}: {cause}; check the addresses and the certificate"
+        )
+    }
+
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        if self.is_revoked {
+            "certificate-revoked"
+        } else {
+            "no-node-answered"
+        }
+    }
+}
+
+impl<S: StateMachine> Clone for Client<S> {
+    fn clone(&self) -> Self {
+        Self {
+            inner: Arc::clone(&self.inner),
+            timeout: self.timeout,
+            machine: PhantomData,
+        }
+    }
+}
+
+impl<S: StateMachine> fmt::Debug for Client<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client")
+            .field("leader", &self.leader())
+            .finish_non_exhaustive()
+    }
+}
+
+impl<S: StateMachine> Client<S> {
+    /// Connects to the first of `seeds` that answers, and learns the other members from it. The seeds are dialled again
+    /// whenever no known member leads to the leader.
+    ///
+    /// The caller remains responsible for shutting down the transport.
+    ///
+    /// # Errors
+    /// No address answered within `within`.
+    pub async fn connect(
+        transport: Transport,
+        seeds: &[PeerAddr],
+        within: Duration,
+    ) -> Result<Self, ConnectError> {
+        Ok(Self::of(Inner::connect(transport, seeds, within).await?))
+    }
+
+    /// Creates a client for the group with these members, of which some may be missing. Does not connect yet.
+    ///
+    /// # Panics
+    /// If called outside of a tokio runtime.
+    #[must_use]
+    pub fn over(transport: Transport, nodes: BTreeMap<NodeId, PeerAddr>) -> Self {
+        Self::of(Inner::new(transport, &[], nodes))
+    }
+
+    fn of(inner: Inner) -> Self {
+        Self {
+            inner: Arc::new(inner),
+            timeout: DEFAULT_TIMEOUT,
+            machine: PhantomData,
+        }
+    }
+
+    /// Sets the default time limit of proposals and reads of keys. Default 5 s.
+    #[must_use]
+    pub const fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Applies `command` on every node and returns the response.
+    ///
+    /// # Errors
+    /// Like `RaftNode::propose`.
+    pub async fn propose(&self, command: S::Command) -> Result<S::Response, ProposeError> {
+        let options = ProposeOptions::within(self.timeout);
+        self.propose_with(command, options).await
+    }
+
+    /// Like [`Self::propose`], with options.
+    ///
+    /// Cancel safety: if the future is dropped, the outcome is unknown.
+    ///
+    /// # Errors
+    /// Like [`Self::propose`].
+    pub async fn propose_with(
+        &self,
+        command: S::Command,
+        options: ProposeOptions,
+    ) -> Result<S::Response, ProposeError> {
+        propose::<S>(&*self.inner, command, options).await
+    }
+
+    /// Applies `commands` in order and returns the outcome of each, like
+    /// `RaftNode::propose_many`.
+    ///
+    /// # Errors
+    /// Each outcome is like that of [`Self::propose`].
+    pub async fn propose_many(
+        &self,
+        commands: impl IntoIterator<Item = S::Command>,
+        within: Duration,
+    ) -> Vec<Result<S::Response, ProposeError>> {
+        propose_many::<S>(&*self.inner, commands, within).await
+    }
+
+    /// Sends `query` to the state machine; see [`StateMachine::query`].
+    ///
+    /// The leader answers linearizable and lease reads; any reachable node answers stale ones.
+    ///
+    /// # Errors
+    /// Nothing was changed, so a failed read can be repeated, unless the query was refused.
+    pub async fn query(
+        &self,
+        consistency: Consistency,
+        query: impl Into<Bytes>,
+        within: Duration,
+    ) -> Result<Read<Bytes>, ReadError> {
+        let query = WireQuery {
+            consistency,
+            wait: None,
+            body: query.into(),
+        };
+        self.inner.query(query, within).await
+    }
+
+    /// Sends `query` to a node, which answers once it has applied more than `beyond`, or after `wait`.
+    async fn query_beyond(
+        &self,
+        beyond: Option<u64>,
+        query: impl Into<Bytes>,
+        wait: Duration,
+    ) -> Result<Read<Bytes>, ReadError> {
+        let at_most_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
+        let query = WireQuery {
+            consistency: Consistency::Stale,
+            wait: Some(WireWait { beyond, at_most_ms }),
+            body: query.into(),
+        };
+        self.inner.query(query, self.timeout).await
+    }
+
+    /// Calls method `M` of any member that can be reached, preferably the leader.
+    ///
+    /// Repeats the call at other members until one answers, so a member may execute it more than once. A call that takes
+    /// long leaves a member that has lost contact with the leader.
+    ///
+    /// # Errors
+    /// That of the last attempt, if no member has answered within `within`, or one has refused the call.
+    pub async fn call_any<M: Method>(
+        &self,
+        request: &M::Request,
+        within: Duration,
+    ) -> Result<M::Response, CallError> {
+        let (deadline, search) = (Instant::now() + within, &self.inner.search);
+        loop {
+            let node = search.find(Need::Member, deadline).await?.node;
+            let call = self
+                .inner
+                .transport
+                .call::<M>(node, request, CallCtx::until(deadline));
+            let error = match unless_replaced(call, search.bypassed(node).boxed()).await {
+                Some(Ok(answer)) => return Ok(answer),
+                // A node that refuses a call can still be the leader.
+                Some(Err(CallError::Rejected(refusal))) if refusal.code != "shutting-down" => {
+                    return Err(CallError::Rejected(refusal));
+                }
+                Some(Err(error)) => {
+                    search.call_failed(node, &error);
+                    error
+                }
+                None => CallError::MaybeExecuted {
+                    node,
+                    cause: "it has lost contact with the leader".into(),
+                },
+            };
+            if !may_retry(deadline).await {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Connects the client's transport to member `node`, for calls of other methods. Asks the group for the address of a
+    /// member that was added or has moved.
+    ///
+    /// # Errors
+    /// There is no connection by the deadline. The outcome is always "not done".
+    pub async fn reach(&self, node: NodeId, ctx: CallCtx) -> Result<(), CallError> {
+        self.inner.search.reach(node, ctx.deadline).boxed().await
+    }
+
+    /// Leader that the client last heard of.
+    #[must_use]
+    pub fn leader(&self) -> Option<NodeId> {
+        self.inner.search.leader()
+    }
+
+    /// Connection that submits proposals to the leader.
+    #[doc(hidden)]
+    pub const fn inner(&self) -> &Arc<Inner> {
+        &self.inner
+    }
+}
+
+impl Inner {
+    fn new(transport: Transport, seeds: &[PeerAddr], nodes: BTreeMap<NodeId, PeerAddr>) -> Self {
+        let group = TaskGroup::current();
+        let forwarder = || BatchForwarder::new(transport.clone(), group.clone());
+        Self {
+            forwarder: Arc::new(forwarder()),
+            relay: Arc::new(forwarder().through_followers()),
+            search: Search::start(transport.clone(), group.clone(), seeds, nodes),
+            proposal_limits: ProposalLimits::default(),
+            transport,
+            group,
+        }
+    }
+
+    async fn connect(
+        transport: Transport,
+        seeds: &[PeerAddr],
+        waited: Duration,
+    ) -> Result<Self, ConnectError> {
+        let inner = Self::new(transport, seeds, BTreeMap::new());
+        let (cause, is_revoked) = match inner.search.contact(Instant::now() + waited).boxed().await {
+            Ok(()) => return Ok(inner),
+            Err(NoRoute::Revoked(cause)) => (cause, true),
+            Err(NoRoute::Late(cause)) => (cause, false),
+        };
+        Err(ConnectError {
+            waited,
+            cause,
+            is_revoked,
+        })
+    }
+
+    /// Sends a query to the leader, or to any member if it may be stale. The time for which a node may delay its answer
+    /// does not count towards `within`.
+    fn query(&self, query: WireQuery, within: Duration) -> BoxFuture<'_, Result<Read<Bytes>, ReadError>> {
+        async move {
+            let need = match (query.consistency, query.wait) {
+                (Consistency::Linearizable | Consistency::Lease, _) => Need::Leader,
+                (Consistency::Stale, Some(_)) => Need::Changes,
+                (Consistency::Stale, None) => Need::Member,
+            };
+            let delay = Duration::from_millis(query.wait.map_or(0, |wait| wait.at_most_ms.into()));
+            let latest = Instant::now() + within + delay;
+            let mut deadline = Instant::now() + within;
+            let cause = loop {
+                let route = match self.search.find(need, deadline).await {
+                    Ok(route) => route,
+                    Err(NoRoute::Late(cause)) => break cause,
+                    Err(revoked) => return Err(refused(&revoked.into())),
+                };
+                let sent = Instant::now();
+                let cause = match self.query_at(route, &query, deadline + delay).await {
+                    Attempt::Ended(read) => return read,
+                    Attempt::Retry(cause) => cause,
+                };
+                deadline = latest.min(deadline + sent.elapsed());
+                if !may_retry(deadline).await {
+                    break cause;
+                }
+            };
+            Err(ReadError::NoLeader {
+                waited: within,
+                cause,
+            })
+        }
+        .boxed()
+    }
+
+    async fn query_at(
+        &self,
+        route: Route,
+        query: &WireQuery,
+        deadline: Instant,
+    ) -> Attempt<Result<Read<Bytes>, ReadError>> {
+        let (node, ctx) = (route.node, CallCtx::until(deadline));
+        let call = async {
+            if route.is_relayed() {
+                self.transport.call::<RelayQuery>(node, query, ctx).await
+            } else {
+                self.transport.call::<Query>(node, query, ctx).await
+            }
+        };
+        let abandoned = async {
+            if query.wait.is_some() {
+                return self.search.lost(node).await;
+            }
+            self.search.replaced(route).await;
+            leader_replaced(node)
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = call => answer,
+            cause = abandoned => return Attempt::Retry(cause),
+        };
+        let cause = match answer {
+            Ok(WireQueryResponse::Answer { applied_index, body }) => {
+                return Attempt::Ended(Ok(Read::new(body, applied_index)));
+            }
+            Ok(WireQueryResponse::Refused(refusal)) => {
+                return Attempt::Ended(Err(ReadError::Refused(refusal)));
+            }
+            Ok(WireQueryResponse::NotLeader { leader }) => not_leader(node, leader),
+            Ok(WireQueryResponse::Failed { cause }) => format!("node {node}: {cause}"),
+            Err(error @ CallError::Revoked { .. }) => return Attempt::Ended(Err(refused(&error))),
+            Err(error) => {
+                self.search.call_failed(node, &error);
+                return Attempt::Retry(error.to_string());
+            }
+        };
+        self.search.failed(node, cause.clone());
+        Attempt::Retry(cause)
+    }
+}
+
+fn refused(error: &CallError) -> ReadError {
+    ReadError::Refused(Refusal::new(error.code(), error.to_string()))
+}
+
+impl Proposer for Inner {
+    fn limits(&self) -> &ProposalLimits {
+        &self.proposal_limits
+    }
+
+    fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a> {
+        async move {
+            let route = match self.search.find(Need::Leader, deadline).await {
+                Ok(route) => route,
+                Err(NoRoute::Late(cause)) => return Ok(Attempt::Retry(cause)),
+                Err(revoked) => return Ok(answered(0, proposals.len(), Err(revoked.into()))),
+            };
+            let node = route.node;
+            let forwarder = if route.is_relayed() {
+                &self.relay
+            } else {
+                &self.forwarder
+            };
+            let call = forwarder.forward(node, proposals, deadline);
+            let Some(responses) = unless_replaced(call, self.search.replaced(route)).await else {
+                return Ok(replaced(node, proposals.len()));
+            };
+            match responses.as_deref() {
+                Ok([ProposeResponse::NotLeader { leader }, ..]) => {
+                    self.search.failed(node, not_leader(node, *leader))
+                }
+                Ok([ProposeResponse::Stopped { cause }, ..]) => {
+                    self.search.failed(node, format!("node {node}: {cause}"))
+                }
+                Ok(_) => {}
+                Err(error) => self.search.call_failed(node, error),
+            }
+            Ok(answered(node, proposals.len(), responses))
+        }
+        .boxed()
+    }
+}

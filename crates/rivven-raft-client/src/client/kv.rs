@@ -1,0 +1,96 @@
+//! Reads of a [`KvStore`] by a client.
+
+use rivven_kv::{KeyRange, KvAnswer, KvEntry, KvLease, KvPage, KvQuery, KvStore, LeaseId, Refusal};
+use rivven_raft_proto::{Consistency, Read, ReadError, StateMachine};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::Client;
+
+/// Reads of the keys of a [`KvStore`], or of one inside a larger state machine whose [`StateMachine::query`]
+/// forwards queries to it.
+impl<S: StateMachine + AsRef<KvStore>> Client<S> {
+    /// Value of `key`.
+    ///
+    /// # Errors
+    /// Like [`Self::query`].
+    pub async fn get(&self, key: &str, consistency: Consistency) -> Result<Read<Option<KvEntry>>, ReadError> {
+        let query = KvQuery::Get {
+            key: key.to_owned(),
+            revision: None,
+        };
+        let read = self.ask_kv(consistency, &query).await?;
+        match read.value {
+            KvAnswer::Value { entry, .. } => Ok(Read::new(entry, read.applied_index)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Entries of `range` in order: at most `limit`, and at most 2 MiB.
+    ///
+    /// With `revision`, the entries as of that revision. To continue after a page with [`KvPage::more`], use the
+    /// same revision.
+    ///
+    /// # Errors
+    /// Like [`Self::query`]; [`ReadError::Revision`] if the revision is no longer kept or does not exist yet.
+    pub async fn range(
+        &self,
+        range: KeyRange,
+        limit: u64,
+        revision: Option<u64>,
+        consistency: Consistency,
+    ) -> Result<Read<KvPage>, ReadError> {
+        let query = KvQuery::Range {
+            range,
+            limit,
+            revision,
+        };
+        let read = self.ask_kv(consistency, &query).await?;
+        match read.value {
+            KvAnswer::Values(page) => Ok(Read::new(page, read.applied_index)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// State of a lease; `None` if it has expired. Leases are granted, renewed and revoked by commands.
+    ///
+    /// # Errors
+    /// Like [`Self::query`].
+    pub async fn lease(
+        &self,
+        lease: LeaseId,
+        consistency: Consistency,
+    ) -> Result<Read<Option<KvLease>>, ReadError> {
+        let read = self.ask_kv(consistency, &KvQuery::Lease { lease }).await?;
+        match read.value {
+            KvAnswer::Lease(lease) => Ok(Read::new(lease, read.applied_index)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn ask_kv(&self, consistency: Consistency, query: &KvQuery) -> Result<Read<KvAnswer>, ReadError> {
+        let read = self.query(consistency, encode(query)?, self.timeout).await?;
+        Ok(Read::new(decode(&read.value)?, read.applied_index))
+    }
+}
+
+/// Error for an answer that does not match the query.
+pub(super) fn unexpected(answer: &KvAnswer) -> ReadError {
+    match answer {
+        KvAnswer::NotAt(error) => (*error).into(),
+        _ => not_understood(&"another kind of answer"),
+    }
+}
+
+pub(super) fn encode(query: &impl Serialize) -> Result<Vec<u8>, ReadError> {
+    postcard::to_allocvec(query).map_err(|error| not_understood(&error))
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ReadError> {
+    postcard::from_bytes(bytes).map_err(|error| not_understood(&error))
+}
+
+fn not_understood(what: &dyn std::fmt::Display) -> ReadError {
+    let message =
+        format!("client and node do not understand each other: {what}; use the same release for both");
+    ReadError::Refused(Refusal::new("malformed-request", message))
+}

@@ -1,0 +1,434 @@
+//! Choice of the node that a client sends its requests to, and of the questions that find it. Sends nothing itself.
+//!
+//! A node counts as the leader only on its own word. A follower serves as a relay only after it has proven that it reaches
+//! the leader and applies its entries.
+
+mod question;
+mod seeds;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use rivven_raft_proto::wire::WireMembers;
+use rivven_types::{NodeId, PeerAddr};
+use tokio::time::Instant;
+
+use self::{question::Asked, seeds::Seeds};
+
+pub(super) use self::question::{MIN_PAUSE, Question};
+
+/// Maximum number of members that a client remembers: the limit of a cluster.
+const MAX_MEMBERS: usize = 10_000;
+
+/// Number of members asked in one round, besides the leaders that they name.
+const ASKED_PER_ROUND: usize = 8;
+
+/// Maximum number of members named in an error.
+const MAX_EXPLAINED: usize = 5;
+
+/// Longest pause between two questions to a member during a search.
+const MAX_PAUSE: Duration = Duration::from_millis(250);
+
+/// Time without an answer after which a client asks the other members for the leader, in addition to two round trips. Also
+/// the pause between such questions, in case the leader is only busy.
+pub(super) const DOUBT_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Time that the leader gets to answer before another node is used, in addition to four round trips.
+const PATIENCE: Duration = Duration::from_millis(200);
+
+/// Pause after a follower has failed to reach the leader.
+const RELAY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Time without a waiting request after which a search has ended, and its answers no longer count.
+const SEARCH_IDLE: Duration = Duration::from_secs(2);
+
+/// Node that takes a request, and the leader behind it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Route {
+    pub(super) node: NodeId,
+    pub(super) leader: NodeId,
+}
+
+impl Route {
+    const fn to(node: NodeId) -> Self {
+        Self { node, leader: node }
+    }
+
+    /// Whether the node is a follower that passes requests on.
+    pub(super) const fn is_relayed(self) -> bool {
+        self.node != self.leader
+    }
+}
+
+/// Kind of node that can answer a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// The leader, or a relay.
+    Leader,
+    /// A member that receives changes.
+    Changes,
+    /// Any member.
+    Member,
+}
+
+/// Latest answer of a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum Standing {
+    #[default]
+    Unknown,
+    /// Names the leader, which may be the member itself.
+    Names(NodeId),
+    /// Has the state, but knows no leader with a quorum.
+    Leaderless(String),
+    /// Does not answer, refuses, or has no state.
+    Unusable(String),
+}
+
+#[derive(Debug, Default)]
+struct Member {
+    addr: Option<PeerAddr>,
+    standing: Standing,
+    asked: Asked,
+    relay_asked: Asked,
+    /// Start of the first question since its last answer.
+    silent_since: Option<Instant>,
+}
+
+impl Member {
+    fn trouble(&self) -> Option<&str> {
+        match &self.standing {
+            Standing::Leaderless(cause) | Standing::Unusable(cause) => Some(cause),
+            Standing::Unknown | Standing::Names(_) => None,
+        }
+    }
+
+    const fn named(&self) -> Option<NodeId> {
+        match self.standing {
+            Standing::Names(leader) => Some(leader),
+            Standing::Unknown | Standing::Leaderless(_) | Standing::Unusable(_) => None,
+        }
+    }
+
+    fn is_silent(&self, now: Instant, patience: Duration) -> bool {
+        self.silent_since.is_some_and(|since| now >= since + patience)
+    }
+}
+
+/// Time in which requests wait for a route.
+#[derive(Clone, Copy, Debug)]
+struct Search {
+    since: Instant,
+    last: Instant,
+}
+
+/// Members and seeds that a client knows, with their latest answers.
+#[derive(Debug, Default)]
+pub(super) struct Routes {
+    route: Option<Route>,
+    members: BTreeMap<NodeId, Member>,
+    seeds: Seeds,
+    search: Option<Search>,
+    /// Time of the last round of questions; `None` once an answer has changed something.
+    last_round: Option<Instant>,
+    /// Whether any member has ever named a leader. Until then the known members may be those of a long outdated node.
+    has_seen_leader: bool,
+    /// Shortest round trip to any member.
+    round_trip: Option<Duration>,
+    /// Latest refusal of the client's certificate as revoked.
+    pub(super) revoked: Option<(Instant, String)>,
+}
+
+impl Routes {
+    pub(super) fn new(seeds: &[PeerAddr]) -> Self {
+        Self {
+            seeds: Seeds::new(seeds),
+            ..Self::default()
+        }
+    }
+
+    /// Questions that are due while a request waits for a route, or for the answer of the leader.
+    pub(super) fn questions(&mut self, now: Instant) -> Vec<Question> {
+        if self.last_round.is_some_and(|last| now < last + MIN_PAUSE / 2) {
+            return Vec::new();
+        }
+        self.last_round = Some(now);
+        if self.route.is_some() {
+            return self.ask_members(now, DOUBT_INTERVAL);
+        }
+        let searched = self.continue_search(now);
+        let mut questions = self.ask_members(now, (searched / 16).clamp(MIN_PAUSE, MAX_PAUSE));
+        questions.extend(self.seeds.questions(now, searched, self.has_seen_leader));
+        questions
+    }
+
+    /// Questions that keep a relayed route true: whether the relay still works, and whether the leader answers again.
+    pub(super) fn review_relay(&mut self, now: Instant) -> Vec<Question> {
+        let Some(Route { node, leader }) = self.route.filter(|route| route.is_relayed()) else {
+            return Vec::new();
+        };
+        let asked = [node, leader].map(|node| self.ask(node, now, MAX_PAUSE));
+        asked
+            .into_iter()
+            .flatten()
+            .chain(self.ask_relay(node, now))
+            .collect()
+    }
+
+    /// Question to `node`, unless one is in flight or has ended less than `pause` ago.
+    pub(super) fn ask(&mut self, node: NodeId, now: Instant, pause: Duration) -> Option<Question> {
+        let member = self.members.get_mut(&node)?;
+        member.asked.begin(now, pause).then(|| {
+            member.silent_since.get_or_insert(now);
+            Question::Leader(node)
+        })
+    }
+
+    /// Adds members. Returns the addresses that are new. Known ones are replaced only if `are_current`.
+    pub(super) fn learn(
+        &mut self,
+        nodes: BTreeMap<NodeId, PeerAddr>,
+        are_current: bool,
+    ) -> Vec<(NodeId, PeerAddr)> {
+        let is_new = |(node, addr): &(NodeId, PeerAddr)| {
+            let known = self.add(*node).map(|member| &mut member.addr);
+            let outdated =
+                known.filter(|known| known.as_ref().is_none_or(|known| are_current && known != addr));
+            outdated.map(|known| *known = Some(addr.clone())).is_some()
+        };
+        nodes.into_iter().filter(is_new).collect()
+    }
+
+    /// Records the nodes that have answered at a seed.
+    pub(super) fn seed_answered(
+        &mut self,
+        addr: &PeerAddr,
+        found: &Result<Vec<NodeId>, String>,
+        now: Instant,
+    ) {
+        self.seeds.answered(addr, &found.clone().map(drop), now);
+        for node in found.iter().flatten() {
+            self.add(*node);
+        }
+        self.last_round = None;
+    }
+
+    /// Records the answer to [`Question::Leader`], which took one `round_trip`. Returns the addresses that are new.
+    pub(super) fn answered(
+        &mut self,
+        node: NodeId,
+        answer: WireMembers,
+        round_trip: Duration,
+        now: Instant,
+    ) -> Vec<(NodeId, PeerAddr)> {
+        self.round_trip = Some(self.round_trip.map_or(round_trip, |known| known.min(round_trip)));
+        let WireMembers { leader, nodes, cause } = answer;
+        self.has_seen_leader |= leader.is_some();
+        if leader == Some(node) {
+            self.members.retain(|known, _| nodes.contains_key(known));
+        }
+        let cause = || format!("node {node} {}", cause.as_deref().unwrap_or("knows no leader"));
+        let standing = match leader {
+            Some(leader) => Standing::Names(leader),
+            None if nodes.is_empty() => Standing::Unusable(cause()),
+            None => Standing::Leaderless(cause()),
+        };
+        if let Some(member) = self.add(node) {
+            (member.asked, member.silent_since) = (Asked::Ended(now), None);
+        }
+        self.set(node, standing);
+        self.learn(nodes, leader.is_some())
+    }
+
+    /// Records that [`Question::Leader`] has failed.
+    pub(super) fn unanswered(&mut self, node: NodeId, cause: String, now: Instant) {
+        if let Some(member) = self.members.get_mut(&node) {
+            member.asked = Asked::Ended(now);
+        }
+        self.failed(node, cause);
+    }
+
+    /// Records the answer to [`Question::Relay`]: the leader that has confirmed a read of `node`.
+    pub(super) fn relay_answered(&mut self, node: NodeId, leader: Result<NodeId, String>, now: Instant) {
+        if let Some(member) = self.members.get_mut(&node) {
+            member.relay_asked = Asked::Ended(now);
+        }
+        match leader {
+            Ok(leader) if self.route.is_none_or(|route| route.leader != leader) => {
+                self.set(node, Standing::Names(leader));
+                (self.route, self.search) = (Some(Route { node, leader }), None);
+            }
+            Err(cause)
+                if self
+                    .route
+                    .is_some_and(|route| route.node == node && route.is_relayed()) =>
+            {
+                self.failed(node, cause);
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+
+    /// Records that `node` has failed a request. It is used again after its next good answer.
+    pub(super) fn failed(&mut self, node: NodeId, cause: String) {
+        self.set(node, Standing::Unusable(cause));
+    }
+
+    /// Current route to the leader.
+    pub(super) const fn route(&self) -> Option<Route> {
+        self.route
+    }
+
+    /// Node for a request. Others than the leader are used only after the leader has had its time to answer.
+    pub(super) fn pick(&self, need: Need, now: Instant) -> Option<Route> {
+        if self.route.is_some() || need == Need::Leader {
+            return self.route;
+        }
+        let (searched, patience) = (now - self.search?.since, self.patience());
+        // The state of a member without a leader may be very old, so every other node gets its time first.
+        let is_awaited = |member: &Member| {
+            member.standing == Standing::Unknown
+                && member.asked == Asked::InFlight
+                && !member.is_silent(now, patience)
+        };
+        let takes_any =
+            need == Need::Member && searched >= 2 * patience && !self.members.values().any(is_awaited);
+        let usable = self
+            .members
+            .iter()
+            .filter_map(|(node, member)| match member.standing {
+                Standing::Names(_) => (searched >= patience).then_some((false, *node)),
+                Standing::Leaderless(_) => takes_any.then_some((true, *node)),
+                Standing::Unknown | Standing::Unusable(_) => None,
+            });
+        usable.min().map(|(_is_leaderless, node)| Route::to(node))
+    }
+
+    /// Leader that the client last heard of.
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        let named = || self.members.values().find_map(Member::named);
+        self.route.map(|route| route.leader).or_else(named)
+    }
+
+    /// Whether a member has named the address of `node`.
+    pub(super) fn knows(&self, node: NodeId) -> bool {
+        self.members
+            .get(&node)
+            .is_some_and(|member| member.addr.is_some())
+    }
+
+    /// Whether any node has answered or refused a question.
+    pub(super) fn has_contact(&self) -> bool {
+        let mut members = self.members.values();
+        members.any(|member| member.standing != Standing::Unknown)
+    }
+
+    /// Reason why `node` receives no changes, or cannot be used.
+    pub(super) fn trouble(&self, node: NodeId) -> Option<String> {
+        match self.members.get(&node) {
+            Some(member) => member.trouble().map(str::to_owned),
+            None => Some(format!("node {node} is no longer a member")),
+        }
+    }
+
+    /// Reason why there is no route: the latest answers of members, or else of the seeds.
+    pub(super) fn explain(&self) -> String {
+        let members = self.members.iter().map(|(node, member)| match &member.standing {
+            Standing::Unknown => format!("node {node} does not answer"),
+            Standing::Names(leader) => format!("node {node} follows node {leader}"),
+            Standing::Leaderless(cause) | Standing::Unusable(cause) => cause.clone(),
+        });
+        let has_members = self.members.values().any(|member| member.addr.is_some());
+        let seeds = self.seeds.failures().filter(|_| !has_members);
+        let causes: Vec<String> = members.chain(seeds).take(MAX_EXPLAINED).collect();
+        match causes.as_slice() {
+            [] => "no address is given".into(),
+            [only] => only.clone(),
+            // A semicolon separates a cause from its remedy.
+            causes => causes.join(", ").replace("; ", ", "),
+        }
+    }
+
+    /// Whether an answer has changed something since the last round of questions.
+    pub(super) const fn has_news(&self) -> bool {
+        self.last_round.is_none()
+    }
+
+    pub(super) fn round_trip(&self) -> Duration {
+        self.round_trip.unwrap_or_default()
+    }
+
+    fn patience(&self) -> Duration {
+        PATIENCE + 4 * self.round_trip()
+    }
+
+    fn add(&mut self, node: NodeId) -> Option<&mut Member> {
+        let fits = self.members.len() < MAX_MEMBERS || self.members.contains_key(&node);
+        fits.then(|| self.members.entry(node).or_default())
+    }
+
+    fn set(&mut self, node: NodeId, standing: Standing) {
+        let before = self.route;
+        let in_use = before.filter(|route| route.node == node);
+        match standing {
+            Standing::Names(leader) if leader == node => {
+                (self.route, self.search) = (Some(Route::to(node)), None)
+            }
+            Standing::Names(_) if in_use.is_some_and(Route::is_relayed) => {}
+            _ if in_use.is_some() => self.route = None,
+            _ => {}
+        }
+        let member = self.members.get_mut(&node);
+        let changed = member.filter(|member| member.standing != standing);
+        if changed.map(|member| member.standing = standing).is_some() || self.route != before {
+            self.last_round = None;
+        }
+    }
+
+    /// Returns the time searched so far. A new search forgets which nodes were usable.
+    fn continue_search(&mut self, now: Instant) -> Duration {
+        let running = self.search.filter(|search| now < search.last + SEARCH_IDLE);
+        if running.is_none() {
+            for member in self.members.values_mut() {
+                if !matches!(member.standing, Standing::Unusable(_)) {
+                    member.standing = Standing::Unknown;
+                }
+            }
+        }
+        let since = running.map_or(now, |search| search.since);
+        self.search = Some(Search { since, last: now });
+        now - since
+    }
+
+    /// Asks the most promising members and the leaders that they name. The node in use is left out: its answer would wait
+    /// behind the requests.
+    fn ask_members(&mut self, now: Instant, pause: Duration) -> Vec<Question> {
+        let (patience, route) = (self.patience(), self.route);
+        let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
+        let mut order: Vec<_> = self.members.iter().filter(|(node, _)| is_other(node)).collect();
+        // Members with trouble come last, and take turns.
+        order.sort_by_key(|(_, member)| {
+            (member.trouble().is_some() || member.is_silent(now, patience)).then_some(member.asked)
+        });
+        let chosen = order.into_iter().take(ASKED_PER_ROUND);
+        let chosen: Vec<_> = chosen.map(|(node, member)| (*node, member.named())).collect();
+        let mut questions = Vec::new();
+        for (node, named) in chosen {
+            questions.extend(self.ask(node, now, pause));
+            let Some(leader) = named.filter(|named| route.is_none_or(|route| route.leader != *named)) else {
+                continue;
+            };
+            questions.extend(self.ask(leader, now, pause));
+            let leader = self.members.get(&leader);
+            if leader.is_some_and(|leader| leader.is_silent(now, patience)) {
+                questions.extend(self.ask_relay(node, now));
+            }
+        }
+        questions
+    }
+
+    fn ask_relay(&mut self, node: NodeId, now: Instant) -> Option<Question> {
+        let asked = &mut self.members.get_mut(&node)?.relay_asked;
+        asked.begin(now, RELAY_PAUSE).then_some(Question::Relay(node))
+    }
+}

@@ -1,0 +1,340 @@
+//! Sends the questions of [`Routes`], and lets requests wait for the route that their answers give.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use rivven_raft_proto::wire::{CheckRelay, Members};
+use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, Transport};
+use rivven_types::{NodeId, PeerAddr};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use super::routes::{DOUBT_INTERVAL, MIN_PAUSE, Need, Question, Route, Routes};
+use crate::submit::SUPERSEDED_GRACE;
+
+/// Time limit of a question, a new connection included. Other members are asked meanwhile, so it costs no request any time.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Round trips of the first call on a connection: handshake, hello and call.
+const FIRST_CALL_ROUND_TRIPS: u32 = 3;
+
+/// Interval at which a request that waits for long checks that its node still follows a leader.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval at which a client that uses a relay checks it, and tries the leader again.
+const RELAY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Interval at which a client asks for the members without a reason, so that an idle one learns of added nodes too.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Reason why a request was not sent.
+#[derive(Clone, Debug)]
+pub(super) enum NoRoute {
+    /// A node refuses the client's certificate as revoked.
+    Revoked(String),
+    /// The deadline has passed.
+    Late(String),
+}
+
+impl From<NoRoute> for CallError {
+    fn from(error: NoRoute) -> Self {
+        match error {
+            NoRoute::Revoked(cause) => Self::Revoked { cause },
+            NoRoute::Late(cause) => Self::NotSent { cause },
+        }
+    }
+}
+
+/// Search for a node that takes the requests of a client.
+#[derive(Debug)]
+pub(super) struct Search {
+    transport: Transport,
+    group: TaskGroup,
+    /// Receivers are notified of answers that change something.
+    routes: watch::Sender<Routes>,
+}
+
+impl Search {
+    /// Creates a search that runs until `group` is aborted.
+    pub(super) fn start(
+        transport: Transport,
+        group: TaskGroup,
+        seeds: &[PeerAddr],
+        members: BTreeMap<NodeId, PeerAddr>,
+    ) -> Arc<Self> {
+        let mut routes = Routes::new(seeds);
+        for (node, addr) in routes.learn(members, true) {
+            transport.set_address(node, addr);
+        }
+        let search = Arc::new(Self {
+            transport,
+            group,
+            routes: watch::Sender::new(routes),
+        });
+        drop(search.group.spawn(Arc::clone(&search).keep_current()));
+        search
+    }
+
+    /// Waits until any node has answered.
+    pub(super) async fn contact(self: &Arc<Self>, deadline: Instant) -> Result<(), NoRoute> {
+        let found = |routes: &Routes, _| routes.has_contact().then_some(());
+        self.until(deadline, found).await
+    }
+
+    /// Waits for a node that can take a request. The client is connected to it: otherwise a proposal could wait for a
+    /// connection to a dead node while another one takes over, and would count as possibly done.
+    pub(super) async fn find(self: &Arc<Self>, need: Need, deadline: Instant) -> Result<Route, NoRoute> {
+        let known = self.routes.borrow().route();
+        if let Some(route) = known.filter(|route| self.is_connected(route.node)) {
+            return Ok(route);
+        }
+        Box::pin(self.until(deadline, |routes, now| routes.pick(need, now))).await
+    }
+
+    /// Connects to `node`, and asks for its address if that is unknown or does not answer.
+    pub(super) async fn reach(self: &Arc<Self>, node: NodeId, deadline: Instant) -> Result<(), CallError> {
+        if self.transport.status(node) == PeerStatus::Up {
+            return Ok(());
+        }
+        if !self.routes.borrow().knows(node) {
+            self.refresh(deadline).await;
+        }
+        let refreshing = async {
+            loop {
+                sleep(CHECK_INTERVAL).await;
+                self.refresh(deadline).await;
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = self.transport.call::<Members>(node, &(), CallCtx::until(deadline)) => answer,
+            never = refreshing => never,
+        };
+        match answer {
+            Ok(_) | Err(CallError::Rejected(_)) => Ok(()),
+            Err(error @ (CallError::Deadline | CallError::MaybeExecuted { .. })) => {
+                let cause = error.to_string();
+                Err(CallError::Unreachable { node, cause })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Completes when the answer to a request on `route` is no longer worth waiting for. Asks the other members for the
+    /// leader meanwhile, because a killed node cannot report its end.
+    pub(super) async fn replaced(self: &Arc<Self>, route: Route) {
+        // A relay notices a change of the leader by itself.
+        if route.is_relayed() {
+            return self.bypassed(route.node).await;
+        }
+        let round_trip = self.routes.borrow().round_trip();
+        sleep(DOUBT_INTERVAL + 2 * round_trip).await;
+        let mut answers = self.routes.subscribe();
+        loop {
+            let is_connected = self.is_connected(route.node);
+            let is_other = |now: Route| now.leader != route.leader || (now.is_relayed() && !is_connected);
+            if answers.borrow_and_update().route().is_some_and(is_other) {
+                break;
+            }
+            self.send(Routes::questions);
+            let _ = timeout(DOUBT_INTERVAL, answers.changed()).await;
+        }
+        sleep(SUPERSEDED_GRACE + round_trip).await;
+    }
+
+    /// Completes with the reason when `node` no longer answers, or knows no leader and therefore receives no changes.
+    pub(super) async fn lost(self: &Arc<Self>, node: NodeId) -> String {
+        let mut answers = self.routes.subscribe();
+        let mut check = Instant::now() + CHECK_INTERVAL;
+        loop {
+            if let Some(cause) = answers.borrow_and_update().trouble(node) {
+                return cause;
+            }
+            if timeout_at(check, answers.changed()).await.is_err() {
+                check = Instant::now() + CHECK_INTERVAL;
+                self.send(|routes, now| routes.ask(node, now, CHECK_INTERVAL / 2));
+            }
+        }
+    }
+
+    /// Completes when `node` is [lost](Self::lost), and another node takes requests.
+    pub(super) async fn bypassed(self: &Arc<Self>, node: NodeId) {
+        loop {
+            self.lost(node).await;
+            match self.find(Need::Leader, Instant::now() + CHECK_INTERVAL).await {
+                Ok(route) if route.node != node => return,
+                Ok(_) | Err(_) => sleep(MIN_PAUSE).await,
+            }
+        }
+    }
+
+    /// Records that `node` has failed a request.
+    pub(super) fn failed(&self, node: NodeId, cause: String) {
+        self.routes.send_modify(|routes| routes.failed(node, cause));
+    }
+
+    /// Records a failed call, unless its cause may be the caller's haste or load.
+    pub(super) fn call_failed(&self, node: NodeId, error: &CallError) {
+        if !matches!(error, CallError::Deadline | CallError::Overloaded { .. }) {
+            self.failed(node, cause_at(node, error));
+        }
+    }
+
+    /// Leader that the client last heard of.
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        self.routes.borrow().leader()
+    }
+
+    /// Whether the client has a connection to `node`. Without one, a route through it ends.
+    fn is_connected(&self, node: NodeId) -> bool {
+        let is_connected = self.transport.status(node) == PeerStatus::Up;
+        if !is_connected
+            && self
+                .routes
+                .borrow()
+                .route()
+                .is_some_and(|route| route.node == node)
+        {
+            self.failed(node, format!("the connection to node {node} was lost"));
+        }
+        is_connected
+    }
+
+    /// Asks until the answers satisfy `found`.
+    async fn until<T>(
+        self: &Arc<Self>,
+        deadline: Instant,
+        found: impl Fn(&Routes, Instant) -> Option<T>,
+    ) -> Result<T, NoRoute> {
+        let (began, mut answers) = (Instant::now(), self.routes.subscribe());
+        loop {
+            if answers.borrow().route().is_none() {
+                self.send(Routes::questions);
+            }
+            let now = Instant::now();
+            {
+                let routes = answers.borrow_and_update();
+                if let Some((_, cause)) = routes.revoked.as_ref().filter(|(at, _)| *at >= began) {
+                    return Err(NoRoute::Revoked(cause.clone()));
+                }
+                if let Some(found) = found(&routes, now) {
+                    return Ok(found);
+                }
+                if now >= deadline {
+                    return Err(NoRoute::Late(routes.explain()));
+                }
+            }
+            let _ = timeout_at(deadline.min(now + MIN_PAUSE), answers.changed()).await;
+        }
+    }
+
+    /// Asks a member for the addresses of the others.
+    async fn refresh(self: &Arc<Self>, deadline: Instant) {
+        if let Ok(route) = self.find(Need::Member, deadline).await {
+            let _ = timeout_at(deadline, self.ask_leader(route.node)).await;
+        }
+    }
+
+    async fn keep_current(self: Arc<Self>) {
+        let mut refreshed = Instant::now();
+        loop {
+            sleep(RELAY_INTERVAL).await;
+            self.send(Routes::review_relay);
+            if refreshed.elapsed() >= REFRESH_INTERVAL {
+                refreshed = Instant::now();
+                self.refresh(refreshed + ASK_TIMEOUT).await;
+            }
+        }
+    }
+
+    /// Sends the questions that are `due`, each in a task of its own, so that its answer outlasts the request that waits.
+    fn send<Q>(self: &Arc<Self>, due: impl FnOnce(&mut Routes, Instant) -> Q)
+    where
+        Q: IntoIterator<Item = Question>,
+    {
+        let mut questions = Vec::new();
+        self.routes.send_if_modified(|routes| {
+            questions.extend(due(routes, Instant::now()));
+            false
+        });
+        for question in questions {
+            let search = Arc::clone(self);
+            drop(self.group.spawn(async move {
+                match question {
+                    Question::Seed { addr, all } => search.ask_seed(addr, all).await,
+                    Question::Leader(node) => search.ask_leader(node).await,
+                    Question::Relay(node) => search.ask_relay(node).await,
+                }
+            }));
+        }
+    }
+
+    async fn ask_seed(&self, addr: PeerAddr, all: bool) {
+        let ctx = CallCtx::timeout(ASK_TIMEOUT);
+        let found = if all {
+            let found = self.transport.discover_all(addr.clone(), ctx).await;
+            found.map(|found| {
+                found
+                    .into_iter()
+                    .filter_map(|(_, peer)| Some(peer.ok()?.node))
+                    .collect()
+            })
+        } else {
+            let found = self.transport.discover(addr.clone(), ctx).await;
+            found.map(|peer| vec![peer.node])
+        };
+        self.routes.send_modify(|routes| {
+            let found = found.map_err(|error| noted(routes, &error).to_string());
+            routes.seed_answered(&addr, &found, Instant::now());
+        });
+    }
+
+    async fn ask_leader(&self, node: NodeId) {
+        let (asked, was_connected) = (Instant::now(), self.transport.status(node) == PeerStatus::Up);
+        let ctx = CallCtx::timeout(ASK_TIMEOUT);
+        let answer = self.transport.call::<Members>(node, &(), ctx).await;
+        let round_trip = asked.elapsed() / if was_connected { 1 } else { FIRST_CALL_ROUND_TRIPS };
+        self.routes.send_if_modified(|routes| {
+            match answer {
+                Ok(answer) => {
+                    for (node, addr) in routes.answered(node, answer, round_trip, Instant::now()) {
+                        self.transport.set_address(node, addr);
+                    }
+                }
+                Err(error) => {
+                    let cause = cause_at(node, noted(routes, &error));
+                    routes.unanswered(node, cause, Instant::now());
+                }
+            }
+            routes.has_news()
+        });
+    }
+
+    async fn ask_relay(&self, node: NodeId) {
+        let ctx = CallCtx::timeout(ASK_TIMEOUT);
+        let leader = self.transport.call::<CheckRelay>(node, &(), ctx).await;
+        let leader = leader.map_err(|error| cause_at(node, &error));
+        self.routes
+            .send_modify(|routes| routes.relay_answered(node, leader, Instant::now()));
+    }
+}
+
+/// Records `error` if it says that the client's certificate is revoked.
+fn noted<'a>(routes: &mut Routes, error: &'a CallError) -> &'a CallError {
+    if let CallError::Revoked { cause } = error {
+        routes.revoked = Some((Instant::now(), cause.clone()));
+    }
+    error
+}
+
+/// Text of a failed call that names the node.
+fn cause_at(node: NodeId, error: &CallError) -> String {
+    match error {
+        CallError::Unreachable { .. } | CallError::MaybeExecuted { .. } => error.to_string(),
+        CallError::Rejected(rejection) if rejection.code == "unknown-method" => {
+            format!("node {node} is starting, or is not a member yet")
+        }
+        error => format!("node {node}: {error}"),
+    }
+}

@@ -1,0 +1,320 @@
+//! Forwards proposals to a remote leader in batches. The first proposal is sent at once; those that arrive before
+//! its reply share the next message. No timer is involved.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use rivven_raft_proto::wire::{
+    BATCH_BYTES, HeldReply, MAX_BATCH, PROPOSAL_OVERHEAD_BYTES, ProposeMany, ProposeResponse, RelayProposals,
+    WireProposal,
+};
+use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, TraceContext, Transport};
+use rivven_types::NodeId;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
+
+use crate::submit::proposal::Proposal;
+
+/// Maximum number of messages in flight to one leader.
+///
+/// As with Nagle's algorithm (RFC 896), a further message is sent before the reply only if it is full. Each message
+/// costs the leader and its followers a round of wake-ups and an fsync, so waiting proposals are better sent
+/// together. The busier the leader, the larger the messages.
+const MAX_SENDERS: usize = 4;
+
+impl From<&Proposal> for WireProposal {
+    fn from(proposal: &Proposal) -> Self {
+        Self {
+            namespace: proposal.namespace,
+            body: proposal.body.clone(),
+        }
+    }
+}
+
+/// Result of forwarding a proposal.
+type Forwarded = Result<ProposeResponse, CallError>;
+
+/// Forwards proposals to leaders. The callers limit the number and the bytes of waiting proposals.
+#[derive(Debug)]
+pub struct BatchForwarder {
+    transport: Transport,
+    group: TaskGroup,
+    queues: Mutex<BTreeMap<NodeId, PeerQueue>>,
+    /// Whether the receivers are followers, which pass the proposals on.
+    is_relayed: bool,
+}
+
+/// Proposals waiting for one node.
+#[derive(Debug, Default)]
+struct PeerQueue {
+    waiting: VecDeque<QueuedProposal>,
+    /// Total size of `waiting`.
+    bytes: usize,
+    senders: usize,
+    last: u64,
+}
+
+#[derive(Debug)]
+struct QueuedProposal {
+    number: u64,
+    proposal: WireProposal,
+    deadline: Instant,
+    answer: oneshot::Sender<Forwarded>,
+    /// Trace context of the proposer.
+    trace: Option<TraceContext>,
+}
+
+impl QueuedProposal {
+    const fn bytes(&self) -> usize {
+        self.proposal.body.len() + PROPOSAL_OVERHEAD_BYTES
+    }
+}
+
+impl PeerQueue {
+    fn push(&mut self, queued: QueuedProposal) {
+        self.bytes = self.bytes.saturating_add(queued.bytes());
+        self.waiting.push_back(queued);
+    }
+
+    /// Returns whether to start another sender now, instead of waiting for the replies to messages in flight.
+    fn is_due(&self) -> bool {
+        self.senders == 0 || (self.is_full() && self.senders < MAX_SENDERS)
+    }
+
+    fn is_full(&self) -> bool {
+        self.waiting.len() >= MAX_BATCH || self.bytes >= BATCH_BYTES
+    }
+
+    /// Next batch for a sender that has finished its previous one; `None` ends the sender.
+    fn next(&mut self) -> Option<Vec<QueuedProposal>> {
+        if !self.waiting.is_empty() && (self.senders == 1 || self.is_full()) {
+            return Some(self.take());
+        }
+        self.senders -= 1;
+        None
+    }
+
+    /// Removes the next batch from the queue, in order and within the limits of a message.
+    fn take(&mut self) -> Vec<QueuedProposal> {
+        let (mut count, mut bytes) = (0, 0_usize);
+        for queued in self.waiting.iter().take(MAX_BATCH) {
+            let with = bytes.saturating_add(queued.bytes());
+            if count > 0 && with > BATCH_BYTES {
+                break;
+            }
+            (count, bytes) = (count + 1, with);
+        }
+        self.bytes = self.bytes.saturating_sub(bytes);
+        self.waiting.drain(..count).collect()
+    }
+
+    /// Removes a proposal that is still waiting. Returns whether it was there.
+    fn withdraw(&mut self, number: u64) -> bool {
+        let Some(at) = self.waiting.iter().position(|queued| queued.number == number) else {
+            return false;
+        };
+        let withdrawn = self.waiting.remove(at);
+        let bytes = withdrawn.map_or(0, |queued| queued.bytes());
+        self.bytes = self.bytes.saturating_sub(bytes);
+        true
+    }
+}
+
+impl BatchForwarder {
+    /// Creates a forwarder whose tasks run in `group`.
+    pub fn new(transport: Transport, group: TaskGroup) -> Self {
+        Self {
+            transport,
+            group,
+            queues: Mutex::default(),
+            is_relayed: false,
+        }
+    }
+
+    /// Forwarder of a client that cannot reach the leader.
+    pub(crate) const fn through_followers(mut self) -> Self {
+        self.is_relayed = true;
+        self
+    }
+
+    /// Forwards proposals to node `to` and returns the response to each. A single proposal shares a message with those
+    /// of other callers.
+    ///
+    /// Cancel safety: if the future is dropped, the outcomes are unknown.
+    ///
+    /// # Errors
+    /// The call to the leader has failed.
+    pub async fn forward(
+        self: &Arc<Self>,
+        to: NodeId,
+        proposals: &[Proposal],
+        deadline: Instant,
+    ) -> Result<Vec<ProposeResponse>, CallError> {
+        let mut responses = if let [proposal] = proposals {
+            vec![self.forward_one(to, proposal.into(), deadline).await?]
+        } else {
+            let proposals: Vec<WireProposal> = proposals.iter().map(Into::into).collect();
+            self.send(to, proposals, CallCtx::until(deadline)).await?
+        };
+        for response in &mut responses {
+            if let ProposeResponse::Held { ticket } = *response {
+                *response = self.fetch_held(to, ticket, deadline).await;
+            }
+        }
+        Ok(responses)
+    }
+
+    async fn forward_one(
+        self: &Arc<Self>,
+        to: NodeId,
+        proposal: WireProposal,
+        deadline: Instant,
+    ) -> Forwarded {
+        let (answer, answered) = oneshot::channel();
+        let number = self.accept(to, proposal, deadline, answer);
+        match timeout_at(deadline, answered).await {
+            Ok(Ok(forwarded)) => forwarded,
+            Ok(Err(_ended)) => Err(CallError::MaybeExecuted {
+                node: to,
+                cause: "the proposer was stopped".into(),
+            }),
+            Err(_) if self.withdraw(to, number) => Err(CallError::NotSent {
+                cause: "the deadline passed before the proposal was sent".into(),
+            }),
+            Err(_) => Err(CallError::Deadline),
+        }
+    }
+
+    /// Queues a proposal, and starts a sender for it if one is due.
+    fn accept(
+        self: &Arc<Self>,
+        to: NodeId,
+        proposal: WireProposal,
+        deadline: Instant,
+        answer: oneshot::Sender<Forwarded>,
+    ) -> u64 {
+        let mut queues = self.queues();
+        let queue = queues.entry(to).or_default();
+        queue.last = queue.last.wrapping_add(1);
+        let number = queue.last;
+        queue.push(QueuedProposal {
+            number,
+            proposal,
+            deadline,
+            answer,
+            trace: TraceContext::sampled(),
+        });
+        if queue.is_due() {
+            queue.senders += 1;
+            drop(self.group.spawn(Arc::clone(self).run_sender(to)));
+        }
+        number
+    }
+
+    /// Removes a proposal that no sender has taken yet. Returns whether it was there.
+    fn withdraw(&self, to: NodeId, number: u64) -> bool {
+        self.queues()
+            .get_mut(&to)
+            .is_some_and(|queue| queue.withdraw(number))
+    }
+
+    /// Sends batch after batch until the queue is empty, or another sender handles the rest.
+    async fn run_sender(self: Arc<Self>, to: NodeId) {
+        while let Some(batch) = self.next(to) {
+            self.deliver(to, batch).await;
+        }
+    }
+
+    /// Next batch; `None` ends the sender.
+    fn next(&self, to: NodeId) -> Option<Vec<QueuedProposal>> {
+        let mut queues = self.queues();
+        let queue = queues.get_mut(&to)?;
+        let batch = queue.next();
+        if queue.senders == 0 {
+            queues.remove(&to);
+        }
+        batch
+    }
+
+    async fn deliver(&self, to: NodeId, batch: Vec<QueuedProposal>) {
+        let mut answers = Vec::with_capacity(batch.len());
+        let mut proposals = Vec::with_capacity(batch.len());
+        let (mut deadline, mut trace) = (Instant::now(), None);
+        // Proposals whose caller no longer waits are not sent.
+        for queued in batch.into_iter().filter(|queued| !queued.answer.is_closed()) {
+            deadline = deadline.max(queued.deadline);
+            // A call has only one parent trace.
+            trace = trace.or(queued.trace);
+            answers.push(queued.answer);
+            proposals.push(queued.proposal);
+        }
+        if proposals.is_empty() {
+            return;
+        }
+        let ctx = CallCtx { deadline, trace };
+        // Sending an answer fails for callers that no longer wait.
+        match self.send(to, proposals, ctx).await {
+            Ok(outcomes) => {
+                for (answer, outcome) in answers.into_iter().zip(outcomes) {
+                    drop(answer.send(Ok(outcome)));
+                }
+            }
+            Err(error) => {
+                for answer in answers {
+                    drop(answer.send(Err(error.clone())));
+                }
+            }
+        }
+    }
+
+    /// Sends one message, and returns the response to each proposal.
+    async fn send(
+        &self,
+        to: NodeId,
+        proposals: Vec<WireProposal>,
+        ctx: CallCtx,
+    ) -> Result<Vec<ProposeResponse>, CallError> {
+        // Proposals that have waited behind a message whose connection failed are free to take another way.
+        if self.transport.status(to) == PeerStatus::Down {
+            let cause = "the connection was lost".into();
+            return Err(CallError::Unreachable { node: to, cause });
+        }
+        let responses = if self.is_relayed {
+            self.transport.call::<RelayProposals>(to, &proposals, ctx).await?
+        } else {
+            self.transport.call::<ProposeMany>(to, &proposals, ctx).await?
+        };
+        if responses.len() == proposals.len() {
+            return Ok(responses);
+        }
+        Err(CallError::MaybeExecuted {
+            node: to,
+            cause: "the leader did not answer every proposal".into(),
+        })
+    }
+
+    /// Fetches a reply that did not fit into the response message.
+    async fn fetch_held(&self, from: NodeId, ticket: u64, deadline: Instant) -> ProposeResponse {
+        let ctx = CallCtx::until(deadline);
+        let cause = match self.transport.call::<HeldReply>(from, &ticket, ctx).await {
+            Ok(Some(reply)) => return ProposeResponse::Done { reply },
+            Ok(None) => "the leader no longer keeps it".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        ProposeResponse::Unknown {
+            cause: format!("the command was applied, but its response was lost: {cause}"),
+        }
+    }
+
+    fn queues(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerQueue>> {
+        // No critical section can leave the queues inconsistent.
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests;

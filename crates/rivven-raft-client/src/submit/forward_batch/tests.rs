@@ -1,0 +1,124 @@
+//! Tests of batching and of the traces that batches carry.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::*;
+
+fn queue(sizes: &[usize]) -> PeerQueue {
+    let queued = |(number, len): (u64, &usize)| QueuedProposal {
+        number,
+        proposal: WireProposal {
+            namespace: 1,
+            body: Bytes::from(vec![0; *len]),
+        },
+        deadline: Instant::now(),
+        answer: oneshot::channel().0,
+        trace: None,
+    };
+    let mut queue = PeerQueue::default();
+    (0..).zip(sizes).map(queued).for_each(|queued| queue.push(queued));
+    queue
+}
+
+#[test]
+fn what_waits_goes_together_within_the_limits_of_a_message() {
+    let check = |sizes: &[usize], expected: &[usize]| {
+        let mut queue = queue(sizes);
+        let mut next = 0;
+        for expected in expected {
+            let taken = queue.take();
+            assert_eq!(taken.len(), *expected);
+            for queued in taken {
+                assert_eq!(queued.number, next, "in their order");
+                next += 1;
+            }
+        }
+        assert!(queue.take().is_empty());
+    };
+    check(&[], &[]);
+    check(&[10; 3], &[3]);
+    check(&[10; MAX_BATCH + 1], &[MAX_BATCH, 1]);
+    check(&[BATCH_BYTES, 1, BATCH_BYTES / 2, BATCH_BYTES / 2, 1], &[1, 2, 2]);
+    check(&[4 << 20, 4 << 20], &[1, 1]);
+}
+
+#[test]
+fn a_message_leaves_beside_another_only_if_it_is_full() {
+    let due = |sizes: &[usize], senders| {
+        PeerQueue {
+            senders,
+            ..queue(sizes)
+        }
+        .is_due()
+    };
+    assert!(due(&[10], 0));
+    assert!(!due(&[10; MAX_BATCH - 1], 1));
+    for full in [&[10; MAX_BATCH][..], &[BATCH_BYTES]] {
+        assert!(due(full, 1) && due(full, MAX_SENDERS - 1) && !due(full, MAX_SENDERS));
+    }
+    // Of two senders that finish, only one takes a batch that is not full.
+    let mut queue = PeerQueue {
+        senders: 2,
+        ..queue(&[10; MAX_BATCH + 1])
+    };
+    assert_eq!(queue.next().map(|batch| batch.len()), Some(MAX_BATCH));
+    assert!(queue.next().is_none());
+    assert_eq!(queue.next().map(|batch| batch.len()), Some(1));
+    assert!(queue.next().is_none());
+    assert_eq!((queue.senders, queue.bytes), (0, 0));
+}
+
+#[test]
+fn what_is_taken_back_makes_no_message_full() {
+    let mut queue = queue(&[BATCH_BYTES, 10]);
+    assert!(queue.is_full() && queue.withdraw(0) && !queue.withdraw(0));
+    assert!(!queue.is_full());
+    assert_eq!(queue.take().len(), 1);
+    assert_eq!(queue.bytes, 0);
+}
+
+#[tokio::test]
+async fn a_message_carries_the_first_sampled_trace_among_its_proposals() {
+    use rivven_transport_rpc::{LocalIdentity, MemoryNetwork, Router};
+    use rivven_types::{BootEpoch, ClusterId, InstanceId};
+
+    let network = MemoryNetwork::new();
+    let identity = |node| LocalIdentity {
+        cluster: ClusterId::from_bytes([1; 16]),
+        node,
+        instance: InstanceId::from_bytes([2; 16]),
+        boot_epoch: BootEpoch(1),
+    };
+    let (router, seen) = (Router::new(), Arc::<Mutex<Vec<Option<TraceContext>>>>::default());
+    let seeing = Arc::clone(&seen);
+    router.register::<ProposeMany, _, _>(move |caller, proposals: Vec<WireProposal>| {
+        seeing.lock().unwrap().push(caller.trace);
+        async move { Ok(proposals.iter().map(|_| ProposeResponse::Overloaded).collect()) }
+    });
+    let _leader = network.join(identity(2), router).unwrap();
+    let transport = network.join(identity(1), Router::new()).unwrap();
+    let forwarder = Arc::new(BatchForwarder::new(transport, TaskGroup::current()));
+    let forward = || {
+        let proposal = WireProposal {
+            namespace: 1,
+            body: Bytes::new(),
+        };
+        forwarder.forward_one(2, proposal, Instant::now() + Duration::from_secs(5))
+    };
+    let trace = |id, flags| TraceContext::new([id; 16], [1; 8], flags).unwrap();
+    forward().await.unwrap();
+    trace(1, 0).scope(forward()).await.unwrap();
+    trace(2, 1).scope(forward()).await.unwrap();
+    // The first sender has not started when the other two proposals arrive, so one message carries all.
+    let (none, first, second) = (
+        forward(),
+        trace(3, 1).scope(forward()),
+        trace(4, 1).scope(forward()),
+    );
+    let together = tokio::join!(none, first, second);
+    together.0.and(together.1).and(together.2).unwrap();
+    let expected = [None, None, Some(trace(2, 1)), Some(trace(3, 1))];
+    assert_eq!(*seen.lock().unwrap(), expected);
+}

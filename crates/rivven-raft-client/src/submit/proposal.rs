@@ -1,0 +1,186 @@
+//! Commands as they are sent to the leader, and the replies to them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rivven_kv::Refusal;
+use rivven_raft_proto::{
+    MAX_COMMAND_BYTES, ProposeError, SessionId, StateMachine,
+    command::{
+        self, ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM,
+        Sender,
+    },
+    erased::Needs,
+    system::{Reply, SessionTag, SystemCommand, SystemResponse},
+};
+use serde::de::DeserializeOwned;
+
+/// Id of a proposal in a session. [`Session`](crate::Session) assigns the numbers; a client can also assign its
+/// own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ProposalId {
+    /// Id of the open session.
+    pub session: SessionId,
+    /// Number of the command in the session, starting at 1. Must be within
+    /// [`SESSION_WINDOW`](rivven_raft_proto::SESSION_WINDOW) of the highest number used so far.
+    pub seq: u64,
+}
+
+/// Default time limit of a proposal.
+const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Options of a proposal.
+#[derive(Clone, Copy, Debug)]
+pub struct ProposeOptions {
+    /// Time limit for finding a leader and waiting for the outcome. Default 5 s.
+    ///
+    /// If it passes after a leader has received the command, the outcome is unknown.
+    pub deadline: Duration,
+    /// Session and number of the proposal. Default: none.
+    ///
+    /// A proposal with an id is applied once, even if it is repeated with the same id and command through any node.
+    /// Each repetition returns the first response. The node repeats it by itself until the outcome is known or the
+    /// deadline passes.
+    pub id: Option<ProposalId>,
+}
+
+impl Default for ProposeOptions {
+    fn default() -> Self {
+        Self::within(DEFAULT_DEADLINE)
+    }
+}
+
+impl ProposeOptions {
+    /// Default options, with a time limit.
+    #[must_use]
+    pub const fn within(deadline: Duration) -> Self {
+        Self { deadline, id: None }
+    }
+}
+
+/// Encoded command to be sent to the leader.
+#[derive(Clone, Debug)]
+pub struct Proposal {
+    /// Namespace, which decides how the body is decoded.
+    pub namespace: u16,
+    /// Encoded command.
+    pub body: Bytes,
+    /// Condition under which the leader may write it.
+    pub needs: Needs,
+}
+
+impl Proposal {
+    /// Encodes and validates `command`; as part of a session if it has an id.
+    pub(crate) fn of<S: StateMachine>(
+        command: &S::Command,
+        id: Option<ProposalId>,
+    ) -> Result<Self, ProposeError> {
+        S::check(command).map_err(ProposeError::Refused)?;
+        let (namespace, tag) = match id {
+            Some(ProposalId { session, seq }) => {
+                (NAMESPACE_SESSION, SessionTag { session, seq }.encode().to_vec())
+            }
+            None => (NAMESPACE_APPLICATION, Vec::new()),
+        };
+        let tag_len = tag.len();
+        let body = postcard::to_extend(command, tag).map_err(|error| not_encodable(&error))?;
+        if body.len() > MAX_COMMAND_BYTES {
+            return Err(ProposeError::TooLarge {
+                size: body.len(),
+                limit: MAX_COMMAND_BYTES,
+            });
+        }
+        // A committed command that cannot be decoded would stop every node, and again at each start.
+        postcard::from_bytes::<S::Command>(body.get(tag_len..).unwrap_or_default())
+            .map_err(|error| not_encodable(&error))?;
+        Ok(Self {
+            namespace,
+            body: body.into(),
+            needs: Needs::of::<S>(command),
+        })
+    }
+
+    /// Encodes and validates a command of the system state.
+    pub(crate) fn of_system(command: &SystemCommand) -> Result<Self, ProposeError> {
+        command.check().map_err(ProposeError::Refused)?;
+        let body = postcard::to_allocvec(command).map_err(|error| not_encodable(&error))?;
+        Ok(Self {
+            namespace: NAMESPACE_SYSTEM,
+            body: body.into(),
+            needs: Needs::of_system(command),
+        })
+    }
+
+    /// Returns whether the proposal can be repeated even though it may have been applied.
+    pub(crate) fn can_repeat(&self) -> bool {
+        match self.namespace {
+            NAMESPACE_CLIENT => ClientCommand::decode(&self.body)
+                .is_some_and(|command| command.namespace == NAMESPACE_SESSION),
+            namespace => namespace == NAMESPACE_SESSION,
+        }
+    }
+
+    /// Adds the client that proposes the command.
+    pub fn of_client(self, client: &Sender) -> Self {
+        if self.finalizes() || self.namespace == NAMESPACE_CLIENT || client.principal.name.is_empty() {
+            return self;
+        }
+        Self {
+            namespace: NAMESPACE_CLIENT,
+            body: command::encode(client, self.namespace, &self.body),
+            needs: self.needs,
+        }
+    }
+
+    /// Whether the proposal finalises a feature level.
+    pub const fn finalizes(&self) -> bool {
+        matches!(self.needs, Needs::Supported(..))
+    }
+}
+
+fn not_encodable(error: &postcard::Error) -> ProposeError {
+    let message = format!(
+        "the type of the command cannot be written by postcard and read again ({error}); derive `Serialize` and \
+         `Deserialize` without attributes such as `tag`, `untagged` and `flatten`"
+    );
+    ProposeError::Refused(Refusal::new("command-not-encodable", message))
+}
+
+/// Decodes the log's reply into the response for the proposer.
+pub(crate) fn response<R: DeserializeOwned>(
+    reply: &Bytes,
+    id: Option<ProposalId>,
+) -> Result<R, ProposeError> {
+    let unknown = |cause: String| ProposeError::Unknown { cause };
+    let lost = |what: &str| ProposeError::SessionLost {
+        session: id.map_or(SessionId(0), |id| id.session),
+        cause: what.to_owned(),
+    };
+    match Reply::decode(reply) {
+        Some(Reply::Response(response)) => postcard::from_bytes(&response)
+            // The command was applied; only its response cannot be decoded by this node.
+            .map_err(|error| {
+                unknown(format!(
+                    "the command was applied, but its response cannot be decoded: {error}"
+                ))
+            }),
+        Some(Reply::Refused(refusal)) => Err(ProposeError::Refused(refusal)),
+        Some(Reply::NoSession) => Err(lost("it has ended")),
+        Some(Reply::Passed) => Err(lost("the number of this proposal is too old")),
+        Some(Reply::NotKept) => Err(unknown(
+            "the command was applied once, and its response is no longer kept".into(),
+        )),
+        None => Err(unknown("the reply cannot be decoded".into())),
+    }
+}
+
+/// Decodes the log's response to a command of the system state.
+pub(crate) fn system_response(reply: &Bytes) -> Result<SystemResponse, ProposeError> {
+    match postcard::from_bytes(reply) {
+        Ok(SystemResponse::Refused(refusal)) => Err(ProposeError::Refused(refusal)),
+        Ok(response) => Ok(response),
+        Err(error) => Err(ProposeError::Unknown {
+            cause: format!("the command was applied, but its response cannot be decoded: {error}"),
+        }),
+    }
+}

@@ -1,0 +1,46 @@
+//! Commands as the log stores them: a namespace and bytes.
+
+pub(super) mod client;
+
+use std::fmt;
+
+use bytes::Bytes;
+
+pub use client::{CLIENT_COMMANDS_LEVEL, Client, ClientCommand, OWN_LEASES_LEVEL, Sender, encode};
+
+/// Namespace of commands to the system state that wraps every state machine.
+pub const NAMESPACE_SYSTEM: u16 = 0;
+
+/// Namespace of commands to the application's state machine.
+pub const NAMESPACE_APPLICATION: u16 = 1;
+
+/// Namespace of commands that are sent in a session. A session tag precedes the command.
+pub const NAMESPACE_SESSION: u16 = 2;
+
+/// Namespace of commands of clients: the client's name and the namespace of the command precede the command.
+pub const NAMESPACE_CLIENT: u16 = 3;
+
+/// Command in the log: its namespace and its encoded bytes.
+#[derive(Clone, PartialEq, Eq)]
+pub struct LogCommand {
+    /// Namespace, which decides how the body is decoded.
+    pub namespace: u16,
+    /// Encoded command.
+    pub body: Bytes,
+}
+
+impl fmt::Display for LogCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes for namespace {}", self.body.len(), self.namespace)
+    }
+}
+
+impl fmt::Debug for LogCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The content of commands must not appear in log files.
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// Size limit in bytes of an encoded command. Larger commands are refused before they are proposed.
+pub const MAX_COMMAND_BYTES: usize = 4 << 20;

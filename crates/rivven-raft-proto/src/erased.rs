@@ -1,0 +1,308 @@
+//! Type-erased state machine, so that the node's code is compiled once for all state machines.
+
+use std::{
+    any::Any,
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use bytes::Bytes;
+use rivven_kv::Refusal;
+use rivven_transport_rpc::identity::{KeyGrants, Role};
+use serde::de::DeserializeOwned;
+
+use crate::{
+    ApplyCtx, ClientLimits, RIVVEN_FEATURE, RefoundingCause, StateMachine,
+    command::client::OWN_LEASES_LEVEL,
+    machine::{key_not_granted, not_allowed},
+    system::{Features, Reply, SystemCommand, encode_response},
+};
+
+/// Validation of an encoded command by the role and the grants of its caller.
+type Check = fn(Option<Role>, Option<&KeyGrants>, &[u8]) -> Result<Needs, Refusal>;
+
+/// Functions of a state machine's type that need no state.
+#[derive(Clone, Copy, Debug)]
+pub struct MachineType {
+    /// Validates an encoded command of a caller with this role and these grants, and returns its requirements.
+    pub check: Check,
+    /// Decodes the output of [`ErasedSnapshot::encode`].
+    pub decode_snapshot: fn(&mut dyn io::Read) -> io::Result<Box<dyn ErasedSnapshot>>,
+}
+
+impl MachineType {
+    /// Functions of the state machine `S`.
+    pub const fn of<S: StateMachine>() -> Self {
+        Self {
+            check: check::<S>,
+            decode_snapshot: |input| Ok(Box::new(TypedSnapshot::<S>(S::decode_snapshot(input)?))),
+        }
+    }
+}
+
+/// Condition under which the leader may write a command to the log, so that every member understands it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Needs {
+    /// Every release understands the command.
+    Nothing,
+    /// This level of a feature must be finalised.
+    Finalized(&'static str, u32),
+    /// Every member must support this level of a feature, which the command finalises.
+    Supported(String, u32),
+}
+
+impl Needs {
+    /// Condition for a command of the application.
+    pub fn of<S: StateMachine>(command: &S::Command) -> Self {
+        S::requires(command).map_or(Self::Nothing, |(feature, level)| Self::Finalized(feature, level))
+    }
+
+    /// Condition for a command to the system state.
+    pub fn of_system(command: &SystemCommand) -> Self {
+        if let SystemCommand::Finalize { feature, level, .. } = command {
+            return Self::Supported(feature.clone(), *level);
+        }
+        Self::Nothing
+    }
+}
+
+/// Type-erased [`StateMachine`], which takes encoded commands.
+pub trait ErasedMachine: Any + Send + Sync {
+    /// Applies a command, of a client if one is named, unless it requires a feature level that is not finalised.
+    ///
+    /// # Errors
+    /// The command cannot be decoded, or the state machine panicked. The node must stop.
+    fn apply(
+        &mut self,
+        ctx: &ApplyCtx,
+        client: Option<&str>,
+        command: &[u8],
+        features: &Features,
+    ) -> Result<Answer, String>;
+
+    /// See [`StateMachine::client_limits`].
+    fn client_limits(&self) -> ClientLimits;
+
+    /// See [`StateMachine::query`] and [`StateMachine::is_query_within`].
+    ///
+    /// # Errors
+    /// The query is not valid or not allowed.
+    fn query(&self, role: Role, keys: Option<&KeyGrants>, query: &[u8]) -> Result<Vec<u8>, Refusal>;
+
+    /// See [`StateMachine::needs_ticks`].
+    fn needs_ticks(&self) -> bool;
+
+    /// See [`StateMachine::tick`].
+    fn tick(&mut self, ctx: &ApplyCtx);
+
+    /// See [`StateMachine::refounded`] and [`StateMachine::cluster_replaced`].
+    fn refounded(&mut self, ctx: &ApplyCtx, cause: RefoundingCause);
+
+    /// See [`StateMachine::batch_applied`].
+    fn batch_applied(&mut self, last: u64);
+
+    /// See [`StateMachine::snapshot`].
+    fn snapshot(&self) -> Box<dyn ErasedSnapshot>;
+
+    /// See [`StateMachine::restore`].
+    fn restore(&mut self, snapshot: Box<dyn ErasedSnapshot>);
+}
+
+/// Type-erased snapshot of a state machine.
+pub trait ErasedSnapshot: Any + Send {
+    /// See [`StateMachine::encode_snapshot`].
+    ///
+    /// # Errors
+    /// The output has failed.
+    fn encode(&self, out: &mut dyn io::Write) -> io::Result<()>;
+}
+
+/// Erases the type of `machine`; [`typed`] restores it.
+pub fn erase<S: StateMachine>(machine: S) -> Box<dyn ErasedMachine> {
+    Box::new(Typed(machine))
+}
+
+/// Restores the type of an [erased](erase) state machine.
+#[expect(
+    clippy::expect_used,
+    reason = "a node hands out its state machine as the type that it was given"
+)]
+pub fn typed<S: StateMachine>(machine: &dyn ErasedMachine) -> &S {
+    let machine: &dyn Any = machine;
+    let machine = machine.downcast_ref::<Typed<S>>();
+    &machine.expect("the state machine of this node").0
+}
+
+struct Typed<S>(S);
+
+struct TypedSnapshot<S: StateMachine>(S::Snapshot);
+
+impl<S: StateMachine> ErasedMachine for Typed<S> {
+    fn apply(
+        &mut self,
+        ctx: &ApplyCtx,
+        client: Option<&str>,
+        command: &[u8],
+        features: &Features,
+    ) -> Result<Answer, String> {
+        let index = ctx.log_index;
+        let command: S::Command = decode(index, command)?;
+        if let Err(refusal) = features.check(S::requires(&command)) {
+            return Answer::of(index, &Reply::Refused(refusal));
+        }
+        let response = contain(|| match client {
+            Some(client) => self.0.apply_for(ctx, client, command),
+            None => self.0.apply(ctx, command),
+        });
+        let response = response.map_err(|cause| at(index, &cause))?;
+        let digested = S::without_texts(&response);
+        let digested = digested.as_ref().map(encode_response).transpose();
+        match (encode_response(&response), digested) {
+            (Ok(reply), Ok(digested)) => Ok(Answer { reply, digested }),
+            // The command was applied. An error here would stop every node, and again after each restart.
+            (Err(error), _) | (_, Err(error)) => {
+                let cause = not_encoded(index, &error);
+                tracing::error!(
+                    cause,
+                    "the proposer gets no response; the type of the response must be encodable by postcard"
+                );
+                Answer::of(index, &Reply::NotKept)
+            }
+        }
+    }
+
+    fn client_limits(&self) -> ClientLimits {
+        self.0.client_limits()
+    }
+
+    fn query(&self, role: Role, keys: Option<&KeyGrants>, query: &[u8]) -> Result<Vec<u8>, Refusal> {
+        match keys {
+            Some(keys) if !S::is_query_within(keys, query) => Err(key_not_granted(keys)),
+            _ => self.0.query(role, query),
+        }
+    }
+
+    fn needs_ticks(&self) -> bool {
+        self.0.needs_ticks()
+    }
+
+    fn tick(&mut self, ctx: &ApplyCtx) {
+        self.0.tick(ctx);
+    }
+
+    fn refounded(&mut self, ctx: &ApplyCtx, cause: RefoundingCause) {
+        self.0.refounded(ctx);
+        if cause == RefoundingCause::Restored {
+            self.0.cluster_replaced(ctx);
+        }
+    }
+
+    fn batch_applied(&mut self, last: u64) {
+        self.0.batch_applied(last);
+    }
+
+    fn snapshot(&self) -> Box<dyn ErasedSnapshot> {
+        Box::new(TypedSnapshot::<S>(self.0.snapshot()))
+    }
+
+    #[expect(
+        clippy::expect_used,
+        reason = "snapshots are decoded by the type of this state machine"
+    )]
+    fn restore(&mut self, snapshot: Box<dyn ErasedSnapshot>) {
+        let snapshot: Box<dyn Any> = snapshot;
+        let snapshot = snapshot.downcast::<TypedSnapshot<S>>();
+        self.0
+            .restore(snapshot.expect("a snapshot of this state machine").0);
+    }
+}
+
+impl<S: StateMachine> ErasedSnapshot for TypedSnapshot<S> {
+    fn encode(&self, out: &mut dyn io::Write) -> io::Result<()> {
+        S::encode_snapshot(&self.0, out)
+    }
+}
+
+fn check<S: StateMachine>(
+    role: Option<Role>,
+    keys: Option<&KeyGrants>,
+    command: &[u8],
+) -> Result<Needs, Refusal> {
+    let command: S::Command = postcard::from_bytes(command)
+        .map_err(|error| Refusal::new("malformed-request", error.to_string()))?;
+    if !role.is_some_and(|role| role == Role::Node || S::open_to(role, &command)) {
+        return Err(not_allowed(role));
+    }
+    S::check(&command)?;
+    match keys {
+        Some(_) if S::is_checked_for_owner(&command) => {
+            Ok(Needs::Finalized(RIVVEN_FEATURE, OWN_LEASES_LEVEL))
+        }
+        Some(keys) if !S::is_command_within(keys, &command) => Err(key_not_granted(keys)),
+        _ => Ok(Needs::of::<S>(&command)),
+    }
+}
+
+/// Response to a log entry.
+#[derive(Debug)]
+pub struct Answer {
+    /// Encoded reply for the proposer.
+    pub reply: Bytes,
+    /// Value for the digest, if it differs from the reply.
+    pub digested: Option<Bytes>,
+}
+
+impl Answer {
+    /// Encodes `reply` for the entry at `index`.
+    ///
+    /// # Errors
+    /// The response cannot be encoded.
+    pub fn of(index: u64, reply: &Reply) -> Result<Self, String> {
+        let encode = |reply: &Reply| reply.encode().map_err(|error| not_encoded(index, &error));
+        let digested = match reply {
+            Reply::Refused(refusal) => Some(encode(&Reply::Refused(refusal.without_text()))?),
+            Reply::Response(_) | Reply::NoSession | Reply::NotKept | Reply::Passed => None,
+        };
+        Ok(Self {
+            reply: encode(reply)?,
+            digested,
+        })
+    }
+}
+
+/// Decodes the command of the log entry at `index`.
+fn decode<T: DeserializeOwned>(index: u64, body: &[u8]) -> Result<T, String> {
+    postcard::from_bytes(body).map_err(|error| not_decoded(index, &error))
+}
+
+/// Message about the command at `index`, which cannot be decoded.
+pub fn not_decoded(index: u64, error: &postcard::Error) -> String {
+    format!(
+        "log entry {index} cannot be decoded ({error}); a newer release may have written it: upgrade this node"
+    )
+}
+
+/// Message about a failure while the entry at `index` was applied.
+pub fn at(index: u64, cause: &str) -> String {
+    format!("{cause} at log entry {index}")
+}
+
+/// Message about the response to the entry at `index`, which cannot be encoded.
+pub fn not_encoded(index: u64, error: &postcard::Error) -> String {
+    format!("the response to log entry {index} cannot be encoded: {error}")
+}
+
+/// Runs a function of the state machine. Turns a panic into the reason for which the node stops.
+///
+/// # Errors
+/// The call has panicked; the text is its message.
+pub fn contain<T>(call: impl FnOnce() -> T) -> Result<T, String> {
+    // After a panic the state is not used again: the caller returns an error, which ends the core.
+    catch_unwind(AssertUnwindSafe(call)).map_err(|panic| {
+        let text = panic
+            .downcast_ref::<&str>()
+            .copied()
+            .or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+        format!("the state machine panicked: {}", text.unwrap_or("no message"))
+    })
+}

@@ -1,0 +1,221 @@
+//! Errors of proposals and reads. Each variant says whether anything was changed.
+
+pub(crate) mod node;
+
+use std::{fmt, time::Duration};
+
+use rivven_kv::{KvReadError, Refusal};
+use rivven_transport_rpc::Outcome;
+use rivven_types::NodeId;
+
+use crate::SessionId;
+
+/// Reason why `node` did not answer as the leader, with the leader that it follows.
+pub fn not_leader(node: NodeId, leader: Option<NodeId>) -> String {
+    match leader {
+        Some(leader) => format!("node {node} is not the leader; it follows node {leader}"),
+        None => format!("node {node} is not the leader, and knows of none"),
+    }
+}
+
+/// Reason why there is no answer of `leader`.
+pub fn leader_replaced(leader: NodeId) -> String {
+    format!("node {leader} was replaced as leader before it answered")
+}
+
+/// Error of a proposal. [`ProposeError::outcome`] says whether the command may have been applied.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ProposeError {
+    /// The encoded command exceeds the limit. Not applied; split it.
+    #[error("the command has {size} bytes, the limit is {limit}; split it")]
+    TooLarge {
+        /// Encoded size.
+        size: usize,
+        /// [`MAX_COMMAND_BYTES`](crate::MAX_COMMAND_BYTES).
+        limit: usize,
+    },
+    /// The state machine's [`check`](crate::StateMachine::check) refused the command. Not applied; correct it.
+    #[error("the command was refused: {0}")]
+    Refused(Refusal),
+    /// Too many proposals are in flight on this node or on the leader. Not applied; back off and repeat.
+    #[error("too many proposals in flight; back off and repeat")]
+    Overloaded,
+    /// No leader could be reached before the deadline. Not applied; repeat once there is a leader.
+    #[error("no leader accepted the proposal within {waited:?}: {cause}")]
+    NoLeader {
+        /// Time waited.
+        waited: Duration,
+        /// Error of the last attempt.
+        cause: String,
+    },
+    /// The disk of this node is full. Not applied; propose through another node, or repeat once the disk has space.
+    /// The node then resumes by itself.
+    #[error("this node accepts no proposals: {cause}")]
+    DiskFull {
+        /// The write that failed.
+        cause: String,
+    },
+    /// The node has stopped. Not applied.
+    #[error("the node has stopped: {cause}")]
+    Stopped {
+        /// Reason of the stop.
+        cause: String,
+    },
+    /// The session has expired, or the number of this proposal is too old. This attempt was not applied, but an
+    /// earlier one with the same id may have been. Open a new session; read before repeating a command that is not
+    /// idempotent.
+    #[error("session {session} cannot be used: {cause}; open a new one, and read before repeating")]
+    SessionLost {
+        /// Id of the session.
+        session: SessionId,
+        /// Reason why the session cannot be used.
+        cause: String,
+    },
+    /// The command may have been applied, or may still be applied later. Read before repeating a command that is
+    /// not idempotent.
+    #[error("the outcome is unknown: {cause}")]
+    Unknown {
+        /// Event that interrupted the wait.
+        cause: String,
+    },
+}
+
+impl ProposeError {
+    /// Outcome of the proposal: not done, or unknown.
+    #[must_use]
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::TooLarge { .. }
+            | Self::Refused(_)
+            | Self::Overloaded
+            | Self::NoLeader { .. }
+            | Self::DiskFull { .. }
+            | Self::Stopped { .. } => Outcome::NotDone,
+            Self::Unknown { .. } | Self::SessionLost { .. } => Outcome::Unknown,
+        }
+    }
+
+    /// Stable code in kebab case, listed in `docs/errors.md`. The code of a refusal is in the [`Refusal`].
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::TooLarge { .. } => "command-too-large",
+            Self::Refused(_) => "command-refused",
+            Self::Overloaded => "overloaded",
+            Self::NoLeader { .. } => "no-leader",
+            Self::DiskFull { .. } => "disk-full",
+            Self::Stopped { .. } => "stopped",
+            Self::SessionLost { .. } => "session-lost",
+            Self::Unknown { .. } => "unknown-outcome",
+        }
+    }
+}
+
+/// Error of a read. Reads change nothing, so each can be repeated.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReadError {
+    /// No leader confirmed its leadership before the deadline. Repeat, or use a stale read.
+    #[error("no leader confirmed the read within {waited:?}: {cause}")]
+    NoLeader {
+        /// Time waited.
+        waited: Duration,
+        /// Error of the last attempt.
+        cause: String,
+    },
+    /// This node did not apply the log far enough before the deadline. Repeat, or read on another node.
+    #[error(
+        "this node has applied the log to {applied:?}, the read needs {needed}; repeat or read elsewhere"
+    )]
+    Behind {
+        /// Index up to which this node has applied the log.
+        applied: Option<u64>,
+        /// Index that the read needs.
+        needed: u64,
+    },
+    /// The state machine refused the query. Correct the query.
+    #[error("the query was refused: {0}")]
+    Refused(Refusal),
+    /// The requested revision of the key-value store is no longer kept, or does not exist yet.
+    #[error(transparent)]
+    Revision(KvReadError),
+    /// The disk of this node is full, so it does not follow the leader. Read on another node, or use a stale read.
+    #[error("this node answers only stale reads: {cause}")]
+    DiskFull {
+        /// The write that failed.
+        cause: String,
+    },
+    /// The node has stopped.
+    #[error("the node has stopped: {cause}")]
+    Stopped {
+        /// Reason of the stop.
+        cause: String,
+    },
+}
+
+impl ReadError {
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::NoLeader { .. } => "no-leader",
+            Self::Behind { .. } => "behind",
+            Self::Refused(_) => "query-refused",
+            Self::Revision(error) => error.code(),
+            Self::DiskFull { .. } => "disk-full",
+            Self::Stopped { .. } => "stopped",
+        }
+    }
+}
+
+/// Reason why a node has no core.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Down {
+    /// The disk is full. The core resumes once there is space.
+    DiskFull(String),
+    /// Another core is about to replace the last one.
+    Restarting(String),
+    /// Permanently.
+    Stopped(String),
+}
+
+impl fmt::Display for Down {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::DiskFull(cause) | Self::Restarting(cause) | Self::Stopped(cause) => f.write_str(cause),
+        }
+    }
+}
+
+impl From<Down> for ReadError {
+    fn from(down: Down) -> Self {
+        match down {
+            Down::DiskFull(cause) => Self::DiskFull { cause },
+            Down::Restarting(cause) => Self::NoLeader {
+                waited: Duration::ZERO,
+                cause,
+            },
+            Down::Stopped(cause) => Self::Stopped { cause },
+        }
+    }
+}
+
+impl From<Down> for ProposeError {
+    fn from(down: Down) -> Self {
+        match down {
+            Down::DiskFull(cause) => Self::DiskFull { cause },
+            Down::Restarting(cause) => Self::NoLeader {
+                waited: Duration::ZERO,
+                cause,
+            },
+            Down::Stopped(cause) => Self::Stopped { cause },
+        }
+    }
+}
+
+impl From<KvReadError> for ReadError {
+    fn from(error: KvReadError) -> Self {
+        Self::Revision(error)
+    }
+}

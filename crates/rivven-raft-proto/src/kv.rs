@@ -1,0 +1,143 @@
+//! The key-value store as a replicated state machine.
+
+use std::io::{self, Read, Write};
+
+use rivven_kv::{KeyRange, KeyUse, KvCommand, KvQuotas, KvResponse, KvStore, Refusal};
+use rivven_transport_rpc::identity::{KeyGrants, Role};
+
+use crate::{ApplyCtx, REFOUNDING_GAP, StateMachine, machine::not_allowed};
+
+impl StateMachine for KvStore {
+    type Command = KvCommand;
+    type Response = KvResponse;
+    type Snapshot = Self;
+
+    fn check(command: &KvCommand) -> Result<(), Refusal> {
+        command.check()
+    }
+
+    fn open_to(role: Role, _command: &KvCommand) -> bool {
+        matches!(role, Role::Client | Role::Operator)
+    }
+
+    fn is_command_within(keys: &KeyGrants, command: &KvCommand) -> bool {
+        are_granted(keys, command.key_uses())
+    }
+
+    fn is_checked_for_owner(command: &KvCommand) -> bool {
+        matches!(command, KvCommand::RevokeLease { .. })
+    }
+
+    fn is_query_within(keys: &KeyGrants, query: &[u8]) -> bool {
+        are_granted(keys, Self::keys_of_query(query))
+    }
+
+    fn query(&self, role: Role, query: &[u8]) -> Result<Vec<u8>, Refusal> {
+        match role {
+            Role::Node | Role::Client | Role::Operator => self.answer(query),
+            Role::Observer => Err(not_allowed(Some(role))),
+        }
+    }
+
+    fn apply(&mut self, _ctx: &ApplyCtx, command: KvCommand) -> KvResponse {
+        self.execute(command)
+    }
+
+    fn apply_for(&mut self, ctx: &ApplyCtx, client: &str, command: KvCommand) -> KvResponse {
+        let quotas = KvQuotas::default();
+        if ctx.of_restricted_client {
+            return self.execute_for_restricted(client, &quotas, command);
+        }
+        self.execute_for(client, &quotas, command)
+    }
+
+    fn without_texts(response: &KvResponse) -> Option<KvResponse> {
+        response.without_text()
+    }
+
+    fn needs_ticks(&self) -> bool {
+        self.leases() > 0
+    }
+
+    fn tick(&mut self, ctx: &ApplyCtx) {
+        self.expire(ctx.log_time_ms);
+    }
+
+    fn refounded(&mut self, _ctx: &ApplyCtx) {
+        self.skip(REFOUNDING_GAP);
+    }
+
+    fn snapshot(&self) -> Self {
+        self.clone()
+    }
+
+    fn encode_snapshot(snapshot: &Self, out: &mut dyn Write) -> io::Result<()> {
+        snapshot.encode(out)
+    }
+
+    fn decode_snapshot(input: &mut dyn Read) -> io::Result<Self> {
+        Self::decode(input)
+    }
+
+    fn restore(&mut self, snapshot: Self) {
+        *self = snapshot;
+    }
+}
+
+/// Whether `grants` include all `uses` of keys. Unknown ones are not included.
+fn are_granted(grants: &KeyGrants, uses: Option<Vec<KeyUse>>) -> bool {
+    let is_granted = |used: &KeyUse| {
+        grants.list().iter().any(|grant| {
+            (grant.may_write || !used.is_write) && used.keys.is_within(&KeyRange::prefix(&*grant.prefix))
+        })
+    };
+    uses.is_some_and(|uses| uses.iter().all(is_granted))
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_kv::{KvCompare, KvOp, KvQuery, KvTxn, LeaseId};
+    use rivven_transport_rpc::identity::KeyGrant;
+
+    use super::*;
+
+    #[test]
+    fn a_restricted_client_may_use_its_keys_only() {
+        let grant = |prefix: &str, may_write| KeyGrant {
+            prefix: prefix.into(),
+            may_write,
+        };
+        let keys = KeyGrants::new(vec![grant("orders/", false), grant("billing/", true)]).unwrap();
+        let may = |command: &KvCommand| KvStore::is_command_within(&keys, command);
+        let delete = |range| KvCommand::DeleteRange { range };
+        let txn = |key: &str| {
+            let txn = KvTxn::new().when(KvCompare::absent(key));
+            KvCommand::Txn(txn.then(KvOp::put("billing/1", "v")))
+        };
+        assert!(may(&KvCommand::put("billing/1", "v")) && !may(&KvCommand::put("orders/1", "v")));
+        assert!(!may(&KvCommand::put("billing", "v")) && !may(&KvCommand::put("a", "v")));
+        assert!(may(&delete(KeyRange::prefix("billing/a"))) && !may(&delete(KeyRange::prefix("bill"))));
+        assert!(!may(&delete(KeyRange::starting_at("billing/"))) && !may(&delete(KeyRange::all())));
+        assert!(may(&txn("orders/1")) && !may(&txn("other")));
+        assert!(may(&KvCommand::GrantLease { ttl_ms: 1 }));
+        assert!(
+            !may(&KvCommand::RevokeLease { lease: LeaseId(1) }),
+            "it deletes keys of others"
+        );
+
+        let asks = |range| KvQuery::Range {
+            range,
+            limit: 1,
+            revision: None,
+        };
+        let may = |query: &KvQuery| KvStore::is_query_within(&keys, &postcard::to_allocvec(query).unwrap());
+        assert!(may(&asks(KeyRange::prefix("orders/"))) && may(&asks(KeyRange::key("billing/1"))));
+        assert!(!may(&asks(KeyRange::all())) && !KvStore::is_query_within(&keys, &[255]));
+    }
+
+    #[test]
+    fn an_observer_may_not_query_the_store() {
+        let refused = KvStore::new().query(Role::Observer, &[]).unwrap_err();
+        assert_eq!(refused.code, "role-not-allowed");
+    }
+}

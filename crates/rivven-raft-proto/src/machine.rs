@@ -1,0 +1,285 @@
+//! The state machine that an application replicates.
+
+use std::{fmt, io};
+
+use rivven_kv::Refusal;
+use rivven_transport_rpc::identity::{KeyGrants, Role};
+use serde::{Serialize, de::DeserializeOwned};
+
+/// Default of the maximum number of sessions that one client may have open.
+pub const CLIENT_SESSIONS: usize = 2_000;
+
+/// Deterministic state machine: every node applies the same commands in the same order.
+///
+/// `apply` may depend only on the state, the context and the command: no clock, no randomness, no iteration over a
+/// `HashMap`. It cannot fail; for a command that cannot be carried out it returns a response that says so. If it
+/// panics, the node stops, because the state may be inconsistent.
+///
+/// ```
+/// use std::io::{self, Read, Write};
+/// use rivven_raft::{ApplyCtx, StateMachine};
+///
+/// /// Sum of all commands.
+/// #[derive(Default)]
+/// struct Sum(u64);
+///
+/// impl StateMachine for Sum {
+///     type Command = u64;
+///     type Response = u64;
+///     type Snapshot = u64;
+///     fn apply(&mut self, _ctx: &ApplyCtx, add: u64) -> u64 {
+///         self.0 = self.0.wrapping_add(add);
+///         self.0
+///     }
+///     fn snapshot(&self) -> u64 {
+///         self.0
+///     }
+///     fn encode_snapshot(snapshot: &u64, out: &mut dyn Write) -> io::Result<()> {
+///         out.write_all(&snapshot.to_le_bytes())
+///     }
+///     fn decode_snapshot(input: &mut dyn Read) -> io::Result<u64> {
+///         let mut bytes = [0; 8];
+///         input.read_exact(&mut bytes)?;
+///         Ok(u64::from_le_bytes(bytes))
+///     }
+///     fn restore(&mut self, snapshot: u64) {
+///         self.0 = snapshot;
+///     }
+/// }
+/// ```
+pub trait StateMachine: Sized + Send + Sync + 'static {
+    /// Command that is replicated. Encoded with [postcard](https://docs.rs/postcard), at most
+    /// [`MAX_COMMAND_BYTES`](crate::MAX_COMMAND_BYTES).
+    type Command: Serialize + DeserializeOwned + Clone + fmt::Debug + Send + Sync + 'static;
+    /// Response that the proposer receives.
+    type Response: Serialize + DeserializeOwned + Clone + fmt::Debug + Send + Sync + 'static;
+    /// State at one point in time. Encoded while later commands are applied; decoded while the node serves reads
+    /// from its current state.
+    type Snapshot: Send + 'static;
+
+    /// Set to `false` if no release of the application has had features of its own
+    /// (`RaftBuilder::feature`). Default: `true`.
+    ///
+    /// The first release of this library could write a feature level to the log that no member supports. An
+    /// application without features ignores such a level. Otherwise other nodes may already depend on it, so the
+    /// node stops there until its program supports the level.
+    const HAS_FEATURES: bool = true;
+
+    /// Validates a command before it is proposed. A refused command is not written to the log.
+    ///
+    /// Runs on the proposing node and again on the leader, without access to the state, so it can check limits and
+    /// syntax only. Checks that need the state belong in [`Self::apply`].
+    ///
+    /// # Errors
+    /// Reason of the refusal.
+    fn check(_command: &Self::Command) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    /// Feature and level that must be finalised before `command` may be proposed, so that every member understands
+    /// it. `None` if every release understands the command.
+    ///
+    /// See `RaftNode::finalize_feature`.
+    fn requires(_command: &Self::Command) -> Option<(&'static str, u32)> {
+        None
+    }
+
+    /// Returns whether an external client with a certificate of `role` may propose `command`. Nodes may propose any
+    /// command. Default: `false`.
+    fn open_to(_role: Role, _command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Whether a client whose certificate restricts it to `keys` may propose `command`. Checked after [`Self::open_to`].
+    /// Default: `false`.
+    fn is_command_within(_keys: &KeyGrants, _command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Whether the state lets a restricted client propose `command` only for what belongs to it
+    /// ([`ApplyCtx::of_restricted_client`]), so that [`Self::is_command_within`] is not asked. Needs level 5 of the feature
+    /// `rivven`. Default: `false`.
+    fn is_checked_for_owner(_command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Whether a client whose certificate restricts it to `keys` may ask `query`. Default: `false`.
+    fn is_query_within(_keys: &KeyGrants, _query: &[u8]) -> bool {
+        false
+    }
+
+    /// Answers a query of an external client; the application defines the encoding of queries and answers. Must be
+    /// fast, because no command is applied meanwhile.
+    ///
+    /// # Errors
+    /// Reason of the refusal. The default refuses every query.
+    fn query(&self, _role: Role, _query: &[u8]) -> Result<Vec<u8>, Refusal> {
+        let message = "this state machine answers no queries; read on a node";
+        Err(Refusal::new("no-queries", message))
+    }
+
+    /// Applies one committed command.
+    fn apply(&mut self, ctx: &ApplyCtx, command: Self::Command) -> Self::Response;
+
+    /// Applies a committed command of the external client `client`, such as `client/billing`. Default: like any command.
+    ///
+    /// Lets the state count what each client adds, and refuse what exceeds its quota. Must be deterministic like
+    /// [`Self::apply`]. Needs level 4 of the feature `rivven`; commands from before are applied without a client.
+    fn apply_for(&mut self, ctx: &ApplyCtx, _client: &str, command: Self::Command) -> Self::Response {
+        self.apply(ctx, command)
+    }
+
+    /// Limits of each client. Must depend on the replicated state only.
+    fn client_limits(&self) -> ClientLimits {
+        ClientLimits::default()
+    }
+
+    /// `response` without its human-readable texts; `None` if it has none, which is the default.
+    ///
+    /// The [`Digest`](crate::Digest) that compares replicas is computed from responses. Releases may word a text
+    /// differently, which would look like diverging replicas.
+    fn without_texts(_response: &Self::Response) -> Option<Self::Response> {
+        None
+    }
+
+    /// Returns whether the state depends on time. While it does, the leader proposes ticks.
+    ///
+    /// Called on the leader every `TICK_INTERVAL`. Log time does not advance while the result
+    /// is `false`.
+    fn needs_ticks(&self) -> bool {
+        false
+    }
+
+    /// Advances the state to [`ApplyCtx::log_time_ms`]. Must be deterministic like [`Self::apply`].
+    fn tick(&mut self, _ctx: &ApplyCtx) {}
+
+    /// Adjusts the state after a recovery that lost the end of the log: the group was founded again from a backup
+    /// or from the log of one surviving node.
+    ///
+    /// Names and fencing tokens that were issued before must not be issued again: continue numbering
+    /// [`REFOUNDING_GAP`](crate::REFOUNDING_GAP) higher. Terms and session ids do so by themselves;
+    /// [`ApplyCtx::log_index`] continues where the log ends. Must be deterministic like [`Self::apply`].
+    fn refounded(&mut self, _ctx: &ApplyCtx) {}
+
+    /// Called after [`Self::refounded`] if the group was founded from a backup, as a new cluster: what only the earlier
+    /// cluster can use, such as its credentials, is no longer needed. Must be deterministic like [`Self::apply`].
+    fn cluster_replaced(&mut self, _ctx: &ApplyCtx) {}
+
+    /// Called after each batch of commands with the index of its last entry, for example to publish derived views
+    /// once per batch.
+    fn batch_applied(&mut self, _last: u64) {}
+
+    /// Snapshot of the current state. Must be cheap, because no command is applied meanwhile: share data, do not
+    /// copy it.
+    fn snapshot(&self) -> Self::Snapshot;
+
+    /// Writes a snapshot to `out`. Runs on a thread where blocking is allowed.
+    ///
+    /// # Errors
+    /// Errors of `out`.
+    fn encode_snapshot(snapshot: &Self::Snapshot, out: &mut dyn io::Write) -> io::Result<()>;
+
+    /// Decodes a snapshot written by [`Self::encode_snapshot`]. Runs on a thread where blocking is allowed.
+    ///
+    /// The node serves reads from its current state meanwhile, so both states are in memory. The input may be
+    /// corrupt: return an error for invalid data, do not panic, and do not allocate by a length that the input
+    /// claims before the data has arrived. The input need not be read to its end.
+    ///
+    /// # Errors
+    /// The input could not be read or decoded. The current state stays; the node sets the snapshot aside and
+    /// fetches another one, and stops after a few failures.
+    fn decode_snapshot(input: &mut dyn io::Read) -> io::Result<Self::Snapshot>;
+
+    /// Replaces the state by a decoded snapshot. Must be cheap, because reads wait meanwhile: move data, do not
+    /// copy it. [`Self::batch_applied`] is called afterwards.
+    ///
+    /// Keep values that are not replicated, such as handles and settings. Dropping the old state may be slow if
+    /// [`Self::snapshot`] shares it: it is dropped later, on a thread where blocking is allowed.
+    fn restore(&mut self, snapshot: Self::Snapshot);
+}
+
+/// Limits of one external client, besides those of the application's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClientLimits {
+    /// Open sessions. Default: [`CLIENT_SESSIONS`].
+    pub sessions: usize,
+    /// Requests per second to one node, where 4 KiB of a command or an answer count as one. Further ones wait. Default:
+    /// 100,000.
+    pub requests_per_second: u32,
+    /// Reads at one node that wait for a change, as watches do. Default: 1,000.
+    pub watches: usize,
+}
+
+impl Default for ClientLimits {
+    fn default() -> Self {
+        Self {
+            sessions: CLIENT_SESSIONS,
+            requests_per_second: 100_000,
+            watches: 1_000,
+        }
+    }
+}
+
+/// Position of a command in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ApplyCtx {
+    /// Index of the entry: strictly increasing, the same on every node.
+    pub log_index: u64,
+    /// Term of the leader that proposed the entry.
+    pub term: u64,
+    /// Log time in milliseconds: the sum of the leaders' ticks in the log. It never goes back, and advances only
+    /// while it is needed (see [`StateMachine::needs_ticks`]).
+    pub log_time_ms: u64,
+    /// Whether the command comes from a client that may use certain keys only. Always `false` before level 5 of the
+    /// feature `rivven`.
+    pub of_restricted_client: bool,
+    /// Finalised level of the feature [`RIVVEN_FEATURE`](crate::RIVVEN_FEATURE). A command may have another effect from
+    /// some level on.
+    pub rivven_level: u32,
+}
+
+impl ApplyCtx {
+    /// Context of the entry at `log_index`, for tests of state machines.
+    #[must_use]
+    pub const fn new(log_index: u64, term: u64) -> Self {
+        Self {
+            log_index,
+            term,
+            log_time_ms: 0,
+            of_restricted_client: false,
+            rivven_level: 0,
+        }
+    }
+
+    /// The same log position with another finalised level of the feature `rivven`.
+    #[must_use]
+    pub const fn at_level(mut self, rivven_level: u32) -> Self {
+        self.rivven_level = rivven_level;
+        self
+    }
+
+    /// The same log position with another log time.
+    #[must_use]
+    pub const fn at(mut self, log_time_ms: u64) -> Self {
+        self.log_time_ms = log_time_ms;
+        self
+    }
+}
+
+/// Refusal of an action that the role of the caller's certificate does not permit.
+pub fn not_allowed(role: Option<Role>) -> Refusal {
+    let role = role.map_or("none", Role::as_str);
+    let message =
+        format!("the role of the certificate ({role}) does not allow this; use another certificate");
+    Refusal::new("role-not-allowed", message)
+}
+
+/// Refusal of an action on keys that the caller's certificate does not grant.
+pub(crate) fn key_not_granted(keys: &KeyGrants) -> Refusal {
+    let message = format!(
+        "the certificate of this client allows no more than: {keys}; use those keys, or another certificate"
+    );
+    Refusal::new("key-not-granted", message)
+}

@@ -1,0 +1,98 @@
+//! State of a node's snapshots: the number kept, and the delay after a failure.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// First delay before a snapshot is retried for lack of disk space. Doubles with each failure.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+
+/// Longest delay before a retry.
+const MAX_RETRY: Duration = Duration::from_secs(60);
+
+/// State of a node's snapshots.
+#[derive(Clone, Debug, Default)]
+pub struct SnapshotState {
+    /// Number of snapshots stored since the start of the node.
+    pub kept: u64,
+    /// Failures since the last one that was stored.
+    pub failure: Option<Failure>,
+}
+
+/// Consecutive snapshots that failed for lack of disk space.
+#[derive(Clone, Debug)]
+pub struct Failure {
+    cause: String,
+    /// Time of the next attempt.
+    pub retry_at: Instant,
+    pause: Duration,
+}
+
+impl SnapshotState {
+    /// Reason why the newest snapshot failed.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.as_ref().map(|failure| failure.cause.clone())
+    }
+
+    /// Reason why no snapshot is written at present; `None` if one may be written.
+    pub fn refusal(&self, now: Instant) -> Option<String> {
+        self.failure().filter(|_| !self.may_write(now))
+    }
+
+    /// Records a snapshot that was stored.
+    pub fn was_kept(&mut self) {
+        self.kept = self.kept.saturating_add(1);
+        self.failure = None;
+    }
+
+    /// Records a snapshot that failed, and delays the next one.
+    pub fn failed(&mut self, cause: String, now: Instant) {
+        let before = self.failure.as_ref().map(|failure| failure.pause);
+        let pause = before.map_or(FIRST_RETRY, |pause| pause.saturating_mul(2).min(MAX_RETRY));
+        self.failure = Some(Failure {
+            cause,
+            retry_at: now + pause,
+            pause,
+        });
+    }
+
+    /// Returns whether the delay after a failure is over.
+    pub fn may_write(&self, now: Instant) -> bool {
+        self.failure
+            .as_ref()
+            .is_none_or(|failure| failure.retry_at <= now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pauses_between_failures_double_up_to_a_minute_and_a_success_forgets_them() {
+        let mut state = SnapshotState::default();
+        let now = Instant::now();
+        let mut pauses = Vec::new();
+        for _ in 0..8 {
+            assert!(state.may_write(now + MAX_RETRY));
+            state.failed("full".into(), now);
+            assert!(!state.may_write(now));
+            pauses.push(
+                state
+                    .failure
+                    .as_ref()
+                    .map(|failure| failure.pause.as_secs())
+                    .unwrap(),
+            );
+        }
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
+        assert_eq!(state.refusal(now).as_deref(), Some("full"));
+        // During the retry its result is unknown.
+        assert_eq!(state.refusal(now + MAX_RETRY), None);
+        assert_eq!(state.failure().as_deref(), Some("full"));
+        state.was_kept();
+        assert!(state.may_write(now) && state.failure().is_none());
+        state.failed("full".into(), now);
+        assert!(state.may_write(now + FIRST_RETRY));
+    }
+}

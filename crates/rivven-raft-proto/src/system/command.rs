@@ -1,0 +1,171 @@
+//! Commands to the system state, and their responses.
+
+use bytes::Bytes;
+use rivven_kv::Refusal;
+use rivven_transport_rpc::identity::{Role, Roles};
+use serde::{Deserialize, Serialize};
+
+use super::{Refound, SessionId, feature::check_level, membership::MemberCommand, session::check_ttl};
+use crate::{
+    command::{LogCommand, NAMESPACE_SYSTEM},
+    machine::not_allowed,
+};
+
+/// Command of the system namespace, 0.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SystemCommand {
+    /// Advances the log time. Proposed by the leader only.
+    Tick {
+        /// New log time in milliseconds.
+        now_ms: u64,
+    },
+    /// Opens a session that ends after this time without use.
+    OpenSession {
+        /// Time to live in milliseconds.
+        ttl_ms: u64,
+    },
+    /// Restarts the time to live of a session.
+    RenewSession {
+        /// Id of the session.
+        session: SessionId,
+    },
+    /// Ends a session.
+    CloseSession {
+        /// Id of the session.
+        session: SessionId,
+    },
+    /// Finalises a feature level, which allows commands that need it. Cannot be undone.
+    Finalize {
+        /// Name of the feature.
+        feature: String,
+        /// Level of the feature.
+        level: u32,
+        /// Whether the leader has verified that every member supports the level. See
+        /// [`SystemCommand::from_log`].
+        #[serde(skip)]
+        checked: bool,
+    },
+    /// Changes a member record. Proposed by the leader only, after its checks.
+    Member(MemberCommand),
+    /// Restarts the group with a single member. Never proposed.
+    Refound(Box<Refound>),
+}
+
+/// Response to a [`SystemCommand`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SystemResponse {
+    /// The command was applied and returns nothing.
+    Done,
+    /// The session was opened.
+    SessionOpened {
+        /// Id of the session.
+        session: SessionId,
+    },
+    /// The session has ended or never existed.
+    NoSession,
+    /// Level that is finalised now: the requested one, or a higher one finalised earlier.
+    Finalized {
+        /// Level of the feature.
+        level: u32,
+    },
+    /// The command was refused and changed nothing.
+    Refused(Refusal),
+}
+
+impl SystemCommand {
+    /// Checks a command before it is proposed, by a peer or by this node.
+    ///
+    /// # Errors
+    /// The command is not valid, or is never proposed.
+    pub fn check(&self) -> Result<(), Refusal> {
+        match self {
+            // Only the leader may advance the log time: a client could otherwise expire all leases.
+            Self::Tick { .. } => Err(Refusal::new(
+                "unknown-namespace",
+                "ticks are not proposed by peers",
+            )),
+            Self::Refound(_) => Err(Refusal::new(
+                "unknown-namespace",
+                "a running group cannot be refounded",
+            )),
+            Self::OpenSession { ttl_ms } => check_ttl(*ttl_ms),
+            Self::RenewSession { .. } | Self::CloseSession { .. } => Ok(()),
+            Self::Finalize { feature, level, .. } => check_level(feature, *level),
+            Self::Member(command) => command.check(),
+        }
+    }
+
+    /// Also checks that the role in the sender's certificate may propose the command.
+    ///
+    /// # Errors
+    /// The command is not valid, or not allowed for this role.
+    pub fn check_from(&self, role: Option<Role>) -> Result<(), Refusal> {
+        self.check()?;
+        let allowed = match self {
+            // Membership changes are requested from the leader, which checks them against the state of the
+            // group.
+            Self::Tick { .. } | Self::Member(_) | Self::Refound(_) => Roles::of(&[]),
+            Self::OpenSession { .. } | Self::RenewSession { .. } | Self::CloseSession { .. } => {
+                Roles::of(&[Role::Node, Role::Operator, Role::Client])
+            }
+            Self::Finalize { .. } => Roles::of(&[Role::Node, Role::Operator]),
+        };
+        if role.is_some_and(|role| allowed.contains(role)) {
+            return Ok(());
+        }
+        Err(not_allowed(role))
+    }
+}
+
+/// Encodes the response to a system command.
+///
+/// # Errors
+/// The value cannot be encoded.
+pub fn encode_system_response(response: &SystemResponse) -> Result<Bytes, postcard::Error> {
+    postcard::to_allocvec(response).map(Bytes::from)
+}
+
+impl SystemResponse {
+    /// Removes the message of a refusal, which may differ between releases. Returns `None` if there is none.
+    pub fn without_texts(&self) -> Option<Self> {
+        match self {
+            Self::Refused(refusal) => Some(Self::Refused(refusal.without_text())),
+            Self::Done | Self::SessionOpened { .. } | Self::NoSession | Self::Finalized { .. } => None,
+        }
+    }
+}
+
+/// Marker after a [`SystemCommand::Finalize`] in the log: the leader has verified that every member supports
+/// the level.
+///
+/// The first release neither writes nor reads it, and ignores bytes after a command.
+const CHECKED: u8 = 1;
+
+impl SystemCommand {
+    /// Decodes a command from a log entry.
+    ///
+    /// # Errors
+    /// The bytes are no command of this release.
+    pub fn from_log(body: &[u8]) -> Result<Self, postcard::Error> {
+        let (mut command, behind) = postcard::take_from_bytes(body)?;
+        if let Self::Finalize { checked, .. } = &mut command {
+            *checked = behind == [CHECKED];
+        }
+        Ok(command)
+    }
+
+    /// Encodes the command for a log entry.
+    ///
+    /// # Errors
+    /// The value cannot be encoded.
+    pub fn to_log(&self) -> Result<LogCommand, postcard::Error> {
+        let mut body = postcard::to_allocvec(self)?;
+        if matches!(self, Self::Finalize { checked: true, .. }) {
+            body.push(CHECKED);
+        }
+        Ok(LogCommand {
+            namespace: NAMESPACE_SYSTEM,
+            body: body.into(),
+        })
+    }
+}

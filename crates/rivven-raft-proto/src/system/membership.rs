@@ -1,0 +1,54 @@
+//! Membership of the group: which nodes belong to it and which of them vote.
+//!
+//! `record` is the replicated part. The rules are pure functions over the leader's state:
+//!
+//! - `view`: input of the rules.
+//! - `quorum`: fault tolerance of a set of voters.
+//! - `goal`: choice of the voters.
+//! - [`plan`]: the next step, and all steps of a requested change.
+//! - `priority`: choice of the leader.
+//! - `sender_check`: refuses messages of removed nodes.
+//!
+//! A change is first written to the replicated state. The next step is then computed after each completed
+//! one, from replicated state and the leader's view of its peers alone, so a new leader continues an
+//! unfinished change.
+
+pub(crate) mod change;
+mod describe;
+mod events;
+mod goal;
+mod joiner;
+pub(crate) mod plan;
+mod priority;
+mod quorum;
+mod reason;
+mod record;
+mod refusal;
+pub(crate) mod replace;
+mod sender_check;
+mod step;
+#[cfg(test)]
+mod tests;
+mod view;
+pub(crate) mod wire;
+
+pub(crate) use self::record::{MemberRecord, Records};
+pub use describe::describe;
+pub use events::{MAX_MEMBERSHIP_EVENTS, MembershipEvent, MembershipEventKind};
+pub use goal::MAX_VOTERS;
+pub use joiner::Joiner;
+pub use plan::{Next, next, plan};
+pub use priority::{MAX_LAG, Preference};
+pub use quorum::QuorumState;
+pub use reason::changes;
+pub use record::{
+    DEFAULT_PRIORITY, JoinRequest, MAX_MEMBERS, MAX_PRIORITY, MAX_REASON_BYTES, MemberCommand, MemberRole,
+};
+pub use refusal::MemberRefusal;
+pub use replace::{may_replace, refusal};
+pub use sender_check::{Exclusion, SenderCheck};
+pub use step::{MemberChange, MemberStep, MembershipPlan, StepBlocker};
+pub use view::{Health, MemberView, Policy, Replace, View};
+pub use wire::{
+    AskMembership, MemberInfo, MemberStanding, MembershipView, RemovedNotice, WireAnswer, WireAsk,
+};

@@ -1,0 +1,74 @@
+//! Feature levels of a node that asks to join. The group refuses it if it lacks a finalised level.
+
+use rivven_kv::Refusal;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::{
+    RIVVEN_FEATURE, RIVVEN_LEVEL,
+    system::{Features, Levels},
+};
+
+/// Size limit in bytes of feature names in a request. With more, the application's features are left out.
+const MAX_NAMES_BYTES: usize = 2 << 10;
+
+/// Feature levels of a node that asks to join. Appended to its request; the first release neither writes nor reads
+/// them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Joiner {
+    levels: Levels,
+    /// True if `levels` is complete, so that a missing feature is not supported. Otherwise the support for
+    /// application features is unknown.
+    whole: bool,
+}
+
+impl Joiner {
+    /// Levels of this release, without those of the application.
+    pub fn of_release() -> Self {
+        Self {
+            levels: Levels::from([(RIVVEN_FEATURE.to_owned(), RIVVEN_LEVEL)]),
+            whole: false,
+        }
+    }
+
+    /// Levels of a node that supports these.
+    pub fn of_node(supported: &Levels) -> Self {
+        let levels = supported.clone();
+        if levels.keys().map(String::len).sum::<usize>() > MAX_NAMES_BYTES {
+            return Self::of_release();
+        }
+        Self { levels, whole: true }
+    }
+
+    /// Refuses a node that lacks a finalised level and would therefore stop after joining.
+    ///
+    /// # Errors
+    /// The node lacks a finalised feature level.
+    pub fn check(&self, features: &Features) -> Result<(), Refusal> {
+        for (feature, level) in features.finalized() {
+            let supported = self.levels.get(feature).copied();
+            let Some(supported) = supported.or(self.whole.then_some(0)).filter(|own| own < level) else {
+                continue;
+            };
+            let release = match feature.as_str() {
+                RIVVEN_FEATURE => concat!("rivven ", env!("CARGO_PKG_VERSION"), " or later"),
+                _ => "the release of your program that the members run",
+            };
+            let message = format!(
+                "the cluster uses level {level} of feature `{feature}`, and this node supports {supported}; start it \
+                 with {release}"
+            );
+            return Err(Refusal::new("release-too-old", message));
+        }
+        Ok(())
+    }
+}
+
+impl<'de> Deserialize<'de> for Joiner {
+    /// A request that ends early comes from a node of the first release.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let said = <(Levels, bool)>::deserialize(deserializer);
+        let first_release = || (Levels::from([(RIVVEN_FEATURE.to_owned(), 1)]), false);
+        let (levels, whole) = said.unwrap_or_else(|_| first_release());
+        Ok(Self { levels, whole })
+    }
+}

@@ -1,0 +1,89 @@
+//! Start, updates and errors of a watch of keys.
+
+use rivven_kv::{KvEntry, KvEvent, KvReadError, Refusal};
+
+use crate::ReadError;
+
+/// Maximum number of keys in one part of a [`KvUpdate::Snapshot`].
+pub const SNAPSHOT_KEYS: usize = 1_000;
+
+/// Starting point of a watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WatchFrom {
+    /// Start with a snapshot of the current keys, followed by later changes.
+    Current,
+    /// Start with the changes of this revision. To resume, use the revision after the last one received.
+    Revision(u64),
+}
+
+/// Update delivered by a watch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KvUpdate {
+    /// Part of a snapshot: keys as of `revision`, sorted. Changes of later revisions follow the last part.
+    Snapshot {
+        /// Revision of the snapshot, equal in all parts.
+        revision: u64,
+        /// Keys and their entries.
+        entries: Vec<(String, KvEntry)>,
+        /// Whether this is the last part.
+        last: bool,
+    },
+    /// Changes. The changes of one revision are never split.
+    Changes {
+        /// At least one change.
+        events: Vec<KvEvent>,
+    },
+}
+
+/// Reason why a watch ended.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum KvWatchError {
+    /// The next changes are no longer in the history: the reader was too slow, or this node installed a newer
+    /// snapshot. Start again with [`WatchFrom::Current`].
+    #[error("the history before revision {oldest} is compacted; watch again from the current state")]
+    Compacted {
+        /// Oldest readable revision. Later changes can be watched.
+        oldest: u64,
+    },
+    /// The node has stopped. Continue on another node, from the revision after the last one received.
+    #[error("the node has stopped; continue the watch on another node")]
+    Stopped,
+    /// Changes may be committed that the watch does not receive: its node has had no quorum or has applied nothing for
+    /// about 6 s, or a client has found no node with a quorum in time. Call again to resume at the same position, or
+    /// continue on another node.
+    #[error("the watch receives no changes: {cause}; call it again to resume")]
+    Lost {
+        /// State of the node, or of those that a client has asked.
+        cause: String,
+    },
+    /// A client's watch was refused, usually because of the role in its certificate.
+    #[error("the watch was refused: {0}")]
+    Refused(Refusal),
+}
+
+impl KvWatchError {
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::Compacted { .. } => "compacted",
+            Self::Stopped => "stopped",
+            Self::Lost { .. } => "watch-lost",
+            Self::Refused(refusal) => &refusal.code,
+        }
+    }
+}
+
+impl From<ReadError> for KvWatchError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Revision(KvReadError::Compacted { oldest }) => Self::Compacted { oldest },
+            ReadError::Refused(refusal) => Self::Refused(refusal),
+            error => Self::Lost {
+                cause: error.to_string(),
+            },
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Methods and messages that external clients send to nodes. Nodes use them too when they forward proposals.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rivven_kv::Refusal;
+use rivven_transport_rpc::{
+    identity::{Role, Roles},
+    methods,
+};
+use rivven_types::{NodeId, PeerAddr};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::{Consistency, MAX_COMMAND_BYTES, error::Down};
+
+/// Maximum number of proposals in one message.
+pub const MAX_BATCH: usize = 1_024;
+
+/// Size in bytes at which a message takes no further proposal. A single proposal may be larger.
+pub const BATCH_BYTES: usize = 1 << 20;
+
+/// Bytes counted per proposal in addition to its body, for namespace and lengths.
+pub const PROPOSAL_OVERHEAD_BYTES: usize = 16;
+
+/// Size limit in bytes of replies in one response; further replies are cached for their proposers to fetch. Even
+/// with one more reply of any size the response fits into a frame of its class.
+pub const ANSWER_BYTES: usize = (4 << 20) - (128 << 10);
+
+/// Size limit in bytes of a query, and of its answer.
+const MAX_QUERY_BYTES: usize = MAX_COMMAND_MESSAGE_BYTES;
+
+/// Roles that may call these methods: nodes, operators and clients.
+const USERS: Roles = Roles::of(&[Role::Node, Role::Operator, Role::Client]);
+
+/// Roles whose requests a follower relays. Nodes are not among them, so no request is relayed twice.
+const OUTSIDERS: Roles = Roles::of(&[Role::Operator, Role::Client]);
+
+methods! {
+    /// Proposals for the leader, in the order in which to append them to its log. Returns a response for each.
+    pub ProposeMany = 0x0115, "raft.propose-many", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, USERS;
+    /// Reply that did not fit into the response to [`ProposeMany`].
+    pub HeldReply = 0x0116, "raft.held-reply", Client, 64 => MAX_COMMAND_MESSAGE_BYTES, u64 => Option<Bytes>, USERS;
+    /// Read of the application's state.
+    pub Query = 0x0117, "raft.query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, USERS;
+    /// Members and leader of the group.
+    pub Members = 0x0118, "raft.members", Client, 64 => MAX_SMALL_BYTES, () => WireMembers, USERS;
+    /// Proof that a follower can relay: returns the leader, once that has confirmed a linearizable read of the follower.
+    pub CheckRelay = 0x011a, "raft.check-relay", Client, 64 => 64, () => NodeId, OUTSIDERS;
+    /// [`ProposeMany`] for a follower, which passes the proposals on to the leader.
+    pub RelayProposals = 0x011b, "raft.relay-proposals", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, OUTSIDERS;
+    /// [`Query`] that a follower answers at every consistency, with the read index of the leader.
+    pub RelayQuery = 0x011c, "raft.relay-query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, OUTSIDERS;
+}
+
+/// Query of a client to the state machine.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WireQuery {
+    /// How recent the answer must be.
+    pub consistency: Consistency,
+    /// Set if the answer is to wait for a change.
+    pub wait: Option<WireWait>,
+    /// Encoded query.
+    pub body: Bytes,
+}
+
+/// Condition for a delayed answer.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct WireWait {
+    /// The node has applied an index higher than this.
+    pub beyond: Option<u64>,
+    /// Longest wait in milliseconds; at most [`MAX_QUERY_WAIT_MS`].
+    pub at_most_ms: u32,
+}
+
+/// Longest delay of an answer.
+pub const MAX_QUERY_WAIT_MS: u32 = 30_000;
+
+/// Answer to a [`WireQuery`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum WireQueryResponse {
+    /// The state machine has answered.
+    Answer {
+        /// Index of the last entry that the answer reflects.
+        applied_index: Option<u64>,
+        /// Encoded answer.
+        body: Bytes,
+    },
+    /// The asked node does not lead, and has done nothing.
+    NotLeader {
+        /// Leader that the asked node follows, if any.
+        leader: Option<NodeId>,
+    },
+    /// The query is not valid or not allowed.
+    Refused(Refusal),
+    /// The node cannot answer at present.
+    Failed {
+        /// Reason, for people.
+        cause: String,
+    },
+}
+
+/// Members of the group, as the asked node knows them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WireMembers {
+    /// Leader that the asked node follows, if any.
+    pub leader: Option<NodeId>,
+    /// Address of each member.
+    pub nodes: BTreeMap<NodeId, PeerAddr>,
+    /// Reason why there is no leader, as the rest of a sentence about the node. Earlier releases neither write nor read it.
+    #[serde(deserialize_with = "appended")]
+    pub cause: Option<String>,
+}
+
+/// Reads a field that the message may end before.
+fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::deserialize(deserializer).unwrap_or_default())
+}
+
+/// Size limit in bytes of a message without bulk data. A membership of a hundred nodes takes about 10 KiB.
+pub const MAX_SMALL_BYTES: usize = 64 << 10;
+
+/// Size limit in bytes of a message with one command or response.
+const MAX_COMMAND_MESSAGE_BYTES: usize = MAX_COMMAND_BYTES + MAX_SMALL_BYTES;
+
+/// Proposal on its way to the leader.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WireProposal {
+    /// Namespace, which decides how the body is decoded.
+    pub namespace: u16,
+    /// Encoded command.
+    pub body: Bytes,
+}
+
+/// Result of a [`WireProposal`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ProposeResponse {
+    /// The command was applied.
+    Done {
+        /// Encoded reply.
+        reply: Bytes,
+    },
+    /// The asked node does not lead, and has done nothing.
+    NotLeader {
+        /// Leader that the asked node follows, if any.
+        leader: Option<NodeId>,
+    },
+    /// The leader has too many proposals in flight, and has written nothing.
+    Overloaded,
+    /// The command was refused, and nothing has changed.
+    Refused(Refusal),
+    /// Applied; the reply can be fetched with this ticket.
+    Held {
+        /// Number with which [`HeldReply`] fetches the reply.
+        ticket: u64,
+    },
+    /// The entry was proposed, but it is unknown whether it is committed.
+    Unknown {
+        /// Reason, for people.
+        cause: String,
+    },
+    /// The node has stopped, and has written nothing.
+    Stopped {
+        /// Reason, for people.
+        cause: String,
+    },
+}
+
+impl From<Down> for ProposeResponse {
+    fn from(down: Down) -> Self {
+        match down {
+            // The proposal is repeated until there is a core again.
+            Down::Restarting(_) => Self::NotLeader { leader: None },
+            Down::DiskFull(cause) | Down::Stopped(cause) => Self::Stopped { cause },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The bytes are part of the wire format, see `docs/formats/raft.md`.
+    #[test]
+    fn the_cause_follows_the_members_and_may_be_missing() {
+        let members = WireMembers {
+            leader: None,
+            nodes: BTreeMap::new(),
+            cause: Some("why".into()),
+        };
+        let bytes = postcard::to_allocvec(&members).unwrap();
+        assert_eq!(bytes, b"\0\0\x01\x03why");
+        let cause = |bytes| postcard::from_bytes::<WireMembers>(bytes).unwrap().cause;
+        assert_eq!((cause(&bytes), cause(b"\x01\x02\0")), (members.cause, None));
+        postcard::from_bytes::<(Option<NodeId>, BTreeMap<NodeId, PeerAddr>)>(&bytes).unwrap();
+    }
+}

@@ -1,0 +1,266 @@
+//! Watches: stream of the changes to a replicated `KvStore`, in revision order.
+
+use std::{
+    fmt,
+    marker::PhantomData,
+    sync::{Arc, Weak},
+};
+
+use futures_util::Stream;
+use rivven_raft_proto::{KvUpdate, KvWatchError, StateMachine, WatchFrom, watch::SNAPSHOT_KEYS};
+use tokio::sync::watch;
+
+use crate::{
+    KeyRange, KvEntry, KvReadError, KvStore, RaftNode, node::cut_off::CutOff, state::applied::Shared,
+    status::StatusSource,
+};
+
+/// Size limit in bytes of keys and values in one part of a [`KvUpdate::Snapshot`], if it has more than one key.
+const SNAPSHOT_BYTES: usize = 1 << 20;
+
+/// Maximum number of changes read in one step. The state is locked meanwhile.
+const MAX_CHANGES_READ: usize = 1_024;
+
+/// Watch of a key range, created by [`RaftNode::watch_kv`].
+///
+/// Updates are not buffered. Each call reads the store's history, so a slow reader does not affect others;
+/// one that falls behind the history ends with [`KvWatchError::Compacted`]. A watch holds no lock between
+/// calls and does not keep the node running. Followers deliver the same changes as the leader, slightly
+/// later.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use rivven_raft::{Fabric, KeyRange, KvCommand, KvStore, KvUpdate, RaftConfig, RaftNode, WatchFrom};
+///
+/// let config = RaftConfig {
+///     node_id: 1,
+///     peers: vec![],
+///     election_timeout_ms: 150..300,
+///     heartbeat_interval_ms: 50,
+/// };
+/// let builder = RaftNode::builder(config).fabric(&Fabric::new());
+/// let node = builder.state_machine(KvStore::new()).start().await?;
+/// let mut watch = node.watch_kv(KeyRange::prefix("jobs/"), WatchFrom::Current);
+/// assert!(matches!(watch.next().await?, KvUpdate::Snapshot { last: true, .. }));
+/// node.propose(KvCommand::put("other", "1")).await?;
+/// node.propose(KvCommand::put("jobs/7", "2")).await?;
+/// let KvUpdate::Changes { events } = watch.next().await? else { panic!("no changes") };
+/// assert_eq!((events[0].key.as_str(), events[0].revision), ("jobs/7", 2));
+/// # Ok(())
+/// # }
+/// ```
+pub struct KvWatch<S> {
+    shared: Weak<Shared>,
+    source: Arc<StatusSource>,
+    applied: watch::Receiver<Option<u64>>,
+    cut_off: CutOff,
+    range: KeyRange,
+    state: State,
+    machine: PhantomData<fn() -> S>,
+}
+
+enum State {
+    /// No update has been delivered yet.
+    New,
+    /// Clone of the store from the start of the watch, and the last delivered key.
+    Snapshot {
+        store: Box<KvStore>,
+        after: Option<String>,
+    },
+    /// All changes before revision `next` have been delivered.
+    Changes { next: u64 },
+}
+
+impl<S> fmt::Debug for KvWatch<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KvWatch")
+            .field("range", &self.range)
+            .field("next_revision", &self.next_revision())
+            .finish_non_exhaustive()
+    }
+}
+
+impl<S: StateMachine + AsRef<KvStore>> RaftNode<S> {
+    /// Watches the keys of `range`, as this node applies changes.
+    #[must_use]
+    pub fn watch_kv(&self, range: KeyRange, from: WatchFrom) -> KvWatch<S> {
+        let node = self.inner();
+        KvWatch {
+            shared: Arc::downgrade(&node.shared),
+            source: Arc::clone(&node.source),
+            applied: node.shared.watch_applied(),
+            cut_off: CutOff::new(),
+            range,
+            state: match from {
+                WatchFrom::Current => State::New,
+                WatchFrom::Revision(next) => State::Changes { next },
+            },
+            machine: PhantomData,
+        }
+    }
+}
+
+impl<S> KvWatch<S> {
+    /// Revision from which another watch can resume; `None` until the whole snapshot has been delivered.
+    #[must_use]
+    pub const fn next_revision(&self) -> Option<u64> {
+        match &self.state {
+            State::New | State::Snapshot { .. } => None,
+            State::Changes { next } => Some(*next),
+        }
+    }
+}
+
+impl<S: StateMachine + AsRef<KvStore>> KvWatch<S> {
+    /// Waits for the next update.
+    ///
+    /// Cancel safety: no update is lost if the future is dropped.
+    ///
+    /// # Errors
+    /// After [`KvWatchError::Lost`] the next call resumes the watch. Other errors end it, and further calls return them
+    /// again.
+    pub async fn next(&mut self) -> Result<KvUpdate, KvWatchError> {
+        loop {
+            if self.source.stop_reason().is_some() {
+                return Err(KvWatchError::Stopped);
+            }
+            let shared = self.shared.upgrade().ok_or(KvWatchError::Stopped)?;
+            // Reset before the state is read, so that entries applied meanwhile wake the watch.
+            self.applied.mark_unchanged();
+            match &mut self.state {
+                State::New => {
+                    let (store, _) = shared.read(|state: &S| Box::new(state.as_ref().clone())).await;
+                    self.state = State::Snapshot { store, after: None };
+                    continue;
+                }
+                State::Snapshot { store, after } => {
+                    let (update, next) = next_part(store, &self.range, after);
+                    if let Some(next) = next {
+                        self.state = State::Changes { next };
+                    }
+                    return Ok(update);
+                }
+                State::Changes { next } => {
+                    let from = *next;
+                    let range = &self.range;
+                    let (changes, _) = shared
+                        .read(|state: &S| {
+                            let store = state.as_ref();
+                            (store.changes(range, from, MAX_CHANGES_READ), store.revision())
+                        })
+                        .await;
+                    let (changes, revision) = changes;
+                    let changes = changes.map_err(|error| match error {
+                        KvReadError::Compacted { oldest } => KvWatchError::Compacted { oldest },
+                        _ => KvWatchError::Stopped,
+                    })?;
+                    *next = changes.next;
+                    if !changes.events.is_empty() {
+                        let events = changes.events;
+                        return Ok(KvUpdate::Changes { events });
+                    }
+                    if *next <= revision {
+                        continue;
+                    }
+                }
+            }
+            drop(shared);
+            tokio::select! {
+                biased;
+                () = self.source.until_stopped() => return Err(KvWatchError::Stopped),
+                changed = self.applied.changed() => changed.map_err(|_| KvWatchError::Stopped)?,
+                cause = self.cut_off.detect(&self.source) => return Err(KvWatchError::Lost { cause }),
+            }
+        }
+    }
+
+    /// Converts the watch to a stream, which ends after the first error.
+    pub fn into_stream(self) -> impl Stream<Item = Result<KvUpdate, KvWatchError>> {
+        futures_util::stream::unfold(Some(self), |watch| async {
+            let mut watch = watch?;
+            let update = watch.next().await;
+            let rest = update.is_ok().then_some(watch);
+            Some((update, rest))
+        })
+    }
+}
+
+/// Returns the next part of a snapshot. With the last part comes the revision of the first change to deliver.
+fn next_part(store: &KvStore, range: &KeyRange, after: &mut Option<String>) -> (KvUpdate, Option<u64>) {
+    let from = after.as_deref().unwrap_or(range.start());
+    let mut left = store
+        .range_from(from)
+        .skip_while(|(key, _)| after.as_deref() == Some(*key))
+        .take_while(|(key, _)| range.contains(key))
+        .peekable();
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    while let Some((key, entry)) = left.next_if(|(key, entry)| {
+        bytes += key.len() + entry.value.len();
+        entries.is_empty() || (entries.len() < SNAPSHOT_KEYS && bytes <= SNAPSHOT_BYTES)
+    }) {
+        entries.push((key.to_owned(), entry.clone()));
+    }
+    let last = left.peek().is_none();
+    drop(left);
+    *after = entries.last().map(|(key, _): &(String, KvEntry)| key.clone());
+    let revision = store.revision();
+    let update = KvUpdate::Snapshot {
+        revision,
+        entries,
+        last,
+    };
+    (update, last.then_some(revision + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_raft_proto::{ApplyCtx, KvUpdate};
+
+    use super::*;
+    use crate::KvCommand;
+
+    #[test]
+    fn a_snapshot_comes_in_bounded_parts_that_together_are_the_range() {
+        let mut store = KvStore::new();
+        let mut put = |key: String, value: usize| {
+            let index = store.revision() + 1;
+            store.apply(&ApplyCtx::new(index, 1), KvCommand::put(key, vec![0; value]));
+        };
+        for i in 0..2_500 {
+            put(format!("a/{i:05}"), 10);
+        }
+        for i in 0..5 {
+            put(format!("b/{i}"), crate::MAX_VALUE_BYTES);
+        }
+        put("c".into(), 1);
+        let range = KeyRange::from_to("a/00001", "c");
+        let (mut keys, mut sizes, mut after) = (Vec::new(), Vec::new(), None);
+        loop {
+            let (update, next) = next_part(&store, &range, &mut after);
+            let KvUpdate::Snapshot {
+                revision,
+                entries,
+                last,
+            } = update
+            else {
+                panic!("{update:?}")
+            };
+            assert_eq!((revision, next), (2_506, last.then_some(2_507)));
+            sizes.push(entries.len());
+            keys.extend(entries.into_iter().map(|(key, _)| key));
+            if last {
+                break;
+            }
+        }
+        assert_eq!(sizes, [1_000, 1_000, 499, 1, 1, 1, 1, 1]);
+        assert!(
+            keys.iter()
+                .map(String::as_str)
+                .eq(store.range(&range).map(|(key, _)| key))
+        );
+        let none = KeyRange::prefix("x");
+        let (update, next) = next_part(&store, &none, &mut None);
+        assert!(matches!(update, KvUpdate::Snapshot { last: true, .. }) && next == Some(2_507));
+    }
+}

@@ -1,0 +1,57 @@
+//! Checks the signature of a backup.
+
+use std::path::Path;
+
+use rivven_crypto::{Provider, Sha256};
+use rivven_raft_store::{SnapshotFile, Trailer};
+use rivven_transport_pki::identity::{MemberSignature, SignatureError, SignerAuthority};
+
+use super::OfflineError;
+use crate::{BackupSignature, backup::sign::SIGNATURE_PURPOSE, types::TypeConfig};
+
+pub(super) use rivven_transport_pki::identity::Authorities;
+
+/// Number of bytes that are read at once to check a signature.
+const HASHED_BYTES: usize = 256 << 10;
+
+/// Checks that the signature matches the content, and if there are `authorities`, who signed it.
+pub(super) fn check_signature(
+    file: &SnapshotFile<TypeConfig>,
+    path: &Path,
+    trailer: &Trailer,
+    authorities: Option<&Authorities>,
+) -> Result<Option<BackupSignature>, OfflineError> {
+    let unreadable = |source| OfflineError::BackupUnreadable {
+        path: path.to_path_buf(),
+        source,
+    };
+    let forged = |cause| OfflineError::BackupNotAuthentic {
+        path: path.to_path_buf(),
+        cause,
+    };
+    let signature: MemberSignature =
+        postcard::from_bytes(&trailer.record).map_err(|_| forged(SignatureError::Altered))?;
+    let (mut digest, mut offset) = (Sha256::default(), 0);
+    while offset < trailer.before {
+        let left = usize::try_from(trailer.before - offset).unwrap_or(usize::MAX);
+        let part = file
+            .read_transfer(offset, left.min(HASHED_BYTES))
+            .map_err(unreadable)?;
+        digest.update(&part);
+        offset += part.len() as u64;
+    }
+    let provider = authorities.map_or_else(Provider::default, |known| known.provider().clone());
+    match signature.check_digest(SIGNATURE_PURPOSE, &digest.finish(), &provider) {
+        // The default provider knows fewer kinds of keys than others.
+        Err(SignatureError::Unsupported { .. }) if authorities.is_none() => {}
+        checked => checked.map_err(forged)?,
+    }
+    let checked = authorities.map(|authorities| signature.check_signer(file.cluster(), authorities));
+    let authority = checked.transpose().map_err(forged)?;
+    Ok(Some(BackupSignature {
+        signer: signature.signer(),
+        at_s: signature.at_s(),
+        is_trusted: authority.is_some(),
+        is_by_earlier_authority: authority == Some(SignerAuthority::Earlier),
+    }))
+}

@@ -1,0 +1,311 @@
+//! File layout of certificates and keys, and creation of all files of a cluster.
+
+use std::{collections::BTreeSet, fs, io, path::Path, time::Duration};
+
+use rivven_crypto::{KeyKind, PrivateKey, Provider, random_bytes};
+use rivven_transport_seal::{
+    datagram::GossipKey,
+    internal::{create_secret, create_text},
+};
+use rivven_types::{ClusterId, NodeId};
+use rustls_pki_types::CertificateDer;
+use zeroize::Zeroizing;
+
+use super::{
+    Access, AccessRole, BadNodes, CertificateAuthority, CertificateName, IdentityError, KeyGrants, Label,
+    NodeIdentity, SanTemplate, Subject, Validity,
+    authority::NODE_LIFE,
+    check::{self, VerifyOptions},
+    files::{
+        CA_FILE, CA_KEY_FILE, CERT_FILE, Files, GOSSIP_KEY_FILE, KEY_FILE, private_key, read_key, read_text,
+    },
+    holder::access_of,
+    request,
+    x509::Certificate,
+};
+
+/// Maximum number of nodes in a cluster.
+const MAX_NODES: usize = 10_000;
+
+/// Name of `node`'s directory in the output of [`write_cluster`].
+#[must_use]
+pub fn node_dir_name(node: NodeId) -> String {
+    format!("node-{node}")
+}
+
+/// Name of `subject`'s directory in the output of [`issue_to`]: role, hyphen, and id or name.
+#[must_use]
+pub fn subject_dir_name(subject: &Subject) -> String {
+    format!("{}-{}", subject.role(), subject.id())
+}
+
+/// Creates a new cluster: the authority, and certificate, key and gossip key for each node.
+///
+/// Writes `out/ca.pem`, `out/ca.key`, and `out/node-<id>/{ca.pem,node.pem,node.key,gossip.key}`. Copy
+/// `out/node-<id>` to the `tls_dir` of that node. Keys have mode 600. Nothing is overwritten.
+///
+/// # Errors
+/// [`IdentityError`]; `Exists` and `BadNodes` before anything is written.
+pub fn write_cluster(out: &Path, nodes: &[NodeId]) -> Result<ClusterId, IdentityError> {
+    write_cluster_with(out, nodes, &SanTemplate::default(), KeyKind::default())
+}
+
+/// [`write_cluster`] with certificate names that follow `template`, and keys of `kind` for authority and
+/// nodes.
+///
+/// # Errors
+/// As [`write_cluster`].
+pub fn write_cluster_with(
+    out: &Path,
+    nodes: &[NodeId],
+    template: &SanTemplate,
+    kind: KeyKind,
+) -> Result<ClusterId, IdentityError> {
+    check_nodes(nodes)?;
+    let names = nodes.iter().map(|node| node_dir_name(*node));
+    let targets = [CA_FILE, CA_KEY_FILE].map(str::to_owned).into_iter().chain(names);
+    if let Some(path) = targets.map(|name| out.join(name)).find(|path| path.exists()) {
+        return Err(IdentityError::Exists { path });
+    }
+    let cluster = ClusterId::from_random(random_bytes()?);
+    let authority = CertificateAuthority::generate_of(cluster, kind)?;
+    let authority = authority.with_template(template.clone());
+    let gossip = GossipKey::generate()?.to_text();
+    create_dir(out)?;
+    create(out, CA_KEY_FILE, &authority.key_pem(), create_secret)?;
+    create(out, CA_FILE, authority.cert_pem(), create_text)?;
+    for node in nodes {
+        let dir = out.join(node_dir_name(*node));
+        let issued = authority.issue(*node)?;
+        create_dir(&dir)?;
+        create(&dir, CA_FILE, authority.cert_pem(), create_text)?;
+        create(&dir, CERT_FILE, issued.cert_pem(), create_text)?;
+        create(&dir, KEY_FILE, issued.key_pem(), create_secret)?;
+        create(&dir, GOSSIP_KEY_FILE, &gossip, create_secret)?;
+    }
+    Ok(authority.cluster())
+}
+
+/// Result of [`issue_node`] or [`issue_to`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Issued {
+    /// The holder had a key and got a new certificate for it. Only `node.pem` changed.
+    Renewed,
+    /// The holder is new. Its directory with all files was created.
+    Added,
+}
+
+/// Issues a certificate, valid for one year, for `node` of the cluster that [`write_cluster`] created in
+/// `out`.
+///
+/// If the node's directory exists, the node keeps its key and only `node.pem` is replaced. Otherwise the
+/// directory is created, with the gossip key copied from another node's directory.
+///
+/// # Errors
+/// [`IdentityError`]: files missing or inconsistent, `BadNodes` for node 0, or not writable. An existing
+/// certificate is replaced atomically.
+pub fn issue_node(out: &Path, node: NodeId) -> Result<Issued, IdentityError> {
+    issue_node_with(out, node, &SanTemplate::default())
+}
+
+/// [`issue_node`] for a cluster whose certificate names follow `template`.
+///
+/// # Errors
+/// As [`issue_node`]; `Malformed` if the existing certificate follows another template.
+pub fn issue_node_with(out: &Path, node: NodeId, template: &SanTemplate) -> Result<Issued, IdentityError> {
+    issue_to(out, &Subject::Node(node), template)
+}
+
+/// [`issue_node_with`] for any subject. Directories of operators and clients contain no gossip key.
+///
+/// # Errors
+/// As [`issue_node_with`].
+pub fn issue_to(out: &Path, subject: &Subject, template: &SanTemplate) -> Result<Issued, IdentityError> {
+    issue(out, subject, template, AccessChange::default())
+}
+
+/// Permissions of an operator or client that differ from those of its earlier certificate.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccessChange {
+    /// Role. Default: that of the earlier certificate, or [`AccessRole::Admin`] for an operator and
+    /// [`AccessRole::Client`] for a client.
+    pub role: Option<AccessRole>,
+    /// Granted keys. Default: those of the earlier certificate, unless the role is given.
+    pub keys: Option<KeyGrants>,
+}
+
+/// [`issue_to`] with a role and granted keys for an operator or client.
+///
+/// # Errors
+/// As [`issue_to`].
+pub fn issue_with_access(
+    out: &Path,
+    subject: &Subject,
+    template: &SanTemplate,
+    access: AccessChange,
+) -> Result<Issued, IdentityError> {
+    issue(out, subject, template, access)
+}
+
+/// [`issue_to`] for a client that may use only the keys in `grants`. Without grants, it may use all keys; [`issue_to`]
+/// keeps the grants of an earlier certificate.
+///
+/// # Errors
+/// As [`issue_to`].
+pub fn issue_client(
+    out: &Path,
+    client: Label,
+    template: &SanTemplate,
+    grants: KeyGrants,
+) -> Result<Issued, IdentityError> {
+    let access = AccessChange {
+        role: None,
+        keys: Some(grants),
+    };
+    issue(out, &Subject::Client(client), template, access)
+}
+
+fn issue(
+    out: &Path,
+    subject: &Subject,
+    template: &SanTemplate,
+    access: AccessChange,
+) -> Result<Issued, IdentityError> {
+    if subject.is_member() {
+        check_nodes(&[subject.node()])?;
+    }
+    let (ca, ca_key) = (out.join(CA_FILE), out.join(CA_KEY_FILE));
+    let ca_pem = read_text(&ca)?;
+    let authority = CertificateAuthority::load(&ca_pem, &ca, &ca_key)?.with_template(template.clone());
+    let dir = out.join(subject_dir_name(subject));
+    let files = Files::in_dir(&dir);
+    if files.key.exists() {
+        renew(&files, authority, subject, template, access)?;
+        return Ok(Issued::Renewed);
+    }
+    let gossip = subject.is_member().then(|| any_gossip_key(out)).transpose()?;
+    let issued = access.apply(authority, None).issue_to(subject)?;
+    create_dir(&dir)?;
+    create(&dir, CA_FILE, &ca_pem, create_text)?;
+    create(&dir, CERT_FILE, issued.cert_pem(), create_text)?;
+    create(&dir, KEY_FILE, issued.key_pem(), create_secret)?;
+    if let Some(gossip) = gossip {
+        create(&dir, GOSSIP_KEY_FILE, &gossip, create_secret)?;
+    }
+    Ok(Issued::Added)
+}
+
+impl AccessChange {
+    /// Lets `authority` issue a certificate with these permissions, and otherwise with `earlier` ones.
+    fn apply(self, authority: CertificateAuthority, earlier: Option<Access>) -> CertificateAuthority {
+        let earlier_keys = earlier.as_ref().and_then(Access::keys).cloned();
+        let keys = self.keys.or(earlier_keys.filter(|_| self.role.is_none()));
+        let role = self.role.or(earlier.map(|earlier| earlier.role()));
+        let authority = authority.with_key_grants(keys.unwrap_or_default());
+        match role {
+            Some(role) => authority.with_role(role),
+            None => authority,
+        }
+    }
+}
+
+/// Issues a certificate for the existing key in `files`, whether the old certificate is expired, not yet
+/// valid or damaged.
+///
+/// That of an operator or client keeps the date of the earlier one, so that a revocation of its holder also covers keys
+/// that no member has seen. Members renew their certificates by the length of their life, and their keys are known.
+fn renew(
+    files: &Files,
+    authority: CertificateAuthority,
+    subject: &Subject,
+    template: &SanTemplate,
+    access: AccessChange,
+) -> Result<(), IdentityError> {
+    let provider = Provider::default();
+    let (ca, key) = (read_text(&files.ca)?, read_key(&files.key)?);
+    let earlier = files.read_certificate().ok();
+    let earlier = earlier.and_then(|text| check::certificates(&text, &files.certificate).ok());
+    if earlier
+        .as_ref()
+        .is_some_and(|chain| chain.iter().all(|der| template.name_of(der).is_err()))
+    {
+        return Err(files.wrong_template());
+    }
+    let mut chain = earlier.iter().flatten();
+    let leaf = chain.find(|der| template.name_of(der).is_ok());
+    let authority = access.apply(authority, leaf.and_then(|leaf| access_of(subject, leaf)));
+    let name = CertificateName {
+        cluster: authority.cluster(),
+        subject: subject.clone(),
+    };
+    let private = private_key(&key, &files.key, &provider)?;
+    let request = request::of(&private)?;
+    let mut life = Validity::from_now(NODE_LIFE);
+    let since = leaf.filter(|_| !subject.is_member());
+    if let Some(since) = since.and_then(|leaf| key_since(leaf, &private)) {
+        life.not_before = life.not_before.min(since);
+    }
+    let renewed = authority.sign_request(&request, name, life)?;
+    // Verified before it is written: an invalid certificate file would prevent the next start.
+    let options = VerifyOptions::of(template, &provider);
+    NodeIdentity::assemble([&ca, &renewed, &key], files, options, None)?;
+    files.replace_certificate(&renewed)
+}
+
+/// Beginning of the validity of `certificate`, if it is for `key`.
+fn key_since(certificate: &CertificateDer<'_>, key: &PrivateKey) -> Option<Duration> {
+    let certificate = Certificate::read(certificate).ok()?;
+    let is_own = certificate.key.bytes == key.public_key();
+    is_own.then(|| certificate.not_before.unix_duration())
+}
+
+/// Reads the gossip key from any node's directory.
+fn any_gossip_key(out: &Path) -> Result<Zeroizing<String>, IdentityError> {
+    let missing = || IdentityError::Missing {
+        path: out.join("node-*").join(GOSSIP_KEY_FILE),
+    };
+    let entries = fs::read_dir(out).map_err(|source| IdentityError::Unreadable {
+        path: out.to_path_buf(),
+        source,
+    })?;
+    let found = entries
+        .take(MAX_NODES)
+        .flatten()
+        .map(|entry| entry.path().join(GOSSIP_KEY_FILE))
+        .find(|path| path.exists());
+    read_key(&found.ok_or_else(missing)?)
+}
+
+fn check_nodes(nodes: &[NodeId]) -> Result<(), IdentityError> {
+    let mut seen = BTreeSet::new();
+    let cause = if nodes.is_empty() {
+        BadNodes::None
+    } else if nodes.len() > MAX_NODES {
+        BadNodes::TooMany(nodes.len())
+    } else if nodes.contains(&0) {
+        BadNodes::Zero
+    } else if let Some(twice) = nodes.iter().find(|node| !seen.insert(**node)) {
+        BadNodes::Twice(*twice)
+    } else {
+        return Ok(());
+    };
+    Err(IdentityError::BadNodes { cause })
+}
+
+/// Creates a file with [`create_text`] or [`create_secret`].
+fn create(
+    dir: &Path,
+    name: &str,
+    text: &str,
+    write: fn(&Path, &str) -> io::Result<()>,
+) -> Result<(), IdentityError> {
+    let path = dir.join(name);
+    write(&path, text).map_err(|source| IdentityError::Unwritable { path, source })
+}
+
+fn create_dir(path: &Path) -> Result<(), IdentityError> {
+    rivven_disk::create_dir(path).map_err(|source| IdentityError::Unwritable {
+        path: path.to_path_buf(),
+        source,
+    })
+}

@@ -1,0 +1,17 @@
+//! Parts for the handshakes of `rivven-transport`. They may change in any release.
+
+pub use crate::{
+    clock::WallClock,
+    identity::{
+        authority::sections,
+        holder::{principal_of, record_of},
+        request::make,
+        unchecked::unchecked,
+        validity::validity,
+    },
+    issuer::{
+        due::{attempt_at, now, remind},
+        issuance::JOINS_FROM,
+    },
+    join::ledger::UNAVAILABLE,
+};

@@ -1,0 +1,328 @@
+//! Calls: context, deadline, and errors that say whether the peer may have acted.
+
+pub(crate) mod deadline;
+pub(crate) mod limits;
+pub(crate) mod trace;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use self::deadline::after;
+use crate::{PeerIdentity, TraceContext, identity::Role, limits::MAX_REJECTION_TEXT};
+
+/// Deadline and trace context of a call.
+#[derive(Clone, Copy, Debug)]
+pub struct CallCtx {
+    /// Time at which the caller stops waiting. Sent to the peer as remaining time, so clocks need not agree.
+    ///
+    /// Capped at [`MAX_CALL_TIME`](crate::MAX_CALL_TIME) from the start of the call.
+    pub deadline: Instant,
+    /// Trace context sent with the call. `None` uses the context of the surrounding [`TraceContext::scope`],
+    /// if that is sampled. A call without a context carries no extra bytes.
+    pub trace: Option<TraceContext>,
+}
+
+impl CallCtx {
+    /// Context with a deadline of `timeout` from now. Any duration is valid.
+    #[must_use]
+    pub fn timeout(timeout: Duration) -> Self {
+        Self::until(after(timeout))
+    }
+
+    /// Context with a fixed deadline.
+    #[must_use]
+    pub const fn until(deadline: Instant) -> Self {
+        Self {
+            deadline,
+            trace: None,
+        }
+    }
+
+    /// Same context with an explicit trace context.
+    #[must_use]
+    pub const fn with_trace(mut self, trace: TraceContext) -> Self {
+        self.trace = Some(trace);
+        self
+    }
+
+    /// Time left until the deadline; zero once it has passed.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+/// Caller of a method, with the deadline and trace context of the call.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// Identity of the peer, from its certificate and hello.
+    pub peer: PeerIdentity,
+    /// Role in the peer's certificate; on an in-process network, the role it joined with. `None` for a caller
+    /// without a certificate, which may call [`Method::WITHOUT_CERTIFICATE`](crate::Method::WITHOUT_CERTIFICATE)
+    /// only.
+    pub role: Option<Role>,
+    /// Time at which the caller stops waiting.
+    pub deadline: Instant,
+    /// Trace context of the caller, if it sent one.
+    pub trace: Option<TraceContext>,
+}
+
+/// Effect of a failed call at the peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The peer has not acted and will not: the call can be repeated safely.
+    NotDone,
+    /// The peer may have acted: repeat only what is idempotent.
+    Unknown,
+}
+
+/// Rejection code: the handler ran, but its response could not be encoded.
+const MALFORMED_RESPONSE: &str = "malformed-response";
+/// Rejection code: the handler ran, but its response exceeds the limit of its method.
+const RESPONSE_TOO_LARGE: &str = "response-too-large";
+
+/// Code of a call that may have taken effect: it was interrupted, or its handler failed after it had acted.
+const MAYBE_EXECUTED: &str = "maybe-executed";
+
+/// Refusal by the peer's handler.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rejection {
+    /// Stable code in kebab case, such as `unknown-method`.
+    pub code: String,
+    /// Cause and remedy, for people.
+    pub message: String,
+}
+
+/// For handlers that use files.
+impl From<std::io::Error> for Rejection {
+    fn from(error: std::io::Error) -> Self {
+        Self::new("storage-failed", error.to_string())
+    }
+}
+
+impl Rejection {
+    /// Creates a rejection.
+    pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
+        Self {
+            code: code.into(),
+            message: message.into(),
+        }
+    }
+
+    /// Failure of a handler that has acted already, such as a write that could not be replicated. The caller sees the
+    /// outcome [`Outcome::Unknown`], whereas other rejections tell it that the call can be repeated.
+    pub fn maybe_executed(cause: impl std::fmt::Display) -> Self {
+        Self::new(MAYBE_EXECUTED, cause.to_string())
+    }
+
+    /// Rejection of calls during a shutdown.
+    #[doc(hidden)]
+    pub fn shutting_down() -> Self {
+        Self::new("shutting-down", "this node is shutting down; call another one")
+    }
+
+    /// Encodes the rejection, with both texts cut to [`MAX_REJECTION_TEXT`] bytes. `None` if encoding fails,
+    /// which no text can cause.
+    #[doc(hidden)]
+    pub fn encode(mut self) -> Option<Bytes> {
+        for text in [&mut self.code, &mut self.message] {
+            let mut end = MAX_REJECTION_TEXT.min(text.len());
+            while !text.is_char_boundary(end) {
+                end -= 1;
+            }
+            text.truncate(end);
+        }
+        Some(postcard::to_allocvec(&self).ok()?.into())
+    }
+
+    /// Whether the handler has acted.
+    fn follows_action(&self) -> bool {
+        [MALFORMED_RESPONSE, RESPONSE_TOO_LARGE, MAYBE_EXECUTED].contains(&self.code.as_str())
+    }
+}
+
+/// Encodes the answer of the handler `name`, of at most `limit` bytes. `what` precedes the length in the error.
+pub(crate) fn encode_answer(
+    name: &str,
+    what: &str,
+    answer: &impl Serialize,
+    limit: usize,
+) -> Result<Bytes, Rejection> {
+    let body = postcard::to_allocvec(answer)
+        .map_err(|error| Rejection::new(MALFORMED_RESPONSE, format!("{name}: {error}")))?;
+    if body.len() > limit {
+        let text = format!("{name}: {what}{} bytes, the limit is {limit}", body.len());
+        return Err(Rejection::new(RESPONSE_TOO_LARGE, text));
+    }
+    Ok(body.into())
+}
+
+fn unreachable(node: NodeId) -> String {
+    match node {
+        0 => "no node was reached".to_owned(),
+        node => format!("node {node} is unreachable"),
+    }
+}
+
+/// Cause of a call without a response. [`CallError::outcome`] says whether the peer may have acted.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CallError {
+    /// No connection to the peer could be made before the deadline. Not done; retry later.
+    #[error("{}: {cause}", unreachable(*node))]
+    Unreachable {
+        /// The peer; 0 if its node id is not known yet.
+        node: NodeId,
+        /// Error of the last connection attempt.
+        cause: String,
+    },
+    /// The request did not leave this node. Not done; an immediate retry is safe.
+    #[error("the request was not sent: {cause}")]
+    NotSent {
+        /// Reason why it was not sent.
+        cause: String,
+    },
+    /// The connection was lost after the request may have reached the peer, or the response is malformed.
+    /// Unknown.
+    #[error("the call to node {node} was interrupted: {cause}")]
+    MaybeExecuted {
+        /// The peer.
+        node: NodeId,
+        /// Reason why the connection ended.
+        cause: String,
+    },
+    /// The deadline passed after the request was sent. Unknown.
+    #[error("no response before the deadline")]
+    Deadline,
+    /// The peer, or this node's queue to it, has too many calls in flight. Not done; back off.
+    #[error("too many calls in flight to node {node}")]
+    Overloaded {
+        /// The peer.
+        node: NodeId,
+    },
+    /// The peer's handler refused the call; the code says why. Not done, except if the handler ran and its
+    /// *response* could not be sent, or it says [`Rejection::maybe_executed`]: then unknown.
+    #[error("refused by the peer: {} ({})", .0.message, .0.code)]
+    Rejected(Rejection),
+    /// This node or the peer refused the connection, because a node with the same id and another data
+    /// directory is connected. Not done; retries fail until one of the two processes has ended.
+    #[error("duplicate node id: {cause}")]
+    DuplicateNode {
+        /// Description of the refusal.
+        cause: String,
+    },
+    /// The peer refuses this node because it has been removed from the cluster. Not done; retries fail until
+    /// the node is added again.
+    #[error("node {node} refuses this node: {cause}")]
+    Removed {
+        /// The peer.
+        node: NodeId,
+        /// Message of the peer.
+        cause: String,
+    },
+    /// The peer refuses the certificate of this program, because it is revoked. Not done; retries fail until the program has
+    /// another certificate.
+    #[error("{cause}")]
+    Revoked {
+        /// Message of the peer.
+        cause: String,
+    },
+    /// The two nodes share no protocol version, or belong to different clusters. Not done.
+    #[error("incompatible peer: {cause}")]
+    Incompatible {
+        /// Description of the mismatch.
+        cause: String,
+    },
+}
+
+impl CallError {
+    /// Error after the shutdown of this node.
+    #[doc(hidden)]
+    pub fn shut_down() -> Self {
+        Self::NotSent {
+            cause: "this node is shut down".into(),
+        }
+    }
+
+    /// Error for a deadline that passed before any byte of the request was written.
+    #[doc(hidden)]
+    pub fn unsent_in_time() -> Self {
+        Self::NotSent {
+            cause: "its deadline passed before it could leave this node".into(),
+        }
+    }
+
+    /// Whether the peer may have acted on the call.
+    #[must_use]
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Rejected(rejection) if rejection.follows_action() => Outcome::Unknown,
+            Self::Unreachable { .. }
+            | Self::NotSent { .. }
+            | Self::Overloaded { .. }
+            | Self::Rejected(_)
+            | Self::DuplicateNode { .. }
+            | Self::Removed { .. }
+            | Self::Revoked { .. }
+            | Self::Incompatible { .. } => Outcome::NotDone,
+            Self::MaybeExecuted { .. } | Self::Deadline => Outcome::Unknown,
+        }
+    }
+
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::Unreachable { .. } => "unreachable",
+            Self::NotSent { .. } => "not-sent",
+            Self::MaybeExecuted { .. } => MAYBE_EXECUTED,
+            Self::Deadline => "deadline",
+            Self::Overloaded { .. } => "overloaded",
+            Self::Rejected(rejection) => &rejection.code,
+            Self::DuplicateNode { .. } => "duplicate-node-id",
+            Self::Removed { .. } => "member-removed",
+            Self::Revoked { .. } => "certificate-revoked",
+            Self::Incompatible { .. } => "incompatible",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_texts_are_truncated_between_two_characters() {
+        let long = Rejection::new("c".repeat(5_000), "ä".repeat(5_000));
+        let cut: Rejection = postcard::from_bytes(&long.encode().unwrap()).unwrap();
+        assert_eq!(
+            (cut.code.len(), cut.message.len()),
+            (MAX_REJECTION_TEXT, MAX_REJECTION_TEXT)
+        );
+        let odd = Rejection::new("code", format!("a{}", "ä".repeat(5_000)));
+        let cut: Rejection = postcard::from_bytes(&odd.encode().unwrap()).unwrap();
+        assert_eq!(
+            (cut.code.as_str(), cut.message.len()),
+            ("code", MAX_REJECTION_TEXT - 1)
+        );
+    }
+
+    #[test]
+    fn a_lost_response_leaves_the_outcome_unknown() {
+        let check = |code: &str, expected| {
+            assert_eq!(
+                CallError::Rejected(Rejection::new(code, "")).outcome(),
+                expected,
+                "{code}"
+            );
+        };
+        check("unknown-method", Outcome::NotDone);
+        check(MALFORMED_RESPONSE, Outcome::Unknown);
+        check(RESPONSE_TOO_LARGE, Outcome::Unknown);
+        check(&Rejection::maybe_executed("written").code, Outcome::Unknown);
+    }
+}

@@ -1,0 +1,20 @@
+//! Senders of requests: subject, role and permissions, and the certificates that are revoked.
+
+mod access;
+mod key_grants;
+mod principal;
+mod revocation;
+mod subject;
+
+pub use access::{Access, AccessError, AccessRole, ParseAccessRoleError};
+
+pub use key_grants::{KeyGrant, KeyGrantError, KeyGrants, MAX_KEY_GRANTS};
+
+pub use principal::Principal;
+
+pub use revocation::{
+    CLOCK_TOLERANCE_S, CertificateRecord, Holder, KeyHash, PresentedCertificate, Revocations, RevokedBy,
+    date_text,
+};
+
+pub use subject::{Label, MAX_LABEL, ParseNameError, Role, Roles, Subject};

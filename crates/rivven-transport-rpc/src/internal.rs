@@ -1,0 +1,25 @@
+//! Parts for implementations of [`Network`](crate::Network) in `rivven-transport`. They may change in any release.
+
+pub use crate::{
+    call::{
+        deadline::after,
+        limits::{CallLimits, Waiting},
+        trace::TRACE_LEN,
+    },
+    limits::{
+        IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING, RESERVED_IN_FLIGHT, keyed::KeyedLimits,
+    },
+    method::max_frame,
+    metrics::{
+        CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics,
+        events::{Connected, Dialler, handshake_failed, refused},
+    },
+    mutex::lock,
+    network::tls::AcceptTls,
+    router::NOT_ALLOWED,
+    stream::{
+        frame::{Frame, LEN_BYTES},
+        pipe::{Broken, FrameReader, FrameWriter},
+        serve::TransferCheck,
+    },
+};

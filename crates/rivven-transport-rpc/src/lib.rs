@@ -1,0 +1,45 @@
+//! Typed calls and bulk streams between the nodes of one cluster, over any network, and a network in memory.
+//!
+//! Part of `rivven-transport`, which re-exports it, and usable without QUIC.
+#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+
+mod call;
+mod fault;
+pub mod identity;
+#[doc(hidden)]
+pub mod internal;
+mod limits;
+mod memory;
+mod method;
+mod metrics;
+mod mutex;
+mod network;
+mod peer;
+mod router;
+mod stream;
+mod task;
+mod udp;
+
+pub use call::{CallCtx, CallError, Caller, Outcome, Rejection, trace::TraceContext};
+pub use fault::{FaultLayer, FaultProfile, FaultStats};
+pub use limits::{
+    MAX_CALL_TIME,
+    fair::{FairLimit, FairPermit, FairShare, Source},
+};
+pub use memory::{LinkProfile, MemoryNetwork, MemoryNetworkError, MemorySocket, MemoryStats};
+pub use method::{Class, Method, MethodSpec, max_body};
+pub use metrics::METRICS;
+pub use network::{
+    AddressAnswer, MAX_PRESENTED, Network, PeerStatus, Transport,
+    tls::{ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer},
+};
+pub use peer::{LinkEstimate, LocalIdentity, PathStats, PeerIdentity};
+pub use router::{Router, refused::Refused};
+pub use stream::{
+    Incoming, Interruption, MAX_CHUNK_BYTES, MAX_TRANSFERS, MAX_WINDOW_BYTES, Offered, Transfer, TransferCtx,
+    TransferError, TransferPipe, TransferSpec,
+};
+pub use task::TaskGroup;
+pub use udp::{bind_udp, connect_udp, connect_udp_from, plain_addr};
+
+pub use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};

@@ -1,0 +1,35 @@
+//! Limits that apply to every network, in memory and over QUIC, so callers get the same errors.
+
+pub(crate) mod fair;
+pub(crate) mod keyed;
+
+use std::time::Duration;
+
+/// Longest code and longest message of a rejection, in bytes; longer ones are cut.
+pub(crate) const MAX_REJECTION_TEXT: usize = 4 << 10;
+
+/// Calls in flight to one peer in one class; further ones wait.
+pub const MAX_IN_FLIGHT: usize = 256;
+
+/// Further calls in flight that only the methods of this project may make, so that the calls of a program cannot hold up
+/// heartbeats, reads and renewals.
+pub const RESERVED_IN_FLIGHT: usize = 32;
+
+/// Lowest id of the methods of a program.
+pub(crate) const FIRST_PROGRAM_METHOD: u16 = 0x8000;
+
+/// Bytes of requests in flight to one peer in one class; further ones wait.
+pub const MAX_IN_FLIGHT_BYTES: usize = 32 << 20;
+
+/// Calls of one class that may wait for a free slot, or for a connection to one peer; further ones are
+/// refused as overloaded.
+pub const MAX_WAITING: usize = 1_024;
+
+/// Time without a packet after which a connection is considered lost.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Longest duration of a call, whatever its deadline: one hour.
+///
+/// After that, the caller gets [`CallError::Deadline`](crate::CallError::Deadline) and the handler is
+/// stopped.
+pub const MAX_CALL_TIME: Duration = Duration::from_secs(3_600);

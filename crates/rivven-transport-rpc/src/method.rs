@@ -1,0 +1,204 @@
+//! Typed methods: id, traffic class, size limits, request and response.
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{Rejection, identity::Roles};
+
+/// Traffic class of a method. Traffic of a class never delays that of a more urgent one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Class {
+    /// Heartbeats, votes and pings: small and urgent.
+    Control,
+    /// Log replication.
+    Raft,
+    /// Calls on behalf of a client of the cluster.
+    Client,
+    /// Snapshots and catch-up, on a separate connection.
+    Bulk,
+}
+
+impl Class {
+    /// All classes, the most urgent first.
+    pub const ALL: [Self; 4] = [Self::Control, Self::Raft, Self::Client, Self::Bulk];
+
+    /// Name of the class in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Control => "control",
+            Self::Raft => "raft",
+            Self::Client => "client",
+            Self::Bulk => "bulk",
+        }
+    }
+
+    /// Position in [`Self::ALL`].
+    #[must_use]
+    pub const fn index(self) -> usize {
+        self as usize
+    }
+}
+
+/// Method that peers can call. [`methods!`](crate::methods) declares one in a line.
+///
+/// Bodies are encoded as [postcard](https://docs.rs/postcard). Ids below `0x8000` are reserved for this
+/// project: `0x00xx` transport, `0x01xx` Raft, `0x02xx` cluster, `0x03xx` gossip, `0x04xx` administration.
+#[expect(deprecated, reason = "the earlier name of a constant still counts")]
+pub trait Method: Send + Sync + 'static {
+    /// Id on the wire; never reused for another method.
+    const ID: u16;
+    /// Name in logs and metrics.
+    const NAME: &'static str;
+    /// Traffic class.
+    const CLASS: Class;
+    /// Longest encoded request in bytes, at most [`max_body`] of the class; checked before a request is sent
+    /// and before its memory is allocated.
+    const MAX_REQUEST: usize;
+    /// Longest encoded response in bytes, at most [`max_body`] of the class.
+    const MAX_RESPONSE: usize;
+    /// Roles that may call the method, by the caller's certificate. Default: nodes only.
+    const ROLES: Roles = Roles::NODE;
+    /// Whether callers with an expired certificate may call the method. Only for certificate renewal.
+    const AFTER_EXPIRY: bool = false;
+    /// Whether callers without a certificate may call the method. Only for joining: such a caller has node id
+    /// 0 and is not authenticated.
+    const WITHOUT_CERTIFICATE: bool = Self::STRANGERS;
+    /// Earlier name of [`Self::WITHOUT_CERTIFICATE`].
+    #[deprecated(note = "renamed to `WITHOUT_CERTIFICATE`")]
+    const STRANGERS: bool = false;
+    /// Request body.
+    type Request: Serialize + DeserializeOwned + Send + Sync + 'static;
+    /// Response body.
+    type Response: Serialize + DeserializeOwned + Send + Sync + 'static;
+}
+
+/// Declares methods: id, name, class, longest request and response in bytes, and their types. Only nodes may call them,
+/// unless other [`Roles`] follow.
+///
+/// ```
+/// use rivven_transport::{identity::Roles, methods};
+///
+/// methods! {
+///     /// Returns the length of a text.
+///     pub Measure = 0x8000, "measure", Client, 1 << 20 => 16, String => usize;
+///     /// The same for clients and operators too.
+///     pub MeasureForAll = 0x8001, "measure-for-all", Client, 1 << 20 => 16, String => usize, Roles::ANY;
+/// }
+/// ```
+#[macro_export]
+macro_rules! methods {
+    ($(
+        $(#[$doc:meta])*
+        $vis:vis $name:ident = $id:expr, $text:literal, $class:ident,
+        $max_request:expr => $max_response:expr, $request:ty => $response:ty $(, $roles:expr)?;
+    )*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug)]
+        $vis struct $name;
+
+        impl $crate::Method for $name {
+            const ID: u16 = $id;
+            const NAME: &'static str = $text;
+            const CLASS: $crate::Class = $crate::Class::$class;
+            const MAX_REQUEST: usize = $max_request;
+            const MAX_RESPONSE: usize = $max_response;
+            $(const ROLES: $crate::identity::Roles = $roles;)?
+            type Request = $request;
+            type Response = $response;
+        }
+    )*};
+}
+
+/// Largest frame of a class in bytes, header included; checked before any allocation.
+pub const fn max_frame(class: Class) -> usize {
+    match class {
+        Class::Control => 1 << 20,
+        Class::Raft | Class::Client => 8 << 20,
+        // A snapshot chunk of 1 MiB with its framing.
+        Class::Bulk => (1 << 20) + (64 << 10),
+    }
+}
+
+/// Bytes reserved for the header of a frame, trace context included.
+const HEAD_ROOM: usize = 64;
+
+/// Longest request or response of `class` in bytes, a frame without its header: 1 MiB less 64 bytes for
+/// Control, 8 MiB less 64 for Raft and Client, 1 MiB and 64 KiB less 64 for Bulk.
+#[must_use]
+pub const fn max_body(class: Class) -> usize {
+    max_frame(class) - HEAD_ROOM
+}
+
+/// Whether `id` belongs to a handler of another name, which is logged.
+pub(crate) fn is_taken(id: u16, name: &str, served: Option<&str>) -> bool {
+    let other = served.filter(|served| *served != name);
+    if let Some(served) = other {
+        let id = format!("{id:#06x}");
+        tracing::error!(
+            id,
+            served,
+            refused = name,
+            "two methods have the same id, so the second is not served; give it another id"
+        );
+    }
+    other.is_some()
+}
+
+/// Constants of a [`Method`] as a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MethodSpec {
+    /// [`Method::ID`].
+    pub id: u16,
+    /// [`Method::NAME`].
+    pub name: &'static str,
+    /// [`Method::CLASS`].
+    pub class: Class,
+    /// [`Method::MAX_REQUEST`].
+    pub max_request: usize,
+    /// [`Method::MAX_RESPONSE`].
+    pub max_response: usize,
+    /// [`Method::ROLES`].
+    pub roles: Roles,
+    /// [`Method::AFTER_EXPIRY`].
+    pub after_expiry: bool,
+    /// [`Method::WITHOUT_CERTIFICATE`].
+    pub strangers: bool,
+}
+
+impl MethodSpec {
+    /// Constants of `M`.
+    ///
+    /// Fails to compile if the limits of the method do not fit the frames of its class.
+    #[must_use]
+    pub const fn of<M: Method>() -> Self {
+        const {
+            assert!(
+                M::MAX_REQUEST <= max_body(M::CLASS),
+                "MAX_REQUEST is larger than the frames of the class"
+            );
+            assert!(
+                M::MAX_RESPONSE <= max_body(M::CLASS),
+                "MAX_RESPONSE is larger than the frames of the class"
+            );
+        }
+        Self {
+            id: M::ID,
+            name: M::NAME,
+            class: M::CLASS,
+            max_request: M::MAX_REQUEST,
+            max_response: M::MAX_RESPONSE,
+            roles: M::ROLES,
+            after_expiry: M::AFTER_EXPIRY,
+            strangers: M::WITHOUT_CERTIFICATE,
+        }
+    }
+
+    /// Rejection of a request of `len` bytes, if that is too long.
+    #[doc(hidden)]
+    pub fn refuse_len(&self, len: usize) -> Option<Rejection> {
+        (len > self.max_request).then(|| {
+            let text = format!("{}: {len} bytes, the limit is {}", self.name, self.max_request);
+            Rejection::new("request-too-large", text)
+        })
+    }
+}

@@ -1,0 +1,360 @@
+//! Interface of a network of nodes: calls by node id, discovery by address.
+
+mod send_stream;
+pub(crate) mod tls;
+
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rivven_types::{NodeId, PeerAddr};
+use tokio::time::Instant;
+
+use crate::{
+    CallCtx, CallError, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
+    PeerIdentity, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
+    identity::{PresentedCertificate, Revocations},
+    metrics::{CallMetrics, CallSide},
+    stream::TransferPermits,
+};
+
+/// Maximum number of certificates in [`Network::presented`].
+pub const MAX_PRESENTED: usize = 4096;
+
+/// One address of a host name, and the identity of the node that answered there.
+pub type AddressAnswer = (PeerAddr, Result<PeerIdentity, CallError>);
+
+/// State of the connection to a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerStatus {
+    /// No address or no call yet.
+    Unknown,
+    /// A connection is established, with the hellos of both sides.
+    Up,
+    /// The last attempt failed and the next one waits for its back-off, or the peer is shutting down.
+    Down,
+}
+
+/// Network of nodes that carries encoded bodies. Use it through [`Transport`].
+pub trait Network: Send + Sync + 'static {
+    /// Identity of this node.
+    fn local(&self) -> &LocalIdentity;
+
+    /// Sends `body` to `to` and waits for the response until the deadline.
+    ///
+    /// Dropping the future cancels the call; the peer may have acted.
+    fn call(
+        &self,
+        to: NodeId,
+        method: MethodSpec,
+        body: Bytes,
+        ctx: CallCtx,
+    ) -> BoxFuture<'_, Result<Bytes, CallError>>;
+
+    /// Opens the stream of one transfer to `to`. Waits for a connection until `until`.
+    ///
+    /// Dropping the pipe ends the transfer on both sides. The transfer protocol is implemented above the
+    /// network; see [`Transport::send_stream`].
+    fn open_transfer(
+        &self,
+        to: NodeId,
+        spec: TransferSpec,
+        until: Instant,
+    ) -> BoxFuture<'_, Result<TransferPipe, CallError>>;
+
+    /// Sets the address of `node` for new connections. Existing connections stay.
+    fn set_address(&self, node: NodeId, addr: PeerAddr);
+
+    /// Connects to `addr` and returns the identity of the node that answers.
+    ///
+    /// Remembers the address under the node's id. If the address is this node's own, returns its own
+    /// identity.
+    fn discover(&self, addr: PeerAddr, ctx: CallCtx) -> BoxFuture<'_, Result<PeerIdentity, CallError>>;
+
+    /// Connects to all addresses that `addr` resolves to in parallel, and returns the identity of each
+    /// answering node.
+    ///
+    /// If the name resolves to a single address, `addr` itself is returned and remembered. Otherwise each
+    /// address is returned and remembered as IP address and port. The default implementation, for networks
+    /// without names, knows one address.
+    fn discover_all(
+        &self,
+        addr: PeerAddr,
+        ctx: CallCtx,
+    ) -> BoxFuture<'_, Result<Vec<AddressAnswer>, CallError>> {
+        Box::pin(async move { Ok(vec![(addr.clone(), self.discover(addr, ctx).await)]) })
+    }
+
+    /// State of the connection to `node`.
+    fn status(&self, node: NodeId) -> PeerStatus;
+
+    /// Packets on the connection to `node`; `None` without a connection, or if the network does not count them.
+    fn path(&self, _node: NodeId) -> Option<PathStats> {
+        None
+    }
+
+    /// Round trip and capacity of the link to `node`; `None` without a connection, or if the network does not measure.
+    fn link(&self, _node: NodeId) -> Option<LinkEstimate> {
+        None
+    }
+
+    /// Latest proven identity of a peer, if it was ever connected.
+    fn peer(&self, node: NodeId) -> Option<PeerIdentity>;
+
+    /// Refuses `node` from now on: closes its connections in both directions, and makes no new ones. Calls to
+    /// it fail with [`CallError::Unreachable`]. Idempotent; not kept across restarts.
+    fn deny(&self, node: NodeId);
+
+    /// Reverts [`Self::deny`]. Idempotent.
+    fn allow(&self, node: NodeId);
+
+    /// Refuses the certificates in `revoked` from now on, and closes their connections. Replaces the earlier
+    /// revocations; not kept across restarts. Networks without certificates ignore it.
+    fn revoke(&self, _revoked: Arc<Revocations>) {}
+
+    /// Certificates that peers have presented since the start, refused ones included; the latest [`MAX_PRESENTED`].
+    fn presented(&self) -> Vec<PresentedCertificate> {
+        Vec::new()
+    }
+
+    /// Server side of TLS over TCP with the certificate of this node; `None` in networks without certificates.
+    fn tls_server(&self) -> Option<TlsServer> {
+        None
+    }
+
+    /// IP address of this node as seen by its peers, once one has reported it.
+    ///
+    /// A node that is bound to `0.0.0.0` and has no advertised address announces this one.
+    fn observed_ip(&self) -> Option<IpAddr>;
+
+    /// Address on which this node listens, with the port that was picked; `None` without a socket.
+    fn local_addr(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    /// Whether the host of `node` reports that the node's port is closed, within `patience` or during the
+    /// last second: the process has ended. `false` means unknown, because the host may be silent or the
+    /// network unable to tell.
+    ///
+    /// The report is not authenticated and comes from one host only, so confirm it with other nodes before
+    /// acting on it.
+    fn refused(&self, _node: NodeId, _patience: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
+    /// Shuts the network down: accepts and starts no further calls, informs the peers, waits at most `grace`
+    /// for calls in flight, and closes every connection. Calls that a peer has not started yet fail with
+    /// [`CallError::NotSent`], or are rejected with `shutting-down`. The port is free afterwards. Idempotent.
+    fn shutdown(&self, grace: Duration) -> BoxFuture<'_, ()>;
+}
+
+/// Handle to a [`Network`] for typed calls to peers. Cheap to clone; clones share the network.
+#[derive(Clone)]
+pub struct Transport {
+    network: Arc<dyn Network>,
+    calls: Arc<CallMetrics>,
+    transfer_permits: Arc<TransferPermits>,
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Transport").field(self.network.local()).finish()
+    }
+}
+
+impl Transport {
+    /// Wraps a network.
+    pub fn new(network: impl Network) -> Self {
+        Self {
+            network: Arc::new(network),
+            calls: Arc::new(CallMetrics::new(CallSide::Caller)),
+            transfer_permits: Arc::default(),
+        }
+    }
+
+    /// Network behind this handle.
+    #[doc(hidden)]
+    pub fn network(&self) -> &dyn Network {
+        &*self.network
+    }
+
+    /// Limits of concurrent transfers.
+    pub(crate) fn transfer_permits(&self) -> &TransferPermits {
+        &self.transfer_permits
+    }
+
+    /// Label of `node` in metrics.
+    pub(crate) fn peer_label(&self, node: NodeId) -> String {
+        self.calls.label(node)
+    }
+
+    /// Network behind this handle, for a layer around it.
+    pub(crate) fn into_network(self) -> Arc<dyn Network> {
+        self.network
+    }
+
+    /// Calls method `M` of node `to`, for at most [`MAX_CALL_TIME`].
+    ///
+    /// Cancel safety: dropping the future cancels the call; the peer may have acted.
+    ///
+    /// # Errors
+    /// [`CallError`]; its [`outcome`](CallError::outcome) says whether the peer may have acted.
+    pub async fn call<M: Method>(
+        &self,
+        to: NodeId,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        let spec = MethodSpec::of::<M>();
+        let body = postcard::to_allocvec(request).map_err(|error| CallError::NotSent {
+            cause: format!("{}: cannot encode: {error}", spec.name),
+        })?;
+        let response = self.call_encoded(to, spec, body, ctx).await?;
+        // The handler has run; only its response cannot be decoded.
+        postcard::from_bytes(&response).map_err(|error| CallError::MaybeExecuted {
+            node: to,
+            cause: format!("{}: the response is not understood: {error}", spec.name),
+        })
+    }
+
+    /// Part of [`Self::call`] that does not depend on the method's types.
+    async fn call_encoded(
+        &self,
+        to: NodeId,
+        spec: MethodSpec,
+        body: Vec<u8>,
+        ctx: CallCtx,
+    ) -> Result<Bytes, CallError> {
+        if let Some(Rejection { message: cause, .. }) = spec.refuse_len(body.len()) {
+            return Err(CallError::NotSent { cause });
+        }
+        let ctx = CallCtx {
+            deadline: ctx.deadline.min(Instant::now() + MAX_CALL_TIME),
+            trace: ctx.trace.or_else(TraceContext::sampled),
+        };
+        let begun = self.calls.begin(to, spec.class, body.len());
+        match self.network.call(to, spec, body.into(), ctx).await {
+            Ok(response) => {
+                begun.answered(response.len());
+                Ok(response)
+            }
+            Err(error) => {
+                begun.failed(&error);
+                Err(error)
+            }
+        }
+    }
+
+    /// Identity of this node.
+    #[must_use]
+    pub fn local(&self) -> &LocalIdentity {
+        self.network.local()
+    }
+
+    /// See [`Network::set_address`].
+    pub fn set_address(&self, node: NodeId, addr: PeerAddr) {
+        self.network.set_address(node, addr);
+    }
+
+    /// See [`Network::discover`].
+    ///
+    /// # Errors
+    /// [`CallError::Unreachable`] with node 0 if no node answers; [`CallError::Incompatible`] if the node
+    /// belongs to another cluster.
+    pub async fn discover(&self, addr: PeerAddr, ctx: CallCtx) -> Result<PeerIdentity, CallError> {
+        self.network.discover(addr, ctx).await
+    }
+
+    /// See [`Network::discover_all`]. Includes addresses that do not answer, with their errors.
+    ///
+    /// # Errors
+    /// [`CallError::Unreachable`] with node 0 if the name has no addresses.
+    pub async fn discover_all(&self, addr: PeerAddr, ctx: CallCtx) -> Result<Vec<AddressAnswer>, CallError> {
+        self.network.discover_all(addr, ctx).await
+    }
+
+    /// See [`Network::status`].
+    #[must_use]
+    pub fn status(&self, node: NodeId) -> PeerStatus {
+        self.network.status(node)
+    }
+
+    /// See [`Network::path`].
+    #[must_use]
+    pub fn path(&self, node: NodeId) -> Option<PathStats> {
+        self.network.path(node)
+    }
+
+    /// See [`Network::link`].
+    #[must_use]
+    pub fn link(&self, node: NodeId) -> Option<LinkEstimate> {
+        self.network.link(node)
+    }
+
+    /// Time limit for a small call that `node` answers within `base`: [`LinkEstimate::patience`], or `base` if the
+    /// link is not measured.
+    #[must_use]
+    pub fn patience(&self, node: NodeId, base: Duration) -> Duration {
+        self.link(node).map_or(base, |link| link.patience(base))
+    }
+
+    /// See [`Network::peer`].
+    #[must_use]
+    pub fn peer(&self, node: NodeId) -> Option<PeerIdentity> {
+        self.network.peer(node)
+    }
+
+    /// Refuses a node that is no longer a member, see [`Network::deny`].
+    pub fn deny(&self, node: NodeId) {
+        self.network.deny(node);
+    }
+
+    /// Reverts [`Self::deny`], see [`Network::allow`].
+    pub fn allow(&self, node: NodeId) {
+        self.network.allow(node);
+    }
+
+    /// Refuses revoked certificates, see [`Network::revoke`].
+    pub fn revoke(&self, revoked: Arc<Revocations>) {
+        self.network.revoke(revoked);
+    }
+
+    /// See [`Network::presented`].
+    #[must_use]
+    pub fn presented(&self) -> Vec<PresentedCertificate> {
+        self.network.presented()
+    }
+
+    /// See [`Network::tls_server`].
+    #[must_use]
+    pub fn tls_server(&self) -> Option<TlsServer> {
+        self.network.tls_server()
+    }
+
+    /// See [`Network::refused`].
+    pub async fn refused(&self, node: NodeId, patience: Duration) -> bool {
+        self.network.refused(node, patience).await
+    }
+
+    /// See [`Network::observed_ip`].
+    #[must_use]
+    pub fn observed_ip(&self) -> Option<IpAddr> {
+        self.network.observed_ip()
+    }
+
+    /// See [`Network::local_addr`].
+    #[must_use]
+    pub fn local_addr(&self) -> Option<SocketAddr> {
+        self.network.local_addr()
+    }
+
+    /// See [`Network::shutdown`].
+    pub async fn shutdown(&self, grace: Duration) {
+        self.network.shutdown(grace).await;
+    }
+}

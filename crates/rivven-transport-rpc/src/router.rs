@@ -1,0 +1,298 @@
+//! Table of method handlers.
+
+pub(crate) mod refused;
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    future::{Future, ready},
+    panic::AssertUnwindSafe,
+    pin::Pin,
+    sync::Arc,
+    task::{self, Context, Poll},
+};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use tokio::time::timeout_at;
+use tracing::error;
+
+use self::refused::RefusalObserver;
+use crate::{
+    CallError, Caller, Class, Method, MethodSpec, Offered, Refused, Rejection, Transfer, TransferPipe,
+    call::encode_answer,
+    identity::Role,
+    method::is_taken,
+    metrics::{CallInProgress, CallMetrics, CallSide},
+    stream::{Handlers, TransferCheck},
+};
+
+/// Rejection code: the role in the caller's certificate does not allow the method.
+pub const NOT_ALLOWED: &str = "role-not-allowed";
+
+type Handler = Arc<dyn Fn(Caller, Bytes) -> BoxFuture<'static, Result<Bytes, Rejection>> + Send + Sync>;
+
+/// Handlers for the methods and transfers of a node. Cheap to clone; clones share the table.
+///
+/// Services may register while the transport is running. Until then, their methods are rejected with
+/// `unknown-method`, and callers may retry.
+#[derive(Clone)]
+pub struct Router {
+    table: Arc<ArcSwap<BTreeMap<u16, (MethodSpec, Handler)>>>,
+    served: Arc<CallMetrics>,
+    transfers: Handlers,
+    refusals: RefusalObserver,
+}
+
+impl Default for Router {
+    fn default() -> Self {
+        Self {
+            table: Arc::default(),
+            served: Arc::new(CallMetrics::new(CallSide::Handler)),
+            transfers: Handlers::default(),
+            refusals: RefusalObserver::default(),
+        }
+    }
+}
+
+impl fmt::Debug for Router {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.table.load().values().map(|(spec, _)| spec.name))
+            .finish()
+    }
+}
+
+impl Router {
+    /// Creates an empty table.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Registers `handler` for method `M`. Replaces an earlier handler of the same method.
+    ///
+    /// If a method of another name has the id already, that one stays and an error is logged: its callers would otherwise
+    /// reach a handler of other requests. [`Self::unregister`] frees an id.
+    pub fn register<M, F, Fut>(&self, handler: F)
+    where
+        M: Method,
+        F: Fn(Caller, M::Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
+    {
+        let spec = MethodSpec::of::<M>();
+        if is_taken(spec.id, spec.name, self.spec(spec.id).map(|known| known.name)) {
+            return;
+        }
+        let handler = Arc::new(handler);
+        let erased: Handler = Arc::new(move |caller, body| {
+            let handler = Arc::clone(&handler);
+            Box::pin(async move {
+                let request = postcard::from_bytes(&body).map_err(|error| {
+                    Rejection::new("malformed-request", format!("{}: {error}", spec.name))
+                })?;
+                // Freed early: the body may share memory with a larger received buffer.
+                drop(body);
+                let response = handler(caller, request).await?;
+                encode_answer(spec.name, "", &response, spec.max_response)
+            })
+        });
+        self.table.rcu(|table| {
+            let mut table = BTreeMap::clone(table);
+            table.insert(spec.id, (spec, Arc::clone(&erased)));
+            table
+        });
+    }
+
+    /// Removes the handler of method `M`. Its calls are rejected with `unknown-method` from then on.
+    pub fn unregister<M: Method>(&self) {
+        self.table.rcu(|table| {
+            let mut table = BTreeMap::clone(table);
+            table.remove(&M::ID);
+            table
+        });
+    }
+
+    /// [`Self::register`] for a handler with shared state: each call gets a clone of `state`, usually an `Arc`.
+    pub fn serve<M, S, F, Fut>(&self, method: M, state: &S, handler: F)
+    where
+        M: Method,
+        S: Clone + Send + Sync + 'static,
+        F: Fn(S, M::Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
+    {
+        let (state, _) = (state.clone(), method);
+        self.register::<M, _, _>(move |_caller, request| handler(state.clone(), request));
+    }
+
+    /// Registers `handler` for transfers of type `T`. An id that is in use is treated as by [`Self::register`].
+    ///
+    /// The handler inspects the header, and either refuses or accepts from an offset. Then it takes the
+    /// chunks until there are no more, and returns a receipt. It may return a receipt early, or without
+    /// accepting: then the sender stops. If the sender gives up or the connection is lost, the handler is
+    /// dropped at its next await.
+    pub fn register_transfer<T, F, Fut>(&self, handler: F)
+    where
+        T: Transfer,
+        F: Fn(Caller, T::Header, Offered) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<T::Receipt, Rejection>> + Send + 'static,
+    {
+        self.transfers.register::<T, _, _>(handler);
+    }
+
+    /// Reports connections and requests of peers that this node refuses before a handler learns of them, for example for
+    /// an audit log. `observe` must be fast. Only the first call has an effect.
+    pub fn observe_refusals(&self, observe: impl Fn(Refused<'_>) + Send + Sync + 'static) {
+        self.refusals.set(Box::new(observe));
+    }
+
+    #[doc(hidden)]
+    pub fn report_refusal(&self, refused: Refused<'_>) {
+        self.refusals.report(refused);
+    }
+
+    /// Removes all handlers, so that their captured state can be dropped.
+    pub fn clear(&self) {
+        self.table.store(Arc::default());
+        self.transfers.clear();
+    }
+
+    /// Receives one transfer, from its announcement to the final frame of this end.
+    #[doc(hidden)]
+    pub async fn receive(&self, caller: Caller, check: TransferCheck, pipe: TransferPipe) {
+        self.transfers.receive(&self.served, caller, check, pipe).await;
+    }
+
+    /// Constants of method `id`, if it is registered.
+    #[must_use]
+    pub fn spec(&self, id: u16) -> Option<MethodSpec> {
+        self.table.load().get(&id).map(|(spec, _)| *spec)
+    }
+
+    /// Whether any registered method accepts callers with an expired certificate.
+    #[doc(hidden)]
+    pub fn answers_expired(&self) -> bool {
+        self.table.load().values().any(|(spec, _)| spec.after_expiry)
+    }
+
+    /// Whether any registered method accepts callers without a certificate.
+    #[doc(hidden)]
+    pub fn answers_uncertified(&self) -> bool {
+        self.table.load().values().any(|(spec, _)| spec.strangers)
+    }
+
+    /// Reason to refuse a call of method `id` with `len` bytes before its body is read. `expired` tells whether the
+    /// caller's certificate had expired when it connected.
+    #[doc(hidden)]
+    pub fn refuse(
+        &self,
+        id: u16,
+        class: Class,
+        (role, expired): (Role, bool),
+        len: usize,
+    ) -> Option<Rejection> {
+        let Some(spec) = self.spec(id) else {
+            return Some(unknown_method(id));
+        };
+        if spec.class != class {
+            let text = format!("{} is not of class {:?}", spec.name, class);
+            return Some(Rejection::new("wrong-class", text));
+        }
+        if !spec.roles.contains(role) {
+            let text = format!("{} may not be called by the role {}", spec.name, role);
+            return Some(Rejection::new(NOT_ALLOWED, text));
+        }
+        if expired && !spec.after_expiry {
+            let text = "the caller's certificate has expired; renew it, nothing else is answered until then";
+            return Some(Rejection::new("certificate-expired", text));
+        }
+        spec.refuse_len(len)
+    }
+
+    /// Runs the handler of method `id`. Cancel safety: that of the handler.
+    ///
+    /// # Errors
+    /// Rejection of the handler, `unknown-method`, or `malformed-request`.
+    pub async fn dispatch(&self, caller: Caller, id: u16, body: Bytes) -> Result<Bytes, Rejection> {
+        self.begin(caller, id, body).await
+    }
+
+    /// Handles a call from this node to itself. As with a peer, a panic in the handler does not affect the
+    /// caller.
+    #[doc(hidden)]
+    pub async fn call_here(
+        &self,
+        caller: Caller,
+        method: MethodSpec,
+        body: Bytes,
+    ) -> Result<Bytes, CallError> {
+        let (node, deadline) = (caller.peer.node, caller.deadline);
+        let handling = AssertUnwindSafe(self.begin(caller, method.id, body)).catch_unwind();
+        match timeout_at(deadline, handling).await {
+            Ok(Ok(answer)) => answer.map_err(CallError::Rejected),
+            Ok(Err(_panic)) => {
+                error!(method = method.name, "handler panicked");
+                Err(CallError::MaybeExecuted {
+                    node,
+                    cause: "the handler ended without an answer; see this node's log".into(),
+                })
+            }
+            Err(_) => Err(CallError::Deadline),
+        }
+    }
+
+    /// Prepares the execution of a handler. It starts with the first poll of the result.
+    #[doc(hidden)]
+    pub fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling {
+        let len = body.len();
+        match self.table.load().get(&id) {
+            Some((spec, handler)) => {
+                let (node, trace) = (caller.peer.node, caller.trace);
+                let handler = handler(caller, body);
+                Handling {
+                    begun: Some(self.served.begin(node, spec.class, len)),
+                    handler: match trace {
+                        Some(trace) => trace.follow((spec.name, node), handler),
+                        None => handler,
+                    },
+                }
+            }
+            None => Handling {
+                begun: None,
+                handler: Box::pin(ready(Err(unknown_method(id)))),
+            },
+        }
+    }
+}
+
+/// Execution of a handler, with its metrics.
+pub struct Handling {
+    begun: Option<CallInProgress>,
+    handler: BoxFuture<'static, Result<Bytes, Rejection>>,
+}
+
+impl fmt::Debug for Handling {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handling").finish_non_exhaustive()
+    }
+}
+
+impl Future for Handling {
+    type Output = Result<Bytes, Rejection>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let answer = task::ready!(self.handler.as_mut().poll(cx));
+        if let Some(begun) = self.begun.take() {
+            match &answer {
+                Ok(response) => begun.answered(response.len()),
+                Err(_) => begun.rejected(),
+            }
+        }
+        Poll::Ready(answer)
+    }
+}
+
+fn unknown_method(id: u16) -> Rejection {
+    Rejection::new("unknown-method", format!("method {id:#06x} is not served here"))
+}

@@ -1,0 +1,107 @@
+//! Errors of transfers, and the possible outcomes at the receiver.
+
+use std::{io, time::Duration};
+
+use rivven_types::NodeId;
+
+use crate::{CallError, Outcome, Rejection};
+
+/// Cause of a transfer without a receipt. [`TransferError::outcome`] says whether the peer may have processed
+/// the complete transfer.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TransferError {
+    /// No byte of the content was sent: the peer cannot be reached, or has too many transfers. Not done.
+    #[error(transparent)]
+    NotBegun(CallError),
+    /// The peer or its handler refused; the code says why. Not done, unless the handler ran and only its
+    /// receipt could not be sent: then unknown.
+    #[error("refused by the peer: {} ({})", .0.message, .0.code)]
+    Rejected(Rejection),
+    /// The transfer ended before all of it was sent. Not done. The peer may keep the received part, so that a
+    /// retry continues from there.
+    #[error("the transfer to node {node} ended at byte {held}: {cause}")]
+    Interrupted {
+        /// The peer.
+        node: NodeId,
+        /// Offset up to which the peer has acknowledged the bytes.
+        held: u64,
+        /// Reason for the interruption.
+        cause: Interruption,
+    },
+    /// The connection was lost, or time ran out, after everything was sent. Unknown.
+    #[error("the transfer to node {node} was sent, and its receipt did not come: {cause}")]
+    MaybeExecuted {
+        /// The peer.
+        node: NodeId,
+        /// Reason why the receipt is missing.
+        cause: String,
+    },
+}
+
+/// Reason why a transfer was interrupted.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Interruption {
+    /// The connection was lost, or the peer violated the protocol. Retry.
+    #[error("{0}")]
+    Lost(String),
+    /// The peer has acknowledged nothing for this long: its handler hangs, or the network does not deliver.
+    /// Retry, and check the peer's log.
+    #[error("no progress for {0:?}")]
+    Stalled(Duration),
+    /// The deadline of the transfer has passed. Retry with a later one.
+    #[error("its deadline has passed")]
+    Deadline,
+    /// The source of the bytes failed on this node. The peer was informed that no more bytes follow.
+    #[error("its source failed: {0}")]
+    Source(#[source] io::Error),
+}
+
+impl Interruption {
+    const fn code(&self) -> &'static str {
+        match self {
+            Self::Lost(_) => "transfer-interrupted",
+            Self::Stalled(_) => "transfer-stalled",
+            Self::Deadline => "transfer-deadline",
+            Self::Source(_) => "transfer-source-failed",
+        }
+    }
+}
+
+impl TransferError {
+    /// Whether the peer may have processed the complete transfer.
+    ///
+    /// Ignores what a handler does with an incomplete transfer, such as keeping its bytes for the next
+    /// attempt.
+    #[must_use]
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::NotBegun(error) => error.outcome(),
+            Self::Rejected(rejection) => CallError::Rejected(rejection.clone()).outcome(),
+            Self::Interrupted { .. } => Outcome::NotDone,
+            Self::MaybeExecuted { .. } => Outcome::Unknown,
+        }
+    }
+
+    /// Outcome label in metrics. Excludes rejection codes, because handlers choose them freely.
+    pub(crate) const fn label(&self) -> &'static str {
+        match self {
+            Self::NotBegun(_) => "not-begun",
+            Self::Rejected(_) => "rejected",
+            Self::Interrupted { cause, .. } => cause.code(),
+            Self::MaybeExecuted { .. } => "maybe-executed",
+        }
+    }
+
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::NotBegun(error) => error.code(),
+            Self::Rejected(rejection) => &rejection.code,
+            Self::Interrupted { cause, .. } => cause.code(),
+            Self::MaybeExecuted { .. } => "maybe-executed",
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! File with the key ring in the data directory. Lets a cluster gossip at once after all nodes restart.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use rivven_crypto::Sha256;
+use zeroize::Zeroizing;
+
+use crate::{
+    datagram::KeyRing,
+    secret_file::{self, ReadError},
+};
+
+/// Extension of the file with the SHA-256 of the ring's file, whose own format earlier releases must be able to read.
+const CHECKSUM_EXTENSION: &str = "sha256";
+
+/// Error of the key ring file. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum KeyFileError {
+    /// The file cannot be read or written. Check owner, mode and free space of the directory.
+    #[error("cannot read or write the gossip keys {}: {source}; check its owner and mode", path.display())]
+    Io {
+        /// Path of the file.
+        path: PathBuf,
+        /// Operating system error.
+        source: io::Error,
+    },
+    /// The disk is full. Make room and start again.
+    #[error("the disk is full, the gossip keys {} cannot be written; make room there", path.display())]
+    Full {
+        /// Path of the file.
+        path: PathBuf,
+        /// Operating system error.
+        source: io::Error,
+    },
+    /// The file is readable by other users. Restrict its mode, and rotate the keys.
+    #[error("the gossip keys {0} can be read by others; run `chmod 600 {0}`", path.display())]
+    Exposed {
+        /// Path of the file.
+        path: PathBuf,
+    },
+    /// The file is malformed, or was written by a later release. Remove it: the node gets the keys from a
+    /// peer.
+    #[error("{} holds no gossip keys of this release; remove it, and the node gets them from a peer", path.display())]
+    Malformed {
+        /// Path of the file.
+        path: PathBuf,
+    },
+}
+
+impl KeyFileError {
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::Io { .. } => "gossip-keys-io",
+            Self::Full { .. } => "disk-full",
+            Self::Exposed { .. } => "gossip-keys-exposed",
+            Self::Malformed { .. } => "gossip-keys-malformed",
+        }
+    }
+}
+
+/// Reads the ring in `path`; `None` if the file does not exist. Rewrites the file before its keys are used:
+/// an earlier process may have failed to sync it, and a power cut would then lose the keys.
+pub(super) fn read(path: &Path) -> Result<Option<KeyRing>, KeyFileError> {
+    let path_buf = || path.to_path_buf();
+    match secret_file::read_own_secret(path) {
+        Ok(text) => match KeyRing::from_text(&text) {
+            Ok(ring) if matches_checksum(path, &text) => write(path, &ring).map(|()| Some(ring)),
+            Ok(_) | Err(_) => Err(KeyFileError::Malformed { path: path_buf() }),
+        },
+        Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(ReadError::Io(source)) => Err(KeyFileError::Io {
+            path: path_buf(),
+            source,
+        }),
+        Err(ReadError::Exposed) => Err(KeyFileError::Exposed { path: path_buf() }),
+        Err(ReadError::TooLong | ReadError::NotText) => Err(KeyFileError::Malformed { path: path_buf() }),
+    }
+}
+
+/// Returns `false` if the checksum beside the file is that of another text: a flipped bit can turn a key into another one.
+fn matches_checksum(path: &Path, text: &str) -> bool {
+    let stored = secret_file::read_text(&path.with_extension(CHECKSUM_EXTENSION));
+    stored.ok().is_none_or(|stored| stored == checksum(text))
+}
+
+fn checksum(text: &str) -> Zeroizing<String> {
+    let mut digest = Sha256::default();
+    digest.update(text.as_bytes());
+    secret_file::to_hex(&digest.finish())
+}
+
+/// Replaces the file atomically and durably. It has no checksum meanwhile.
+pub(super) fn write(path: &Path, ring: &KeyRing) -> Result<(), KeyFileError> {
+    let (text, sum) = (ring.to_text(), path.with_extension(CHECKSUM_EXTENSION));
+    let write = || {
+        rivven_disk::remove(&sum)?;
+        path.parent()
+            .filter(|dir| rivven_disk::is_dir(dir))
+            .map_or(Ok(()), rivven_disk::renew_names)?;
+        secret_file::replace_secret(path, &text)?;
+        secret_file::replace_secret(&sum, &checksum(&text))
+    };
+    write().map_err(|source| {
+        let path = path.to_path_buf();
+        if rivven_disk::is_full(&source) {
+            return KeyFileError::Full { path, source };
+        }
+        KeyFileError::Io { path, source }
+    })
+}

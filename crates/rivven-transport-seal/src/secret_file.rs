@@ -1,0 +1,164 @@
+//! Files with secrets: written with mode 600, refused if they are readable by others.
+
+use std::{
+    io::{self, ErrorKind, Read as _},
+    path::Path,
+};
+
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use rivven_disk::File;
+use zeroize::Zeroizing;
+
+/// Longest accepted file in bytes: a bundle of a few certificates, or a key.
+pub(crate) const MAX_FILE_LEN: u64 = 64 << 10;
+
+/// Reason why a file was not read.
+#[derive(Debug)]
+pub enum ReadError {
+    /// Operating system error.
+    Io(io::Error),
+    /// The file is readable or writable by others.
+    Exposed,
+    /// The file is longer than `MAX_FILE_LEN`.
+    TooLong,
+    /// The file is not text.
+    NotText,
+}
+
+impl From<io::Error> for ReadError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+/// Reads a file without a check of its mode.
+///
+/// # Errors
+/// The file cannot be read, is too long, or is not text.
+pub fn read_text(path: &Path) -> Result<Zeroizing<String>, ReadError> {
+    read(&File::open(path)?)
+}
+
+/// Reads a file that must not be readable by others, such as a key provided by an operator.
+///
+/// # Errors
+/// As [`read_text`]; also if others may read or write the file.
+pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, ReadError> {
+    let file = File::open(path)?;
+    if file.is_exposed()? {
+        return Err(ReadError::Exposed);
+    }
+    read(&file)
+}
+
+/// [`read_secret`] for a file written by the node itself. Restricts its mode to the owner.
+///
+/// # Errors
+/// As [`read_text`]; also if others may read or write the file.
+pub fn read_own_secret(path: &Path) -> Result<Zeroizing<String>, ReadError> {
+    let text = read_secret(path)?;
+    File::open(path)?.make_private();
+    Ok(text)
+}
+
+fn read(mut file: &File) -> Result<Zeroizing<String>, ReadError> {
+    let len = file.size()?;
+    if len > MAX_FILE_LEN {
+        return Err(ReadError::TooLong);
+    }
+    // Allocated once: growing the buffer would leave copies of the secret in memory that are not wiped.
+    let mut bytes = Zeroizing::new(vec![0; usize::try_from(len).map_err(|_| ReadError::TooLong)?]);
+    let mut filled = 0;
+    while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
+        match file.read(rest)? {
+            0 => break,
+            count => filled += count,
+        }
+    }
+    // A byte-order mark distinguishes UTF-16 from UTF-8. Invalid bytes can only be in comments, as all
+    // content is ASCII.
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes.get(..filled).unwrap_or_default());
+    let text = Zeroizing::new(text.into_owned());
+    if text.contains('\0') {
+        return Err(ReadError::NotText);
+    }
+    Ok(text)
+}
+
+/// Creates a file that only its owner can read. Never replaces an existing file.
+///
+/// # Errors
+/// The file exists, or cannot be written.
+pub fn create_secret(path: &Path, text: &str) -> io::Result<()> {
+    create(path, text, 0o600)
+}
+
+/// Creates a file that everybody can read. Never replaces an existing file.
+///
+/// # Errors
+/// The file exists, or cannot be written.
+pub fn create_text(path: &Path, text: &str) -> io::Result<()> {
+    create(path, text, 0o644)
+}
+
+/// Replaces a file that everybody can read. Atomic: after a crash, the file has the old or the new content.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn replace_text(path: &Path, text: &str) -> io::Result<()> {
+    rivven_disk::replace(path, text.as_bytes(), 0o644)
+}
+
+/// [`replace_text`] for a file that only its owner can read.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn replace_secret(path: &Path, text: &str) -> io::Result<()> {
+    rivven_disk::replace(path, text.as_bytes(), 0o600)
+}
+
+/// Creates a file atomically. Assumes that no other process creates the same file at the same time.
+fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+    if rivven_disk::exists(path)? {
+        return Err(ErrorKind::AlreadyExists.into());
+    }
+    rivven_disk::replace(path, text.as_bytes(), mode)
+}
+
+/// Encodes a 32-byte secret as 64 hexadecimal digits.
+pub fn to_hex(bytes: &[u8; 32]) -> Zeroizing<String> {
+    Zeroizing::new(HEXLOWER.encode(bytes))
+}
+
+/// Decodes `N` bytes from hexadecimal digits, such as the output of [`to_hex`].
+pub fn from_hex<const N: usize>(text: &str) -> Option<Zeroizing<[u8; N]>> {
+    let mut bytes = Zeroizing::new([0; N]);
+    let is_whole = text.len() == 2 * N
+        && HEXLOWER_PERMISSIVE
+            .decode_mut(text.as_bytes(), &mut *bytes)
+            .is_ok();
+    is_whole.then_some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn text_files_can_have_common_encodings() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ca.pem");
+        let read = |bytes: &[u8]| {
+            fs::write(&path, bytes).unwrap();
+            read_text(&path).map(|text| text.to_string())
+        };
+        let utf16: Vec<u8> = "\u{feff}pem".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [b"pem", b"\xef\xbb\xbfpem".as_slice(), &utf16] {
+            assert_eq!(read(bytes).unwrap(), "pem");
+        }
+        assert_eq!(read(b"# caf\xe9\npem").unwrap(), "# caf\u{fffd}\npem");
+        assert!(matches!(read(b"0\x82\x01\x00"), Err(ReadError::NotText)));
+    }
+}

@@ -1,0 +1,193 @@
+//! Handshakes with a peer at all of its known addresses.
+
+use std::{
+    future::pending,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use quinn::Connection;
+use rivven_transport_rpc::internal::{Dialler, handshake_failed, lock};
+use rivven_types::{NodeId, PeerAddr};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{
+    config::SERVER_NAME,
+    guard::Certified,
+    hello::Refusal,
+    hello_exchange::{failed, unanswered},
+    limits::{
+        DIAL_STAGGER, DIAL_TIMEOUT, MAX_PEER_ADDRESSES, PROBE_INTERVAL, QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
+    },
+    peer::Peer,
+    route::DialError,
+    shared::Shared,
+    trust::Side,
+    version_probe::starts_listening,
+};
+
+/// Addresses tried in the last attempt.
+pub(super) type Tried = Mutex<Vec<SocketAddr>>;
+
+/// Connects to `peer` at the address that answers first: the one announced last, earlier ones, or the one it
+/// connected from. Its certificate distinguishes it from other nodes that use these addresses by now.
+pub(super) async fn reach_peer(
+    shared: &Arc<Shared>,
+    peer: &Peer,
+    (attempt, tried): (u32, &Tried),
+) -> Result<Connection, DialError> {
+    let until = Instant::now() + DIAL_TIMEOUT;
+    let limits = (Some(probe_interval(attempt)), until);
+    lock(tried).clear();
+    let reach_name = |addr: PeerAddr| async move {
+        let remotes = resolve(shared, &addr, until).await?;
+        lock(tried).extend(&remotes);
+        first_of(remotes, until, |remote| {
+            reach_node(shared, remote, peer.node, limits)
+        })
+        .await
+    };
+    first_of(peer.addrs(), until, reach_name).await
+}
+
+/// Tries `all` in parallel with staggered starts, until one succeeds (RFC 8305, section 5). So a dead address
+/// costs a short delay instead of a whole attempt. The last one starts before half of the time is over.
+pub(super) async fn first_of<W, T, F: Future<Output = Result<T, DialError>>>(
+    all: Vec<W>,
+    until: Instant,
+    attempt: impl Fn(W) -> F,
+) -> Result<T, DialError> {
+    let count = u32::try_from(all.len()).unwrap_or(u32::MAX).max(1);
+    let left = until.saturating_duration_since(Instant::now());
+    let pause = DIAL_STAGGER.min(left / 2 / count);
+    let attempts = all.into_iter().zip(0_u32..).map(|(one, before)| {
+        let attempt = attempt(one);
+        async move {
+            sleep(pause * before).await;
+            attempt.await
+        }
+    });
+    let mut attempts: FuturesUnordered<_> = attempts.collect();
+    let mut failure = DialError::Unreachable("no address is known for this node".into());
+    let mut silent = true;
+    while let Some(tried) = attempts.next().await {
+        match tried {
+            Ok(found) => return Ok(found),
+            // An answer from an unsuitable node is more informative than no answer.
+            Err(error) if silent => {
+                silent = matches!(error, DialError::Unreachable(_));
+                failure = error;
+            }
+            Err(_) => {}
+        }
+    }
+    Err(failure)
+}
+
+/// Connects to `node` at `remote`, and refuses any other node.
+async fn reach_node(
+    shared: &Shared,
+    remote: SocketAddr,
+    node: NodeId,
+    (probes, until): (Option<Duration>, Instant),
+) -> Result<Connection, DialError> {
+    let connection = reach_until(until, shared, remote, probes).await?;
+    let refusal = match Certified::of(&connection, Side::Answered, &shared.trust) {
+        Ok(certified) if certified.name.subject.node() == node => return Ok(connection),
+        Ok(certified) => Refusal::Unexpected {
+            found: certified.name.subject.node(),
+            expected: node,
+        },
+        Err(refusal) => refusal,
+    };
+    Err(failed(shared, remote, Some(&connection), &refusal.into()))
+}
+
+pub(super) async fn reach_until(
+    until: Instant,
+    shared: &Shared,
+    remote: SocketAddr,
+    probes: Option<Duration>,
+) -> Result<Connection, DialError> {
+    let reached = timeout_at(until, reach(shared, remote, probes)).await;
+    reached.unwrap_or_else(|_| Err(unanswered(shared, remote)))
+}
+
+/// Performs a handshake with the node at `remote`. If `probes` is set, version probes detect that a peer starts
+/// to listen later; then a second handshake starts, and the first one to complete is used.
+async fn reach(
+    shared: &Shared,
+    remote: SocketAddr,
+    probes: Option<Duration>,
+) -> Result<Connection, DialError> {
+    let begin = || {
+        shared
+            .connect(remote, SERVER_NAME)
+            .map_err(DialError::Unreachable)
+    };
+    let mut first = begin()?;
+    let answered = tokio::select! {
+        biased;
+        answered = &mut first => answered,
+        () = starts_listening_at(shared, remote, probes) => {
+            let second = begin()?;
+            tokio::select! {
+                biased;
+                answered = second => answered,
+                answered = first => answered,
+            }
+        }
+    };
+    answered.map_err(|error| failed(shared, remote, None, &error.into()))
+}
+
+/// Resolves when a process starts to listen at `remote`. Never resolves for peers beyond
+/// [`MAX_VERSION_PROBES`](super::limits::MAX_VERSION_PROBES): those are found by QUIC's retransmissions or the next attempt.
+async fn starts_listening_at(shared: &Shared, remote: SocketAddr, interval: Option<Duration>) {
+    match (interval, shared.version_probes.try_acquire()) {
+        (Some(interval), Ok(_permit)) => starts_listening(shared.local_addr, remote, interval).await,
+        _ => pending().await,
+    }
+}
+
+/// Resolves when a process starts to listen at an address of the last attempt.
+pub(super) async fn returns(shared: &Shared, tried: &Tried) {
+    let remotes = lock(tried).clone();
+    let remotes = remotes.into_iter().take(MAX_PEER_ADDRESSES);
+    let mut probes: FuturesUnordered<_> = remotes
+        .map(|remote| starts_listening_at(shared, remote, Some(SLOW_PROBE_INTERVAL)))
+        .collect();
+    if probes.next().await.is_none() {
+        pending().await
+    }
+}
+
+/// Interval of version probes during an attempt.
+const fn probe_interval(attempt: u32) -> Duration {
+    if attempt < QUICK_ATTEMPTS {
+        PROBE_INTERVAL
+    } else {
+        SLOW_PROBE_INTERVAL
+    }
+}
+
+/// Resolves `addr` to at least one address.
+pub(super) async fn resolve(
+    shared: &Shared,
+    addr: &PeerAddr,
+    until: Instant,
+) -> Result<Vec<SocketAddr>, DialError> {
+    let found = shared
+        .lookups
+        .addresses(addr, &shared.tasks, shared.local_addr.ip());
+    match timeout_at(until, found).await {
+        Ok(found) => found.map_err(DialError::Unreachable),
+        Err(_) => {
+            handshake_failed(Dialler::Us, "timeout");
+            let cause = format!("the resolver did not answer for {addr}");
+            Err(DialError::Unreachable(cause))
+        }
+    }
+}

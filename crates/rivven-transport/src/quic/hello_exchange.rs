@@ -1,0 +1,229 @@
+//! Exchange of hellos on a dialled connection, and errors of the attempt.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use quinn::{Connection, ConnectionError, RecvStream, VarInt};
+use rivven_transport_rpc::{
+    PeerIdentity, Refused,
+    internal::{Dialler, handshake_failed},
+    plain_addr,
+};
+use tokio::time::{Instant, timeout_at};
+use tracing::debug;
+
+use super::{
+    control,
+    explain::explain,
+    hello::{Hello, Purpose, Refusal, read_hello, write_hello},
+    peer::Registration,
+    route::DialError,
+    shared::Shared,
+    trust::Side,
+};
+use crate::identity::{CertificateName, Holder, Subject};
+
+/// Result of the hellos on a dialled connection.
+pub(super) struct Dialled {
+    pub(super) identity: PeerIdentity,
+    pub(super) subject: Subject,
+    pub(super) control: control::Streams,
+    /// `None` for discovery.
+    pub(super) registration: Option<Registration>,
+}
+
+/// Exchanges hellos on a dialled connection. Closes it if they do not match.
+pub(super) async fn greet_until(
+    until: Instant,
+    shared: &Arc<Shared>,
+    connection: &Connection,
+    purpose: Purpose,
+) -> Result<Dialled, DialError> {
+    let remote = plain_addr(connection.remote_address());
+    // Dropping the streams before the connection is closed would look like an answer to the peer.
+    let mut streams = None;
+    let greeting = greet(shared, connection, purpose, &mut streams);
+    match timeout_at(until, greeting).await {
+        Ok(greeted) => greeted.map_err(|error| failed(shared, remote, Some(connection), &error)),
+        Err(_) => {
+            // The task that monitors the peer's certificate holds another handle, which would keep it open.
+            connection.close(
+                VarInt::from_u32(super::hello::close::PROTOCOL),
+                b"no hello in time",
+            );
+            Err(unanswered(shared, remote))
+        }
+    }
+}
+
+/// Reason why no hellos were exchanged.
+pub(super) enum HelloError {
+    /// This node refuses the connection.
+    Refused(Refusal),
+    /// The connection has ended.
+    Lost(ConnectionError),
+}
+
+impl From<Refusal> for HelloError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<ConnectionError> for HelloError {
+    fn from(error: ConnectionError) -> Self {
+        Self::Lost(error)
+    }
+}
+
+/// Error of a broken stream. If the connection has ended, its error explains more.
+pub(super) fn broken(connection: &Connection) -> HelloError {
+    match connection.close_reason() {
+        Some(reason) => reason.into(),
+        None => Refusal::Malformed.into(),
+    }
+}
+
+/// Sends this node's hello, and checks the answer.
+async fn greet(
+    shared: &Arc<Shared>,
+    connection: &Connection,
+    purpose: Purpose,
+    streams: &mut Option<control::Streams>,
+) -> Result<Dialled, HelloError> {
+    let name = shared.certify(connection, Side::Answered)?.name;
+    let (send, recv) = streams.insert(connection.open_bi().await?);
+    let hello = shared.hello(purpose, connection.remote_address());
+    write_hello(send, &hello).await.map_err(|_| broken(connection))?;
+    let hello = receive_hello(shared, connection, recv, &name).await?;
+    let registration = register(shared, connection, purpose, &hello.identity)?;
+    shared.observe(hello.identity.node, hello.observed.ip());
+    Ok(Dialled {
+        identity: hello.identity,
+        subject: name.subject,
+        control: streams.take().ok_or_else(|| broken(connection))?,
+        registration,
+    })
+}
+
+/// Reads the hello of the node that is certified as `name`.
+pub(super) async fn receive_hello(
+    shared: &Shared,
+    connection: &Connection,
+    recv: &mut RecvStream,
+    name: &CertificateName,
+) -> Result<Hello, HelloError> {
+    let bytes = read_hello(recv).await.map_err(|_| broken(connection))?;
+    let hello = Hello::decode(&bytes, shared.versions)?;
+    shared.check_hello(&hello, name)?;
+    Ok(hello)
+}
+
+/// Records the identity of the answering node, and its connection if that is for calls.
+fn register(
+    shared: &Shared,
+    connection: &Connection,
+    purpose: Purpose,
+    identity: &PeerIdentity,
+) -> Result<Option<Registration>, Refusal> {
+    if identity.node == shared.local.node {
+        return Ok(None);
+    }
+    let peer = shared.peer_or_insert(identity.node)?;
+    if purpose == Purpose::Discover {
+        peer.admit(identity)?;
+        return Ok(None);
+    }
+    peer.register(identity, Dialler::Us, connection).map(Some)
+}
+
+/// Counts and logs a failed exchange of hellos with `remote`. Tells the peer if this node refuses it.
+pub(super) fn report(
+    shared: &Shared,
+    (dialler, remote): (Dialler, SocketAddr),
+    connection: Option<&Connection>,
+    error: &HelloError,
+) {
+    match error {
+        HelloError::Refused(refusal) => {
+            handshake_failed(dialler, refusal.reason());
+            shared.warn_refused(remote, refusal);
+            if dialler == Dialler::Peer {
+                report_refused(shared, remote, refusal);
+            }
+            if let Some(connection) = connection {
+                connection.close(refusal.close_code(), refusal.to_string().as_bytes());
+            }
+        }
+        HelloError::Lost(error) => {
+            let reason = explain(error);
+            handshake_failed(dialler, reason.label);
+            if reason.is_refusal {
+                shared.warn_explained(remote, &reason);
+                if dialler == Dialler::Peer {
+                    shared
+                        .router
+                        .report_refusal(Refused::new(None, Some(remote), None, reason.label));
+                }
+            } else {
+                debug!(%remote, %reason, "no connection");
+            }
+        }
+    }
+}
+
+/// Reports to the observer of refusals that this node has refused a peer, whose certificate may name it.
+pub(super) fn report_refused(shared: &Shared, remote: SocketAddr, refusal: &Refusal) {
+    if refusal.is_expected() {
+        return;
+    }
+    let who = refusal
+        .subject()
+        .map(|subject| Holder::from(subject.clone()).to_string());
+    shared
+        .router
+        .report_refusal(Refused::new(who.as_deref(), Some(remote), None, refusal.reason()));
+}
+
+/// [`report`] for a connection that this node has dialled. Returns the error for its calls.
+pub(super) fn failed(
+    shared: &Shared,
+    remote: SocketAddr,
+    connection: Option<&Connection>,
+    error: &HelloError,
+) -> DialError {
+    report(shared, (Dialler::Us, remote), connection, error);
+    let (code, text) = match error {
+        HelloError::Refused(refusal) => {
+            let text = refusal.to_string();
+            return match refusal {
+                Refusal::Version { .. } | Refusal::OtherCluster { .. } => DialError::Incompatible(text),
+                Refusal::DuplicateNode(_) => DialError::Duplicate(text),
+                _ => DialError::Unreachable(text),
+            };
+        }
+        HelloError::Lost(error @ ConnectionError::ApplicationClosed(frame)) => {
+            (u32::try_from(frame.error_code.into_inner()).ok(), explain(error))
+        }
+        HelloError::Lost(error) => (None, explain(error)),
+    };
+    let text = format!("{remote}: {text}");
+    match code {
+        Some(super::hello::close::DUPLICATE_NODE) => DialError::Duplicate(text),
+        Some(super::hello::close::SHUTDOWN) => DialError::Leaving,
+        Some(super::hello::close::REMOVED) => DialError::Removed(text),
+        Some(super::hello::close::REVOKED) => DialError::Revoked(text),
+        Some(code) if Refusal::is_incompatible(code) => DialError::Incompatible(text),
+        Some(_) | None => DialError::Unreachable(text),
+    }
+}
+
+pub(super) fn unanswered(shared: &Shared, remote: SocketAddr) -> DialError {
+    handshake_failed(Dialler::Us, "timeout");
+    let local = shared.local_addr.ip();
+    let hint = if local.is_loopback() && !remote.ip().is_loopback() {
+        "; this node is bound to loopback, from where it reaches its own machine alone"
+    } else {
+        " (none runs there, or UDP is blocked)"
+    };
+    DialError::Unreachable(format!("no node answered at {remote}{hint}"))
+}
