@@ -13,22 +13,36 @@ use cargo_metadata::MetadataCommand;
 ///
 /// No package is selected, so the features are those of the whole workspace, and the builds of the tests are reused.
 pub(crate) fn build(root: &Path, name: &str, profile: Option<&str>) -> Result<PathBuf> {
-    build_with(root, name, profile, &[])
+    let target = target_directory(root)?;
+    build_in(
+        Command::new("cargo").current_dir(root),
+        &target,
+        name,
+        profile.unwrap_or("dev"),
+    )
 }
 
-/// [`build`] with further arguments for cargo.
-pub(crate) fn build_with(root: &Path, name: &str, profile: Option<&str>, more: &[&str]) -> Result<PathBuf> {
-    let profile = profile.unwrap_or("dev");
-    let status = Command::new("cargo")
-        .args(["build", "--quiet", "--bin", name, "--profile", profile])
-        .args(more)
+/// Builds the program `name` with `--cfg` and the name `cfg`, in a directory of its own, so that no other build gets it.
+pub(crate) fn build_with_cfg(root: &Path, name: &str, profile: &str, cfg: &str) -> Result<PathBuf> {
+    let target = target_directory(root)?.join(cfg);
+    let flags = format!("{} --cfg {cfg}", std::env::var("RUSTFLAGS").unwrap_or_default());
+    let mut cargo = Command::new("cargo");
+    cargo
         .current_dir(root)
+        .env("RUSTFLAGS", flags)
+        .env("CARGO_TARGET_DIR", &target);
+    build_in(&mut cargo, &target, name, profile)
+}
+
+fn build_in(cargo: &mut Command, target: &Path, name: &str, profile: &str) -> Result<PathBuf> {
+    let status = cargo
+        .args(["build", "--quiet", "--bin", name, "--profile", profile])
         .status()
         .context("cannot run cargo; is it in PATH?")?;
     ensure!(status.success(), "{name} does not build");
     let folder = if profile == "dev" { "debug" } else { profile };
     let file = format!("{name}{}", std::env::consts::EXE_SUFFIX);
-    Ok(target_directory(root)?.join(folder).join(file))
+    Ok(target.join(folder).join(file))
 }
 
 /// Builds the program `name` of an earlier commit, and returns its path. Its source and builds are kept in the target

@@ -47,8 +47,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(50);
 /// Searches for each defect. Returns `false` if too many were missed.
 #[expect(clippy::disallowed_methods, reason = "the limit is wall-clock time")]
 pub(super) fn find(root: &Path) -> Result<bool> {
-    let features = ["--features", "rivven-types/planted-defects"];
-    let program = program::build_with(root, "rivven-sim", Some("sweep"), &features)?;
+    let program = program::build_with_cfg(root, "rivven-sim", "sweep", "rivven_planted_defects")?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
