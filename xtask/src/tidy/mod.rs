@@ -8,6 +8,7 @@ mod methods;
 mod metrics;
 mod modules;
 mod problems;
+mod sizes;
 mod sources;
 
 use std::path::{Path, PathBuf};
@@ -62,6 +63,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
     findings.extend(sources::check(&files));
     findings.extend(methods::check(&files));
     findings.extend(modules::check(&files));
+    findings.extend(sizes::check(root, &files)?);
     findings.extend(docs::check(root, &files));
     findings.extend(codes::check(root, &files)?);
     findings.extend(problems::check(root, &files)?);

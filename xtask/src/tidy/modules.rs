@@ -13,10 +13,6 @@ use std::{
 use self::scan::{Module, Use, scan};
 use super::{Files, Finding};
 
-/// Crates without layers. In all others, the top-level modules, each with all modules below it, import one another in
-/// one direction too. Only remove names.
-const UNLAYERED: [&str; 2] = ["rivven-cluster", "rivven-transport"];
-
 /// Maximum number of re-exports that lead to one name.
 const MAX_REEXPORTS: usize = 8;
 
@@ -25,8 +21,45 @@ type Modules = BTreeMap<String, Module>;
 /// Imported modules by importing module, with one imported name each.
 type Imports = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Finds the import cycles of every crate.
+/// Finds the import cycles of every crate: among its modules, and among its top-level modules with all below them.
 pub(super) fn check(files: &Files) -> Vec<Finding> {
+    crates(files)
+        .iter()
+        .filter_map(|(name, modules)| {
+            let imports = imports(modules);
+            find(name, &imports).or_else(|| find(name, &top_level(&imports)))
+        })
+        .collect()
+}
+
+/// File in the `src` of a crate.
+pub(super) struct Source<'a> {
+    pub(super) krate: &'a str,
+    /// Path of its module, such as `a::b`; empty for the root.
+    pub(super) module: String,
+    pub(super) text: &'a str,
+    /// Whether it is compiled for tests only.
+    pub(super) is_test: bool,
+}
+
+/// Files in the `src` of every crate.
+pub(super) fn sources(files: &Files) -> Vec<Source<'_>> {
+    let crates = crates(files);
+    let sources = files.rust.iter().filter_map(|(path, text)| {
+        let (krate, module) = module_of(path)?;
+        let is_test = is_test(crates.get(krate)?, &module);
+        Some(Source {
+            krate,
+            module,
+            text,
+            is_test,
+        })
+    });
+    sources.collect()
+}
+
+/// Modules by the name of their crate.
+fn crates(files: &Files) -> BTreeMap<&str, Modules> {
     let mut crates: BTreeMap<&str, Modules> = BTreeMap::new();
     for (path, text) in &files.rust {
         if let Some((name, module)) = module_of(path) {
@@ -34,13 +67,6 @@ pub(super) fn check(files: &Files) -> Vec<Finding> {
         }
     }
     crates
-        .iter()
-        .filter_map(|(name, modules)| {
-            let imports = imports(modules);
-            let layers = (!UNLAYERED.contains(name)).then(|| top_level(&imports));
-            find(name, &imports).or_else(|| find(name, &layers?))
-        })
-        .collect()
 }
 
 /// Crate and module of the file `crates/NAME/src/…`.
@@ -148,17 +174,20 @@ fn reachable<'a>(imports: &'a Imports, from: &'a String) -> BTreeSet<&'a String>
     seen
 }
 
+/// Whether `module` or one above it is compiled for tests only.
+fn is_test(modules: &Modules, module: &str) -> bool {
+    let mut parts: Vec<&str> = module.split("::").collect();
+    let mut within = false;
+    while let Some(name) = parts.pop() {
+        let parent = modules.get(&parts.join("::"));
+        within |= parent.is_some_and(|parent| parent.tests.contains(name));
+    }
+    within
+}
+
 /// Resolves all paths of production modules.
 fn imports(modules: &Modules) -> Imports {
-    let tests = |module: &str| {
-        let mut parts: Vec<&str> = module.split("::").collect();
-        let mut within = false;
-        while let Some(name) = parts.pop() {
-            let parent = modules.get(&parts.join("::"));
-            within |= parent.is_some_and(|parent| parent.tests.contains(name));
-        }
-        within
-    };
+    let tests = |module: &str| is_test(modules, module);
     let production = modules.iter().filter(|(module, _)| !tests(module));
     production
         .map(|(from, module)| {
