@@ -12,6 +12,7 @@ use rivven_partition::NodeStatus;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallError, Transport};
 use rivven_types::NodeId;
+use tokio::time::sleep;
 
 use super::{
     partitions::PartitionReport,
@@ -24,6 +25,12 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time limit of a call to a node that has stopped answering this one.
 const GONE_TIMEOUT: Duration = Duration::from_millis(750);
+
+/// Age of this node up to which a failed call is repeated, because it may not have found the other's address yet.
+const START_GRACE: Duration = Duration::from_millis(500);
+
+/// Pause before such a repetition.
+const START_RETRY: Duration = Duration::from_millis(50);
 
 /// Time by which another node must have heard a member later than the asked node, to prove that the member has outlived
 /// the link. The last answers of a node that dies are up to one round of calls apart.
@@ -81,7 +88,13 @@ pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
         } else {
             ASK_TIMEOUT
         };
-        (node, ask_one(&context.transport, node, limit).await)
+        loop {
+            let answer = ask_one(&context.transport, node, limit).await;
+            if !matches!(answer.report, Err(NoReport::Silent(_))) || monitor.contacts.age() >= START_GRACE {
+                return (node, answer);
+            }
+            sleep(START_RETRY).await;
+        }
     });
     let (own, others) = tokio::join!(reporter.report(monitor), join_all(asked));
     let mut answers: BTreeMap<NodeId, Answer> = others.into_iter().collect();
