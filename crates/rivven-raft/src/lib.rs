@@ -7,7 +7,7 @@
 #![cfg_attr(doctest, doc = concat!("```\n", include_str!("../examples/state_machine.rs"), "```"))]
 
 // A write passes these modules, in this order:
-// - `node::propose` and `submit`: find the leader, send the proposal there, and retry
+// - `node::propose`, and `submit` of `rivven-raft-client`: find the leader, send the proposal there, and retry
 // - `service::client`: receives proposals that other nodes and clients have sent to the leader
 // - `core::node_log`: appends the entry to the log
 // - `core::network`: replicates it to the followers, where `service` receives it
