@@ -40,10 +40,12 @@ pub async fn watch(context: &Context, raft: &RaftNode<ClusterState>) {
     let (mut noted, mut agreed) = (false, Instant::now());
     loop {
         let (now, voters) = (Instant::now(), raft.status().voters);
-        let measured = round_trips(context, voters.iter().copied());
+        // A learner needs no quorum. Under load, the calls of many learners would only slow the voters down further.
+        let is_voter = voters.contains(&context.local.node);
+        let measured = round_trips(context, voters.iter().copied().filter(|_| is_voter));
         let grown = growth.observe(now, &measured, limit / 8);
         let farthest = farthest_of_quorum(measured, voters.len());
-        let slow = farthest.filter(|(time, _)| *time > limit && voters.contains(&context.local.node));
+        let slow = farthest.filter(|(time, _)| *time > limit);
         if slow.is_some() == noted {
             agreed = now;
         } else if now - agreed > if noted { CLEARED_AFTER } else { RAISED_AFTER } {
