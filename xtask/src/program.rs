@@ -65,6 +65,10 @@ pub(crate) fn build_commit(root: &Path, commit: &str, name: &str) -> Result<Path
 pub(crate) fn check_out(root: &Path, commit: &str) -> Result<PathBuf> {
     let source = target_directory(root)?.join("releases").join(commit);
     if !source.join("Cargo.toml").exists() {
+        // A checkout that failed has left a directory into which git would not clone.
+        if source.join(".git").exists() {
+            fs::remove_dir_all(&source)?;
+        }
         println!("checking out and building commit {commit}");
         let git = |arguments: &[&str], paths: &[&Path]| {
             let status = Command::new("git").args(arguments).args(paths).status();
