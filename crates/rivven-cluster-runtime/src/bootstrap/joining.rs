@@ -55,17 +55,20 @@ pub(crate) async fn join(context: &Context, contacts: Vec<(NodeId, Founding)>) -
 /// was committed.
 ///
 /// A drained node has the leadership priority 0, so that a leader with a lower priority than the configured one does not
-/// transfer leadership to it.
+/// transfer leadership to it. So has a follower that is too far from a quorum.
 pub async fn announce(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
     let context = &local.context;
     let mut backoff = RETRY;
     let mut told = None;
     loop {
         let mut request = request(context).await;
-        if local.is_draining() && context.stage() == Stage::Up {
+        let status = raft.status();
+        // A leader finds a nearer successor itself. If all links are slow there is none, and leadership stays.
+        let is_far = context.problems.has(ProblemKind::LinkTooSlow) && status.leader != Some(request.node);
+        if is_far || (local.is_draining() && context.stage() == Stage::Up) {
             request.priority = 0;
         }
-        let member = raft.status().initialized;
+        let member = status.initialized;
         if member && told.as_ref() == Some(&request) {
             sleep(LOOK_INTERVAL).await;
             continue;

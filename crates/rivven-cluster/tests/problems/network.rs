@@ -141,6 +141,31 @@ async fn a_leader_behind_a_slow_link_gives_way_and_counts_for_no_failure() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_highest_priority_leads_only_while_its_link_is_fast_enough() {
+    let mut lab = Lab::new(3);
+    lab.config(1).raft.priority = 200;
+    for node in 1..=3 {
+        lab.config(node).raft.priority_hold_ms = Some(1_000);
+        lab.start(node).await;
+    }
+    let set_links = |delay_ms| {
+        for other in [2, 3] {
+            lab.network.link(1, other, link(delay_ms));
+            lab.network.link(other, 1, link(delay_ms));
+        }
+    };
+    lab.until(2, |health| health.leader == Some(1)).await;
+    set_links(160);
+    sleep(NAMED_WITHIN * 3).await;
+    let term = lab.node(2).status().term;
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(lab.node(2).status().term, term);
+    assert_ne!(lab.node(2).status().controller, Some(1));
+    set_links(1);
+    lab.until(2, |health| health.leader == Some(1)).await;
+}
+
 /// Provokes and resolves `gossip-blocked`.
 #[tokio::test(start_paused = true)]
 async fn gossip_that_is_blocked_later_is_named() {
