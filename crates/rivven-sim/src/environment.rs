@@ -39,12 +39,7 @@ pub(crate) struct Environment {
 
 impl Environment {
     pub(crate) fn violation(&self, what: impl Display) {
-        let mut what = what.to_string();
-        // The error of the standard library for the path of a simulated disk.
-        if what.contains("unexpected NUL byte") {
-            what.push_str("; `std::fs` cannot reach a simulated disk: use `rivven_disk` below `Node::dir`");
-        }
-        self.trace.violation(what);
+        self.trace.violation(what.to_string());
     }
 
     pub(crate) fn profile(&self) -> Profile {

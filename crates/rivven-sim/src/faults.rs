@@ -43,8 +43,8 @@ impl Faults {
         ])
     }
 
-    /// Faults of machines and links that half work: every kind from [`Fault::HungDisk`] on, and power cuts, pauses and
-    /// cuts to combine them with.
+    /// Faults of machines and links that half work: every kind from [`Fault::HungDisk`] to [`Fault::LargeValue`], and
+    /// power cuts, pauses and cuts to combine them with.
     #[must_use]
     pub fn sick() -> Self {
         Self::only([

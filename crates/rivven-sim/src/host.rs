@@ -94,6 +94,6 @@ impl<T: Send + Sync + 'static> Host<T> {
     /// Program that runs here; `None` while the machine is off or the program starts.
     #[must_use]
     pub fn program(&self) -> Option<Arc<T>> {
-        self.0.program()?.downcast().ok()
+        self.0.program()?.0.downcast().ok()
     }
 }

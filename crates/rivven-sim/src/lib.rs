@@ -40,6 +40,7 @@ mod host;
 mod keys;
 pub mod linear;
 mod machine;
+mod model;
 mod mutex;
 mod node;
 mod process;
@@ -59,3 +60,9 @@ pub use world::World;
 
 #[doc(hidden)]
 pub use process::entropy::{fill, take_over};
+
+/// Model of machines and faults, for the simulation of consensus in this repository. It may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::model::{Boot, Computer, Site, System, inflict};
+}

@@ -67,7 +67,11 @@ impl Trace {
     }
 
     /// Records a violation of a checked property.
-    pub fn violation(&self, what: String) {
+    pub fn violation(&self, mut what: String) {
+        // The error of the standard library for the path of a simulated disk.
+        if what.contains("unexpected NUL byte") {
+            what.push_str("; `std::fs` cannot reach a simulated disk: use `rivven_disk` below `Node::dir`");
+        }
         let mut record = self.record();
         record.event(format_args!("VIOLATION {what}"));
         if record.violations.len() < MAX_VIOLATIONS {

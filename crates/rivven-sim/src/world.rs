@@ -22,7 +22,8 @@ use crate::{
     Host, Node, Trace,
     environment::{Environment, NOTE, panic_text, panics::Panics, quic_addr},
     keys::Keys,
-    machine::{Machine, Program},
+    machine::{Machine, Program, WholeNode},
+    model::Site,
     mutex::lock,
     rng::Chance,
 };
@@ -208,7 +209,8 @@ impl World {
         let program = Program::new(start);
         let founders: Vec<_> = (1..=count).collect();
         for id in &founders {
-            let machine = Machine::new(&self.0.environment, *id, founders.clone(), Arc::clone(&program));
+            let machine =
+                Machine::with_program(&self.0.environment, *id, founders.clone(), Arc::clone(&program));
             self.lock_machines().push(machine);
         }
         let machines = self.machines();
@@ -320,10 +322,8 @@ impl World {
         self.0.environment.profile()
     }
 
-    /// Boots a machine without waiting for it: a program may wait for its peers before it has started.
-    pub(crate) fn boot_soon(&self, machine: &Machine) {
-        let machine = machine.clone();
-        self.0.tasks.spawn(async move { machine.boot().await });
+    pub(crate) const fn site(&self) -> WorldSite<'_> {
+        WorldSite(self)
     }
 
     pub(crate) fn machines(&self) -> Vec<Machine> {
@@ -336,5 +336,33 @@ impl World {
 
     fn cluster_id(&self) -> MutexGuard<'_, Option<ClusterId>> {
         lock(&self.0.cluster)
+    }
+}
+
+/// Machines and network of a world, as faults see them.
+pub(crate) struct WorldSite<'a>(&'a World);
+
+impl Site for WorldSite<'_> {
+    type System = WholeNode;
+
+    fn trace(&self) -> &Trace {
+        self.0.trace()
+    }
+
+    fn network(&self) -> &MemoryNetwork {
+        self.0.network()
+    }
+
+    fn calm(&self) -> LinkProfile {
+        CALM
+    }
+
+    fn computers(&self) -> Vec<Machine> {
+        self.0.machines()
+    }
+
+    fn boot_soon(&self, machine: &Machine) {
+        let (World(world), machine) = (self.0, machine.clone());
+        world.tasks.spawn(async move { machine.boot().await });
     }
 }

@@ -6,13 +6,14 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft::{DiskPace, NodeId, Role, TaskGroup};
+use rivven_raft::{MemoryNetwork, NodeId, Role, TaskGroup};
+use rivven_sim::internal::{Computer, Site};
 use rivven_transport::LinkProfile;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Chance,
-    host::{Host, Node, World},
+    Chance, Trace,
+    host::{Consensus, Host, Node, World},
     invariants::{Invariants, Said},
     logs::Logs,
 };
@@ -93,9 +94,11 @@ impl Cluster {
         if !host.is_on() {
             self.read_log(host);
         }
-        let Some(node) = host.boot().await else { return };
-        let boot = host.boots();
-        drop(self.tasks.spawn(watch(self.clone(), node, boot)));
+        if host.boot().await
+            && let Some((node, _)) = host.node()
+        {
+            drop(self.tasks.spawn(watch(self.clone(), node, host.boots())));
+        }
     }
 
     /// Starts every machine that is off, in random order.
@@ -146,14 +149,6 @@ impl Cluster {
     pub fn heal(&self) {
         self.world.trace.event(format_args!("all links are restored"));
         self.world.network.heal();
-    }
-
-    /// Sets the speed of a disk.
-    pub fn pace(&self, host: &Host, pace: DiskPace) {
-        self.world
-            .trace
-            .event(format_args!("the disk of node {} takes {pace:?}", host.id()));
-        host.disk().set_pace(pace);
     }
 
     /// Waits until `done` returns true, for at most `within`. Returns whether it did.
@@ -259,6 +254,31 @@ impl Cluster {
     }
 }
 
+impl Site for Cluster {
+    type System = Consensus;
+
+    fn trace(&self) -> &Trace {
+        &self.world.trace
+    }
+
+    fn network(&self) -> &MemoryNetwork {
+        &self.world.network
+    }
+
+    fn calm(&self) -> LinkProfile {
+        self.world.calm
+    }
+
+    fn computers(&self) -> Vec<Computer<Consensus>> {
+        self.hosts.iter().map(|host| host.0.clone()).collect()
+    }
+
+    fn boot_soon(&self, computer: &Computer<Consensus>) {
+        let (cluster, host) = (self.clone(), Host(computer.clone()));
+        drop(self.tasks.spawn(async move { cluster.boot(&host).await }));
+    }
+}
+
 /// Checks a node after each change of its status, until it stops.
 async fn watch(cluster: Cluster, node: Node, boot: u64) {
     let mut watch = node.watch();
@@ -279,7 +299,7 @@ async fn watch(cluster: Cluster, node: Node, boot: u64) {
             let stopped = status.stopped.unwrap_or_default();
             let expected = ["it was killed", "it was shut down", "the last handle was dropped"];
             let host = cluster.host(status.node_id);
-            let on_dead_disk = host.is_none_or(|host| host.disk().is_off() || host.boots() != boot);
+            let on_dead_disk = host.is_none_or(|host| host.log().is_off() || host.boots() != boot);
             let removed = status.removed && host.is_some_and(Host::is_retired);
             if !expected.contains(&stopped.as_str()) && !on_dead_disk && !removed {
                 trace.violation(format!("node {} stopped by itself: {stopped}", status.node_id));

@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft::{DiskPace, NodeId};
-use rivven_transport::LinkProfile;
-use tokio::time::{Instant, sleep, timeout};
+use rivven_raft::NodeId;
+use rivven_sim::{Fault, internal::inflict};
+use tokio::time::{Instant, sleep};
 
 use super::{Chance, cluster::Cluster, host::Host, members::Members};
 
@@ -23,7 +23,7 @@ pub struct FaultCounts {
     pub pauses: u64,
     /// Network partitions into two sides.
     pub partitions: u64,
-    /// Links that were cut in one direction.
+    /// Cuts of some links of a machine, mostly in one direction.
     pub one_way: u64,
     /// Periods in which every link lost, delayed or reordered frames.
     pub weather: u64,
@@ -74,28 +74,20 @@ pub struct Faults {
     counts: Arc<Mutex<FaultCounts>>,
     /// Held while a member is removed and readmitted, so that only one is at a time.
     readmission: Arc<tokio::sync::Mutex<()>>,
-    calm: LinkProfile,
 }
 
 /// Time for which a removed node tries to rejoin before other faults may affect its machine.
 const READMIT_TIME: Duration = Duration::from_secs(10);
 
-/// Speed of a healthy disk.
-pub const PACE: DiskPace = DiskPace {
-    sync: Duration::from_millis(1),
-    jitter: Duration::from_millis(2),
-};
-
 impl Faults {
-    /// Creates faults for `cluster`. Between faults, its links have the profile `calm`.
+    /// Creates faults for `cluster`.
     #[must_use]
-    pub fn new(cluster: &Cluster, calm: LinkProfile) -> Self {
+    pub fn new(cluster: &Cluster) -> Self {
         Self {
             cluster: cluster.clone(),
             busy: Arc::default(),
             counts: Arc::default(),
             readmission: Arc::default(),
-            calm,
         }
     }
 
@@ -133,13 +125,20 @@ impl Faults {
 
     async fn one(self, mut chance: Chance) {
         match chance.below(100) {
-            0..28 => self.kill_one(&mut chance).await,
-            28..32 => self.blackout(&mut chance).await,
-            32..45 => self.pause_one(&mut chance).await,
-            45..58 => self.partition(&mut chance).await,
-            58..69 => self.cut_one_way(&mut chance).await,
-            69..79 => self.weather(&mut chance).await,
-            79..85 => self.slow_disk(&mut chance).await,
+            0..17 => self.of_one(Fault::PowerCut, |n| n.kills += 1, chance).await,
+            17..28 => self.of_one(Fault::TornWrite, |n| n.kills += 1, chance).await,
+            28..32 => self.of_any(Fault::Blackout, |n| n.blackouts += 1, chance).await,
+            32..45 => self.of_one(Fault::Pause, |n| n.pauses += 1, chance).await,
+            45..58 => self.of_any(Fault::Split, |n| n.partitions += 1, chance).await,
+            58..63 => self.of_any(Fault::OneWayCut, |n| n.one_way += 1, chance).await,
+            63..69 => self.of_any(Fault::CutLinks, |n| n.one_way += 1, chance).await,
+            69..79 => self.of_any(Fault::Loss, |n| n.weather += 1, chance).await,
+            79..82 => self.of_one(Fault::SlowDisk, |n| n.slow_disks += 1, chance).await,
+            82..84 => {
+                self.of_one(Fault::StalledDisk, |n| n.slow_disks += 1, chance)
+                    .await
+            }
+            84 => self.of_one(Fault::HungDisk, |n| n.slow_disks += 1, chance).await,
             85..89 => self.full_disk(&mut chance).await,
             89..95 => self.transfer(&mut chance).await,
             _ => self.remove(&mut chance).await,
@@ -169,99 +168,37 @@ impl Faults {
             .remove(&host.id());
     }
 
-    async fn kill_one(&self, chance: &mut Chance) {
-        let Some(host) = self.claim(chance) else { return };
-        self.count(|counts| counts.kills += 1);
-        if chance.percent(40) {
-            // The power fails during one of the next commits.
-            host.disk().cut_power_after(1 + chance.below(12));
-            let _ = timeout(Duration::from_secs(1), host.disk().power_lost()).await;
-        }
-        host.kill().await;
-        // Many machines restart before the others notice their failure.
-        let off = if chance.percent(40) {
-            chance.millis(0, 60)
-        } else {
-            chance.millis(60, 4_000)
-        };
-        sleep(off).await;
-        self.cluster.boot(&host).await;
-        self.release(&host);
-    }
-
-    async fn blackout(&self, chance: &mut Chance) {
-        self.count(|counts| counts.blackouts += 1);
-        let mut hosts = self.cluster.hosts().to_vec();
-        chance.shuffle(&mut hosts);
-        for host in &hosts {
-            host.kill().await;
-        }
-        sleep(chance.millis(0, 500)).await;
-        self.cluster.boot_all(chance).await;
-    }
-
-    async fn pause_one(&self, chance: &mut Chance) {
-        let Some(host) = self.claim(chance) else { return };
-        self.count(|counts| counts.pauses += 1);
-        host.pause();
-        sleep(chance.millis(50, 2_500)).await;
-        host.resume();
-        self.release(&host);
-    }
-
-    async fn partition(&self, chance: &mut Chance) {
-        self.count(|counts| counts.partitions += 1);
-        let mut ids: Vec<NodeId> = self.cluster.hosts().iter().map(Host::id).collect();
-        chance.shuffle(&mut ids);
-        let at = 1 + chance.below(ids.len().saturating_sub(1) as u64);
-        let (left, right) = ids.split_at(usize::try_from(at).unwrap_or(1).min(ids.len()));
-        self.cluster.partition(left, right);
-        sleep(chance.millis(100, 4_000)).await;
-        self.cluster.heal();
-    }
-
-    async fn cut_one_way(&self, chance: &mut Chance) {
-        self.count(|counts| counts.one_way += 1);
-        let mut ids: Vec<NodeId> = self.cluster.hosts().iter().map(Host::id).collect();
-        chance.shuffle(&mut ids);
-        let Some((from, to)) = ids.split_first() else {
+    /// Causes a fault of a machine that has no other.
+    async fn of_one(&self, fault: Fault, count: fn(&mut FaultCounts), mut chance: Chance) {
+        let Some(host) = self.claim(&mut chance) else {
             return;
         };
-        // From one node to several, or from several to one.
-        let some = 1 + usize::try_from(chance.below(to.len() as u64)).unwrap_or_default();
-        let out = chance.percent(50);
-        for to in to.iter().take(some) {
-            let (from, to) = if out { (*from, *to) } else { (*to, *from) };
-            self.cluster.cut(from, to);
-        }
-        sleep(chance.millis(100, 4_000)).await;
-        self.cluster.heal();
-    }
-
-    async fn weather(&self, chance: &mut Chance) {
-        self.count(|counts| counts.weather += 1);
-        self.cluster.links(LinkProfile {
-            delay: chance.millis(0, 25),
-            jitter: chance.millis(0, 40),
-            loss: f64::from(u32::try_from(chance.below(15)).unwrap_or_default()) / 100.0,
-            reorder: f64::from(u32::try_from(chance.below(30)).unwrap_or_default()) / 100.0,
-            ..self.calm
-        });
-        sleep(chance.millis(500, 3_000)).await;
-        self.cluster.links(self.calm);
-    }
-
-    async fn slow_disk(&self, chance: &mut Chance) {
-        let Some(host) = self.claim(chance) else { return };
-        self.count(|counts| counts.slow_disks += 1);
-        let pace = DiskPace {
-            sync: chance.millis(10, 150),
-            jitter: chance.millis(0, 200),
-        };
-        self.cluster.pace(&host, pace);
-        sleep(chance.millis(500, 3_000)).await;
-        self.cluster.pace(&host, PACE);
+        self.count(count);
+        inflict(
+            &self.cluster,
+            fault,
+            &host.0,
+            duration(fault, &mut chance),
+            &mut chance,
+        )
+        .await;
         self.release(&host);
+    }
+
+    /// Causes a fault of the links or of all machines, whatever other faults there are.
+    async fn of_any(&self, fault: Fault, count: fn(&mut FaultCounts), mut chance: Chance) {
+        let Some(host) = chance.pick(self.cluster.hosts()) else {
+            return;
+        };
+        self.count(count);
+        inflict(
+            &self.cluster,
+            fault,
+            &host.0,
+            duration(fault, &mut chance),
+            &mut chance,
+        )
+        .await;
     }
 
     /// Fills a disk, which the node notices by a failed sync. From then on the node serves data that is not on disk.
@@ -273,7 +210,7 @@ impl Faults {
         trace.event(format_args!("the disk of node {} is full", host.id()));
         host.fill_disk();
         sleep(chance.millis(100, 2_000)).await;
-        host.disk().make_room();
+        host.log().make_room();
         trace.event(format_args!("the disk of node {} has room", host.id()));
         sleep(chance.millis(0, 2_000)).await;
         if chance.percent(50) {
@@ -318,5 +255,16 @@ impl Faults {
         // If other faults prevent the return of the member, the end of the run completes it.
         let _ = members.restore_within(READMIT_TIME).await;
         self.release(&gone);
+    }
+}
+
+/// Random duration of a fault.
+const fn duration(fault: Fault, chance: &mut Chance) -> Duration {
+    match fault {
+        // Many machines restart before the others notice their failure.
+        Fault::PowerCut | Fault::TornWrite if chance.percent(40) => chance.millis(0, 60),
+        Fault::Blackout => chance.millis(0, 500),
+        Fault::Pause => chance.millis(50, 2_500),
+        _ => chance.millis(60, 4_000),
     }
 }

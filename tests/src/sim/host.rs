@@ -1,36 +1,33 @@
-//! Simulated machine: a disk that survives its processes, and the process that runs on it.
+//! Simulated machine that runs consensus and keys alone.
 
 mod clocks;
 mod start;
 
 use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    ops::Deref,
+    path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use rivven_raft::{KvStore, MemoryNetwork, NodeId, RaftNode, Replace, SimulatedDisk, TaskGroup};
-use rivven_transport::Transport;
-use tokio::time::timeout;
+use rivven_raft::{KvStore, MemoryNetwork, NodeId, RaftNode, Replace, TaskGroup};
+use rivven_sim::internal::{Boot, Computer, System};
+use rivven_transport::{LinkProfile, Transport};
 
 pub use self::clocks::Clocks;
-use self::start::start;
+use self::start::{Started, start};
 use super::{Chance, Trace, logs::Log, priority::Priorities};
 
 /// Node that every host runs.
 pub type Node = RaftNode<KvStore>;
-
-/// Time limit for the start of a process, in simulated time.
-const BOOT_TIME: Duration = Duration::from_secs(60);
-
-/// Time limit for ending the tasks of a killed process.
-const KILL_TIME: Duration = Duration::from_secs(1);
 
 /// Settings and services that all hosts of a run share.
 #[derive(Clone, Debug)]
 pub struct World {
     /// Simulated network between the hosts.
     pub network: MemoryNetwork,
+    /// Profile of all links between faults.
+    pub calm: LinkProfile,
     /// Record of all events.
     pub trace: Trace,
     /// Seed of the run.
@@ -57,24 +54,34 @@ pub struct World {
 
 /// Simulated machine. Clones are the same machine.
 #[derive(Clone, Debug)]
-pub struct Host(Arc<Inner>);
+pub struct Host(pub Computer<Consensus>);
 
+impl Deref for Host {
+    type Target = Computer<Consensus>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+/// Software and small files of a [`Host`].
 #[derive(Debug)]
-struct Inner {
+pub struct Consensus {
     id: NodeId,
     world: World,
     dir: PathBuf,
-    disk: SimulatedDisk,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    boots: u64,
     /// Number of wipes of the disk. Each wipe leads to a new data directory.
     wipes: u64,
     membership: Membership,
-    process: Option<Process>,
+    /// Whether the disk was full since the process started.
+    disk_was_full: bool,
+    /// Files that the last power cut has interrupted, with their contents. The next boot finds them truncated.
+    unfinished: Vec<(PathBuf, Vec<u8>)>,
 }
 
 /// Membership of a machine's node in the group.
@@ -89,149 +96,82 @@ enum Membership {
     Wiped,
 }
 
-#[derive(Clone, Debug)]
-struct Process {
-    /// Number of this boot of the machine.
-    boot: u64,
-    tasks: TaskGroup,
-    node: Option<(Node, Transport)>,
-    paused: bool,
-    disk_was_full: bool,
+impl System for Consensus {
+    type Program = (Node, Transport);
+
+    fn start(computer: &Computer<Self>, boot: Boot) -> impl Future<Output = Started> + Send + 'static {
+        let host = Host(computer.clone());
+        host.leave_unfinished();
+        start(host, boot)
+    }
+
+    fn cut_power(
+        computer: &Computer<Self>,
+        program: Option<Self::Program>,
+    ) -> impl Future<Output = ()> + Send {
+        let host = Host(computer.clone());
+        host.state().disk_was_full = false;
+        host.state().unfinished = unfinished(&host.system().dir);
+        async move {
+            if let Some((node, transport)) = program {
+                transport.shutdown(Duration::ZERO).await;
+                node.kill().await;
+            }
+        }
+    }
+
+    fn clock_percent(&self, drifted: u32) -> u32 {
+        self.world.clocks.percent(self.id, drifted)
+    }
 }
 
 impl Host {
     /// Creates a machine that is off and has an empty disk. Small files of its node go to a directory below `root`.
     #[must_use]
-    pub fn new(id: NodeId, root: &std::path::Path, world: World) -> Self {
-        let disk = SimulatedDisk::new(Chance::new(world.seed, id << 16 | 1).bits());
-        Self(Arc::new(Inner {
+    pub fn new(id: NodeId, root: &Path, world: World) -> Self {
+        let (seed, trace) = (world.seed, world.trace.clone());
+        let system = Consensus {
             id,
             dir: root.join(id.to_string()),
             world,
-            disk,
             state: Mutex::default(),
-        }))
-    }
-
-    /// Id of the machine's node.
-    #[must_use]
-    pub fn id(&self) -> NodeId {
-        self.0.id
-    }
-
-    /// Disk of the machine.
-    #[must_use]
-    pub fn disk(&self) -> &SimulatedDisk {
-        &self.0.disk
+        };
+        Self(Computer::new(id, seed, trace, system))
     }
 
     /// Running node and its tasks; `None` while the machine is off or its node is starting.
     #[must_use]
     pub fn node(&self) -> Option<(Node, TaskGroup)> {
-        let state = self.state();
-        let process = state.process.as_ref()?;
-        let (node, _) = process.node.as_ref()?;
-        Some((node.clone(), process.tasks.clone()))
-    }
-
-    /// Number of boots so far.
-    #[must_use]
-    pub fn boots(&self) -> u64 {
-        self.state().boots
+        self.program().map(|((node, _), tasks)| (node, tasks))
     }
 
     /// Fills the disk, which the node notices by a failed sync.
     pub fn fill_disk(&self) {
-        if let Some(process) = &mut self.state().process {
-            process.disk_was_full = true;
-        }
-        self.0.disk.fill_silently();
+        self.state().disk_was_full = self.is_on();
+        self.log().fill_silently();
     }
 
     /// Returns `true` if the disk was full since the process started.
     #[must_use]
     pub fn disk_was_full(&self) -> bool {
-        let state = self.state();
-        state
-            .process
-            .as_ref()
-            .is_some_and(|process| process.disk_was_full)
+        self.state().disk_was_full
     }
 
-    /// Returns `true` if a process runs, suspended or not.
-    #[must_use]
-    pub fn is_on(&self) -> bool {
-        self.state().process.is_some()
-    }
-
-    /// Returns `true` if the process is suspended.
-    #[must_use]
-    pub fn is_paused(&self) -> bool {
-        self.state()
-            .process
-            .as_ref()
-            .is_some_and(|process| process.paused)
+    fn world(&self) -> &World {
+        &self.system().world
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Each critical section leaves the state consistent.
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Starts a process, unless one runs, and waits until its node has started. Returns `None` if the node does not
-    /// start, for example because [`Self::kill`] stops it.
-    pub async fn boot(&self) -> Option<Node> {
-        let tasks = TaskGroup::simulated();
-        let boot = {
-            let mut state = self.state();
-            if state.process.is_some() {
-                return None;
-            }
-            state.boots += 1;
-            state.process = Some(Process {
-                boot: state.boots,
-                tasks: tasks.clone(),
-                node: None,
-                paused: false,
-                disk_was_full: false,
-            });
-            state.boots
-        };
-        self.0.disk.power_up();
-        let trace = &self.0.world.trace;
-        trace.event(format_args!("node {} boot {boot}", self.id()));
-        let started = tasks.spawn(start(Arc::clone(&self.0), tasks.clone(), boot));
-        match timeout(BOOT_TIME, started).await {
-            Ok(Ok(Some(Ok((node, transport))))) => {
-                let mut state = self.state();
-                let process = state.process.as_mut();
-                process.filter(|process| process.boot == boot)?.node = Some((node.clone(), transport));
-                Some(node)
-            }
-            // Killed during the start, or the disk lost power during a write.
-            Ok(Ok(None)) => None,
-            Ok(Ok(Some(Err(_)))) if self.0.disk.is_off() => None,
-            Ok(Ok(Some(Err(error)))) => {
-                trace.violation(format!("node {} does not start: {error}", self.id()));
-                None
-            }
-            Ok(Err(panic)) => {
-                trace.violation(format!("node {} panicked at its start: {panic}", self.id()));
-                None
-            }
-            Err(_) => {
-                trace.violation(format!("node {} is not started after {BOOT_TIME:?}", self.id()));
-                None
-            }
-        }
+        self.system().state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads the log that remains on the disk of a machine that is off. Returns `None` if there is none, or if it is
     /// damaged, which is a violation.
     #[must_use]
     pub fn log_left(&self) -> Option<Log> {
-        let path = self.0.disk.path().join("log.redb");
-        if self.0.disk.is_empty() {
+        let path = self.log().path().join("log.redb");
+        if self.log().is_empty() {
             return None;
         }
         let read = Log::read(self.id(), &path).map_err(|error| error.to_string());
@@ -239,39 +179,16 @@ impl Host {
             Ok(log) => Some(log),
             Err(error) => {
                 let violation = format!("the log of node {} is damaged: {error}", self.id());
-                self.0.world.trace.violation(violation);
+                self.world().trace.violation(violation);
                 None
             }
         }
     }
 
-    /// Cuts the power: the process ends at once, and a random part of the unsynced writes reaches the disk.
-    pub async fn kill(&self) {
-        self.0.disk.cut_power();
-        let Some(process) = self.state().process.take() else {
-            return;
-        };
-        self.0
-            .world
-            .trace
-            .event(format_args!("node {} is killed", self.id()));
-        let unfinished = unfinished(&self.0);
-        process.tasks.abort();
-        if let Some((node, transport)) = process.node {
-            transport.shutdown(Duration::ZERO).await;
-            node.kill().await;
-        }
-        if !process.tasks.join(KILL_TIME).await {
-            let violation = format!("tasks of node {} outlive it", self.id());
-            self.0.world.trace.violation(violation);
-        }
-        leave_unfinished(&self.0, unfinished, process.boot);
-    }
-
     /// Leaves a truncated snapshot file on a machine that is off, as a power cut during a snapshot does. Returns
     /// whether there was a snapshot to copy.
     pub fn leave_snapshot_half_written(&self) -> bool {
-        let Ok(files) = std::fs::read_dir(self.0.dir.join("snapshots")) else {
+        let Ok(files) = std::fs::read_dir(self.system().dir.join("snapshots")) else {
             return false;
         };
         let newest = files.filter_map(|file| Some(file.ok()?.path())).max();
@@ -279,19 +196,20 @@ impl Host {
         else {
             return false;
         };
-        let half = (newest.with_extension("tmp"), bytes);
-        leave_unfinished(&self.0, vec![half], self.boots());
+        self.state()
+            .unfinished
+            .push((newest.with_extension("tmp"), bytes));
         true
     }
 
     /// Replaces the disk of a machine that is off with an empty one.
     pub fn wipe(&self) {
-        self.0.disk.wipe();
+        self.log().wipe();
         self.state().wipes += 1;
+        self.state().unfinished.clear();
         // The directory may not exist.
-        let _ = std::fs::remove_dir_all(&self.0.dir);
-        self.0
-            .world
+        let _ = std::fs::remove_dir_all(&self.system().dir);
+        self.world()
             .trace
             .event(format_args!("the disk of node {} is replaced", self.id()));
     }
@@ -324,36 +242,23 @@ impl Host {
         self.state().membership = Membership::Member;
     }
 
-    /// Suspends the process, if one runs.
-    pub fn pause(&self) {
-        self.set_paused(true);
-    }
-
-    /// Continues a suspended process.
-    pub fn resume(&self) {
-        self.set_paused(false);
-    }
-
-    fn set_paused(&self, paused: bool) {
-        let mut state = self.state();
-        let Some(process) = state.process.as_mut().filter(|process| process.paused != paused) else {
-            return;
-        };
-        process.paused = paused;
-        let tasks = process.tasks.clone();
-        drop(state);
-        let what = if paused { "is suspended" } else { "continues" };
-        self.0
-            .world
-            .trace
-            .event(format_args!("node {} {what}", self.id()));
-        if paused { tasks.pause() } else { tasks.resume() }
+    /// Truncates unfinished files at a random length, as a power cut does.
+    fn leave_unfinished(&self) {
+        let mut chance = Chance::new(self.world().seed, self.id() << 16 | self.boots() << 32 | 4);
+        let unfinished = std::mem::take(&mut self.state().unfinished);
+        for (path, mut bytes) in unfinished {
+            bytes.truncate(usize::try_from(chance.below(bytes.len() as u64 + 1)).unwrap_or_default());
+            if std::fs::write(path, bytes).is_ok() {
+                let text = format_args!("node {} finds an unfinished snapshot", self.id());
+                self.world().trace.event(text);
+            }
+        }
     }
 }
 
 /// Snapshot files that are being written or received, with their contents.
-fn unfinished(host: &Inner) -> Vec<(PathBuf, Vec<u8>)> {
-    let Ok(files) = std::fs::read_dir(host.dir.join("snapshots")) else {
+fn unfinished(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let Ok(files) = std::fs::read_dir(dir.join("snapshots")) else {
         return Vec::new();
     };
     let paths = files.filter_map(|file| Some(file.ok()?.path()));
@@ -368,16 +273,4 @@ fn unfinished(host: &Inner) -> Vec<(PathBuf, Vec<u8>)> {
         .collect();
     unfinished.sort();
     unfinished
-}
-
-/// Truncates unfinished files at a random length, as a power cut does.
-fn leave_unfinished(host: &Inner, unfinished: Vec<(PathBuf, Vec<u8>)>, boot: u64) {
-    let mut chance = Chance::new(host.world.seed, host.id << 16 | boot << 8 | 4);
-    for (path, mut bytes) in unfinished {
-        bytes.truncate(usize::try_from(chance.below(bytes.len() as u64 + 1)).unwrap_or_default());
-        if std::fs::write(path, bytes).is_ok() {
-            let text = format_args!("node {} leaves an unfinished snapshot", host.id);
-            host.world.trace.event(text);
-        }
-    }
 }

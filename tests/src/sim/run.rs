@@ -15,7 +15,7 @@ use super::{
     Chance, Trace,
     clients::{Client, Habits},
     cluster::Cluster,
-    faults::{FaultCounts, Faults, PACE},
+    faults::{FaultCounts, Faults},
     history::History,
     host::{Clocks, World},
     linear::{self, Verdict},
@@ -121,6 +121,7 @@ async fn simulate(plan: &Plan, root: &Path, out: Option<Box<dyn Write + Send>>) 
     } = Setting::of(plan, &mut chance);
     let world = World {
         network: MemoryNetwork::seeded(plan.seed),
+        calm,
         trace: trace.clone(),
         seed: plan.seed,
         snapshot_every,
@@ -141,9 +142,6 @@ async fn simulate(plan: &Plan, root: &Path, out: Option<Box<dyn Write + Send>>) 
     let clients = 3 + chance.below(6);
     let cluster = Cluster::new(world, nodes + newcomers, root);
     cluster.links(calm);
-    for host in cluster.hosts() {
-        cluster.pace(host, PACE);
-    }
     cluster.boot_all(&mut chance).await;
     let history = Arc::new(Mutex::new(History::new(trace.clone())));
     let until = Instant::now() + Duration::from_secs(plan.seconds);
@@ -153,7 +151,7 @@ async fn simulate(plan: &Plan, root: &Path, out: Option<Box<dyn Write + Send>>) 
             cluster.tasks().spawn(client.run(until))
         })
         .collect();
-    let faults = Faults::new(&cluster, calm);
+    let faults = Faults::new(&cluster);
     let trouble = run_faults(plan, &cluster, &faults, until);
     running.push(cluster.tasks().spawn(trouble));
     for task in running {
@@ -254,7 +252,7 @@ async fn recover(cluster: &Cluster, members: Option<Members>, chance: &mut Chanc
     cluster.links(LinkProfile::default());
     for host in cluster.hosts() {
         host.resume();
-        cluster.pace(host, PACE);
+        host.heal_disk();
     }
     cluster.boot_all(chance).await;
     if let Some(members) = members {
@@ -325,7 +323,7 @@ fn report(cluster: &Cluster, history: &Mutex<History>, faults: FaultCounts) -> R
     let network = cluster.world().network.stats();
     let mut disks = DiskStats::default();
     for host in cluster.hosts() {
-        let stats = host.disk().stats();
+        let stats = host.log().stats();
         disks.syncs += stats.syncs;
         disks.cuts += stats.cuts;
         disks.torn += stats.torn;

@@ -1,7 +1,5 @@
 //! [`Fault`]: the kinds of faults.
 
-use crate::{World, machine::Machine};
-
 /// Kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -49,6 +47,8 @@ pub enum Fault {
     OtherProfile,
     /// A value of the maximum size is written.
     LargeValue,
+    /// The machines are split into two random groups that do not reach each other.
+    Split,
 }
 
 impl Fault {
@@ -63,13 +63,7 @@ impl Fault {
                 | Self::Join
                 | Self::Outage
                 | Self::LargeValue
+                | Self::Split
         )
     }
-}
-
-/// Records the start of a fault.
-pub(super) fn announce(world: &World, fault: Fault, machine: &Machine) {
-    let trace = world.trace();
-    trace.event(format_args!("fault {fault:?} of node {}", machine.id()));
-    trace.count(&format!("{fault:?}"));
 }

@@ -3,12 +3,17 @@
 use std::time::Duration;
 
 use rivven_cluster::MAX_VALUE_BYTES;
-use rivven_transport::LinkProfile;
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
-use super::kind::{Fault, announce};
-use crate::{World, keys::LARGE_KEY, machine::Machine, rng::Chance, world::CALM};
+use super::Fault;
+use crate::{
+    World,
+    keys::LARGE_KEY,
+    machine::Machine,
+    model::{announce, inflict},
+    rng::Chance,
+};
 
 /// Causes a fault that cannot [last](Fault::can_last), and returns when it is over.
 pub(crate) async fn pass(
@@ -18,27 +23,12 @@ pub(crate) async fn pass(
     time: Duration,
     chance: &mut Chance,
 ) {
-    announce(world, fault, machine);
+    if !matches!(fault, Fault::Drain | Fault::Join | Fault::LargeValue) {
+        return inflict(&world.site(), fault, machine, time, chance).await;
+    }
+    announce(world.trace(), fault, machine.id());
     let machines = world.machines();
     match fault {
-        Fault::TornWrite => {
-            machine.log().cut_power_after(1 + chance.below(20));
-            sleep(time).await;
-            restart(world, std::slice::from_ref(machine), time).await;
-        }
-        Fault::Blackout => restart(world, &machines, time).await,
-        Fault::Loss => {
-            let loss = LinkProfile {
-                delay: chance.millis(0, 20),
-                jitter: chance.millis(0, 30),
-                loss: 0.1,
-                reorder: 0.1,
-                ..CALM
-            };
-            world.network().default_link(loss);
-            sleep(time).await;
-            world.network().default_link(CALM);
-        }
         Fault::Drain if chance.percent(50) => {
             for drained in [true, false] {
                 drain(&machines, machine.id(), drained).await;
@@ -47,31 +37,12 @@ pub(crate) async fn pass(
         }
         Fault::Drain => empty(&machines, machine.id(), time).await,
         Fault::Join => world.join().await,
-        Fault::Outage => {
-            let ids: Vec<_> = machines.iter().map(Machine::id).collect();
-            for (at, id) in ids.iter().enumerate() {
-                world.network().partition(&[*id], ids.split_at(at).0);
-            }
-            sleep(time).await;
-            world.network().heal();
-        }
-        Fault::LargeValue => {
+        _ => {
             if let Some(cluster) = machine.cluster() {
                 // Other faults may prevent the write.
                 let _ = cluster.kv().put(LARGE_KEY, vec![b'x'; MAX_VALUE_BYTES]).await;
             }
         }
-        lasting => world.violation(format_args!("{lasting:?} does not end by itself")),
-    }
-}
-
-async fn restart(world: &World, machines: &[Machine], time: Duration) {
-    for machine in machines {
-        machine.kill().await;
-    }
-    sleep(time).await;
-    for machine in machines {
-        world.boot_soon(machine);
     }
 }
 

@@ -98,13 +98,13 @@ impl Situation {
             down: down.map(Machine::id).collect(),
             ..Self::default()
         };
-        for sickness in sicknesses {
+        for Sickness { effect, .. } in sicknesses {
             situation
                 .faults
-                .entry(sickness.machine.id())
+                .entry(effect.node)
                 .or_default()
-                .push(sickness.fault);
-            situation.cut.extend(&sickness.cut);
+                .push(effect.fault);
+            situation.cut.extend(&effect.cut);
         }
         situation
     }

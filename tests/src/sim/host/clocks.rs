@@ -2,8 +2,6 @@
 
 use rivven_raft::NodeId;
 
-use crate::sim::Chance;
-
 /// Speeds of the machines' clocks, in percent of simulated time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clocks {
@@ -16,24 +14,16 @@ pub enum Clocks {
     Broken,
 }
 
-/// Lowest and highest speed of drifting clocks, in percent. The difference of a tenth is the most that lease reads
-/// tolerate.
-const DRIFT: (u64, u64) = (95, 104);
-
 /// Speed of node 1's clock under [`Clocks::Broken`], in percent. It is fast enough for heartbeats that keep the node
 /// leader.
 const BROKEN: u32 = 30;
 
 impl Clocks {
     /// Clock speed of a node during one boot, in percent.
-    pub(super) fn percent(self, seed: u64, node: NodeId, boot: u64) -> u32 {
+    pub(super) const fn percent(self, node: NodeId, drifted: u32) -> u32 {
         match self {
             Self::True => 100,
-            Self::Drifting => {
-                let (slowest, fastest) = DRIFT;
-                let mut chance = Chance::new(seed, node << 16 | boot << 8 | 5);
-                u32::try_from(slowest + chance.below(fastest - slowest + 1)).unwrap_or(100)
-            }
+            Self::Drifting => drifted,
             Self::Broken if node == 1 => BROKEN,
             Self::Broken => 100,
         }

@@ -1,17 +1,14 @@
 //! Start of a simulated machine's node.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft::{InstanceId, JoinAs, KvStore, NodeDir, NodeId, PeerAddr, RaftConfig, RaftNode, TaskGroup};
+use rivven_raft::{InstanceId, JoinAs, KvStore, NodeDir, NodeId, PeerAddr, RaftConfig, RaftNode};
+use rivven_sim::internal::Boot;
 use rivven_transport::{LocalIdentity, Router, Transport};
 use rivven_types::ClusterId;
 use tokio::time::sleep;
 
-use super::{Inner, Node};
+use super::{Host, Node};
 use crate::sim::{Chance, priority};
 
 /// Cluster id of every simulation.
@@ -36,19 +33,23 @@ const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) type Started = Result<(Node, Transport), String>;
 
-pub(super) async fn start(host: Arc<Inner>, tasks: TaskGroup, boot: u64) -> Started {
+pub(super) async fn start(host: Host, boot: Boot) -> Started {
     // A full disk delays the start, as it does for `rivven-node`.
-    while !host.disk.has_room() {
+    while !host.log().has_room() {
         sleep(ROOM_CHECK_INTERVAL).await;
     }
-    let world = &host.world;
-    let wipes = host.state.lock().unwrap_or_else(PoisonError::into_inner).wipes;
-    let seed = Chance::new(world.seed, host.id << 16 | 3).bits();
-    let dir = NodeDir::open(&host.dir, CLUSTER, host.id, disk(world.seed, host.id, wipes))
-        .map_err(|error| error.to_string())?;
+    let (world, tasks) = (host.world(), boot.tasks);
+    let wipes = host.state().wipes;
+    let dir = NodeDir::open(
+        &host.system().dir,
+        CLUSTER,
+        host.id(),
+        disk(world.seed, host.id(), wipes),
+    )
+    .map_err(|error| error.to_string())?;
     let identity = LocalIdentity {
         cluster: CLUSTER,
-        node: host.id,
+        node: host.id(),
         instance: dir.instance(),
         boot_epoch: dir.boot_epoch(),
     };
@@ -57,17 +58,17 @@ pub(super) async fn start(host: Arc<Inner>, tasks: TaskGroup, boot: u64) -> Star
         .network
         .join_in(identity, router.clone(), tasks.clone())
         .map_err(|error| error.to_string())?;
-    let founds = world.founders.contains(&host.id) && wipes == 0;
+    let founds = world.founders.contains(&host.id()) && wipes == 0;
     let peers = if founds { &world.founders } else { &world.everybody };
     let config = RaftConfig {
-        node_id: host.id,
-        peers: peers.iter().copied().filter(|peer| *peer != host.id).collect(),
+        node_id: host.id(),
+        peers: peers.iter().copied().filter(|peer| *peer != host.id()).collect(),
         election_timeout_ms: world.election_ms.clone(),
         heartbeat_interval_ms: world.heartbeat_ms,
     };
     let mut builder = RaftNode::builder(config);
     if !founds {
-        builder = builder.joining(join_as(host.id));
+        builder = builder.joining(join_as(host.id()));
     }
     if world.lease_reads {
         builder = builder.lease_reads();
@@ -75,10 +76,10 @@ pub(super) async fn start(host: Arc<Inner>, tasks: TaskGroup, boot: u64) -> Star
     let node = builder
         .transport(transport.clone(), router)
         .data_dir(dir)
-        .simulated_disk(&host.disk)
+        .simulated_disk(host.log())
         .tasks(tasks.clone())
-        .seed(seed.wrapping_add(boot))
-        .clock_percent(world.clocks.percent(world.seed, host.id, boot))
+        .seed(boot.seed)
+        .clock_percent(boot.clock_percent)
         .snapshot_every(world.snapshot_every)
         .replace(world.replace)
         .priority_hold(priority::HOLD)
@@ -95,9 +96,9 @@ pub(super) async fn start(host: Arc<Inner>, tasks: TaskGroup, boot: u64) -> Star
         // An earlier start of the founders may have initialized the group.
         let _ = node.initialize_bound(voters).await;
     }
-    if let Some(priority) = world.priorities.get(&host.id) {
-        let join = join_as(host.id).priority(*priority);
-        let text = format_args!("node {} is of priority {priority}", host.id);
+    if let Some(priority) = world.priorities.get(&host.id()) {
+        let join = join_as(host.id()).priority(*priority);
+        let text = format_args!("node {} is of priority {priority}", host.id());
         world.trace.event(text);
         drop(tasks.spawn(announce(node.clone(), join)));
     }

@@ -29,7 +29,10 @@ impl Stage {
 
     pub(super) fn others(&self, host: &Host) -> Vec<NodeId> {
         let hosts = self.cluster.hosts().iter();
-        hosts.map(Host::id).filter(|id| *id != host.id()).collect()
+        hosts
+            .map(|host| host.id())
+            .filter(|id| *id != host.id())
+            .collect()
     }
 
     /// Random machine other than the leader.

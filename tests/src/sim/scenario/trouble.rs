@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use rivven_raft::DiskPace;
 use rivven_transport::LinkProfile;
 use tokio::time::sleep;
 
@@ -10,7 +9,7 @@ use super::{
     CALM,
     stage::{LEADER_TIMEOUT, Stage},
 };
-use crate::sim::{Chance, cluster::Cluster, faults::PACE};
+use crate::sim::{Chance, cluster::Cluster};
 
 pub(super) async fn kill_leader_fast_restart(stage: &Stage, chance: &mut Chance) -> Option<()> {
     let leader = stage.leader().await?;
@@ -67,11 +66,7 @@ pub(super) async fn five_node_lag_mix(stage: &Stage, chance: &mut Chance) -> Opt
         counts.slow_disks += 1;
         counts.one_way += 1;
     });
-    let pace = DiskPace {
-        sync: chance.millis(50, 300),
-        jitter: chance.millis(0, 100),
-    };
-    stage.cluster.pace(slow, pace);
+    slow.slow_disk(chance.millis(50, 300), chance.millis(0, 100));
     for other in stage.others(deaf) {
         stage.cluster.cut(other, deaf.id());
     }
@@ -79,7 +74,7 @@ pub(super) async fn five_node_lag_mix(stage: &Stage, chance: &mut Chance) -> Opt
     stage.kill(dying).await;
     sleep(chance.millis(500, 2_000)).await;
     stage.cluster.heal();
-    stage.cluster.pace(slow, PACE);
+    slow.heal_disk();
     for other in stage.others(far) {
         network.link(far.id(), other, CALM);
         network.link(other, far.id(), CALM);
@@ -90,12 +85,8 @@ pub(super) async fn five_node_lag_mix(stage: &Stage, chance: &mut Chance) -> Opt
 
 pub(super) async fn slow_disk_reorder(stage: &Stage, chance: &mut Chance) -> Option<()> {
     for host in stage.cluster.hosts() {
-        let pace = DiskPace {
-            sync: chance.millis(5, 80),
-            jitter: chance.millis(0, 200),
-        };
         stage.faults.count(|counts| counts.slow_disks += 1);
-        stage.cluster.pace(host, pace);
+        host.slow_disk(chance.millis(5, 80), chance.millis(0, 200));
     }
     sleep(chance.millis(1_000, 4_000)).await;
     let leader = stage.cluster.leader()?;
@@ -122,7 +113,7 @@ pub(super) async fn power_cut_all_after_elect(stage: &Stage, chance: &mut Chance
 
 pub(super) async fn lying_disks(stage: &Stage, chance: &mut Chance) -> Option<()> {
     for host in stage.cluster.hosts() {
-        host.disk().lie();
+        host.log().lie();
     }
     sleep(chance.millis(500, 2_000)).await;
     stage.faults.count(|counts| counts.blackouts += 1);
