@@ -1,5 +1,5 @@
 //! Programs, promised snippets and the configuration shown in the README and in `docs/embedding.md` equal their
-//! compiled sources, and the limits and settings that the manual names are those of the code.
+//! compiled sources, and the limits, settings and defaults that the manual names are those of the code.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -28,6 +28,19 @@ fn blocks(page: &str, language: &str) -> Vec<String> {
     starts
         .map(|rest| rest.split_once("```").expect("an open fence").0.to_owned())
         .collect()
+}
+
+/// Name and default of each setting in the table of `page` whose first column has this title.
+fn settings(page: &str, title: &str) -> Vec<(String, String)> {
+    let page = read(page);
+    let (_, table) = page.split_once(&format!("| {title} | Default |")).unwrap();
+    let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
+    rows.map(|row| {
+        let name = row.split('`').nth(1).unwrap();
+        let default = row.split('|').nth(2).unwrap().trim();
+        (name.to_owned(), default.to_owned())
+    })
+    .collect()
 }
 
 #[test]
@@ -92,10 +105,65 @@ fn the_table_of_settings_has_only_settings_that_exist() {
         error.is_none_or(|error| error.code() != "config-unknown-key")
     };
     assert!(!is_known("raft.no_such_setting"));
-    let page = read("docs/operating/settings.md");
-    let (_, table) = page.split_once("| Setting below `cluster` |").unwrap();
-    for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
-        let path = row.split('`').nth(1).unwrap();
-        assert!(is_known(path), "there is no setting {path}");
+    for (path, _) in settings("docs/operating/settings.md", "Setting below `cluster`") {
+        assert!(is_known(&path), "there is no setting {path}");
+    }
+}
+
+/// Checks that setting `path` to `value` changes nothing for a node with this profile.
+fn assert_default(profile: &str, path: &str, value: &str) {
+    // Some defaults apply only to a node that issues certificates, makes backups or has an audit file.
+    let text = "cluster: { node_id: 1, tls: { issuer: { ca_key: ca.key } }, backup: { dir: backups } }";
+    let mut unset = rivven_cluster::ClusterConfig::from_yaml_str(text, "node1.yaml").unwrap();
+    if path != "profile" {
+        unset.set("cluster.profile", profile, "test").unwrap();
+    }
+    if path != "audit.target" {
+        unset.set("cluster.audit.target", "file", "test").unwrap();
+    }
+    let mut given = unset.clone();
+    given
+        .set(&format!("cluster.{path}"), value, "settings.md")
+        .unwrap();
+    let is_default = match path {
+        // Only `rivven-node` knows this default.
+        "log" => read("crates/rivven-node/src/cli/run/log.rs").contains(&format!("= {value:?};")),
+        // The effective configuration leaves this one unset.
+        "tls.expired_grace_days" => {
+            given.check().unwrap().renewable_for == unset.check().unwrap().renewable_for
+        }
+        _ => given.changed_settings(&unset).is_empty(),
+    };
+    assert!(is_default, "{path} is not {value} with the profile {profile}");
+}
+
+#[test]
+fn the_defaults_of_settings_are_those_of_the_code() {
+    for (path, default) in settings("docs/operating/settings.md", "Setting below `cluster`") {
+        if let Some(values) = default.strip_suffix(" by profile") {
+            for (profile, value) in ["local", "lan", "wan"].into_iter().zip(values.split(", ")) {
+                assert_default(profile, &path, value);
+            }
+        } else if default.starts_with(|first: char| first == '`' || first.is_ascii_digit()) {
+            let value = default.trim_matches('`').replace("<data_dir>", "./rivven-data/1");
+            assert_default("lan", &path, &value.replace("<node_id>", "1"));
+        }
+    }
+}
+
+#[test]
+fn the_defaults_of_quotas_are_those_of_the_code() {
+    let documented = settings("docs/operating/quotas.md", "Setting");
+    let keys = &rivven_partition::LEVEL_4_KEYS;
+    assert_eq!(documented.len(), keys.len(), "each quota has a row");
+    for ((name, default), key) in documented.iter().zip(keys) {
+        let (digits, shift) = match default.split_once(' ') {
+            Some((digits, "MiB")) => (digits, 20),
+            Some((digits, "GiB")) => (digits, 30),
+            _ => (default.as_str(), 0_u32),
+        };
+        let number: u64 = digits.replace(',', "").parse().unwrap();
+        assert_eq!(name.as_str(), key.name);
+        assert_eq!((number << shift).to_string(), key.default, "{name}");
     }
 }
