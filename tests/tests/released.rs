@@ -1,7 +1,7 @@
 //! Code that programs written against each release could contain. The test is that it compiles.
 //!
-//! `cargo xtask released-api` generates the included files. If a line fails, restore the item that it names, for example
-//! with a re-export under the old path.
+//! `cargo xtask released-api` generates the included files. If a line fails, restore the item that it names, for
+//! example with a re-export under the old path.
 
 #![cfg(unix)]
 #![allow(warnings, clippy::all, reason = "generated code, which is never called")]

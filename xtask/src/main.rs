@@ -37,7 +37,8 @@ enum Command {
     Fix,
     /// Check the conventions of this repository: dependencies between crates, file lengths, links, error codes.
     Tidy,
-    /// Check that no dependency needs a C compiler on any supported target, and compile for those that the toolchain has.
+    /// Check that no dependency needs a C compiler on any supported target, and compile for those that the toolchain
+    /// has.
     Cross,
     /// Build static programs for Linux, with checksums and a software bill of materials.
     Dist(dist::Args),

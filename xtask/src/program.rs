@@ -22,7 +22,8 @@ pub(crate) fn build(root: &Path, name: &str, profile: Option<&str>) -> Result<Pa
     )
 }
 
-/// Builds the program `name` with `--cfg` and the name `cfg`, in a directory of its own, so that no other build gets it.
+/// Builds the program `name` with `--cfg` and the name `cfg`, in a directory of its own, so that no other build gets
+/// it.
 pub(crate) fn build_with_cfg(root: &Path, name: &str, profile: &str, cfg: &str) -> Result<PathBuf> {
     let target = target_directory(root)?.join(cfg);
     let flags = format!("{} --cfg {cfg}", std::env::var("RUSTFLAGS").unwrap_or_default());

@@ -367,8 +367,8 @@ pub struct PartitionBody {
     pub replicas: Vec<NodeId>,
     /// Nodes with an in-sync replica.
     pub isr: Vec<NodeId>,
-    /// Nodes whose replica has all acknowledged data although it is not in sync. One of them leads if no in-sync replica
-    /// can. Omitted if there are none.
+    /// Nodes whose replica has all acknowledged data although it is not in sync. One of them leads if no in-sync
+    /// replica can. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub eligible: Vec<NodeId>,
     /// Current leader; `null` while no in-sync or eligible replica is alive.

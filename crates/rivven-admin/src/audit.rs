@@ -103,8 +103,8 @@ fn is_read(method: &Method, action: &str) -> bool {
     matches!(*method, Method::GET | Method::HEAD) && action != "backup.read"
 }
 
-/// Whether a read with this outcome is of interest. Programs and browsers first ask without a credential, to learn whether
-/// they need one.
+/// Whether a read with this outcome is of interest. Programs and browsers first ask without a credential, to learn
+/// whether they need one.
 fn is_offence(outcome: &AuditOutcome) -> bool {
     matches!(outcome, AuditOutcome::Denied(code) if code != "token-missing")
 }

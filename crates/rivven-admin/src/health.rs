@@ -185,8 +185,8 @@ fn answer(cluster: &Cluster, recorder: Option<&MetricsRecorder>, route: &HealthR
     }
 }
 
-/// Readiness that a quorum has confirmed. Without that, a node stays ready for some seconds after it was cut off, so that
-/// an election does not take it out of service.
+/// Readiness that a quorum has confirmed. Without that, a node stays ready for some seconds after it was cut off, so
+/// that an election does not take it out of service.
 async fn confirmed(cluster: &Cluster) -> Response<Body> {
     let mut all = cluster.readiness();
     if all.iter().all(|check| check.ok) {

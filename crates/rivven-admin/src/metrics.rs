@@ -71,8 +71,8 @@ impl MetricsRecorder {
 
     /// All metrics in the Prometheus text format.
     ///
-    /// Metrics of the node's libraries appear with the prefix `rivven_`, and once more under their own names, which were
-    /// the only ones in earlier releases.
+    /// Metrics of the node's libraries appear with the prefix `rivven_`, and once more under their own names, which
+    /// were the only ones in earlier releases.
     #[must_use]
     pub fn render(&self) -> String {
         let mut text = String::new();

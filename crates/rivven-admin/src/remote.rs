@@ -1,7 +1,7 @@
 //! Admin API over QUIC: operators call it from any machine, with a certificate instead of a token.
 //!
-//! [`AdminRequest`] carries one HTTP request to the same handlers that serve HTTP. An answer that is long or never ends,
-//! such as a backup or a watch, arrives in parts: the caller requests each further part with [`ContinueAnswer`].
+//! [`AdminRequest`] carries one HTTP request to the same handlers that serve HTTP. An answer that is long or never
+//! ends, such as a backup or a watch, arrives in parts: the caller requests each further part with [`ContinueAnswer`].
 
 mod partial_responses;
 mod wire;
@@ -23,8 +23,8 @@ use crate::{
 };
 
 impl AdminService {
-    /// Also serves operators and clients on other machines, who call the node's QUIC address with a certificate. Its role
-    /// replaces that of a token.
+    /// Also serves operators and clients on other machines, who call the node's QUIC address with a certificate. Its
+    /// role replaces that of a token.
     ///
     /// The node serves them until the last clone of this service is dropped, or the node stops.
     #[must_use]

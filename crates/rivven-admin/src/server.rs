@@ -79,8 +79,8 @@ pub async fn bind_admin(address: SocketAddr, insecure: bool) -> Result<TcpListen
     bind_health(address).await
 }
 
-/// Opens the listener of an address that other machines may reach: that of the health endpoints, or of an admin API with
-/// TLS.
+/// Opens the listener of an address that other machines may reach: that of the health endpoints, or of an admin API
+/// with TLS.
 ///
 /// # Errors
 /// When `address` cannot be bound.

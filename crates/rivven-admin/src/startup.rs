@@ -59,8 +59,8 @@ impl Startup {
         self.0.services.get().map(|(admin, _)| admin)
     }
 
-    /// Serves the admin API on `listener` until `stop` resolves, then completes pending requests. Accepts plain HTTP, and
-    /// TLS from clients that begin with it.
+    /// Serves the admin API on `listener` until `stop` resolves, then completes pending requests. Accepts plain HTTP,
+    /// and TLS from clients that begin with it.
     pub async fn serve_admin(self, listener: TcpListener, stop: impl Future<Output = ()>) {
         server::serve(listener, self.endpoint(true), ConnectionPolicy::ADMIN, stop).await;
     }

@@ -35,8 +35,8 @@ pub struct IssuerKey {
     pub authority: Option<[u8; 32]>,
 }
 
-/// Change of the files of a member. Each part is optional, and has its own proof: no administrator can change whom a member
-/// trusts without the key of a trusted authority.
+/// Change of the files of a member. Each part is optional, and has its own proof: no administrator can change whom a
+/// member trusts without the key of a trusted authority.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrustChange {
     /// Authorities to trust.

@@ -179,8 +179,8 @@ pub async fn lead(keys: &GossipKeys, raft: &LocalRaft) {
             .take()
             .filter(|controller_term| controller_term.term == status.term);
         let mut current = current.unwrap_or_else(|| ControllerTerm::new(status.term));
-        // A request that arrives during a rotation is fulfilled only by the next one, since it has already seen the key of
-        // the current one.
+        // A request that arrives during a rotation is fulfilled only by the next one, since it has already seen the key
+        // of the current one.
         let asked = *requests.borrow();
         let input = current.input(asked != served, raft);
         // Without this node among the members, the replicated state is not complete yet, and others may be missing too.

@@ -1,7 +1,7 @@
 //! Credentials of a running cluster: API tokens, join tokens, revocations, authorities and gossip keys.
 //!
-//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that family,
-//! which require exactly this version, and may change in any release.
+//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that
+//! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
 pub mod api_tokens;

@@ -171,8 +171,8 @@ async fn propose_revocation(
     change(raft, command).await
 }
 
-/// Revokes certificates, and waits until those issued later have a later date, and members have reported those that they
-/// saw a moment before.
+/// Revokes certificates, and waits until those issued later have a later date, and members have reported those that
+/// they saw a moment before.
 async fn revoke_and_settle(raft: &LocalRaft, revoke: Revoke, reason: String) -> Result<u64, RevokeError> {
     let (at_s, began) = (now_s(), Instant::now());
     let id = propose_revocation(raft, revoke, reason, at_s).await?;

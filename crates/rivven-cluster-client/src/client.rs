@@ -119,8 +119,8 @@ impl ClientConfig {
         Ok(client?)
     }
 
-    /// Opens the QUIC endpoint of a client, without connecting to a node. For calls to chosen nodes, where [`Client`] would
-    /// choose one. The caller shuts it down.
+    /// Opens the QUIC endpoint of a client, without connecting to a node. For calls to chosen nodes, where [`Client`]
+    /// would choose one. The caller shuts it down.
     ///
     /// # Errors
     /// [`ClientError`], except [`ClientError::Connect`].
@@ -207,8 +207,8 @@ impl ClientError {
 /// Client of a cluster, for programs that are not members.
 ///
 /// Speaks QUIC with mutual TLS to the nodes, follows the leader when it changes, and retries calls that certainly had
-/// no effect. Passes over nodes that are empty, removed, hung or cut off, and goes through a follower while it cannot reach
-/// the leader. Outcomes are the same as those of a `Cluster`.
+/// no effect. Passes over nodes that are empty, removed, hung or cut off, and goes through a follower while it cannot
+/// reach the leader. Outcomes are the same as those of a `Cluster`.
 ///
 /// Clones share their connections. Dropping the last clone closes them; calls in flight, including those of its [`Kv`],
 /// then have an unknown outcome.
@@ -308,8 +308,8 @@ impl Client {
     /// Leader of a partition. Asks a node at the first call for a topic; from then on the client follows the topic, and
     /// answers at once.
     ///
-    /// The leader may have changed a moment ago. [`Self::call_leader`] handles that. For a protocol of your own, wait for the
-    /// next leader with [`Self::watch_assignments`], which also has the application endpoints.
+    /// The leader may have changed a moment ago. [`Self::call_leader`] handles that. For a protocol of your own, wait
+    /// for the next leader with [`Self::watch_assignments`], which also has the application endpoints.
     ///
     /// # Errors
     /// The topic or partition does not exist or has no leader, or no node answered.
@@ -343,8 +343,8 @@ impl Client {
             .await
     }
 
-    /// Calls method `M` of node `to`, if the method allows the role of this client. Asks the cluster for the address of a
-    /// node that was added or has moved.
+    /// Calls method `M` of node `to`, if the method allows the role of this client. Asks the cluster for the address of
+    /// a node that was added or has moved.
     ///
     /// # Errors
     /// [`CallError`]; its [`outcome`](CallError::outcome) says whether the node may have acted.
@@ -364,8 +364,8 @@ impl Client {
         self.raft.leader()
     }
 
-    /// Releases the locks and elections whose guards were dropped, and closes the connections. Open calls get one second to
-    /// finish; later ones fail.
+    /// Releases the locks and elections whose guards were dropped, and closes the connections. Open calls get one
+    /// second to finish; later ones fail.
     pub async fn shutdown(&self) {
         self.guards.release_dropped().await;
         self.endpoint.0.shutdown(SHUTDOWN_GRACE).await;

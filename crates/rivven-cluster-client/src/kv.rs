@@ -78,8 +78,9 @@ pub use self::{
 /// ```
 ///
 /// # Errors
-/// Writes fail with [`WriteError`], whose [`outcome`](WriteError::outcome) tells whether the write may have happened. Reads
-/// fail with [`ReadError`] if they could not be confirmed in time. Conflicts and failed comparisons are no errors.
+/// Writes fail with [`WriteError`], whose [`outcome`](WriteError::outcome) tells whether the write may have happened.
+/// Reads fail with [`ReadError`] if they could not be confirmed in time. Conflicts and failed comparisons are no
+/// errors.
 #[derive(Clone, Debug)]
 pub struct Kv {
     backend: Backend,

@@ -56,7 +56,7 @@ const SNAPSHOT_WITH_CERTIFICATES: u8 = 1;
 /// Version of a snapshot that ends with the certificates and a list of further modules by namespace.
 const SNAPSHOT_WITH_MODULES: u8 = 2;
 
-/// Maximum number of operations in one command (design section 6).
+/// Maximum number of operations in one command.
 pub(crate) const MAX_OPS: usize = 128;
 
 /// Response to an [`Op`], in the variant of the same name.

@@ -33,11 +33,12 @@ impl ClusterConfig {
         config
     }
 
-    /// Configurations of a cluster on loopback with the nodes 1 to `nodes`, for tests and first tries. Start all of them,
-    /// in this process or in several.
+    /// Configurations of a cluster on loopback with the nodes 1 to `nodes`, for tests and first tries. Start all of
+    /// them, in this process or in several.
     ///
-    /// Creates certificates in `dir/certs`, also for a [client](rivven_cluster_client::ClientConfig::dev), and chooses free ports. Data is stored in `dir/data-1` and so on. For the same
-    /// `dir` it returns the same configurations again, also in another process.
+    /// Creates certificates in `dir/certs`, also for a [client](rivven_cluster_client::ClientConfig::dev), and chooses
+    /// free ports. Data is stored in `dir/data-1` and so on. For the same `dir` it returns the same configurations
+    /// again, also in another process.
     ///
     /// ```
     /// # #[tokio::main]

@@ -67,11 +67,11 @@ pub struct ClusterConfig {
     pub tls_provider: String,
     /// Renewal and issuing of certificates.
     pub tls: TlsSection,
-    /// `tls.expired_grace_days`: time in days after the expiry of a member's certificate in which this node still renews
-    /// it, or has it renewed. Default 365, from 0 to 3,650.
+    /// `tls.expired_grace_days`: time in days after the expiry of a member's certificate in which this node still
+    /// renews it, or has it renewed. Default 365, from 0 to 3,650.
     ///
-    /// A cluster that was stopped for longer than its certificates last can form again within this time. 0 refuses every
-    /// expired certificate. Equal on all nodes.
+    /// A cluster that was stopped for longer than its certificates last can form again within this time. 0 refuses
+    /// every expired certificate. Equal on all nodes.
     pub expired_grace_days: Option<u64>,
     /// Failure domain of this node; the replicas of a partition are spread across zones. Default: none, as with
     /// an empty name.
@@ -250,7 +250,8 @@ pub struct RaftSection {
     pub election_timeout_min_ms: Option<u64>,
     /// Maximum election timeout in ms. Default: twice the minimum. Must exceed the minimum.
     pub election_timeout_max_ms: Option<u64>,
-    /// Interval in ms between heartbeats of the Raft leader. Default: a third of the minimum election timeout.
+    /// Interval in ms between heartbeats of the Raft leader. Default: by profile, or a third of a minimum election
+    /// timeout that differs from that of the profile.
     ///
     /// Must be at most half of the minimum election timeout, or one lost packet causes an election.
     pub heartbeat_interval_ms: Option<u64>,

@@ -34,10 +34,10 @@ use crate::{
 /// Maximum length of a zone name in bytes.
 const MAX_ZONE_BYTES: usize = rivven_partition::MAX_ZONE_LEN;
 
-/// Default lifetime in days of issued certificates (design D6).
+/// Default lifetime in days of issued certificates.
 const DEFAULT_LIFE_DAYS: u64 = 30;
 
-/// Default of `raft.voter_target` (design section 5).
+/// Default of `raft.voter_target`.
 const DEFAULT_VOTER_TARGET: u32 = 5;
 
 /// Default of `raft.voter_replace_after_ms`.
@@ -155,8 +155,9 @@ pub struct CheckedConfig {
 }
 
 impl CheckedConfig {
-    /// Longest round trip between the Raft leader and its quorum, in ms. The leader accepts writes only while an answer is
-    /// younger than its lease, which is two fifths of the longest election timeout; a quarter of that is kept in reserve.
+    /// Longest round trip between the Raft leader and its quorum, in ms. The leader accepts writes only while an answer
+    /// is younger than its lease, which is two fifths of the longest election timeout; a quarter of that is kept in
+    /// reserve.
     pub const fn max_round_trip_ms(&self) -> u64 {
         self.election_timeout_ms.end * 3 / 10
     }

@@ -1,8 +1,8 @@
 //! Controller: the Raft leader, which adapts the partition assignments to the live nodes.
 //!
 //! It keeps no state of its own except an index of the partitions. Every decision follows from the replicated state and
-//! from the current liveness reported by gossip and by the checks of `node_watch` (`rivven_partition::Reconciler`), so a
-//! new controller continues where the previous one stopped.
+//! from the current liveness reported by gossip and by the checks of `node_watch` (`rivven_partition::Reconciler`), so
+//! a new controller continues where the previous one stopped.
 
 pub(crate) mod lease;
 mod node_watch;

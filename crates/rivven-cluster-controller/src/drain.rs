@@ -1,7 +1,7 @@
 //! Draining: moves leaderships away from a node, so that it can be stopped without an interruption.
 //!
-//! The replicated mark [`NodeStatus::Draining`] does most of the work: the controller moves partition leaders, singletons
-//! move by themselves, and the node hands over Raft leadership (`local`). A shutdown sets the same mark.
+//! The replicated mark [`NodeStatus::Draining`] does most of the work: the controller moves partition leaders,
+//! singletons move by themselves, and the node hands over Raft leadership (`local`). A shutdown sets the same mark.
 
 mod led_partitions;
 pub(crate) mod local;

@@ -130,7 +130,8 @@ impl Follow {
         }
     }
 
-    /// Whether this process is recorded as in sync. A follower that is not has to catch up, and the leader to report it.
+    /// Whether this process is recorded as in sync. A follower that is not has to catch up, and the leader to report
+    /// it.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
         let (topic, partition) = self.replica.key();

@@ -15,7 +15,8 @@ pub use probe::{serve, serve_others};
 /// Maximum number of concurrent checks; further nodes wait for their turn.
 const MAX_CHECKS: usize = 64;
 
-/// Number of calls within the patience for a silent host. So many lost packets in a row are unlikely, even on a bad line.
+/// Number of calls within the patience for a silent host. So many lost packets in a row are unlikely, even on a bad
+/// line.
 pub(crate) const PINGS: u32 = 6;
 
 /// Interval of further checks of a lost node, which may return.
@@ -29,8 +30,8 @@ const MIN_REFUSED_PATIENCE: Duration = Duration::from_millis(50);
 /// the election timeout is.
 const MIN_SILENT_PATIENCE: Duration = Duration::from_millis(150);
 
-/// Times of a check, derived from the Raft timing: a node that is silent for so long that it would lose the lead of Raft
-/// also loses its partitions.
+/// Times of a check, derived from the Raft timing: a node that is silent for so long that it would lose the lead of
+/// Raft also loses its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timing {
     /// Time without an answered heartbeat after which a node is checked.
@@ -125,8 +126,8 @@ impl Tally {
 
     /// Finding, once further results cannot change it.
     ///
-    /// If the host refuses packets of any voter, the process has ended, and this node does not wait longer for an answer
-    /// to its own call: hosts limit the number of refusals, and have spent it on heartbeats.
+    /// If the host refuses packets of any voter, the process has ended, and this node does not wait longer for an
+    /// answer to its own call: hosts limit the number of refusals, and have spent it on heartbeats.
     fn decide(&self) -> Option<Finding> {
         let has_failed = self.own.is_some() || self.is_refused;
         match self.own {

@@ -1,8 +1,8 @@
 //! Fitness: whether a node that runs can also serve. It cannot if its disk hangs, or if it cannot renew its lease.
 //!
-//! Each node observes itself (`disk`, `files`, `renewals`). The controller asks all nodes for their observations (`survey`) and
-//! compares them (`judge`). It treats an unfit node like a dead one, and hands over Raft leadership if the fault is its
-//! own (`give_way`). None of this needs a disk.
+//! Each node observes itself (`disk`, `files`, `renewals`). The controller asks all nodes for their observations
+//! (`survey`) and compares them (`judge`). It treats an unfit node like a dead one, and hands over Raft leadership if
+//! the fault is its own (`give_way`). None of this needs a disk.
 
 mod files;
 mod give_way;

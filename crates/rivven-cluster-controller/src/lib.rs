@@ -1,7 +1,7 @@
 //! Chooses the leaders and replicas of partitions, and has a cluster node carry out its share.
 //!
-//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that family,
-//! which require exactly this version, and may change in any release.
+//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that
+//! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
 pub mod controller;

@@ -32,8 +32,8 @@ const STARTING_INTERVAL: Duration = Duration::from_millis(50);
 /// Topics and the leaders of their partitions. From `Cluster::partitions`.
 ///
 /// Cheap to clone. Reads are local and never wait. They return the state that this node has applied, which may briefly
-/// lag behind other nodes. A leader must therefore send its [`LeaderEpoch`](rivven_partition::LeaderEpoch) with every request, and receivers must
-/// reject epochs lower than the highest one that they have seen.
+/// lag behind other nodes. A leader must therefore send its [`LeaderEpoch`](rivven_partition::LeaderEpoch) with every
+/// request, and receivers must reject epochs lower than the highest one that they have seen.
 ///
 /// ```
 /// # #[tokio::main]

@@ -1,10 +1,10 @@
 //! `Cluster::singleton`: a job that runs once in the cluster.
 //!
-//! A key names the process that runs the job, and that process confirms with linearizable reads that the key still does.
-//! Another one may replace it once the controller has marked its node as down, or its process has ended, and then waits
-//! until the last confirmation has expired. So a job moves as fast as the leader of a partition, and writes nothing to
-//! the log while it runs. A [`Lock`](rivven_cluster_client::Lock) cannot do that: its lease ends in log time, which has a resolution of half
-//! a second.
+//! A key names the process that runs the job, and that process confirms with linearizable reads that the key still
+//! does. Another one may replace it once the controller has marked its node as down, or its process has ended, and then
+//! waits until the last confirmation has expired. So a job moves as fast as the leader of a partition, and writes
+//! nothing to the log while it runs. A [`Lock`](rivven_cluster_client::Lock) cannot do that: its lease ends in log
+//! time, which has a resolution of half a second.
 
 mod record;
 #[cfg(test)]
@@ -90,8 +90,8 @@ pub struct SingletonRun {
 }
 
 impl SingletonRun {
-    /// Fencing token: higher than that of every earlier run, on whichever node. Send it with each request to a protected
-    /// resource, which must refuse lower ones than it has seen.
+    /// Fencing token: higher than that of every earlier run, on whichever node. Send it with each request to a
+    /// protected resource, which must refuse lower ones than it has seen.
     #[must_use]
     pub const fn token(&self) -> u64 {
         self.token
@@ -99,8 +99,8 @@ impl SingletonRun {
 
     /// Whether no other run can have begun. Needs no message. After a failure it always fails.
     ///
-    /// As with a [`LockGuard`](rivven_cluster_client::LockGuard::check), only the token protects what happens after the check, and while
-    /// the whole machine is suspended.
+    /// As with a [`LockGuard`](rivven_cluster_client::LockGuard::check), only the token protects what happens after the
+    /// check, and while the whole machine is suspended.
     ///
     /// # Errors
     /// Another run may have begun. The job is about to be dropped.

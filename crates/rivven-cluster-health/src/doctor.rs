@@ -1,4 +1,5 @@
-//! `Cluster::doctor`: every member measures its disk, its network and its settings, and the results are judged together.
+//! `Cluster::doctor`: every member measures its disk, its network and its settings, and the results are judged
+//! together.
 
 mod checks;
 mod measure;
@@ -37,8 +38,8 @@ pub struct Diagnosis {
     pub asked: NodeId,
     /// Nodes that sent measurements.
     pub measured: Vec<NodeId>,
-    /// Results with the measured values, the most important first. The code is the name of the check. A passed check has
-    /// the state `healthy` and no command.
+    /// Results with the measured values, the most important first. The code is the name of the check. A passed check
+    /// has the state `healthy` and no command.
     pub checks: Vec<HealthFinding>,
 }
 

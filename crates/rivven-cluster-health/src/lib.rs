@@ -1,7 +1,7 @@
 //! Health of a cluster node and of the whole cluster: checks, findings, the verdict and the doctor.
 //!
-//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that family,
-//! which require exactly this version, and may change in any release.
+//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that
+//! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
 pub mod cluster_health;

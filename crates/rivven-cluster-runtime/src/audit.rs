@@ -67,8 +67,8 @@ impl fmt::Debug for Shared {
 }
 
 impl AuditLog {
-    /// Audit log of a running node, which also records the refusals of its transport. A simulated node has no threads, and
-    /// so records nothing.
+    /// Audit log of a running node, which also records the refusals of its transport. A simulated node has no threads,
+    /// and so records nothing.
     #[doc(hidden)]
     pub fn of_node(config: &CheckedConfig, router: &Router, is_simulated: bool) -> Self {
         let mut audit = config.audit.clone();

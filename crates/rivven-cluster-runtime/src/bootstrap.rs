@@ -72,8 +72,8 @@ pub async fn run(raft: Arc<LocalRaft>) {
     }
 }
 
-/// Finalises the feature level of this release in a new cluster, once all founders are reachable. If one of them runs an
-/// earlier release, an operator does so after its upgrade.
+/// Finalises the feature level of this release in a new cluster, once all founders are reachable. If one of them runs
+/// an earlier release, an operator does so after its upgrade.
 async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState>) {
     let node_id = context.local.node;
     let mut backoff = RETRY;

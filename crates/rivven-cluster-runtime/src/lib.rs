@@ -1,7 +1,7 @@
 //! Base of a running cluster node: its Raft node, the founding, the audit log, and the catalogue of problems.
 //!
-//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that family,
-//! which require exactly this version, and may change in any release.
+//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that
+//! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
 mod audit;

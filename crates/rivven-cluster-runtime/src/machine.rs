@@ -25,7 +25,8 @@ pub struct Machine {
     pub clock_percent: u32,
 }
 
-/// Machines by data directory. Only a directory on a simulated disk can be registered, and no real path begins like one.
+/// Machines by data directory. Only a directory on a simulated disk can be registered, and no real path begins like
+/// one.
 static MACHINES: Mutex<BTreeMap<PathBuf, Machine>> = Mutex::new(BTreeMap::new());
 
 /// Lets nodes with the data directory `data_dir`, which is on a simulated disk, run on `machine`.

@@ -122,8 +122,8 @@ pub async fn restore(config: ClusterConfig, backup: &Path) -> Result<Restored, O
     restore_checked(config, (backup, None)).await
 }
 
-/// [`restore`] of a backup that must be signed by a node of its cluster. `ca` is the `ca.pem` of that cluster, or a directory
-/// that contains it.
+/// [`restore`] of a backup that must be signed by a node of its cluster. `ca` is the `ca.pem` of that cluster, or a
+/// directory that contains it.
 ///
 /// # Errors
 /// As [`restore`]; also if the signature is missing or proves nothing.
@@ -131,8 +131,8 @@ pub async fn restore_from(config: ClusterConfig, backup: &Path, ca: &Path) -> Re
     restore_checked(config, (backup, Some(ca))).await
 }
 
-/// Verifies a backup like [`verify_backup`], and that a node of its cluster signed it. `ca` is the `ca.pem` of that cluster,
-/// or a directory that contains it.
+/// Verifies a backup like [`verify_backup`], and that a node of its cluster signed it. `ca` is the `ca.pem` of that
+/// cluster, or a directory that contains it.
 ///
 /// # Errors
 /// The backup is damaged, not signed, or signed by somebody else; or `ca` is unusable.

@@ -155,17 +155,17 @@ impl Cluster {
         self.raft().context.transport.call::<M>(to, request, ctx).await
     }
 
-    /// Sends a bulk transfer of type `T` to node `to`, of any size, and returns its receipt. The receiver registers a handler
-    /// for `T` with [`Router::register_transfer`] on [`Self::router`].
+    /// Sends a bulk transfer of type `T` to node `to`, of any size, and returns its receipt. The receiver registers a
+    /// handler for `T` with [`Router::register_transfer`] on [`Self::router`].
     ///
-    /// `source` returns the bytes from an offset on, and an empty buffer at the end. The receiver chooses the first offset,
-    /// so it can continue an interrupted transfer. [`Transfer`] has an example.
+    /// `source` returns the bytes from an offset on, and an empty buffer at the end. The receiver chooses the first
+    /// offset, so it can continue an interrupted transfer. [`Transfer`] has an example.
     ///
     /// Cancel safety: dropping the future ends the transfer on both sides.
     ///
     /// # Errors
-    /// [`TransferError`](rivven_transport::TransferError); its [`outcome`](rivven_transport::TransferError::outcome) says
-    /// whether the node may have processed the complete transfer.
+    /// [`TransferError`](rivven_transport::TransferError); its [`outcome`](rivven_transport::TransferError::outcome)
+    /// says whether the node may have processed the complete transfer.
     pub async fn send_stream<T, S, F>(
         &self,
         to: NodeId,

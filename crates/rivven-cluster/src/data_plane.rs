@@ -1,4 +1,4 @@
-//! [`DataPlane`]: the user's program that stores partition data on this node (design D14).
+//! [`DataPlane`]: the user's program that stores partition data on this node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -57,21 +57,22 @@ pub trait DataPlane: Send + Sync + 'static {
     /// counts as in sync.
     const HOLDS_DATA: bool = true;
 
-    /// Whether the program acknowledges writes only after [`Lead::acknowledge`] has succeeded, so never with fewer in-sync
-    /// replicas than `min-in-sync-replicas`. Default: `false`.
+    /// Whether the program acknowledges writes only after [`Lead::acknowledge`] has succeeded, so never with fewer
+    /// in-sync replicas than `min-in-sync-replicas`. Default: `false`.
     ///
-    /// If `true`, replicas that leave fewer than that in sync stay eligible as leaders until the minimum is reached again:
-    /// losing the last in-sync replica then loses no acknowledged data, and the partition stays available. A replica
-    /// that follows must therefore keep all data that its leader has, even through a crash and while it is not in sync.
+    /// If `true`, replicas that leave fewer than that in sync stay eligible as leaders until the minimum is reached
+    /// again: losing the last in-sync replica then loses no acknowledged data, and the partition stays available. A
+    /// replica that follows must therefore keep all data that its leader has, even through a crash and while it is not
+    /// in sync.
     const KEEPS_MINIMUM: bool = false;
 
-    /// Lists the replicas in storage, each by its [key](Replica::key), with the position that its data really has. Called
-    /// first, before the node opens its ports, and again after [`Self::stopping`]. By default `None`: unknown.
+    /// Lists the replicas in storage, each by its [key](Replica::key), with the position that its data really has.
+    /// Called first, before the node opens its ports, and again after [`Self::stopping`]. By default `None`: unknown.
     ///
     /// After a crash, or if the positions differ from those at the last stop, the replicas of this node are
-    /// [unverified](crate::Partition::unverified): intact ones are elected first. If there is none, the greatest position
-    /// wins, and a single replica waits until a second one that was in sync is back. Without positions any of them leads,
-    /// which loses no data only if every acknowledged write was synced and no disk is damaged.
+    /// [unverified](crate::Partition::unverified): intact ones are elected first. If there is none, the greatest
+    /// position wins, and a single replica waits until a second one that was in sync is back. Without positions any of
+    /// them leads, which loses no data only if every acknowledged write was synced and no disk is damaged.
     ///
     /// Listed replicas that belong to other nodes by now are [closed](Self::close).
     ///
@@ -92,8 +93,8 @@ pub trait DataPlane: Send + Sync + 'static {
     ///
     /// Keep a clone of `lead` while the partition is led, to check the leadership and to report replicas.
     ///
-    /// Called again without a `release` when the epoch changes and this node still leads, as after the repair of another
-    /// replica. The earlier `Lead` lapses then.
+    /// Called again without a `release` when the epoch changes and this node still leads, as after the repair of
+    /// another replica. The earlier `Lead` lapses then.
     fn lead(&self, lead: &Lead) -> impl Future<Output = ()> + Send;
 
     /// Follows another leader: stops leading if necessary, truncates data that the leader does not have, and copies the
@@ -111,24 +112,26 @@ pub trait DataPlane: Send + Sync + 'static {
     /// At a shutdown it is also called for the partitions that no other node can take over.
     fn release(&self, release: &Release) -> impl Future<Output = ()> + Send;
 
-    /// Closes a partition and deletes its data, which may not exist. Repeated after a panic, and at the next start if the
-    /// process ends first or the replica was removed while it was down.
+    /// Closes a partition and deletes its data, which may not exist. Repeated after a panic, and at the next start if
+    /// the process ends first or the replica was removed while it was down.
     fn close(&self, replica: &Replica) -> impl Future<Output = ()> + Send;
 
     /// Makes a failed replica usable again, for example by reopening it, or by discarding its data unless it is the
-    /// [last copy](Failure::is_last_copy). After `true` it gets duties again, and is in sync once its leader reports it.
+    /// [last copy](Failure::is_last_copy). After `true` it gets duties again, and is in sync once its leader reports
+    /// it.
     ///
-    /// Called a second after the failure, then at doubling intervals of up to a minute. By default `true` after a panic or
-    /// a hang, and `false` for a failure that the program has reported, which then lasts until the node restarts.
+    /// Called a second after the failure, then at doubling intervals of up to a minute. By default `true` after a panic
+    /// or a hang, and `false` for a failure that the program has reported, which then lasts until the node restarts.
     fn repair(&self, failure: &Failure) -> impl Future<Output = bool> + Send {
         std::future::ready(failure.cause != FailureCause::Reported)
     }
 
-    /// Flushes all replicas. Called at the end of [`Cluster::shutdown`](crate::Cluster::shutdown), when no duty is running
-    /// and no call of another node arrives any more. If it returns within [`Self::duty_timeout`], the next start trusts the
-    /// data. By default does nothing, for programs that sync before they acknowledge.
+    /// Flushes all replicas. Called at the end of [`Cluster::shutdown`](crate::Cluster::shutdown), when no duty is
+    /// running and no call of another node arrives any more. If it returns within [`Self::duty_timeout`], the next
+    /// start trusts the data. By default does nothing, for programs that sync before they acknowledge.
     ///
-    /// A duty that blocks its thread cannot be cancelled, and may overlap. The next start then counts as one after a crash.
+    /// A duty that blocks its thread cannot be cancelled, and may overlap. The next start then counts as one after a
+    /// crash.
     fn stopping(&self) -> impl Future<Output = ()> + Send {
         async {}
     }
@@ -136,8 +139,9 @@ pub trait DataPlane: Send + Sync + 'static {
     /// Time after which a call is cancelled and its replica fails. Default: 30 s; [`Duration::MAX`] turns that off. The
     /// status shows a call as hung after 3 s.
     ///
-    /// For `follow` and `repair` the time counts from when the next duty waits. A call goes on if none waits and no other
-    /// replica has all data. Choose more than the longest time to open a partition, or open partitions in `follow`.
+    /// For `follow` and `repair` the time counts from when the next duty waits. A call goes on if none waits and no
+    /// other replica has all data. Choose more than the longest time to open a partition, or open partitions in
+    /// `follow`.
     fn duty_timeout(&self) -> Duration {
         DUTY_TIMEOUT
     }

@@ -1,4 +1,5 @@
-//! Access to simulated nodes of this process. For the crate `rivven-sim`; not covered by the promises of the public API.
+//! Access to simulated nodes of this process. For the crate `rivven-sim`; not covered by the promises of the public
+//! API.
 
 use std::{
     collections::BTreeMap,

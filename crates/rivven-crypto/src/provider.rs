@@ -12,8 +12,8 @@ use crate::tls;
 /// Cipher suites, key exchange and signatures for TLS 1.3, and the additional keys that QUIC needs.
 ///
 /// Each endpoint gets its provider as an argument. There is no process-wide default, so cargo features of other crates
-/// cannot change the cryptography. Endpoints with different providers can communicate. `docs/cryptography.md` lists which
-/// implementations are audited and which certificates each provider accepts.
+/// cannot change the cryptography. Endpoints with different providers can communicate. `docs/cryptography.md` lists
+/// which implementations are audited and which certificates each provider accepts.
 #[derive(Clone)]
 pub struct Provider {
     name: &'static str,
@@ -120,8 +120,8 @@ impl Provider {
     pub fn ring() -> Self {
         use rustls::crypto::ring;
         let provider = CryptoProvider {
-            // Without P-384: servers of rustls prefer it to X25519, but clients send a key share for the first group, so
-            // every handshake would take another round trip.
+            // Without P-384: servers of rustls prefer it to X25519, but clients send a key share for the first group,
+            // so every handshake would take another round trip.
             kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
             ..ring::default_provider()
         };

@@ -44,8 +44,8 @@ impl File {
 
 /// Takes from a directory of this program the permissions that are not in `most`, if possible.
 ///
-/// A directory of another user stays as it is: Kubernetes gives a volume to root and the pod's `fsGroup`. So does one with
-/// the sticky bit, such as `/tmp`, which others use too.
+/// A directory of another user stays as it is: Kubernetes gives a volume to root and the pod's `fsGroup`. So does one
+/// with the sticky bit, such as `/tmp`, which others use too.
 pub fn restrict_dir(path: &Path, most: u32) {
     #[cfg(unix)]
     if simulated::disk_of(path).is_none()
@@ -82,8 +82,8 @@ pub fn is_open_for_writing(path: &Path) -> bool {
     false
 }
 
-/// Returns whether a file belongs to a user who owns neither this process nor the file's directory, and is not root: the
-/// directory was open to others, and one of them has put the file there.
+/// Returns whether a file belongs to a user who owns neither this process nor the file's directory, and is not root:
+/// the directory was open to others, and one of them has put the file there.
 ///
 /// # Errors
 /// Disk I/O errors.

@@ -63,8 +63,8 @@ impl SimulatedFiles {
         Self::add(format!("{}disk{number}", char::from(MARK)).into(), seed)
     }
 
-    /// Creates an empty disk that covers the real directory `path` for the functions of this crate. `std::fs` still sees
-    /// the real directory.
+    /// Creates an empty disk that covers the real directory `path` for the functions of this crate. `std::fs` still
+    /// sees the real directory.
     #[must_use]
     pub fn mount_at(path: PathBuf, seed: u64) -> Self {
         COVERS_REAL_PATHS.store(true, Ordering::Relaxed);

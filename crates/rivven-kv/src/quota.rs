@@ -79,8 +79,8 @@ const RESOURCES: [Resource; 3] = [
 ];
 
 impl KvQuotas {
-    /// Refuses a change of `owner` that has increased a use beyond its quota. Each pair is the use of the owner and that
-    /// of all.
+    /// Refuses a change of `owner` that has increased a use beyond its quota. Each pair is the use of the owner and
+    /// that of all.
     fn check(&self, owner: &str, before: (KvUse, KvUse), after: (KvUse, KvUse)) -> Result<(), Refusal> {
         for Resource {
             name,
@@ -173,8 +173,8 @@ impl KvCommand {
 }
 
 impl KvStore {
-    /// Executes a command of the client `owner`, unless it would add to the store beyond `quotas`. The keys that it puts
-    /// and the leases that it grants belong to `owner` from then on.
+    /// Executes a command of the client `owner`, unless it would add to the store beyond `quotas`. The keys that it
+    /// puts and the leases that it grants belong to `owner` from then on.
     ///
     /// A transaction counts as a whole, so it may delete and put at the quota. Deterministic like [`Self::execute`].
     pub fn execute_for(&mut self, owner: &str, quotas: &KvQuotas, command: KvCommand) -> KvResponse {

@@ -42,8 +42,8 @@ impl KvStore {
     /// previous entry of each changed key. The new entry of a change is not stored: it is the previous entry of
     /// the key's next change, or the current one.
     ///
-    /// If clients own anything, the version is 1. Their number, and the number and name of each, then precede the leases,
-    /// and each lease and key ends with the number of its owner, or 0.
+    /// If clients own anything, the version is 1. Their number, and the number and name of each, then precede the
+    /// leases, and each lease and key ends with the number of its owner, or 0.
     ///
     /// # Errors
     /// Errors of `out`.

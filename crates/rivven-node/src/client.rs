@@ -116,8 +116,8 @@ impl AdminClient {
 
     /// Creates a client with an operator certificate, which needs no token and works from any machine.
     ///
-    /// Sends requests to the first of the configured nodes that is ready, or else to the fittest that answers; to another
-    /// one if that node fails and a repetition cannot apply a change twice.
+    /// Sends requests to the first of the configured nodes that is ready, or else to the fittest that answers; to
+    /// another one if that node fails and a repetition cannot apply a change twice.
     ///
     /// # Panics
     /// Called outside a tokio runtime.
@@ -180,8 +180,8 @@ impl AdminClient {
         }
     }
 
-    /// Starts to receive server-sent events from `path`, such as `/v1/status` or `/v1/watch?prefix=a`. The client's time
-    /// limit covers the wait for the head of the answer.
+    /// Starts to receive server-sent events from `path`, such as `/v1/status` or `/v1/watch?prefix=a`. The client's
+    /// time limit covers the wait for the head of the answer.
     pub async fn events(&self, path: &str) -> Result<AnswerStream, ClientError> {
         let ask = Ask {
             header: Some((ACCEPT, "text/event-stream")),

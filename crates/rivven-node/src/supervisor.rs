@@ -29,8 +29,8 @@ impl Supervisor {
         }
     }
 
-    /// The node has started and serves its API. A quorum is not required: the manager would stop the first founders while
-    /// they wait for the others.
+    /// The node has started and serves its API. A quorum is not required: the manager would stop the first founders
+    /// while they wait for the others.
     pub(crate) fn started(&mut self, cluster: &Cluster) {
         self.send("READY=1");
         self.alive(cluster);

@@ -71,9 +71,9 @@ pub enum NodeStatus {
     Joining,
     /// May hold and lead partitions.
     Active,
-    /// Shutting down, or drained by an operator: leads no partition that another in-sync replica can lead, and keeps its
-    /// replicas. Ends when the node restarts, since the status applies to one boot epoch. To move its replicas too, set its
-    /// weight to 0.
+    /// Shutting down, or drained by an operator: leads no partition that another in-sync replica can lead, and keeps
+    /// its replicas. Ends when the node restarts, since the status applies to one boot epoch. To move its replicas too,
+    /// set its weight to 0.
     Draining,
     /// Dead or left: leads nothing, gets no new replicas, and loses its replicas after a delay.
     Down,

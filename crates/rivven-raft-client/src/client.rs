@@ -258,8 +258,8 @@ impl<S: StateMachine> Client<S> {
 
     /// Calls method `M` of any member that can be reached, preferably the leader.
     ///
-    /// Repeats the call at other members until one answers, so a member may execute it more than once. A call that takes
-    /// long leaves a member that has lost contact with the leader.
+    /// Repeats the call at other members until one answers, so a member may execute it more than once. A call that
+    /// takes long leaves a member that has lost contact with the leader.
     ///
     /// # Errors
     /// That of the last attempt, if no member has answered within `within`, or one has refused the call.
@@ -296,8 +296,8 @@ impl<S: StateMachine> Client<S> {
         }
     }
 
-    /// Connects the client's transport to member `node`, for calls of other methods. Asks the group for the address of a
-    /// member that was added or has moved.
+    /// Connects the client's transport to member `node`, for calls of other methods. Asks the group for the address of
+    /// a member that was added or has moved.
     ///
     /// # Errors
     /// There is no connection by the deadline. The outcome is always "not done".

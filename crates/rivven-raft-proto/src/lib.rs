@@ -1,7 +1,7 @@
 //! Commands, replicated system state and messages of a Raft group, without consensus, disk or tasks.
 //!
-//! Part of `rivven-raft`, which re-exports the items at the top level. The modules serve the other crates of that family,
-//! which require exactly this version, and may change in any release.
+//! Part of `rivven-raft`, which re-exports the items at the top level. The modules serve the other crates of that
+//! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
 pub mod command;

@@ -90,15 +90,15 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
         false
     }
 
-    /// Whether a client whose certificate restricts it to `keys` may propose `command`. Checked after [`Self::open_to`].
-    /// Default: `false`.
+    /// Whether a client whose certificate restricts it to `keys` may propose `command`. Checked after
+    /// [`Self::open_to`]. Default: `false`.
     fn is_command_within(_keys: &KeyGrants, _command: &Self::Command) -> bool {
         false
     }
 
     /// Whether the state lets a restricted client propose `command` only for what belongs to it
-    /// ([`ApplyCtx::of_restricted_client`]), so that [`Self::is_command_within`] is not asked. Needs level 5 of the feature
-    /// `rivven`. Default: `false`.
+    /// ([`ApplyCtx::of_restricted_client`]), so that [`Self::is_command_within`] is not asked. Needs level 5 of the
+    /// feature `rivven`. Default: `false`.
     fn is_checked_for_owner(_command: &Self::Command) -> bool {
         false
     }
@@ -121,7 +121,8 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// Applies one committed command.
     fn apply(&mut self, ctx: &ApplyCtx, command: Self::Command) -> Self::Response;
 
-    /// Applies a committed command of the external client `client`, such as `client/billing`. Default: like any command.
+    /// Applies a committed command of the external client `client`, such as `client/billing`. Default: like any
+    /// command.
     ///
     /// Lets the state count what each client adds, and refuse what exceeds its quota. Must be deterministic like
     /// [`Self::apply`]. Needs level 4 of the feature `rivven`; commands from before are applied without a client.

@@ -64,11 +64,11 @@ pub enum ObservedResult<'a> {
     Unknown,
 }
 
-/// Learns which commands clients and operators propose to this node, and which changes it makes by itself as the leader, for
-/// example for an audit log.
+/// Learns which commands clients and operators propose to this node, and which changes it makes by itself as the
+/// leader, for example for an audit log.
 ///
-/// Called in the task that handles the request, so it must be fast. Renewals of sessions are left out, as are requests that
-/// another node must answer.
+/// Called in the task that handles the request, so it must be fast. Renewals of sessions are left out, as are requests
+/// that another node must answer.
 pub trait CommandObserver: Send + Sync + 'static {
     /// Whether applied commands are of interest too, not only refused ones.
     fn observes_applied(&self) -> bool;
@@ -90,7 +90,8 @@ impl std::fmt::Debug for Observer {
     }
 }
 
-/// Proposals that have no answer yet. They may be applied although their caller leaves, so dropping them reports them too.
+/// Proposals that have no answer yet. They may be applied although their caller leaves, so dropping them reports them
+/// too.
 pub struct Unanswered {
     observer: Observer,
     proposals: Vec<WireProposal>,
@@ -119,8 +120,8 @@ impl Drop for Unanswered {
 }
 
 impl Observer {
-    /// Observer for a caller with this role; `None` if there is none, or if the caller is a node, which forwards commands
-    /// that it has observed itself.
+    /// Observer for a caller with this role; `None` if there is none, or if the caller is a node, which forwards
+    /// commands that it has observed itself.
     pub fn of(observer: Option<&Arc<dyn CommandObserver>>, role: Option<Role>) -> Option<Self> {
         let observer = observer.filter(|_| matches!(role, Some(Role::Client | Role::Operator)))?;
         Some(Self(Arc::clone(observer)))

@@ -38,7 +38,7 @@ pub use session_replies::MAX_SESSION_REPLY_BYTES;
 /// Level of the feature `rivven` from which on a client without space for its replies does not cost others theirs.
 const FAIR_REPLIES_LEVEL: u32 = 5;
 
-/// Replicated state that accompanies every state machine (design decision D13).
+/// Replicated state that accompanies every state machine.
 #[derive(Clone, Debug, Default)]
 pub struct System {
     /// Log time in milliseconds: the time that the leaders' ticks have reported so far.
@@ -97,8 +97,8 @@ impl System {
         }
     }
 
-    /// Whether `client`, or this cluster itself, may use a session. One that was opened before it could have an owner can be
-    /// used by every client that may use all keys.
+    /// Whether `client`, or this cluster itself, may use a session. One that was opened before it could have an owner
+    /// can be used by every client that may use all keys.
     pub fn may_use(&self, session: SessionId, client: Option<Client<'_>>) -> bool {
         let client = client.filter(|_| self.features.rivven_level() >= OWN_LEASES_LEVEL);
         client.is_none_or(|client| match self.sessions.owners.get(session.0) {

@@ -44,7 +44,8 @@ methods! {
     pub Query = 0x0117, "raft.query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, USERS;
     /// Members and leader of the group.
     pub Members = 0x0118, "raft.members", Client, 64 => MAX_SMALL_BYTES, () => WireMembers, USERS;
-    /// Proof that a follower can relay: returns the leader, once that has confirmed a linearizable read of the follower.
+    /// Proof that a follower can relay: returns the leader, once that has confirmed a linearizable read of the
+    /// follower.
     pub CheckRelay = 0x011a, "raft.check-relay", Client, 64 => 64, () => NodeId, OUTSIDERS;
     /// [`ProposeMany`] for a follower, which passes the proposals on to the leader.
     pub RelayProposals = 0x011b, "raft.relay-proposals", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, OUTSIDERS;
@@ -106,7 +107,8 @@ pub struct WireMembers {
     pub leader: Option<NodeId>,
     /// Address of each member.
     pub nodes: BTreeMap<NodeId, PeerAddr>,
-    /// Reason why there is no leader, as the rest of a sentence about the node. Earlier releases neither write nor read it.
+    /// Reason why there is no leader, as the rest of a sentence about the node. Earlier releases neither write nor read
+    /// it.
     #[serde(deserialize_with = "appended")]
     pub cause: Option<String>,
 }

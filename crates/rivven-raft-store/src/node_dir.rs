@@ -95,8 +95,8 @@ impl Drop for DirLock {
 impl NodeDir {
     /// Opens the directory of `node` in `cluster`, or creates it.
     ///
-    /// `random` becomes the instance id of a new directory; take it from the operating system. Blocks for a few syncs of
-    /// small files. A damaged or missing `identity.json` is restored from its copy.
+    /// `random` becomes the instance id of a new directory; take it from the operating system. Blocks for a few syncs
+    /// of small files. A damaged or missing `identity.json` is restored from its copy.
     ///
     /// # Errors
     /// See the [`NodeDirError`] variants. The directory of another owner remains unchanged.
@@ -370,8 +370,8 @@ fn lock(path: &Path) -> Result<DirLock, NodeDirError> {
 /// Restricts the files of the node to their owner. Earlier releases let all users read some of them, the log with all
 /// replicated data among them.
 ///
-/// Others can no longer add or replace files in the directory, but still list it: it can hold files of other programs, which
-/// stay as they are.
+/// Others can no longer add or replace files in the directory, but still list it: it can hold files of other programs,
+/// which stay as they are.
 fn make_private(dir: &Path) {
     rivven_disk::restrict_dir(dir, 0o755);
     rivven_disk::restrict_dir(&dir.join(SNAPSHOTS_DIR), 0o700);

@@ -233,15 +233,16 @@ impl<S: StateMachine> RaftNode<S> {
         self.inner().status()
     }
 
-    /// Ages of the last heartbeat or append that each other member has answered, if this node leads. Without the members
-    /// that have answered none since the election. A member whose disk is slow or full may answer late or never.
+    /// Ages of the last heartbeat or append that each other member has answered, if this node leads. Without the
+    /// members that have answered none since the election. A member whose disk is slow or full may answer late or
+    /// never.
     #[must_use]
     pub fn heartbeat_ages(&self) -> BTreeMap<NodeId, Duration> {
         self.inner().source.heartbeat_ages()
     }
 
-    /// Writes of this node's log in progress, to notice a disk that does not answer. Get it anew for each look: the log is
-    /// opened again after a full disk.
+    /// Writes of this node's log in progress, to notice a disk that does not answer. Get it anew for each look: the log
+    /// is opened again after a full disk.
     #[must_use]
     pub fn log_activity(&self) -> crate::LogActivity {
         self.inner().write_metrics.log().clone()

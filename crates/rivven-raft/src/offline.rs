@@ -70,8 +70,8 @@ pub enum OfflineError {
         /// Description of the damage.
         detail: String,
     },
-    /// The signature of the backup does not prove that a node of its cluster wrote it. Use another copy, or the `ca.pem`
-    /// of that cluster.
+    /// The signature of the backup does not prove that a node of its cluster wrote it. Use another copy, or the
+    /// `ca.pem` of that cluster.
     #[error("the backup {} is not authentic: {cause}; use another copy of it, or the ca.pem of the cluster that it is from", path.display())]
     #[cfg(feature = "signed-backups")]
     BackupNotAuthentic {

@@ -34,8 +34,8 @@ impl Damage {
         Self::DeletedFile,
     ];
 
-    /// Damages a random file in one of `dirs` durably, and returns the place. Pages of zeroes are spared: most of a log's
-    /// files is such reserved space.
+    /// Damages a random file in one of `dirs` durably, and returns the place. Pages of zeroes are spared: most of a
+    /// log's files is such reserved space.
     pub(crate) fn apply(self, dirs: &[PathBuf], chance: &mut Chance) -> io::Result<String> {
         let mut files = Vec::new();
         for dir in dirs {

@@ -118,8 +118,8 @@ impl Keys {
         }
     }
 
-    /// Writes a value, and repeats the write: if its outcome is unknown, and now and then if it was done. Returns `false`
-    /// if the session cannot be used any more.
+    /// Writes a value, and repeats the write: if its outcome is unknown, and now and then if it was done. Returns
+    /// `false` if the session cannot be used any more.
     async fn write(
         &self,
         client: &Client,

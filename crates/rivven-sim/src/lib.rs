@@ -21,15 +21,15 @@
 //! it prints its seed, the command, and the last events. See [`run`].
 //!
 //! Checked without further code: no two processes lead a partition at the same time, fencing tokens rise, keys are
-//! linearizable and writes of sessions applied once, all nodes agree on the assignments once the faults end, no node stops
-//! by itself, nothing panics. Two clients use the keys below `rivven-sim/` for that. Add checks of your own with
+//! linearizable and writes of sessions applied once, all nodes agree on the assignments once the faults end, no node
+//! stops by itself, nothing panics. Two clients use the keys below `rivven-sim/` for that. Add checks of your own with
 //! `assert!`, in any task. [`Trouble::rounds`] also checks that the cluster serves while faults last, and that its
 //! verdict on itself is true.
 //!
 //! Simulated are time, the network, the disks of the nodes, the clocks of the consensus core, and randomness. Files of
 //! your program are simulated if it opens them with `rivven_disk` below [`Node::dir`]. Its tasks are suspended and
-//! killed with their node if it starts them with [`Node::spawn`]. Those of `tokio::spawn` go on, but cannot write to the
-//! disk of a node that is paused or has lost its power.
+//! killed with their node if it starts them with [`Node::spawn`]. Those of `tokio::spawn` go on, but cannot write to
+//! the disk of a node that is paused or has lost its power.
 
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 

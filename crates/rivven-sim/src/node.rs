@@ -16,7 +16,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Configuration for [`Cluster::start`](rivven_cluster::Cluster::start). Change what the program needs, but no address and no directory.
+    /// Configuration for [`Cluster::start`](rivven_cluster::Cluster::start). Change what the program needs, but no
+    /// address and no directory.
     #[must_use]
     pub fn config(&self) -> ClusterConfig {
         self.config.clone()

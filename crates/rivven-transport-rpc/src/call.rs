@@ -224,8 +224,8 @@ pub enum CallError {
         /// Message of the peer.
         cause: String,
     },
-    /// The peer refuses the certificate of this program, because it is revoked. Not done; retries fail until the program has
-    /// another certificate.
+    /// The peer refuses the certificate of this program, because it is revoked. Not done; retries fail until the
+    /// program has another certificate.
     #[error("{cause}")]
     Revoked {
         /// Message of the peer.

@@ -11,8 +11,8 @@ pub(crate) const MAX_REJECTION_TEXT: usize = 4 << 10;
 /// Calls in flight to one peer in one class; further ones wait.
 pub const MAX_IN_FLIGHT: usize = 256;
 
-/// Further calls in flight that only the methods of this project may make, so that the calls of a program cannot hold up
-/// heartbeats, reads and renewals.
+/// Further calls in flight that only the methods of this project may make, so that the calls of a program cannot hold
+/// up heartbeats, reads and renewals.
 pub const RESERVED_IN_FLIGHT: usize = 32;
 
 /// Lowest id of the methods of a program.

@@ -73,8 +73,8 @@ impl Router {
 
     /// Registers `handler` for method `M`. Replaces an earlier handler of the same method.
     ///
-    /// If a method of another name has the id already, that one stays and an error is logged: its callers would otherwise
-    /// reach a handler of other requests. [`Self::unregister`] frees an id.
+    /// If a method of another name has the id already, that one stays and an error is logged: its callers would
+    /// otherwise reach a handler of other requests. [`Self::unregister`] frees an id.
     pub fn register<M, F, Fut>(&self, handler: F)
     where
         M: Method,
@@ -141,8 +141,8 @@ impl Router {
         self.transfers.register::<T, _, _>(handler);
     }
 
-    /// Reports connections and requests of peers that this node refuses before a handler learns of them, for example for
-    /// an audit log. `observe` must be fast. Only the first call has an effect.
+    /// Reports connections and requests of peers that this node refuses before a handler learns of them, for example
+    /// for an audit log. `observe` must be fast. Only the first call has an effect.
     pub fn observe_refusals(&self, observe: impl Fn(Refused<'_>) + Send + Sync + 'static) {
         self.refusals.set(Box::new(observe));
     }

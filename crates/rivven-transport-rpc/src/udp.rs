@@ -55,7 +55,8 @@ pub async fn connect_udp(remote: SocketAddr) -> io::Result<tokio::net::UdpSocket
 }
 
 /// Like [`connect_udp`], from the IP address of `local`, so that routes and firewalls treat the packets like those of
-/// the socket that is bound there. The system chooses the address if that of `local` is unspecified or of another family.
+/// the socket that is bound there. The system chooses the address if that of `local` is unspecified or of another
+/// family.
 ///
 /// # Errors
 /// Operating system error, for instance that there is no route.

@@ -1,4 +1,5 @@
-//! Entry points for fuzz targets to private decoders, and for tests with strangers. Not part of the crate's public interface.
+//! Entry points for fuzz targets to private decoders, and for tests with strangers. Not part of the crate's public
+//! interface.
 
 use bytes::Bytes;
 use rivven_transport_rpc::internal::{Frame, LEN_BYTES};

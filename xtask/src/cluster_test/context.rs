@@ -225,7 +225,7 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// Records a count, and fails if it is below the minimum that the scenario needs to be meaningful (design D12).
+    /// Records a count, and fails if it is below the minimum that the scenario needs to be meaningful.
     pub(super) fn floor(&mut self, what: &'static str, seen: usize, least: usize) -> anyhow::Result<()> {
         self.facts.floor(what, seen, least)
     }

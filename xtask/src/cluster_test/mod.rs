@@ -58,8 +58,8 @@ pub(crate) struct Args {
     /// Seed of all random choices. Default: a random one, which is printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Number of times that `kill-leader` kills the leader, `power-cut` cuts the power, and `fail-over` loses a node with
-    /// each number of partitions. A multiple of four lets `fail-over` measure all cases.
+    /// Number of times that `kill-leader` kills the leader, `power-cut` cuts the power, and `fail-over` loses a node
+    /// with each number of partitions. A multiple of four lets `fail-over` measure all cases.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Duration of the load before a fault is injected, in seconds; default 1. For `nemesis`, the duration of the

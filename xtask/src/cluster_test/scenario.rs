@@ -45,7 +45,8 @@ pub(super) enum Scenario {
     SwappedAddresses,
     /// the network drops packets above 1280 bytes: nodes find each other, and large values arrive
     SmallPackets,
-    /// one host loses a tenth of its packets: no node is declared dead, no partition changes its leader, and writes continue
+    /// one host loses a tenth of its packets: no node is declared dead, no partition changes its leader, and writes
+    /// continue
     PacketLoss,
     /// packets are lost from the leader to one node, then from all nodes to the leader: writes continue
     OneWay,
@@ -63,7 +64,8 @@ pub(super) enum Scenario {
     FullDisk,
     /// the Kubernetes manifests start pods, which are scaled, restarted one by one, and given a new volume
     Pods,
-    /// random faults of nodes, disks and links stay in place: the cluster serves, its verdict is true, all is linearizable
+    /// random faults of nodes, disks and links stay in place: the cluster serves, its verdict is true, all is
+    /// linearizable
     Nemesis,
     /// fixed faults, with etcd on the same hosts: prints how long each stops keys and partitions, and the verdict
     BesideEtcd,

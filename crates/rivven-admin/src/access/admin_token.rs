@@ -94,8 +94,8 @@ impl AdminToken {
         Ok(fresh)
     }
 
-    /// Reads the token file of the node that runs in this process. Others may read the file of a node that runs as another
-    /// user.
+    /// Reads the token file of the node that runs in this process. Others may read the file of a node that runs as
+    /// another user.
     fn load_own(path: &Path) -> io::Result<Self> {
         let token = Self::load(path)?;
         if rivven_disk::is_foreign(path)? {

@@ -92,8 +92,8 @@ impl AccessCheck {
         let _ = self.anonymous.set(access);
     }
 
-    /// Checks that the identified sender of `request` has the permission. `keys` is the prefix of the keys that the request
-    /// uses.
+    /// Checks that the identified sender of `request` has the permission. `keys` is the prefix of the keys that the
+    /// request uses.
     ///
     /// The setting for anonymous requests does not extend to those with a valid credential, so that a credential allows
     /// the same with every setting.

@@ -7,8 +7,8 @@ use hyper::{Request, StatusCode, Version, header::HOST, http::uri::Authority};
 use super::check::OverQuic;
 use crate::{error::ApiError, server::Connection};
 
-/// Refuses a request whose `Host` is a name that is not configured. Requests over QUIC need no `Host`, and a caller with a
-/// client certificate has checked the certificate of this node.
+/// Refuses a request whose `Host` is a name that is not configured. Requests over QUIC need no `Host`, and a caller
+/// with a client certificate has checked the certificate of this node.
 ///
 /// A web page in the operator's browser can point its own name at 127.0.0.1 and read the answers of this server (DNS
 /// rebinding), but it cannot choose the `Host` header of its requests.

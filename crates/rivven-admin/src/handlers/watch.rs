@@ -25,8 +25,8 @@ use crate::{
     query::bad_parameter,
 };
 
-/// Maximum number of concurrent watches, which leaves connections for other requests. While all run, a caller with fewer of
-/// them than another takes the place of the other's oldest.
+/// Maximum number of concurrent watches, which leaves connections for other requests. While all run, a caller with
+/// fewer of them than another takes the place of the other's oldest.
 pub const MAX_WATCHES: usize = 64;
 
 const SHARE: FairShare = FairShare {

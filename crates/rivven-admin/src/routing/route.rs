@@ -9,8 +9,8 @@ use crate::{
 /// Row of the table of endpoints.
 pub(crate) struct Route {
     pub(crate) method: &'static str,
-    /// Path with at most one parameter: `{id}` is a number, `{*name}` is the rest of the path, which is not empty and may
-    /// contain slashes, and any other `{name}` is one segment.
+    /// Path with at most one parameter: `{id}` is a number, `{*name}` is the rest of the path, which is not empty and
+    /// may contain slashes, and any other `{name}` is one segment.
     pub(crate) path: &'static str,
     pub(crate) permission: Permission,
     /// Action in the audit log.
@@ -20,7 +20,8 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Text of `path` in place of the parameter, or the empty text if the route has none. `None` if `path` does not match.
+    /// Text of `path` in place of the parameter, or the empty text if the route has none. `None` if `path` does not
+    /// match.
     pub(crate) fn argument<'a>(&self, path: &'a str) -> Option<&'a str> {
         let is_id = self.path.contains("{id}");
         let argument = self.unparsed_argument(path)?;

@@ -98,8 +98,8 @@ impl Limits {
         waiting.map(Entry::Waiting)
     }
 
-    /// Counts a connection that this node closes, and logs it unless another one was logged recently. `reason` is one of
-    /// a fixed set of words.
+    /// Counts a connection that this node closes, and logs it unless another one was logged recently. `reason` is one
+    /// of a fixed set of words.
     pub(super) fn refused(&self, remote: SocketAddr, reason: &'static str, cause: &str) {
         counter!(HTTP_REFUSED, "reason" => reason).increment(1);
         let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);

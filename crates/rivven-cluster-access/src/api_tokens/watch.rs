@@ -29,8 +29,8 @@ pub(crate) async fn propose(
     }
 }
 
-/// Records the days on which tokens are used: one log entry per token and day, or a few if it is used on several nodes at
-/// once. Never returns.
+/// Records the days on which tokens are used: one log entry per token and day, or a few if it is used on several nodes
+/// at once. Never returns.
 pub async fn run(raft: &LocalRaft) {
     loop {
         raft.token_uses.added().await;

@@ -126,8 +126,8 @@ pub(crate) async fn level(raft: &LocalRaft) -> u32 {
     finalized.get(RIVVEN_FEATURE).copied().unwrap_or(0)
 }
 
-/// Reports certificates that peers have presented to this node and that are not in the list, or whose keys must be revoked.
-/// A failure is repeated later.
+/// Reports certificates that peers have presented to this node and that are not in the list, or whose keys must be
+/// revoked. A failure is repeated later.
 async fn record(raft: &LocalRaft, applied: &Applied) {
     let (book, revoked, now_s) = (
         raft.published.certificates(),

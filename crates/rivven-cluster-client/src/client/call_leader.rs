@@ -31,8 +31,8 @@ const NOT_LEADING: [Lapsed; 6] = [
 impl Client {
     /// Calls method `M` of the node that leads a partition. The request is executed at most once.
     ///
-    /// Until the deadline, the call waits for a partition without a leader, and is repeated if it certainly had no effect:
-    /// the node is unreachable, overloaded, starting or stopping, or its handler has returned the error of
+    /// Until the deadline, the call waits for a partition without a leader, and is repeated if it certainly had no
+    /// effect: the node is unreachable, overloaded, starting or stopping, or its handler has returned the error of
     /// `Lead::check`. A handler that fails after it has acted must therefore say so, with
     /// [`Rejection::maybe_executed`].
     ///
@@ -54,9 +54,10 @@ impl Client {
     /// Cancel safety: if the future is dropped, the leader may have acted.
     ///
     /// # Errors
-    /// [`CallError`] of the last attempt; its [`outcome`](CallError::outcome) says whether a leader may have acted. That is
-    /// also the case if the leader is replaced and does not answer within a further second. A [`LeaderError`] arrives as a
-    /// rejection with its code, and so does `unknown-topic` if the topic is deleted meanwhile, even if it is created again.
+    /// [`CallError`] of the last attempt; its [`outcome`](CallError::outcome) says whether a leader may have acted.
+    /// That is also the case if the leader is replaced and does not answer within a further second. A [`LeaderError`]
+    /// arrives as a rejection with its code, and so does `unknown-topic` if the topic is deleted meanwhile, even if it
+    /// is created again.
     pub async fn call_leader<M: Method>(
         &self,
         topic: &str,

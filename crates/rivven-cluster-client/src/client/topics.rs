@@ -34,8 +34,8 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Delay before a failed call is repeated.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Maximum number of topics that a client follows by itself. Each has a call in flight, and a connection carries 256. Beyond
-/// the limit it forgets one, which costs a call when that topic is asked for again.
+/// Maximum number of topics that a client follows by itself. Each has a call in flight, and a connection carries 256.
+/// Beyond the limit it forgets one, which costs a call when that topic is asked for again.
 const MAX_TOPICS: usize = 64;
 
 methods! {
@@ -111,8 +111,8 @@ impl TopicLeaders {
         }
     }
 
-    /// Id of the topic, which differs after the topic was deleted and created again. `None` if the topic does not exist, or
-    /// the node that answered runs an earlier release.
+    /// Id of the topic, which differs after the topic was deleted and created again. `None` if the topic does not
+    /// exist, or the node that answered runs an earlier release.
     #[must_use]
     pub const fn id(&self) -> Option<TopicId> {
         self.id

@@ -1,8 +1,8 @@
 //! [`Queue`] of the contenders for a lock or an election, and [`Contender`], one place in it.
 //!
-//! Each contender creates a key under the prefix of the queue, with a lease of its own. The key with the lowest creation
-//! revision is first and holds the lock. The others wait, each for the deletion of the key before its own, so that a
-//! release wakes one contender. This is the recipe of etcd's package `concurrency`.
+//! Each contender creates a key under the prefix of the queue, with a lease of its own. The key with the lowest
+//! creation revision is first and holds the lock. The others wait, each for the deletion of the key before its own, so
+//! that a release wakes one contender. This is the recipe of etcd's package `concurrency`.
 
 use std::time::Duration;
 

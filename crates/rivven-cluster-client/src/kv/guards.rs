@@ -17,7 +17,8 @@ pub struct Guards(watch::Sender<bool>);
 impl Guards {
     /// Waits until the places whose guards were dropped are released. Returns `false` if that takes too long.
     ///
-    /// A guard that the program still holds keeps its lock until the time to live ends: the protected work may be running.
+    /// A guard that the program still holds keeps its lock until the time to live ends: the protected work may be
+    /// running.
     pub async fn release_dropped(&self) -> bool {
         self.0.send_replace(true);
         timeout(RELEASE_TIMEOUT, self.0.closed()).await.is_ok()

@@ -9,8 +9,8 @@ use tokio::{
 
 use super::lock_error::LockLost;
 
-/// Time from sending a renewal until the lock counts as lost, of a lease of `ttl`. The remaining tenth allows for clocks
-/// that run at different speeds.
+/// Time from sending a renewal until the lock counts as lost, of a lease of `ttl`. The remaining tenth allows for
+/// clocks that run at different speeds.
 pub fn validity(ttl: Duration) -> Duration {
     ttl / 10 * 9
 }

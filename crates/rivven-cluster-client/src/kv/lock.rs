@@ -48,8 +48,8 @@ const LOCKS: &str = "rivven/locks/";
 pub struct Lock(Queue);
 
 impl Kv {
-    /// The lock `name`: 1 to [`MAX_LOCK_NAME_BYTES`](crate::MAX_LOCK_NAME_BYTES) ASCII letters, digits and characters of
-    /// `.-_:/`. Other names fail when the lock is acquired.
+    /// The lock `name`: 1 to [`MAX_LOCK_NAME_BYTES`](crate::MAX_LOCK_NAME_BYTES) ASCII letters, digits and characters
+    /// of `.-_:/`. Other names fail when the lock is acquired.
     #[must_use]
     pub fn lock(&self, name: impl Into<String>) -> Lock {
         Lock(Queue::new(self, LOCKS, name.into()))
@@ -126,9 +126,10 @@ impl LockGuard {
 
     /// Whether the lock is certainly still held. Needs no message.
     ///
-    /// Succeeds for nine tenths of the time to live after the last confirmed renewal was sent, so it fails before another
-    /// contender can hold the lock. After a failure it always fails. Two exceptions, in which only the token protects:
-    /// the whole machine was suspended, because its clock then stands still; or someone deleted the key of the lock.
+    /// Succeeds for nine tenths of the time to live after the last confirmed renewal was sent, so it fails before
+    /// another contender can hold the lock. After a failure it always fails. Two exceptions, in which only the token
+    /// protects: the whole machine was suspended, because its clock then stands still; or someone deleted the key of
+    /// the lock.
     ///
     /// # Errors
     /// The lock was lost.

@@ -143,8 +143,8 @@ impl CertificateRegistry {
         self.known.is_empty() && self.revocations.is_empty()
     }
 
-    /// Applies `command`, the entry at `log_index`, with the finalised level of the feature `rivven`. Returns the number
-    /// of the new or renewed revocation, or 0.
+    /// Applies `command`, the entry at `log_index`, with the finalised level of the feature `rivven`. Returns the
+    /// number of the new or renewed revocation, or 0.
     pub(crate) fn apply(
         &mut self,
         (log_index, level): (u64, u32),
@@ -208,8 +208,8 @@ impl CertificateRegistry {
         }
     }
 
-    /// Adds the key of a certificate, presented at `now_s`, to the revocations of the certificate. So no certificate that
-    /// is issued for this key later is accepted.
+    /// Adds the key of a certificate, presented at `now_s`, to the revocations of the certificate. So no certificate
+    /// that is issued for this key later is accepted.
     fn learn(&mut self, record: &CertificateRecord, now_s: u64) {
         let is_new = !self.known.contains_key(&record.serial);
         for revocation in self.revocations.values_mut() {
@@ -235,8 +235,8 @@ impl CertificateRegistry {
             .map(|(id, _)| *id)
     }
 
-    /// Extends the revocation `id` by a later one of the same certificates. Others of them, which earlier releases added
-    /// for each repetition, become part of it.
+    /// Extends the revocation `id` by a later one of the same certificates. Others of them, which earlier releases
+    /// added for each repetition, become part of it.
     fn renew(&mut self, id: u64, mut later: Revocation) {
         self.revocations.retain(|other, earlier| {
             let is_same = earlier.revoked == later.revoked;

@@ -48,8 +48,8 @@ impl Choice for AuditTarget {
 pub struct AuditSection {
     /// Output of the audit log. Default [`AuditTarget::Log`].
     pub target: Option<AuditTarget>,
-    /// Whether changes of keys by clients are recorded too, without their values. Default `false`: a busy cluster writes
-    /// thousands of keys per second, and each is a line. Refused ones are always recorded.
+    /// Whether changes of keys by clients are recorded too, without their values. Default `false`: a busy cluster
+    /// writes thousands of keys per second, and each is a line. Refused ones are always recorded.
     pub keys: Option<bool>,
     /// File of the audit log. Default `audit.log` in the data directory. Only with [`AuditTarget::File`].
     pub file: Option<PathBuf>,

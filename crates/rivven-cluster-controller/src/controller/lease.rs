@@ -31,8 +31,8 @@ pub(crate) struct LeaseKeeper {
 }
 
 impl LeaseKeeper {
-    /// Next change of the lease, if one is due. `answered` is the time that a quorum took to confirm this controller, and
-    /// `now` a time after `map` was read.
+    /// Next change of the lease, if one is due. `answered` is the time that a quorum took to confirm this controller,
+    /// and `now` a time after `map` was read.
     pub(crate) fn decide(
         &mut self,
         map: &PartitionMap,
@@ -56,8 +56,8 @@ impl LeaseKeeper {
         changes.then_some(PartitionCommand::SetLeaderLease { minimum_ms, settled })
     }
 
-    /// Minimum of the lease. If a quorum answers slowly most of the time, it is doubled, up to the default lease: leases
-    /// that expire before they are renewed are worse than a slower fail-over.
+    /// Minimum of the lease. If a quorum answers slowly most of the time, it is doubled, up to the default lease:
+    /// leases that expire before they are renewed are worse than a slower fail-over.
     fn minimum_ms(&mut self, current_ms: u64, shortest_ms: u64, (answered, now): (Duration, Instant)) -> u64 {
         let troubled = self.troubled.get_or_insert(now);
         // A partition leader needs a round trip to the controller besides, and two renewals may follow each other.

@@ -52,7 +52,8 @@ pub(crate) async fn run(
 
 /// Waits until this node no longer leads as in `led`, unless its quorum returns within `grace`.
 ///
-/// A quorum that needs a slow disk is lost and regained with every sync. Checks that began anew each time would never end.
+/// A quorum that needs a slow disk is lost and regained with every sync. Checks that began anew each time would never
+/// end.
 async fn end_of_lead(status: &RaftWatch, led: Leadership, grace: Duration) -> Leadership {
     loop {
         let now = status.leadership_changed(led).await;

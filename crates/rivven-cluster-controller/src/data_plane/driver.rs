@@ -132,8 +132,8 @@ impl Driver {
         }
     }
 
-    /// Adds the replicas that the plane has found to the leftovers. Data of an unknown topic is left alone: after a restore
-    /// from a backup it may be the last copy.
+    /// Adds the replicas that the plane has found to the leftovers. Data of an unknown topic is left alone: after a
+    /// restore from a backup it may be the last copy.
     fn add_stored(&mut self, host: &PlaneHost) {
         let map = self.watchdog.assignments.map();
         let stored = host.restart.positions.iter().flatten();

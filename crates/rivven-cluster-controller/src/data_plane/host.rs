@@ -49,7 +49,8 @@ pub struct PlaneHost {
 }
 
 impl PlaneHost {
-    /// Asks the plane, if there is one, for its data, and compares it with the last stop. The caller has locked the data directory `dir`.
+    /// Asks the plane, if there is one, for its data, and compares it with the last stop. The caller has locked the
+    /// data directory `dir`.
     pub async fn open(
         plane: Option<Arc<dyn AnyPlane>>,
         dir: &Path,
@@ -113,7 +114,8 @@ impl PlaneHost {
         })
     }
 
-    /// Lets the plane flush after its last call, and records a clean stop if `is_intact`. Returns a warning if that fails.
+    /// Lets the plane flush after its last call, and records a clean stop if `is_intact`. Returns a warning if that
+    /// fails.
     pub async fn stop(&self, is_intact: bool) -> Option<String> {
         let stop = async {
             self.plane.flush().await;

@@ -21,8 +21,8 @@ const LIMIT: Duration = Duration::from_secs(3);
 pub(super) struct Stranded(BTreeMap<PartitionKey, Instant>);
 
 impl Stranded {
-    /// Returns those of the partitions in `led` that this node should give up. `is_cut` tells whether it fails to connect to
-    /// a node.
+    /// Returns those of the partitions in `led` that this node should give up. `is_cut` tells whether it fails to
+    /// connect to a node.
     pub(super) fn observe(
         &mut self,
         (map, now): (&PartitionMap, Instant),
@@ -46,7 +46,8 @@ impl Stranded {
     }
 }
 
-/// Whether a partition has too few replicas in sync, while those on the nodes in `cut` are enough, and one of them may lead.
+/// Whether a partition has too few replicas in sync, while those on the nodes in `cut` are enough, and one of them may
+/// lead.
 fn is_stranded(map: &PartitionMap, (topic, number): PartitionKey, cut: &BTreeSet<NodeId>) -> Option<bool> {
     let (minimum, partition) = (
         map.topic_of(topic)?.effective().min_in_sync(),

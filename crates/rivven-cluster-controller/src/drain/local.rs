@@ -63,8 +63,8 @@ async fn hand_over(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
     }
 }
 
-/// Memory that this process was drained. The controller marks a node that it cannot reach as down, and as active once it
-/// is back.
+/// Memory that this process was drained. The controller marks a node that it cannot reach as down, and as active once
+/// it is back.
 #[derive(Debug, Default)]
 struct Mark {
     /// While drained: time of the last failure before.

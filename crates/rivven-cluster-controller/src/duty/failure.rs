@@ -12,8 +12,8 @@ pub struct Failure {
     pub cause: FailureCause,
     /// Description of the failure, as `status` shows it.
     pub reason: String,
-    /// Whether the partition may depend on this data: no other replica is in sync, or the failure is not recorded yet. Do
-    /// not discard the data then: once repaired, this replica may lead with whatever it has.
+    /// Whether the partition may depend on this data: no other replica is in sync, or the failure is not recorded yet.
+    /// Do not discard the data then: once repaired, this replica may lead with whatever it has.
     pub is_last_copy: bool,
 }
 

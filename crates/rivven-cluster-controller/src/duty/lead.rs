@@ -165,12 +165,12 @@ impl Lead {
         Ok(Fence { epoch, until })
     }
 
-    /// Checks that a write may be acknowledged: this process leads, every in-sync replica has the write, and there are at
-    /// least `min-in-sync-replicas` of them. `have` names the replicas that have it, besides this one.
+    /// Checks that a write may be acknowledged: this process leads, every in-sync replica has the write, and there are
+    /// at least `min-in-sync-replicas` of them. `have` names the replicas that have it, besides this one.
     ///
     /// # Errors
-    /// [`Lapsed::NotReplicated`] and [`Lapsed::TooFewInSync`] tell what is missing. The write may succeed later, and it may
-    /// survive without an acknowledgement. Other errors are those of [`Self::check`].
+    /// [`Lapsed::NotReplicated`] and [`Lapsed::TooFewInSync`] tell what is missing. The write may succeed later, and it
+    /// may survive without an acknowledgement. Other errors are those of [`Self::check`].
     pub fn acknowledge(&self, have: &[Start]) -> Result<Fence, Lapsed> {
         self.check()?;
         let lacks = |start: &Start| *start != self.me() && !have.contains(start);
@@ -233,7 +233,8 @@ impl Lead {
     /// Waits until replicas on running nodes are neither in sync nor failed, and returns them. Returns `None` once this
     /// leadership is over.
     ///
-    /// Send them everything, then [`report`](Self::report) them. Returns at most every 50 ms, so that a loop can try again.
+    /// Send them everything, then [`report`](Self::report) them. Returns at most every 50 ms, so that a loop can try
+    /// again.
     pub async fn late(&self) -> Option<Vec<Start>> {
         sleep(LATE_INTERVAL).await;
         let (assignments, (topic, partition)) = (&self.0.assignments, self.0.replica.key());

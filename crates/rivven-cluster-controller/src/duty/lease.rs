@@ -126,8 +126,8 @@ impl Lease {
     }
 }
 
-/// Renews the lease until the node stops. Renewals overlap, so that neither a long round trip nor a lost message leaves a
-/// gap; their time limit bounds their number.
+/// Renews the lease until the node stops. Renewals overlap, so that neither a long round trip nor a lost message leaves
+/// a gap; their time limit bounds their number.
 pub(super) async fn renew(raft: Arc<LocalRaft>, lease: Arc<Lease>, node_id: NodeId) {
     let (raft, lease) = (&*raft, &*lease);
     let node = &raft.started().await;

@@ -12,8 +12,8 @@ const FILES: [&str; 3] = ["identity.json", "log.redb", "log.journal"];
 /// Interval of the checks.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Notes [`ProblemKind::FilesMissing`] while a file that has existed is absent at two checks in a row: a log that is opened
-/// again lacks its journal for a moment. `is_open` tells whether Raft has its log open. Never returns.
+/// Notes [`ProblemKind::FilesMissing`] while a file that has existed is absent at two checks in a row: a log that is
+/// opened again lacks its journal for a moment. `is_open` tells whether Raft has its log open. Never returns.
 pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn() -> bool) {
     let dir = &context.config.data_dir;
     let (mut seen, mut absent): (Vec<&str>, Vec<&str>) = Default::default();

@@ -145,8 +145,8 @@ pub struct NodeHealth {
     pub answers: bool,
     /// Reason why the node did not answer, or sent no details.
     pub cause: Option<String>,
-    /// Raft role: `leader`, `follower`, `candidate`, `learner`, `suspended` or `stopped`. Without a report from the node
-    /// `voter` or `learner`.
+    /// Raft role: `leader`, `follower`, `candidate`, `learner`, `suspended` or `stopped`. Without a report from the
+    /// node `voter` or `learner`.
     pub role: Option<String>,
     /// Number of committed log entries that the node has not applied.
     pub lag: Option<u64>,

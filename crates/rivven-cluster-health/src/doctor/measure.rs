@@ -66,7 +66,8 @@ pub(super) const REQUEST: &str = "{}";
 pub(super) struct Measurements {
     pub(super) disk: DiskSyncs,
     pub(super) peers: BTreeMap<NodeId, PeerPath>,
-    /// Longest round trip that the election timeout allows; `None` from a release that needs it below the heartbeat interval.
+    /// Longest round trip that the election timeout allows; `None` from a release that needs it below the heartbeat
+    /// interval.
     pub(super) max_round_trip_ms: Option<u64>,
     /// Addresses in `raft.peers` at which no node has answered a node that is no member yet, with the causes.
     pub(super) unreached: BTreeMap<String, String>,

@@ -83,8 +83,8 @@ impl From<ObservedResult<'_>> for AuditOutcome {
     }
 }
 
-/// Action to record in the audit log. Its texts may contain anything: a line break or an escape sequence in a key cannot
-/// forge a line.
+/// Action to record in the audit log. Its texts may contain anything: a line break or an escape sequence in a key
+/// cannot forge a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AuditEntry {
@@ -262,8 +262,8 @@ impl Recorded {
     }
 }
 
-/// Whether a terminal or an editor could take the character for something else: control characters that JSON allows, line
-/// separators, and characters that change the direction of text or are invisible.
+/// Whether a terminal or an editor could take the character for something else: control characters that JSON allows,
+/// line separators, and characters that change the direction of text or are invisible.
 const fn disturbs(c: char) -> bool {
     matches!(c, '\u{7f}'..='\u{9f}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }

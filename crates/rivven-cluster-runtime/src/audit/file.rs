@@ -114,8 +114,8 @@ impl Open {
     }
 }
 
-/// Takes a file from everybody but its owner, and from its group the right to change it. The group may read it, for a program
-/// that collects logs.
+/// Takes a file from everybody but its owner, and from its group the right to change it. The group may read it, for a
+/// program that collects logs.
 #[cfg(unix)]
 fn restrict(file: &fs::File) {
     use std::os::unix::fs::PermissionsExt as _;

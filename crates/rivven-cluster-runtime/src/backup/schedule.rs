@@ -155,7 +155,8 @@ impl Directory {
             .collect())
     }
 
-    /// Writes a backup, verifies it, and gives it its name. An interrupted one leaves a file that the next one replaces.
+    /// Writes a backup, verifies it, and gives it its name. An interrupted one leaves a file that the next one
+    /// replaces.
     async fn save(&self, node: &RaftNode<ClusterState>) -> Result<(BackupName, SavedBackup), String> {
         let partial = self.path.join(format!("{}partial", self.prefix));
         let result = self.write(node, &partial).await;

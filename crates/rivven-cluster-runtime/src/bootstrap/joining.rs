@@ -54,8 +54,8 @@ pub(crate) async fn join(context: &Context, contacts: Vec<(NodeId, Founding)>) -
 /// Also makes members of founders beyond the voter target, and of admitted nodes that restarted before the change
 /// was committed.
 ///
-/// A drained node has the leadership priority 0, so that a leader with a lower priority than the configured one does not
-/// transfer leadership to it. So has a follower that is too far from a quorum.
+/// A drained node has the leadership priority 0, so that a leader with a lower priority than the configured one does
+/// not transfer leadership to it. So has a follower that is too far from a quorum.
 pub async fn announce(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
     let context = &local.context;
     let mut backoff = RETRY;

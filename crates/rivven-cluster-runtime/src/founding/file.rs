@@ -1,7 +1,7 @@
 //! `founding.json`: the accepted founding, durable before any peer learns of it.
 //!
-//! The file has no checksum, because earlier releases must be able to read it. `founding.copy` has its SHA-256, followed
-//! by the same text.
+//! The file has no checksum, because earlier releases must be able to read it. `founding.copy` has its SHA-256,
+//! followed by the same text.
 
 use std::{
     io,

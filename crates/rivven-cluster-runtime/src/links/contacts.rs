@@ -41,7 +41,8 @@ pub fn serve(router: &Router) {
 /// Latest state of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Contact {
-    /// The member answers. `ahead_ms` is how far this node's clock is ahead of the member's; `None` for earlier releases.
+    /// The member answers. `ahead_ms` is how far this node's clock is ahead of the member's; `None` for earlier
+    /// releases.
     Answers { ahead_ms: Option<i64> },
     /// The last `times` calls failed, the latest one with `cause`.
     Silent { times: u32, cause: String },

@@ -32,8 +32,8 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Notes [`ProblemKind::LinkTooSlow`] while this node is a voter that is too far from a quorum. Never returns.
 ///
-/// The estimate of a round trip moves by an eighth with each sample, and followers exchange few packets. So a link whose
-/// estimate grows gets more calls, until the estimate is right.
+/// The estimate of a round trip moves by an eighth with each sample, and followers exchange few packets. So a link
+/// whose estimate grows gets more calls, until the estimate is right.
 pub async fn watch(context: &Context, raft: &RaftNode<ClusterState>) {
     let limit = Duration::from_millis(context.config.max_round_trip_ms());
     let (mut growth, mut samples) = (Growth::default(), FuturesUnordered::new());

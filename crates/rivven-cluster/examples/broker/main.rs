@@ -1,4 +1,5 @@
-//! A replicated log. A record is acknowledged once every in-sync replica has it, so it survives the death of its leader.
+//! A replicated log. A record is acknowledged once every in-sync replica has it, so it survives the death of its
+//! leader.
 //!
 //! Starts three nodes in this process, and kills one. `cargo run --example broker`
 #![allow(

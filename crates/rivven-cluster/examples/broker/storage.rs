@@ -139,8 +139,8 @@ impl Log {
         self.change((epoch, from, records.collect()))
     }
 
-    /// Copies the records that follow `after` in the log of the leader of `epoch`, durably, and returns their end. If this
-    /// log does not reach `after`, returns an earlier position to try.
+    /// Copies the records that follow `after` in the log of the leader of `epoch`, durably, and returns their end. If
+    /// this log does not reach `after`, returns an earlier position to try.
     pub fn copy(
         &mut self,
         epoch: LeaderEpoch,

@@ -64,7 +64,8 @@ impl Cluster {
     /// Needs level 3 of the feature `rivven`. Cancel safety: a dropped future may have revoked it.
     ///
     /// # Errors
-    /// [`JoinTokenError::Refused`] with [`TokenRefusal::Unknown`](crate::join::TokenRefusal::Unknown) if there is no such token.
+    /// [`JoinTokenError::Refused`] with [`TokenRefusal::Unknown`](crate::join::TokenRefusal::Unknown) if there is no
+    /// such token.
     pub async fn revoke_join_token(&self, id: &str) -> Result<(), JoinTokenError> {
         join_tokens::revoke_join_token(self.raft(), id).await
     }
@@ -112,8 +113,8 @@ impl Cluster {
     /// Revokes certificates: every member closes their connections at once and refuses new ones. Returns the number
     /// of the revocation.
     ///
-    /// Returns once a certificate that is issued later has a later date, so after a second at most. Needs level 3 of the
-    /// feature `rivven`. Cancel safety: a dropped future may have revoked them.
+    /// Returns once a certificate that is issued later has a later date, so after a second at most. Needs level 3 of
+    /// the feature `rivven`. Cancel safety: a dropped future may have revoked them.
     ///
     /// # Errors
     /// [`RevokeError`].

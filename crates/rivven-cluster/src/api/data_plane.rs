@@ -9,13 +9,14 @@ impl WeakCluster {
     /// Fails one replica of this node, for example because its file cannot be written or is damaged. `replica` is a
     /// [`&Replica`](crate::Replica) or its key, and `reason` appears in the status.
     ///
-    /// From the call on, every [`Lead::check`](crate::Lead::check) of the replica fails and [`Follow::is_current`](crate::Follow::is_current)
-    /// is `false`. The future resolves once the cluster has recorded the failure: the replica is then neither in sync nor
-    /// eligible, and another one leads. Its data is kept. It returns after [`DataPlane::repair`](crate::DataPlane::repair)
-    /// or a restart of the node, and is rebuilt on another node after `rebuild-hold-ms`.
+    /// From the call on, every [`Lead::check`](crate::Lead::check) of the replica fails and
+    /// [`Follow::is_current`](crate::Follow::is_current) is `false`. The future resolves once the cluster has recorded
+    /// the failure: the replica is then neither in sync nor eligible, and another one leads. Its data is kept. It
+    /// returns after [`DataPlane::repair`](crate::DataPlane::repair) or a restart of the node, and is rebuilt on
+    /// another node after `rebuild-hold-ms`.
     ///
-    /// Cancel safety: the failure takes effect even if the future is dropped or returns an error; the node keeps trying to
-    /// record it. A replica that this node does not hold is ignored.
+    /// Cancel safety: the failure takes effect even if the future is dropped or returns an error; the node keeps trying
+    /// to record it. A replica that this node does not hold is ignored.
     ///
     /// # Errors
     /// [`ReportError::LevelNotFinalized`], [`ReportError::Unknown`] after five seconds, or [`ReportError::Stopped`].

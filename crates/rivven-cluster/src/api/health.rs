@@ -7,9 +7,9 @@ use crate::Cluster;
 impl Cluster {
     /// Health of the whole cluster: state, findings with the command that resolves each, and a row per node.
     ///
-    /// Asks all members at the same time, for at most two seconds, so any node can answer, also without a quorum, during an
-    /// election and before the cluster is founded. Members that do not answer have a row with the cause. Costs each
-    /// member one small call.
+    /// Asks all members at the same time, for at most two seconds, so any node can answer, also without a quorum,
+    /// during an election and before the cluster is founded. Members that do not answer have a row with the cause.
+    /// Costs each member one small call.
     ///
     /// ```
     /// # #[tokio::main]
@@ -32,8 +32,8 @@ impl Cluster {
     /// Measures every member and compares them: disk syncs against the election timeout, round trips and lost packets
     /// between nodes, clocks, socket buffers, certificates, name resolution, and settings that differ.
     ///
-    /// Takes about a second, and at most 6 s if nodes do not answer. Each node writes 80 KiB to its data directory in 20
-    /// synced steps, and makes 10 small calls to each of up to 16 other nodes. A node refuses further measurements
+    /// Takes about a second, and at most 6 s if nodes do not answer. Each node writes 80 KiB to its data directory in
+    /// 20 synced steps, and makes 10 small calls to each of up to 16 other nodes. A node refuses further measurements
     /// meanwhile.
     pub async fn doctor(&self) -> Diagnosis {
         doctor::doctor(&self.0.monitor, &self.0.reporter, &self.0.instruments).await

@@ -52,9 +52,9 @@ impl Cluster {
     /// Drains a node before it is stopped: moves partition leaders, singletons and Raft leadership to other nodes, and
     /// keeps them away until [`Self::resume`], or until the node restarts. Works on any node.
     ///
-    /// The node keeps its replicas and its vote. To move its replicas too, set its weight to 0. Returns as soon as the node
-    /// can be stopped, and after `wait` in any case; [`DrainStatus::blockers`] says what is left. Draining continues
-    /// meanwhile and can be repeated. [`Self::shutdown`] drains the node by itself.
+    /// The node keeps its replicas and its vote. To move its replicas too, set its weight to 0. Returns as soon as the
+    /// node can be stopped, and after `wait` in any case; [`DrainStatus::blockers`] says what is left. Draining
+    /// continues meanwhile and can be repeated. [`Self::shutdown`] drains the node by itself.
     ///
     /// Cancel safety: the node may be drained even if the future is dropped.
     ///
@@ -64,8 +64,8 @@ impl Cluster {
         drain::drain(self.raft(), &self.partitions(), node, wait).await
     }
 
-    /// Lets a drained node lead again. The controller moves leaders back over time. Works on any node; does nothing if the
-    /// node is not drained, or is down: a drained node that fails is drained again once it is back.
+    /// Lets a drained node lead again. The controller moves leaders back over time. Works on any node; does nothing if
+    /// the node is not drained, or is down: a drained node that fails is drained again once it is back.
     ///
     /// # Errors
     /// [`WriteError`]: the node does not exist, or no quorum answered.

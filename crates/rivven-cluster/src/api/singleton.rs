@@ -9,8 +9,8 @@ use rivven_cluster_controller::{Singleton, SingletonRun, singleton};
 use crate::Cluster;
 
 impl Cluster {
-    /// Runs `job` on exactly one of the nodes that call this method with the same `name`, which has the form of the name
-    /// of a [lock](crate::Kv::lock).
+    /// Runs `job` on exactly one of the nodes that call this method with the same `name`, which has the form of the
+    /// name of a [lock](crate::Kv::lock).
     ///
     /// | Event | Effect |
     /// |---|---|
@@ -19,8 +19,8 @@ impl Cluster {
     /// | The job ignores the cancellation | It is dropped after five seconds, at its next `.await`. If it blocks its thread, no other node starts it before it returns or its node is down |
     /// | The job returns or panics | Another node starts it at once, or this one after a second |
     ///
-    /// So a job that is done for good has to remember that, for example in [`Self::kv`]. A job that holds a clone of this
-    /// [`Cluster`] keeps the node running until [`Self::shutdown`].
+    /// So a job that is done for good has to remember that, for example in [`Self::kv`]. A job that holds a clone of
+    /// this [`Cluster`] keeps the node running until [`Self::shutdown`].
     ///
     /// ```
     /// # #[tokio::main]

@@ -1,6 +1,7 @@
 //! Provokes the problems of the catalogue in simulated time, and follows their remedies.
 //!
-//! A program of its own, because the first simulated node turns the wall clock of the whole process into a simulated one.
+//! A program of its own, because the first simulated node turns the wall clock of the whole process into a simulated
+//! one.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,

@@ -48,8 +48,8 @@ pub(super) struct State {
     random: SplitMix64,
 }
 
-/// Numbers of events on a [`SimulatedFiles`](crate::SimulatedFiles). A test that relies on faults should check that they
-/// occurred.
+/// Numbers of events on a [`SimulatedFiles`](crate::SimulatedFiles). A test that relies on faults should check that
+/// they occurred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DiskCounts {

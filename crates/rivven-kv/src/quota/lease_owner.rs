@@ -30,8 +30,8 @@ impl KvCommand {
 }
 
 impl KvStore {
-    /// Same as [`Self::execute_for`] for an owner that may use certain keys only: leases of others would let it change when
-    /// their keys are deleted.
+    /// Same as [`Self::execute_for`] for an owner that may use certain keys only: leases of others would let it change
+    /// when their keys are deleted.
     pub fn execute_for_restricted(
         &mut self,
         owner: &str,

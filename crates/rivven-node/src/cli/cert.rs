@@ -58,8 +58,8 @@ pub(crate) enum CertCommand {
         /// earlier certificate, or admin for an operator and client for a client.
         #[arg(long, value_name = "ROLE", conflicts_with = "node")]
         role: Option<AccessRole>,
-        /// Let the holder read only keys with this prefix, or all with `*`. Can be repeated. Default: a client may use all
-        /// keys, a viewer or manager none.
+        /// Let the holder read only keys with this prefix, or all with `*`. Can be repeated. Default: a client may use
+        /// all keys, a viewer or manager none.
         #[arg(long, value_name = "PREFIX", value_parser = key_prefix, conflicts_with = "node")]
         read: Vec<String>,
         /// Let the holder read and change only keys with this prefix, or all with `*`. Can be repeated.

@@ -1,5 +1,5 @@
-//! Standard output: tables or JSON, to a terminal, a file on a disk that may be full, or a pipe that its reader may have
-//! closed.
+//! Standard output: tables or JSON, to a terminal, a file on a disk that may be full, or a pipe that its reader may
+//! have closed.
 
 pub(crate) mod progress;
 mod style;

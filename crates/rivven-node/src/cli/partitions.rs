@@ -79,9 +79,9 @@ pub(crate) enum NodeCommand {
     },
     /// Move leaders away from a node, so that it can be stopped without an interruption.
     ///
-    /// Partition leaders, singleton jobs and Raft leadership move to other nodes, and stay away until the node restarts or
-    /// is resumed. The node keeps its replicas; weight 0 moves those too. A node that is stopped with SIGTERM drains itself,
-    /// so this command shows in advance whether that is safe.
+    /// Partition leaders, singleton jobs and Raft leadership move to other nodes, and stay away until the node restarts
+    /// or is resumed. The node keeps its replicas; weight 0 moves those too. A node that is stopped with SIGTERM drains
+    /// itself, so this command shows in advance whether that is safe.
     Drain(DrainArgs),
     /// Let a drained node lead again.
     Resume(ResumeArgs),

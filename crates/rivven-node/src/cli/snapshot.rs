@@ -63,8 +63,8 @@ pub(crate) enum SnapshotCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OriginArgs {
-    /// Accept only a backup that a node of its cluster has signed. Names the ca.pem of that cluster, or a directory that
-    /// contains it.
+    /// Accept only a backup that a node of its cluster has signed. Names the ca.pem of that cluster, or a directory
+    /// that contains it.
     #[arg(long, value_name = "PATH")]
     ca: Option<PathBuf>,
 }

@@ -46,8 +46,8 @@ pub(crate) struct CreateArgs {
     /// Time until the token expires: 1m to 3650d.
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = duration)]
     expires: Duration,
-    /// Let the holder read keys with this prefix, or all with `*`. Can be repeated. Default: a client may use all keys, a
-    /// viewer or manager none.
+    /// Let the holder read keys with this prefix, or all with `*`. Can be repeated. Default: a client may use all keys,
+    /// a viewer or manager none.
     #[arg(long, value_name = "PREFIX", value_parser = key_prefix)]
     read: Vec<String>,
     /// Let the holder read and change keys with this prefix, or all with `*`. Can be repeated.

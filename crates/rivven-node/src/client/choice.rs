@@ -1,6 +1,7 @@
 //! Choice of the node that a command asks over QUIC: the first one that is ready.
 //!
-//! A node with an empty disk, or one that is removed or cut off, answers too, but from a state that is not the cluster's.
+//! A node with an empty disk, or one that is removed or cut off, answers too, but from a state that is not the
+//! cluster's.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -44,8 +45,8 @@ pub(super) struct Choice {
 /// Address at which no node has answered, with the cause.
 pub(super) type Failure = (PeerAddr, CallError);
 
-/// Returns the first node at `addresses` that is ready and not among `failed`, or else the fittest. The addresses are tried
-/// one after the other with a short delay, so a sick node hardly costs time.
+/// Returns the first node at `addresses` that is ready and not among `failed`, or else the fittest. The addresses are
+/// tried one after the other with a short delay, so a sick node hardly costs time.
 pub(super) async fn choose(
     transport: &Transport,
     addresses: &[PeerAddr],

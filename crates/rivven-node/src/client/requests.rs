@@ -137,8 +137,8 @@ impl AdminClient {
         self.call(ask.endpoint(false)).await
     }
 
-    /// Removes the node that `ask` names and revokes its certificates, or does neither. Also revokes those of a node that
-    /// was removed before.
+    /// Removes the node that `ask` names and revokes its certificates, or does neither. Also revokes those of a node
+    /// that was removed before.
     pub async fn remove_and_revoke(&mut self, ask: &MemberAsk) -> Result<MemberChangedBody, ClientError> {
         self.call(ask.endpoint(false).query("revoke=true")).await
     }
@@ -233,8 +233,8 @@ impl AdminClient {
         self.call(endpoint.at(node)).await
     }
 
-    /// Drains a node. The asked node answers once the drained one can be stopped, and after `wait` in any case. The time
-    /// limit of the client must exceed `wait`.
+    /// Drains a node. The asked node answers once the drained one can be stopped, and after `wait` in any case. The
+    /// time limit of the client must exceed `wait`.
     pub async fn drain(&mut self, node: NodeId, wait: Duration) -> Result<DrainBody, ClientError> {
         let wait = format!("wait_ms={}", wait.as_millis());
         self.call(endpoints::DRAIN.at(node).query(wait)).await

@@ -28,8 +28,8 @@ impl AdminClient {
                 .exchange_once(method, &endpoints::SNAPSHOT.target, Bytes::new())
                 .await
         };
-        // The server refuses this request for its missing token, and names the token file in the answer. HEAD asks for no
-        // data, so the audit log records no attempt to read a backup.
+        // The server refuses this request for its missing token, and names the token file in the answer. HEAD asks for
+        // no data, so the audit log records no attempt to read a backup.
         let mut refusal = ask(Method::HEAD).await?;
         if refusal.status != StatusCode::UNAUTHORIZED {
             // The first release serves GET only.

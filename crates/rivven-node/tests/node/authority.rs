@@ -107,8 +107,8 @@ async fn a_change_without_the_cluster_is_made_up_for_and_other_directories_are_r
     fixture.harness.start_all().unwrap();
     fixture.harness.wait_ready(&[1], LIMIT).await.unwrap();
 
-    // The operator's own files are those of the new authority already, and the client has none of its files yet. The list of
-    // certificates is empty until the node has seen one.
+    // The operator's own files are those of the new authority already, and the client has none of its files yet. The
+    // list of certificates is empty until the node has seen one.
     let refused = until("the client is missing", async || {
         let refused = fails(&mut fixture.rotate("tls", ""), 1, "authority-in-use");
         anyhow::ensure!(refused.contains("client/billing"), refused);

@@ -40,8 +40,8 @@ async fn connect(harness: &Harness, name: &str) -> Client {
     Client::connect(config).await.unwrap()
 }
 
-/// Repeats `add` until it is refused, and returns the code of the refusal. Other failures are those of a busy machine, such
-/// as the loss of a leader.
+/// Repeats `add` until it is refused, and returns the code of the refusal. Other failures are those of a busy machine,
+/// such as the loss of a leader.
 async fn fill<T>(mut add: impl AsyncFnMut(usize) -> Result<T, WriteError>) -> String {
     for count in 0..1_000 {
         if let Err(WriteError::Refused(refusal)) = add(count).await {

@@ -139,8 +139,8 @@ impl Fixture {
         running.wait().unwrap();
     }
 
-    /// Checks that the members refuse the `forged` certificate, and that foreign clients, which trust the new authority only,
-    /// reach each of them by its DNS name.
+    /// Checks that the members refuse the `forged` certificate, and that foreign clients, which trust the new authority
+    /// only, reach each of them by its DNS name.
     fn check_new_authority(&self, forged: &Path) {
         // The thief trusts both authorities, so only the members can refuse the connection.
         let authorities = ["ca-old.pem", "ca.pem"].map(|file| fs::read(self.ca().join(file)).unwrap());

@@ -6,16 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::{LeaderEpoch, Start, TopicId, cell::Replica, ids::position::Position};
 
-/// Report of a node about its own replicas, for [`PartitionState::apply_replicas`](crate::PartitionState::apply_replicas).
+/// Report of a node about its own replicas, for
+/// [`PartitionState::apply_replicas`](crate::PartitionState::apply_replicas).
 ///
 /// Lists are ascending by topic and partition, with at most [`MAX_CHANGES_PER_COMMAND`](crate::MAX_CHANGES_PER_COMMAND)
-/// entries. An entry whose partition is gone, has no replica on the node or has another leader epoch is skipped, so that it
-/// does not delay the others. Variants and fields are appended, never reordered.
+/// entries. An entry whose partition is gone, has no replica on the node or has another leader epoch is skipped, so
+/// that it does not delay the others. Variants and fields are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ReplicaCommand {
     /// Records that the node may have lost data before `start`. Its replicas that are recorded under an earlier start
-    /// become [unverified](crate::Partition::unverified). Must precede the registration; repeated for further positions.
+    /// become [unverified](crate::Partition::unverified). Must precede the registration; repeated for further
+    /// positions.
     Crashed {
         /// First start after the crash; refused if it or a later one is registered.
         start: Start,
@@ -31,8 +33,8 @@ pub enum ReplicaCommand {
         /// Topic, partition and current leader epoch.
         replicas: Vec<(TopicId, u32, LeaderEpoch)>,
     },
-    /// Ends the failure of replicas, and with it the leader epoch: a leader must not admit a replica because of data that
-    /// it copied before the failure.
+    /// Ends the failure of replicas, and with it the leader epoch: a leader must not admit a replica because of data
+    /// that it copied before the failure.
     Repaired {
         /// Process that holds the replicas; refused if the node has restarted.
         start: Start,

@@ -28,14 +28,14 @@ impl<'a> Partition<'a> {
         self.cell.replicas().iter().map(|replica| nodes.id(replica.slot))
     }
 
-    /// Replicas that have all acknowledged data. If the nodes of all are lost, the last in-sync ones stay recorded, since
-    /// only they may lead again. Empty if those are [failed](Self::failed) or [unverified](Self::unverified).
+    /// Replicas that have all acknowledged data. If the nodes of all are lost, the last in-sync ones stay recorded,
+    /// since only they may lead again. Empty if those are [failed](Self::failed) or [unverified](Self::unverified).
     pub fn in_sync(self) -> impl Iterator<Item = NodeId> + use<'a> {
         self.ids(self.cell.in_sync & self.cell.intact(self.nodes))
     }
 
-    /// Starts that a leader must not acknowledge data without: the in-sync replicas, and unverified ones that it has not
-    /// reported on since their crash.
+    /// Starts that a leader must not acknowledge data without: the in-sync replicas, and unverified ones that it has
+    /// not reported on since their crash.
     pub fn in_sync_starts(self) -> impl Iterator<Item = Start> + use<'a> {
         let (nodes, cell) = (self.nodes, self.cell);
         let recorded = cell.among(cell.in_sync & !cell.failed(nodes));
@@ -56,14 +56,14 @@ impl<'a> Partition<'a> {
         self.ids(self.cell.unverified(self.nodes) & !self.cell.failed(self.nodes))
     }
 
-    /// Replicas that their node has reported as failed. They are neither in sync nor eligible until they are repaired or
-    /// the node restarts.
+    /// Replicas that their node has reported as failed. They are neither in sync nor eligible until they are repaired
+    /// or the node restarts.
     pub fn failed(self) -> impl Iterator<Item = NodeId> + use<'a> {
         self.ids(self.cell.failed(self.nodes))
     }
 
-    /// Whether the replica on `node` was in sync last, and no other one is: without it, acknowledged data may be lost. It
-    /// may be failed or unverified.
+    /// Whether the replica on `node` was in sync last, and no other one is: without it, acknowledged data may be lost.
+    /// It may be failed or unverified.
     #[must_use]
     pub fn is_last_copy(self, node: NodeId) -> bool {
         self.ids(self.cell.in_sync).any(|recorded| recorded == node)

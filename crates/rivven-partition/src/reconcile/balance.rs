@@ -185,7 +185,8 @@ fn move_leader(view: &View<'_>, key: PartitionKey, cell: &Cell, at: usize) -> Ch
     }
 }
 
-/// Whether balancing may give leaders to a node: it is alive, active, and has been back and able to lead for long enough.
+/// Whether balancing may give leaders to a node: it is alive, active, and has been back and able to lead for long
+/// enough.
 fn is_recipient(view: &View<'_>, slot: Slot) -> bool {
     let node = view.map.nodes.at(slot);
     let settled = |node: &Node| {

@@ -14,8 +14,8 @@ use crate::{
 impl View<'_> {
     /// Index of the unverified replica with the most data, unless another replica must be heard first.
     ///
-    /// The election waits for nodes that are not known to be gone. A single replica also waits for those that are gone or
-    /// failed, unless its program reports no positions: then no later election would know more.
+    /// The election waits for nodes that are not known to be gone. A single replica also waits for those that are gone
+    /// or failed, unless its program reports no positions: then no later election would know more.
     pub(super) fn best_unverified(&self, cell: &Cell) -> Option<usize> {
         let nodes = &self.map.nodes;
         let failed = cell.failed(nodes);

@@ -179,8 +179,8 @@ impl View<'_> {
         matches!(self.policy.in_sync, InSyncRule::Reported) && self.policy.release_ms > 0
     }
 
-    /// Elects a leader, counts its leadership and returns it with the in-sync replicas: the previous leader if it has only restarted, else the in-sync
-    /// replica with the fewest leaderships for its weight, the first one among equals.
+    /// Elects a leader, counts its leadership and returns it with the in-sync replicas: the previous leader if it has
+    /// only restarted, else the in-sync replica with the fewest leaderships for its weight, the first one among equals.
     ///
     /// A node that is leaving is elected only if no other is available: a short leadership is better than none. An
     /// eligible replica is elected only if no in-sync one can lead; it is then the only one in sync. Unverified
@@ -212,8 +212,8 @@ impl View<'_> {
             .or_else(|| self.best_unverified(cell))
     }
 
-    /// Index of the intact replica in `among` with the given state and the fewest leaderships for its weight. One that has
-    /// resigned comes later, and one on a node that has failed to lead last.
+    /// Index of the intact replica in `among` with the given state and the fewest leaderships for its weight. One that
+    /// has resigned comes later, and one on a node that has failed to lead last.
     pub(super) fn least(&self, cell: &Cell, among: u32, wanted: Availability) -> Option<usize> {
         let places = 0..cell.replicas().len();
         let able = places.filter(|at| self.can_lead(cell, *at, among, wanted));

@@ -140,8 +140,8 @@ impl<'a> View<'a> {
         self.of(slot).lost || cell.failed_at_ms(slot, &self.map.nodes).is_some_and(is_due)
     }
 
-    /// Whether a leader has recently failed in the running process of a node. Its next one may fail too, so it waits as long
-    /// as a node that flaps most.
+    /// Whether a leader has recently failed in the running process of a node. Its next one may fail too, so it waits as
+    /// long as a node that flaps most.
     pub(super) fn has_failed_to_lead(&self, slot: Slot) -> bool {
         let failed = self.map.nodes.failed_lead(slot);
         // A time far in the future comes from a wrong clock; waiting for it could take forever.

@@ -81,7 +81,8 @@ impl PartitionState {
         Ok(restart)
     }
 
-    /// Applies `change` to those listed partitions that have the listed leader epoch and a replica on the node of `start`.
+    /// Applies `change` to those listed partitions that have the listed leader epoch and a replica on the node of
+    /// `start`.
     fn change_own(
         &mut self,
         start: Start,

@@ -11,8 +11,9 @@ const LEVEL: u32 = 6;
 impl PartitionState {
     /// [`Self::apply`] at the finalised `level` of the feature `rivven`.
     ///
-    /// From level 6 on, once any topic was deleted, new partitions begin with an epoch above the generation. An epoch grows
-    /// by one per log entry at most, so this exceeds every earlier one, and the names of deleted topics need not be kept.
+    /// From level 6 on, once any topic was deleted, new partitions begin with an epoch above the generation. An epoch
+    /// grows by one per log entry at most, so this exceeds every earlier one, and the names of deleted topics need not
+    /// be kept.
     ///
     /// # Errors
     /// As [`Self::apply`].

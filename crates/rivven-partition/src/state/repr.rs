@@ -28,8 +28,8 @@ const FIRST_FORMAT: u16 = 0;
 /// that every member can read it.
 const LEVEL_2_FORMAT: u16 = 1;
 
-/// Format version of a state that ends with an optional [`Tail`] and [`Conditions`]. Written while there are conditions,
-/// which need level 6.
+/// Format version of a state that ends with an optional [`Tail`] and [`Conditions`]. Written while there are
+/// conditions, which need level 6.
 const LEVEL_6_FORMAT: u16 = 2;
 
 #[derive(Serialize, Deserialize)]

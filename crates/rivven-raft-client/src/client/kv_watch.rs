@@ -104,8 +104,8 @@ impl<S: StateMachine + AsRef<KvStore>> KvClientWatch<S> {
     /// Cancel safety: no update is lost if the future is dropped.
     ///
     /// # Errors
-    /// After [`KvWatchError::Compacted`] the watch has ended. After [`KvWatchError::Lost`], when no node with a quorum answered
-    /// within the client's timeout, the next call resumes at the same position.
+    /// After [`KvWatchError::Compacted`] the watch has ended. After [`KvWatchError::Lost`], when no node with a quorum
+    /// answered within the client's timeout, the next call resumes at the same position.
     pub async fn next(&mut self) -> Result<KvUpdate, KvWatchError> {
         loop {
             match &mut self.state {

@@ -1,7 +1,7 @@
 //! Choice of the node that a client sends its requests to, and of the questions that find it. Sends nothing itself.
 //!
-//! A node counts as the leader only on its own word. A follower serves as a relay only after it has proven that it reaches
-//! the leader and applies its entries.
+//! A node counts as the leader only on its own word. A follower serves as a relay only after it has proven that it
+//! reaches the leader and applies its entries.
 
 mod question;
 mod seeds;
@@ -30,8 +30,8 @@ const MAX_EXPLAINED: usize = 5;
 /// Longest pause between two questions to a member during a search.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
-/// Time without an answer after which a client asks the other members for the leader, in addition to two round trips. Also
-/// the pause between such questions, in case the leader is only busy.
+/// Time without an answer after which a client asks the other members for the leader, in addition to two round trips.
+/// Also the pause between such questions, in case the leader is only busy.
 pub(super) const DOUBT_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Time that the leader gets to answer before another node is used, in addition to four round trips.
@@ -400,8 +400,8 @@ impl Routes {
         now - since
     }
 
-    /// Asks the most promising members and the leaders that they name. The node in use is left out: its answer would wait
-    /// behind the requests.
+    /// Asks the most promising members and the leaders that they name. The node in use is left out: its answer would
+    /// wait behind the requests.
     fn ask_members(&mut self, now: Instant, pause: Duration) -> Vec<Question> {
         let (patience, route) = (self.patience(), self.route);
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);

@@ -13,7 +13,8 @@ use tokio::{
 use super::routes::{DOUBT_INTERVAL, MIN_PAUSE, Need, Question, Route, Routes};
 use crate::submit::SUPERSEDED_GRACE;
 
-/// Time limit of a question, a new connection included. Other members are asked meanwhile, so it costs no request any time.
+/// Time limit of a question, a new connection included. Other members are asked meanwhile, so it costs no request any
+/// time.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Round trips of the first call on a connection: handshake, hello and call.
@@ -248,7 +249,8 @@ impl Search {
         }
     }
 
-    /// Sends the questions that are `due`, each in a task of its own, so that its answer outlasts the request that waits.
+    /// Sends the questions that are `due`, each in a task of its own, so that its answer outlasts the request that
+    /// waits.
     fn send<Q>(self: &Arc<Self>, due: impl FnOnce(&mut Routes, Instant) -> Q)
     where
         Q: IntoIterator<Item = Question>,

@@ -36,8 +36,8 @@ pub struct Client<'a> {
 
 /// Command of a client. The member that the client has called adds the name, so a client cannot use another one.
 ///
-/// Encoded as the length of the name (1 byte), the name, the namespace of the command (2 bytes, little endian; the highest
-/// bit marks a client that may use certain keys only), and the command.
+/// Encoded as the length of the name (1 byte), the name, the namespace of the command (2 bytes, little endian; the
+/// highest bit marks a client that may use certain keys only), and the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCommand {
     name: Bytes,

@@ -32,8 +32,8 @@ type SessionRecord = (SessionId, u64, Option<u64>, AppliedWindow);
 impl System {
     /// Encodes the state in this order: version, log time, last digest, finalised features; kept digests,
     /// sessions, replies and members, each list preceded by its length; removed nodes and fenced data
-    /// directories; total number of refoundings, then the list of kept ones, preceded by its length. If there are sessions
-    /// of clients, the version is 1, and the number of these sessions follows, then each with its client.
+    /// directories; total number of refoundings, then the list of kept ones, preceded by its length. If there are
+    /// sessions of clients, the version is 1, and the number of these sessions follows, then each with its client.
     ///
     /// # Errors
     /// The output has failed.

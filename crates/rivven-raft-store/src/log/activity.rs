@@ -7,7 +7,8 @@ use std::{
 
 use tokio::time::Instant;
 
-/// Writes of a log in progress. Clones observe the same log. From [`LogMonitor::activity`](crate::LogMonitor::activity).
+/// Writes of a log in progress. Clones observe the same log. From
+/// [`LogMonitor::activity`](crate::LogMonitor::activity).
 ///
 /// The default observes a log that is never written.
 #[derive(Clone, Debug, Default)]

@@ -40,8 +40,8 @@ impl<C: RaftTypeConfig> BatchStore<C> {
         }
     }
 
-    /// Makes a batch durable, and records the progress. `appends` is the number of its newest append, if it has any, and
-    /// `vote` the record of its last vote, if that is for another term or candidate than the vote before.
+    /// Makes a batch durable, and records the progress. `appends` is the number of its newest append, if it has any,
+    /// and `vote` the record of its last vote, if that is for another term or candidate than the vote before.
     pub(super) fn store(
         &mut self,
         batch: &mut BatchBytes,

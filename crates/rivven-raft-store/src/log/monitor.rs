@@ -34,7 +34,8 @@ impl<C: RaftTypeConfig> LogMonitor<C> {
     }
 
     /// Returns whether the log may lack entries that it has acknowledged: from its [`salvage`](super::salvage()) until
-    /// [`Self::mark_complete`], also across restarts. Meanwhile its node must not help to elect a leader that may lack them.
+    /// [`Self::mark_complete`], also across restarts. Meanwhile its node must not help to elect a leader that may lack
+    /// them.
     #[must_use]
     pub fn is_incomplete(&self) -> bool {
         self.shared.state().is_incomplete
@@ -55,8 +56,8 @@ impl<C: RaftTypeConfig> LogMonitor<C> {
         })
     }
 
-    /// Durably records whether other nodes vote in the group, for [`is_refillable`](super::is_refillable): a damaged log
-    /// cannot tell. Blocks.
+    /// Durably records whether other nodes vote in the group, for [`is_refillable`](super::is_refillable): a damaged
+    /// log cannot tell. Blocks.
     ///
     /// # Errors
     /// The store has stopped.

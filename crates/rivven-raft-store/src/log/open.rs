@@ -62,8 +62,8 @@ where
 
 /// Creates a log with the records that `fill` adds.
 ///
-/// It is created under a temporary name and renamed when it is complete. An empty or partial file at `path` is therefore
-/// damage, not a new log.
+/// It is created under a temporary name and renamed when it is complete. An empty or partial file at `path` is
+/// therefore damage, not a new log.
 pub(super) fn create(
     path: &Path,
     options: &LogOptions,

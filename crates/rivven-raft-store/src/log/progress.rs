@@ -54,7 +54,8 @@ pub(crate) fn progress_path(log: &Path) -> PathBuf {
 }
 
 impl Progress {
-    /// Reads the progress of the log at `log`. `None` if the file is missing or damaged: the log is then taken as it is.
+    /// Reads the progress of the log at `log`. `None` if the file is missing or damaged: the log is then taken as it
+    /// is.
     pub(super) fn read(log: &Path) -> Option<Self> {
         let bytes = rivven_disk::read(&progress_path(log), MAX_BYTES).ok()?;
         Self::decode(&bytes).ok()

@@ -49,8 +49,8 @@ pub(super) fn put(txn: &WriteTransaction, record: Record, bytes: Option<&[u8]>) 
     Ok(())
 }
 
-/// Sets the version of the owner record: 2 for an incomplete log, 1 for one with a journal, otherwise 0. Releases that do
-/// not support the version refuse the whole log, as they must: they would vote without some of its entries.
+/// Sets the version of the owner record: 2 for an incomplete log, 1 for one with a journal, otherwise 0. Releases that
+/// do not support the version refuse the whole log, as they must: they would vote without some of its entries.
 pub(super) fn put_owner_version(txn: &WriteTransaction) -> Result<(), redb::Error> {
     let mut meta = txn.open_table(META)?;
     let has_journal = meta.get(Record::Journal.key())?.is_some();

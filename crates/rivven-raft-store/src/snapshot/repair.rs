@@ -108,8 +108,8 @@ where
     /// Removes the entries of `log` that conflict with the newest snapshot. The Raft core of this node must not be
     /// running.
     ///
-    /// A process that ends right after it has received a snapshot leaves such entries behind, and the core does not start
-    /// with them.
+    /// A process that ends right after it has received a snapshot leaves such entries behind, and the core does not
+    /// start with them.
     ///
     /// # Errors
     /// The errors of the log.
@@ -125,8 +125,8 @@ where
     }
 }
 
-/// Durably removes the entries of `log` if it has another entry than the committed `reaches` at that index. That entry and
-/// its successors were never committed, and a snapshot contains its predecessors.
+/// Durably removes the entries of `log` if it has another entry than the committed `reaches` at that index. That entry
+/// and its successors were never committed, and a snapshot contains its predecessors.
 async fn remove_conflict<C, L>(log: &mut L, reaches: &LogIdOf<C>) -> io::Result<()>
 where
     C: RaftTypeConfig,

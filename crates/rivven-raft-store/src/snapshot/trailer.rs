@@ -1,7 +1,7 @@
 //! [`Trailer`]: a record behind the state in a copy of a snapshot, such as a signature of the copy.
 //!
-//! It is the last chunk of the content. State machines read no further than their own state, so releases that do not know
-//! trailers restore such a copy too.
+//! It is the last chunk of the content. State machines read no further than their own state, so releases that do not
+//! know trailers restore such a copy too.
 
 use std::io;
 
@@ -34,8 +34,8 @@ pub struct Trailer {
 }
 
 impl Trailer {
-    /// Bytes that replace `end`, the last [`SNAPSHOT_END_BYTES`] of a snapshot, to add `record`. `None` if that is not the
-    /// end of a snapshot, or if the record is longer than a chunk.
+    /// Bytes that replace `end`, the last [`SNAPSHOT_END_BYTES`] of a snapshot, to add `record`. `None` if that is not
+    /// the end of a snapshot, or if the record is longer than a chunk.
     #[must_use]
     pub fn append(end: &[u8], record: &[u8]) -> Option<Vec<u8>> {
         let (chunks, content) = counts(end)?;

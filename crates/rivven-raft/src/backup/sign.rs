@@ -9,8 +9,8 @@ use rivven_transport_pki::identity::NodeIdentity;
 use super::{Backup, Signed};
 
 impl Backup {
-    /// Adds a signature by `signer`, this node, which [`verify_backup_from`](crate::verify_backup_from) checks. Reads the
-    /// whole backup once. The backup stays unsigned if the key of `signer` cannot sign.
+    /// Adds a signature by `signer`, this node, which [`verify_backup_from`](crate::verify_backup_from) checks. Reads
+    /// the whole backup once. The backup stays unsigned if the key of `signer` cannot sign.
     ///
     /// # Errors
     /// Error of the disk.

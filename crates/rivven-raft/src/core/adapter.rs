@@ -95,8 +95,8 @@ impl StateMachineAdapter {
             .map_err(io::Error::other)?
     }
 
-    /// Writes another snapshot if the newest one was damaged on the disk. A follower would otherwise refuse it again and
-    /// again.
+    /// Writes another snapshot if the newest one was damaged on the disk. A follower would otherwise refuse it again
+    /// and again.
     async fn replace_damaged_snapshot(&mut self) -> io::Result<()> {
         let (snapshots, begin) = (self.snapshots.clone(), Instant::now());
         let damaged = self.blocking(move || Ok(snapshots.damaged_latest())).await?;

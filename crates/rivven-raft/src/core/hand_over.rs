@@ -20,7 +20,8 @@ const FULL_CATCH_UP_WAIT: Duration = Duration::from_millis(300);
 /// Longest interval between two checks of the followers' progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Time after which a leader gives up a hand-over, in leases. Usually the target or another voter is elected long before.
+/// Time after which a leader gives up a hand-over, in leases. Usually the target or another voter is elected long
+/// before.
 const GIVE_UP_LEASES: u32 = 8;
 
 /// Transfers leadership from `from`, the node of this core, to `to` once it has caught up. Returns `false` if it
@@ -78,7 +79,8 @@ pub(crate) async fn hand_over(
 ///
 /// The core refuses proposals until its term ends, and never stands for election while it leads. If no other voter
 /// can win, the group would stay without a leader. The core has no call to step down, so it is given the vote request
-/// that `to` would have sent. That vote elects no node by itself: a real request of `to` is still checked against the log.
+/// that `to` would have sent. That vote elects no node by itself: a real request of `to` is still checked against the
+/// log.
 async fn step_down_if_not_replaced(core: CoreHandle, to: NodeId) -> Result<(), RaftError<TypeConfig>> {
     let read = core.call(|raft| async move { raft.with_raft_state(|state| *state.vote_ref()).await });
     let handing_over = read.await?;

@@ -36,8 +36,8 @@ impl LogDisk {
         Ok(log)
     }
 
-    /// Salvages the damaged log for a refill. Returns `false`, and changes nothing, if the node is the only voter or has
-    /// lost the copy of its vote too. Blocks.
+    /// Salvages the damaged log for a refill. Returns `false`, and changes nothing, if the node is the only voter or
+    /// has lost the copy of its vote too. Blocks.
     pub(crate) fn salvage(&self) -> Result<bool, StoreError> {
         let mut path = self.dir.log_path();
         if let Some(disk) = &self.simulated {

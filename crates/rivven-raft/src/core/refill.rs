@@ -1,8 +1,8 @@
 //! Refill of a log that has lost acknowledged entries: keeps its node out of elections until it has them again.
 //!
-//! Raft elects only leaders that have all committed entries because a voter refuses candidates whose log ends before its
-//! own (Raft, section 5.4.1). After a loss the node therefore compares with a *floor*: a log id from which on a log has
-//! every committed entry that the node has lost. It votes for no candidate below the floor, and does not stand for
+//! Raft elects only leaders that have all committed entries because a voter refuses candidates whose log ends before
+//! its own (Raft, section 5.4.1). After a loss the node therefore compares with a *floor*: a log id from which on a log
+//! has every committed entry that the node has lost. It votes for no candidate below the floor, and does not stand for
 //! election. The refill ends when its own log has reached the floor.
 //!
 //! The vote survives the loss, so the node knows its last term. Each of these is a floor, and the lowest counts:
@@ -64,7 +64,8 @@ impl LogEnd {
     }
 }
 
-/// Lowest floor that follows from the answers of other nodes, for `node_id`, whose last term before the loss was `term`.
+/// Lowest floor that follows from the answers of other nodes, for `node_id`, whose last term before the loss was
+/// `term`.
 pub(crate) fn floor_from(node_id: NodeId, term: u64, ends: &BTreeMap<NodeId, LogEnd>) -> Option<LogId> {
     let leaders = ends.iter().filter(|(node, end)| {
         let vote = Vote::from(end.vote);

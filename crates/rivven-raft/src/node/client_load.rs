@@ -61,8 +61,8 @@ impl Load {
         self.proposals == 0 && self.watches == 0 && self.served_at <= now
     }
 
-    /// Time until requests of this cost have their turn (generic cell rate algorithm). `None`, without any change, if they
-    /// would have to wait until after `deadline`.
+    /// Time until requests of this cost have their turn (generic cell rate algorithm). `None`, without any change, if
+    /// they would have to wait until after `deadline`.
     fn take_turn(
         &mut self,
         cost: usize,
@@ -99,7 +99,8 @@ pub(crate) struct InFlight<'a> {
 }
 
 impl InFlight<'_> {
-    /// Ends proposals that have reached no leader. They cost nothing, or their repetitions would use up the client's rate.
+    /// Ends proposals that have reached no leader. They cost nothing, or their repetitions would use up the client's
+    /// rate.
     pub(crate) fn refund(self) {
         if let Some(load) = self.loads.lock().get_mut(&self.client) {
             load.served_at = load.served_at.checked_sub(self.charged).unwrap_or(load.served_at);

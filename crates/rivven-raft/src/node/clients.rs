@@ -12,8 +12,8 @@ use crate::{
 };
 
 impl Inner {
-    /// Counts `count` proposals of the client whose request the current task handles, and waits until they have their turn
-    /// at its rate. `None` if the request comes from a member.
+    /// Counts `count` proposals of the client whose request the current task handles, and waits until they have their
+    /// turn at its rate. `None` if the request comes from a member.
     ///
     /// # Errors
     /// Response to each of the proposals: the client exceeds its quota, or they pile up because there is no quorum.
@@ -47,8 +47,8 @@ impl Inner {
         Some(format!("node {} {cause}", self.node_id))
     }
 
-    /// Waits until a read of the client whose request the current task handles has its turn at the client's rate. Reads of
-    /// members have it at once.
+    /// Waits until a read of the client whose request the current task handles has its turn at the client's rate. Reads
+    /// of members have it at once.
     ///
     /// # Errors
     /// Its turn comes after `deadline`.

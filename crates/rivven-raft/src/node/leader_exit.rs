@@ -4,8 +4,8 @@
 //! refusal counts only if a heartbeat is overdue and the leader answers no call. If a quorum of the voters finds that,
 //! one of them stands for election at once, as after a leadership transfer (Raft dissertation, section 3.10). This
 //! overrides the leases that the other voters still hold. A wrong hint costs one needless election, but no safety: a
-//! term still has at most one leader, and that leader has every acknowledged entry. It would break lease reads, so a node
-//! that has them enabled takes no part.
+//! term still has at most one leader, and that leader has every acknowledged entry. It would break lease reads, so a
+//! node that has them enabled takes no part.
 
 use std::{
     sync::{Arc, Weak},
@@ -31,7 +31,8 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_millis(20);
 /// Time that a leader whose host refuses gets to answer a call, without the round trips.
 const ANSWER_TIME: Duration = Duration::from_millis(10);
 
-/// Time limit for another voter to confirm that it is refused too, without the round trips and its wait for a heartbeat.
+/// Time limit for another voter to confirm that it is refused too, without the round trips and its wait for a
+/// heartbeat.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Minimum time between two elections that this node starts because of a hint, so that a host that refuses by

@@ -1,5 +1,5 @@
-//! Reads on which a lease depends. Each sends a request of its own in the class `Control`, so it waits neither for other
-//! reads nor for the calls of a program.
+//! Reads on which a lease depends. Each sends a request of its own in the class `Control`, so it waits neither for
+//! other reads nor for the calls of a program.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,8 +34,8 @@ impl<S: StateMachine> RaftNode<S> {
     /// Waits until this node has applied everything that was acknowledged before the call, so that a
     /// [stale](crate::Consistency::Stale) read afterwards is linearizable. For the renewal of a lease.
     ///
-    /// Unlike a linearizable read it shares no request with other reads, and is sent ahead of the calls of clients. Call it
-    /// only a few times a second.
+    /// Unlike a linearizable read it shares no request with other reads, and is sent ahead of the calls of clients.
+    /// Call it only a few times a second.
     ///
     /// # Errors
     /// Like [`Self::read`].
@@ -43,8 +43,8 @@ impl<S: StateMachine> RaftNode<S> {
         self.inner().barrier(Proof::Round, within).await
     }
 
-    /// Checks that [`Self::read_barrier`] would succeed: the leader answers, and this node applies what it has committed.
-    /// Costs the leader no round of heartbeats, and so guarantees nothing about later reads.
+    /// Checks that [`Self::read_barrier`] would succeed: the leader answers, and this node applies what it has
+    /// committed. Costs the leader no round of heartbeats, and so guarantees nothing about later reads.
     ///
     /// # Errors
     /// Like [`Self::read`].

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-/// Size limit in bytes of cached replies. Beyond it, the client whose replies take the most space loses its oldest ones.
-/// It learns that the command was applied, but not its reply.
+/// Size limit in bytes of cached replies. Beyond it, the client whose replies take the most space loses its oldest
+/// ones. It learns that the command was applied, but not its reply.
 const MAX_BYTES: usize = 64 << 20;
 
 /// Lifetime of a cached reply. Proposers fetch it at once.
@@ -29,7 +29,8 @@ pub(crate) struct ReplyCache {
 }
 
 impl ReplyCache {
-    /// Stores the reply to a command of `client`, or of a member, and returns its ticket, which contains bits of `secret` so that it cannot be guessed.
+    /// Stores the reply to a command of `client`, or of a member, and returns its ticket, which contains bits of
+    /// `secret` so that it cannot be guessed.
     pub(crate) fn put(&mut self, client: Option<String>, reply: Bytes, secret: u64, now: Instant) -> u64 {
         self.bytes += reply.len();
         self.last = self.last.wrapping_add(1);

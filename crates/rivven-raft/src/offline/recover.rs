@@ -78,8 +78,8 @@ pub fn plan_recovery(dir: &NodeDir) -> Result<RecoveryPlan, OfflineError> {
 }
 
 /// Makes the node in `dir` the only member of its group, with its log as the valid history. Only for a majority of
-/// the voters that is lost **permanently**: entries that were committed without this node are lost. Also for the only voter
-/// of a group whose log is damaged: it continues with the readable entries.
+/// the voters that is lost **permanently**: entries that were committed without this node are lost. Also for the only
+/// voter of a group whose log is damaged: it continues with the readable entries.
 ///
 /// The complete log is kept, including entries that may not be committed. After its start the node leads alone. The
 /// data directories of all other members are excluded; these nodes can join again, under any id, with an empty one.

@@ -174,11 +174,12 @@ fn of_backup(error: SnapshotError, path: &Path) -> OfflineError {
     }
 }
 
-/// [`verify_backup`](crate::verify_backup), which also proves that a node of the backup's cluster wrote it: one of `authorities` has issued the
-/// certificate that the backup is signed with.
+/// [`verify_backup`](crate::verify_backup), which also proves that a node of the backup's cluster wrote it: one of
+/// `authorities` has issued the certificate that the backup is signed with.
 ///
 /// # Errors
-/// As [`verify_backup`](crate::verify_backup); [`OfflineError::BackupNotSigned`] and [`OfflineError::BackupNotAuthentic`].
+/// As [`verify_backup`](crate::verify_backup); [`OfflineError::BackupNotSigned`] and
+/// [`OfflineError::BackupNotAuthentic`].
 #[cfg(feature = "signed-backups")]
 pub fn verify_backup_from(file: &Path, authorities: &Authorities) -> Result<BackupReport, OfflineError> {
     open(file, Some(authorities)).map(|backup| backup.report)

@@ -129,11 +129,12 @@ pub(super) fn restore<'a>(
     .boxed()
 }
 
-/// [`restore_backup`](crate::restore_backup) of a backup that a node of its cluster wrote: one of `authorities` has issued the certificate that
-/// the backup is signed with.
+/// [`restore_backup`](crate::restore_backup) of a backup that a node of its cluster wrote: one of `authorities` has
+/// issued the certificate that the backup is signed with.
 ///
 /// # Errors
-/// As [`restore_backup`](crate::restore_backup); [`OfflineError::BackupNotSigned`] and [`OfflineError::BackupNotAuthentic`].
+/// As [`restore_backup`](crate::restore_backup); [`OfflineError::BackupNotSigned`] and
+/// [`OfflineError::BackupNotAuthentic`].
 #[cfg(feature = "signed-backups")]
 pub async fn restore_backup_from<S: StateMachine>(
     file: &Path,

@@ -1,4 +1,5 @@
-//! Replacement for the check of signatures in a build without the feature `signed-backups`. Checksums are still verified.
+//! Replacement for the check of signatures in a build without the feature `signed-backups`. Checksums are still
+//! verified.
 
 use std::{convert::Infallible, path::Path};
 

@@ -58,8 +58,8 @@ impl NodeScope {
         self
     }
 
-    /// Sets the core's time limits for votes and for heartbeats, which are lifted: they suit neither a stalled disk nor a
-    /// long link. The calls have limits of their own.
+    /// Sets the core's time limits for votes and for heartbeats, which are lifted: they suit neither a stalled disk nor
+    /// a long link. The calls have limits of their own.
     pub(crate) const fn with_call_ttls(mut self, ttls: [Duration; 2]) -> Self {
         self.call_ttls = Some(ttls);
         self

@@ -42,8 +42,8 @@ pub(super) enum Via {
     Relay,
 }
 
-/// Proposes commands of other nodes and of clients. Returns a response for each. The limits are checked here too, because
-/// the sender may run another release.
+/// Proposes commands of other nodes and of clients. Returns a response for each. The limits are checked here too,
+/// because the sender may run another release.
 pub(super) async fn propose_many(
     node: Arc<Inner>,
     caller: Caller,

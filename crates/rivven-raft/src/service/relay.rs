@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 use crate::node::Inner;
 
-/// Time limit for a relayed read. After it the client looks for another node, instead of waiting here until its deadline.
+/// Time limit for a relayed read. After it the client looks for another node, instead of waiting here until its
+/// deadline.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Proves that this node reaches a leader with a quorum and applies its entries. Returns the leader.

@@ -275,8 +275,8 @@ impl StatusSource {
         }
     }
 
-    /// Leader that the core knows, or the reason why there will be no core soon. Cheaper than [`Self::status`]. Does not
-    /// check for a quorum: the leader's core does that for each request.
+    /// Leader that the core knows, or the reason why there will be no core soon. Cheaper than [`Self::status`]. Does
+    /// not check for a quorum: the leader's core does that for each request.
     pub(crate) fn leader(&self) -> Result<Option<NodeId>, Down> {
         match &self.life.borrow().down {
             Some(Down::Restarting(_)) => return Ok(None),
@@ -302,7 +302,8 @@ impl StatusSource {
 
     /// Role, term and leader of the node. Cheaper than [`Self::status`].
     ///
-    /// Taken from what receivers of [`Self::watch_leader`] are notified of: the core publishes its metrics a moment later.
+    /// Taken from what receivers of [`Self::watch_leader`] are notified of: the core publishes its metrics a moment
+    /// later.
     pub(super) fn leadership(&self) -> Leadership {
         let mut now = self.leader.borrow().now;
         let lost_quorum = now.role == Role::Leader && self.is_superseded(&self.metrics().borrow_watched());

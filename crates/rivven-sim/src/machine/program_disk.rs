@@ -1,7 +1,7 @@
 //! [`ProgramDisk`]: the files of a program, which only its running process can change.
 //!
-//! A simulation cannot stop the tasks of `tokio::spawn`, nor tell whose they are. The disk therefore recognises a process
-//! by its paths: the directory of the n-th boot is spelled with `/.` n times. All spellings are equal as paths.
+//! A simulation cannot stop the tasks of `tokio::spawn`, nor tell whose they are. The disk therefore recognises a
+//! process by its paths: the directory of the n-th boot is spelled with `/.` n times. All spellings are equal as paths.
 
 use std::{
     fs, io,

@@ -138,8 +138,8 @@ impl Situation {
     }
 
     /// Whether, without `killed`, some node reaches a majority but no majority is fully connected. Raft cannot elect
-    /// the centre of such a star if its log is behind: the constrained election of Ng, Haridi and Carbone, "Omni-Paxos",
-    /// EuroSys 2023.
+    /// the centre of such a star if its log is behind: the constrained election of Ng, Haridi and Carbone,
+    /// "Omni-Paxos", EuroSys 2023.
     pub(super) fn leaves_only_a_star(&self, killed: NodeId) -> bool {
         let works =
             |node: &NodeId| *node != killed && !self.down.contains(node) && !self.has(*node, Fault::HungDisk);

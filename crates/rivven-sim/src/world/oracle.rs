@@ -142,7 +142,8 @@ impl Oracle {
         }
     }
 
-    /// Reason why the cluster has not settled; `None` if all nodes are ready and agree, and every partition has a leader.
+    /// Reason why the cluster has not settled; `None` if all nodes are ready and agree, and every partition has a
+    /// leader.
     pub(crate) fn unsettled(&self, machines: &[Machine]) -> Option<String> {
         let mut generations = BTreeMap::new();
         for machine in machines {

@@ -8,8 +8,8 @@ use tracing::{debug, info, warn};
 
 use crate::{MemberEvent, MemberView};
 
-/// Time in which a start of a member is announced once. While the process of a removed member still runs, the others hear of it
-/// again and again, and forget it each time.
+/// Time in which a start of a member is announced once. While the process of a removed member still runs, the others
+/// hear of it again and again, and forget it each time.
 const ANNOUNCED_FOR: Duration = Duration::from_secs(60);
 
 /// Logs the events that an operator should see.

@@ -252,8 +252,8 @@ impl Swim {
         }
     }
 
-    /// Probes a new suspect with a probability of about [`SUSPECT_PROBERS`] / cluster size. The suspect then learns of the
-    /// suspicion and refutes it, or confirmations end it soon.
+    /// Probes a new suspect with a probability of about [`SUSPECT_PROBERS`] / cluster size. The suspect then learns of
+    /// the suspicion and refutes it, or confirmations end it soon.
     pub(super) fn maybe_probe_suspect(&mut self, now: Time, suspect: NodeId) {
         if self.rng.below(self.live_count()) < SUSPECT_PROBERS {
             self.probe_on_hint(now, suspect);

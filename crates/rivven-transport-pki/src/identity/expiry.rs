@@ -6,8 +6,8 @@ impl NodeIdentity {
     /// Time until which a certificate can be valid that was issued up to `issued_s`; both in seconds since 1 January 1970.
     /// 0 if all trusted authorities are newer.
     ///
-    /// Certificates of an authority that `rivven-node cert init` created are valid for a year at most, others for as long
-    /// as their authority.
+    /// Certificates of an authority that `rivven-node cert init` created are valid for a year at most, others for as
+    /// long as their authority.
     #[must_use]
     pub fn latest_expiry(&self, issued_s: u64) -> u64 {
         let ends = self.anchors().iter().filter_map(|anchor| {

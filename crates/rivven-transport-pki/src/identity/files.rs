@@ -118,8 +118,8 @@ impl Files {
         }
     }
 
-    /// Modification time, length and inode of each file, to detect replacement. The inode tells two files apart that were
-    /// written within one tick of the file system's clock.
+    /// Modification time, length and inode of each file, to detect replacement. The inode tells two files apart that
+    /// were written within one tick of the file system's clock.
     pub(super) fn stamps(&self) -> io::Result<Stamps> {
         let stamp = |path: &Path| {
             let metadata = fs::metadata(path)?;

@@ -90,8 +90,8 @@ impl IdentityWatch {
         Ok(())
     }
 
-    /// Uses `certificate`, PEM, for the present key, even if it cannot be written: then the node starts with the earlier
-    /// one next time, and renews it again.
+    /// Uses `certificate`, PEM, for the present key, even if it cannot be written: then the node starts with the
+    /// earlier one next time, and renews it again.
     ///
     /// If an operator has replaced the files in the meantime, those are loaded, and `certificate` is discarded.
     ///

@@ -9,8 +9,8 @@
 //! | issued | old, new | new | `ca-old.key` |
 //! | finished | new | new | `ca-old.key`, until it is deleted |
 //!
-//! `ca-old.pem` keeps the certificates of earlier authorities, with which their backups are checked. If the other key is
-//! deleted before the change is finished, the authority of `ca.key` is the one that stays.
+//! `ca-old.pem` keeps the certificates of earlier authorities, with which their backups are checked. If the other key
+//! is deleted before the change is finished, the authority of `ca.key` is the one that stays.
 
 mod known;
 
@@ -159,8 +159,8 @@ impl Rotation {
         self.spread(&self.authorities)
     }
 
-    /// Issues certificates of the new authority to all holders with a directory, except for revoked and expired ones. Their
-    /// keys stay.
+    /// Issues certificates of the new authority to all holders with a directory, except for revoked and expired ones.
+    /// Their keys stay.
     ///
     /// # Errors
     /// [`IdentityError`]. A repetition continues.
@@ -182,8 +182,8 @@ impl Rotation {
 
     /// Certificate of the new authority for the holder of `earlier`, PEM; `None` if it has one.
     ///
-    /// It is followed by the certificate of the new authority from the earlier one, so that a peer accepts it which knows
-    /// only the earlier one.
+    /// It is followed by the certificate of the new authority from the earlier one, so that a peer accepts it which
+    /// knows only the earlier one.
     ///
     /// # Errors
     /// [`IdentityError::BadRequest`] if no authority of this cluster has signed `earlier`.
@@ -331,8 +331,8 @@ impl Rotation {
 
     /// Writes `authorities` to `ca.pem` of every holder.
     ///
-    /// Once all members have certificates of the new authority, clients and operators need no other one. So their files are
-    /// copied only once.
+    /// Once all members have certificates of the new authority, clients and operators need no other one. So their files
+    /// are copied only once.
     fn spread(&self, authorities: &str) -> Result<(), IdentityError> {
         let new = self.new.as_ref().map(|new| new.cert_pem().trim_start());
         let for_users = new.filter(|_| self.stage == RotationStage::Issued);
@@ -371,8 +371,8 @@ impl Rotation {
     }
 }
 
-/// Authorities in `bundle`, PEM, that the change to `new` ends. Operators can add authorities of other kinds, which stay out
-/// of it.
+/// Authorities in `bundle`, PEM, that the change to `new` ends. Operators can add authorities of other kinds, which
+/// stay out of it.
 fn earlier_authorities<'a>(
     bundle: &'a str,
     new: &CertificateAuthority,

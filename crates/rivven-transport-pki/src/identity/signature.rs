@@ -95,8 +95,8 @@ impl Authorities {
         &self.provider
     }
 
-    /// Reads `ca.pem` in the directory `path`, or the file `path`; and the earlier authorities in [`OLD_CA_FILE`] beside it,
-    /// if that exists.
+    /// Reads `ca.pem` in the directory `path`, or the file `path`; and the earlier authorities in [`OLD_CA_FILE`]
+    /// beside it, if that exists.
     ///
     /// # Errors
     /// [`IdentityError`]: the file is missing, unreadable or holds no certificate.

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::clock::WallClock;
 
-/// Begin of the signed text. It differs from that of a certificate, which begins with 0x30, so that no signature has two
-/// meanings.
+/// Begin of the signed text. It differs from that of a certificate, which begins with 0x30, so that no signature has
+/// two meanings.
 const PREFIX: &[u8] = b"rivven trust 0";
 
 /// Authorities that the members of a cluster are to trust, signed by one that they trust already.
@@ -49,8 +49,8 @@ impl TrustUpdate {
         })
     }
 
-    /// Checks that one of `trusted` has signed the update, and that it is newer than all of them: a recorded update must
-    /// not take effect during a later change.
+    /// Checks that one of `trusted` has signed the update, and that it is newer than all of them: a recorded update
+    /// must not take effect during a later change.
     ///
     /// An update adds an authority or removes one. Both at once would cut off the holders of the other authority's
     /// certificates, as would the end of a change that another copy of the authority's directory has begun.

@@ -38,7 +38,8 @@ impl CallLimits {
         }
     }
 
-    /// Waits for the permits of a call of `method` with `len` bytes, which holds them until it ends. `None` once closed.
+    /// Waits for the permits of a call of `method` with `len` bytes, which holds them until it ends. `None` once
+    /// closed.
     ///
     /// # Errors
     /// Too many calls wait, the deadline has passed, or the transport has shut down.

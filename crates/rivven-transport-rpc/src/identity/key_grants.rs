@@ -93,8 +93,8 @@ impl fmt::Display for KeyGrants {
     }
 }
 
-/// URI in a certificate: `urn:rivven:read:` or `urn:rivven:write:`, then the prefix. Bytes other than letters, digits and
-/// `-._~/` are encoded as `%` and two digits.
+/// URI in a certificate: `urn:rivven:read:` or `urn:rivven:write:`, then the prefix. Bytes other than letters, digits
+/// and `-._~/` are encoded as `%` and two digits.
 impl fmt::Display for KeyGrant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let access = if self.may_write { "write" } else { "read" };

@@ -12,11 +12,12 @@ tokio::task_local! {
 
 /// Authenticated sender of a request, as the cluster counts and records it.
 ///
-/// Handlers find it with [`Principal::current`]. Requests of other members have none: members act for their own callers.
+/// Handlers find it with [`Principal::current`]. Requests of other members have none: members act for their own
+/// callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
-    /// Kind and name, such as `client/billing`, `operator/ann`, or `token/ci` for a named token of the HTTP API. That of
-    /// a node's own token is `admin.token`.
+    /// Kind and name, such as `client/billing`, `operator/ann`, or `token/ci` for a named token of the HTTP API. That
+    /// of a node's own token is `admin.token`.
     pub name: String,
     /// Address that the request came from. Unknown for a request that was made in this process.
     pub address: Option<SocketAddr>,

@@ -106,8 +106,8 @@ pub enum RevokedBy {
         /// Time of the revocation, in seconds since 1 January 1970.
         until_s: u64,
     },
-    /// Earlier certificates of its holder are revoked, and it is dated in the future, so nothing tells whether it is one
-    /// of them.
+    /// Earlier certificates of its holder are revoked, and it is dated in the future, so nothing tells whether it is
+    /// one of them.
     Future {
         /// Date of the certificate, in seconds since 1 January 1970.
         issued_s: u64,

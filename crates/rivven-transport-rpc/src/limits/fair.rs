@@ -172,8 +172,8 @@ impl FairPermit {
         held.0.set_idle(held.1, is_idle);
     }
 
-    /// Exchanges the permit for one of another limit, such as that of authenticated connections. Returns `false` if that
-    /// limit has none; then the permit stays as it is.
+    /// Exchanges the permit for one of another limit, such as that of authenticated connections. Returns `false` if
+    /// that limit has none; then the permit stays as it is.
     pub fn move_to<S: Clone + Ord + Send + 'static>(&self, limit: &FairLimit<S>, source: S) -> bool {
         let Some(granted) = limit.grant(source, &self.revoked) else {
             return false;

@@ -20,8 +20,8 @@ pub struct LinkProfile {
     /// Probability that a frame is lost. After a lost request or response, the caller waits until its
     /// deadline. After a lost cancellation, the handler continues. A lost frame of a transfer is sent again.
     pub loss: f64,
-    /// Probability that a request or datagram arrives twice, so its handler runs twice. The real network never does this
-    /// by itself; a caller that retries does. The first response counts.
+    /// Probability that a request or datagram arrives twice, so its handler runs twice. The real network never does
+    /// this by itself; a caller that retries does. The first response counts.
     pub duplicate: f64,
     /// Probability that a frame may arrive after later frames of its class, by up to one more `delay +
     /// jitter`. All other frames arrive in the order sent.

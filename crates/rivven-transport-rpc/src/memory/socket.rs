@@ -18,7 +18,8 @@ use super::{
 };
 use crate::{Class, mutex::lock};
 
-/// Socket of a node for datagrams on a [`MemoryNetwork`](super::MemoryNetwork). The profiles and cuts of the network's links apply.
+/// Socket of a node for datagrams on a [`MemoryNetwork`](super::MemoryNetwork). The profiles and cuts of the network's
+/// links apply.
 ///
 /// Bound until it is dropped. Datagrams to an address without a socket are lost, like those on a closed port.
 pub struct MemorySocket {

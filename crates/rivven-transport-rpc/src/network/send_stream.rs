@@ -112,8 +112,8 @@ async fn send(
     result
 }
 
-/// Sends a transfer and returns its receipt. If the connection is replaced by another one, the transfer continues there from
-/// the receiver's offset, provided that it has progressed since the last change.
+/// Sends a transfer and returns its receipt. If the connection is replaced by another one, the transfer continues there
+/// from the receiver's offset, provided that it has progressed since the last change.
 async fn run(
     transport: &Transport,
     to: NodeId,

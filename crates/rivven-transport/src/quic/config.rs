@@ -37,7 +37,8 @@ pub(super) struct Configs {
     pub(super) trust: Arc<Trust>,
 }
 
-/// Builds the configuration for `identity`. Members may renew their certificates for `renewable_for` after expiry. Fails with an explanation if TLS rejects the identity.
+/// Builds the configuration for `identity`. Members may renew their certificates for `renewable_for` after expiry.
+/// Fails with an explanation if TLS rejects the identity.
 pub(super) fn build(
     identity: IdentityWatch,
     (router, renewable_for): (&Router, Duration),

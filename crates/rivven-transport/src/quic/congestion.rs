@@ -1,8 +1,8 @@
 //! Congestion control that keeps the queue of a path short, and does not mistake random loss for congestion.
 //!
 //! Heartbeats share the path with large appends, and stream priorities only order the sender's own queue. Cubic fills
-//! the queue of the path until packets drop, which on a thin link delays heartbeats by seconds; and at 1 % of random loss
-//! it uses a small part of a long link. This controller adjusts the window once per round trip by two signals:
+//! the queue of the path until packets drop, which on a thin link delays heartbeats by seconds; and at 1 % of random
+//! loss it uses a small part of a long link. This controller adjusts the window once per round trip by two signals:
 //!
 //! - **Delay**, as in FAST TCP: the window is scaled so that the queue approaches a target. The queue is the shortest
 //!   round trip of a round above that of the empty path; a minimum ignores jitter and delayed acknowledgements.
@@ -75,7 +75,8 @@ pub(super) struct ShortQueue;
 
 impl ControllerFactory for ShortQueue {
     fn build(self: Arc<Self>, now: Instant, _mtu: u16) -> Box<dyn Controller> {
-        // Connections that share a bottleneck must drain it together, or each takes the queue of the others for the path.
+        // Connections that share a bottleneck must drain it together, or each takes the queue of the others for the
+        // path.
         static EPOCH: OnceLock<Instant> = OnceLock::new();
         Box::new(Window::new(*EPOCH.get_or_init(|| now), now))
     }
@@ -185,7 +186,8 @@ impl Window {
         }
     }
 
-    /// Records lost packets, the last of which was `sent` then. No `bytes` mean that the path reported congestion (ECN).
+    /// Records lost packets, the last of which was `sent` then. No `bytes` mean that the path reported congestion
+    /// (ECN).
     fn lost(&mut self, now: Instant, sent: Instant, bytes: f64) {
         self.loss += (1.0 - self.loss) * (bytes / LOSS_HISTORY).min(1.0);
         let queued = self.queued_rounds >= QUEUED_ROUNDS;

@@ -144,7 +144,8 @@ async fn reach(
 }
 
 /// Resolves when a process starts to listen at `remote`. Never resolves for peers beyond
-/// [`MAX_VERSION_PROBES`](super::limits::MAX_VERSION_PROBES): those are found by QUIC's retransmissions or the next attempt.
+/// [`MAX_VERSION_PROBES`](super::limits::MAX_VERSION_PROBES): those are found by QUIC's retransmissions or the next
+/// attempt.
 async fn starts_listening_at(shared: &Shared, remote: SocketAddr, interval: Option<Duration>) {
     match (interval, shared.version_probes.try_acquire()) {
         (Some(interval), Ok(_permit)) => starts_listening(shared.local_addr, remote, interval).await,

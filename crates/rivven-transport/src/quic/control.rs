@@ -31,8 +31,8 @@ pub(super) type Streams = (SendStream, RecvStream);
 
 /// Handles the control stream of an outbound connection until the connection ends.
 ///
-/// Closes the connection if the peer answers no ping for `silence` and some round trips, or when it was replaced and its last call has ended.
-/// Runs on the transport's own thread, so pings do not depend on the caller's runtime.
+/// Closes the connection if the peer answers no ping for `silence` and some round trips, or when it was replaced and
+/// its last call has ended. Runs on the transport's own thread, so pings do not depend on the caller's runtime.
 pub(super) async fn control_outbound(
     outbound: &Outbound,
     (peer, silence): (NodeId, Duration),

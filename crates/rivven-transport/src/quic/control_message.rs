@@ -23,7 +23,8 @@ pub(super) enum Message {
 /// Reason why the accepting node asks the dialling node to leave a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GoAway {
-    /// The certificate or authorities of the accepting node have changed. Calls may use the connection until a new one is up.
+    /// The certificate or authorities of the accepting node have changed. Calls may use the connection until a new one
+    /// is up.
     Renew,
     /// The accepting node is shutting down. It answers the calls in flight, and refuses further ones.
     Shutdown,

@@ -81,8 +81,8 @@ pub(super) const MAX_REFUSAL_KEYS: usize = 256;
 /// Time for close frames to be sent after a shutdown.
 pub(super) const CLOSE_TIME: Duration = Duration::from_millis(300);
 
-/// [`CLOSE_TIME`] of a client, which nobody calls: long enough for the packets to leave, and too short to be noticed at the
-/// end of a command.
+/// [`CLOSE_TIME`] of a client, which nobody calls: long enough for the packets to leave, and too short to be noticed at
+/// the end of a command.
 pub(super) const CLIENT_CLOSE_TIME: Duration = Duration::from_millis(20);
 
 /// Shortest upper bound of the random pause between attempts; it doubles with each failure.
@@ -121,8 +121,8 @@ pub(super) const MAX_HANDSHAKES: usize = 256;
 /// Shares of the incoming handshakes: a source has half of them. The protected time is that of a handshake over a slow
 /// path. Without a permit, a handshake is refused unread.
 ///
-/// Once a peer has proven its certificate, its hello counts towards a second limit of the same size, of which each holder
-/// has half.
+/// Once a peer has proven its certificate, its hello counts towards a second limit of the same size, of which each
+/// holder has half.
 pub(super) const HANDSHAKES: FairShare = FairShare {
     permits: MAX_HANDSHAKES,
     per_source: MAX_HANDSHAKES / 2,

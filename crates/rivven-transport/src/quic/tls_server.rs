@@ -109,8 +109,8 @@ fn server_tls(trust: &Arc<Trust>) -> Result<rustls::ServerConfig, rustls::Error>
     Ok(config)
 }
 
-/// Verifier of optional client certificates. Unlike that of QUIC, it accepts no expired ones, because nothing is renewed
-/// over HTTP.
+/// Verifier of optional client certificates. Unlike that of QUIC, it accepts no expired ones, because nothing is
+/// renewed over HTTP.
 #[derive(Debug)]
 struct Clients(Arc<Trust>);
 

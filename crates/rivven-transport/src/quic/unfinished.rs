@@ -20,8 +20,8 @@ const RETRY: u8 = 0xf0;
 /// Longest packet.
 const MAX_PACKET: usize = 2048;
 
-/// Sends the first flight of a handshake to the node at `to`, proves the address of `socket` if the node asks for that, and
-/// leaves the handshake there.
+/// Sends the first flight of a handshake to the node at `to`, proves the address of `socket` if the node asks for that,
+/// and leaves the handshake there.
 ///
 /// # Errors
 /// The node does not answer within the read timeout of `socket`.

@@ -62,8 +62,8 @@ impl Ids {
     }
 }
 
-/// Sends a probe from the host address of `local` every `interval`, and resolves when `remote` answers although it did not answer the first
-/// one: it has started to listen. Never resolves otherwise.
+/// Sends a probe from the host address of `local` every `interval`, and resolves when `remote` answers although it did
+/// not answer the first one: it has started to listen. Never resolves otherwise.
 ///
 /// Cancel safe; the caller limits the time.
 pub(super) async fn starts_listening(local: SocketAddr, remote: SocketAddr, interval: Duration) {

@@ -39,8 +39,8 @@ pub(super) struct ReferenceArgs {
     /// Directory with the jar files of ZooKeeper. Default: that of `zkServer.sh` in PATH, or of Debian's package.
     #[arg(long, value_name = "DIR")]
     zookeeper: Option<PathBuf>,
-    /// Number of connections to etcd and ZooKeeper. More than one favours them: ZooKeeper reads one request of each at a
-    /// time.
+    /// Number of connections to etcd and ZooKeeper. More than one favours them: ZooKeeper reads one request of each at
+    /// a time.
     #[arg(long, value_name = "N", default_value_t = 16)]
     connections: usize,
 }
@@ -166,8 +166,8 @@ impl Reference {
         Ok(())
     }
 
-    /// Before version 3.8.1, ZooKeeper can miss the commit of a write, and answers it only after the next write of another
-    /// client. So a second client writes at intervals.
+    /// Before version 3.8.1, ZooKeeper can miss the commit of a write, and answers it only after the next write of
+    /// another client. So a second client writes at intervals.
     async fn start_second_client(&self, tasks: &TaskGroup) -> Result<()> {
         if self.system == System::ZooKeeper
             && let Connection::ZooKeeper(client) = self.connect(tasks).await?

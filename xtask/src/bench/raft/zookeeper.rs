@@ -150,8 +150,8 @@ fn set_data(key: &str) -> Result<BytesMut> {
     Ok(request)
 }
 
-/// Beginning of a request: its number, type, key and value. Answers have the order of the requests, so all have the same
-/// number.
+/// Beginning of a request: its number, type, key and value. Answers have the order of the requests, so all have the
+/// same number.
 fn request(kind: i32, key: &str) -> Result<BytesMut> {
     let mut request = BytesMut::with_capacity(VALUE_BYTES + 64);
     request.put_i32(1);

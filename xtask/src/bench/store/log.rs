@@ -84,8 +84,8 @@ pub(super) async fn append(store: &mut Store, entries: Vec<EntryOf<Types>>) -> i
     submit(store, entries).await?.await
 }
 
-/// Creates a log with [`PRELOAD`] entries. The first half lets the journal grow to its full size. The second half is too
-/// large for the journal, which is therefore emptied.
+/// Creates a log with [`PRELOAD`] entries. The first half lets the journal grow to its full size. The second half is
+/// too large for the journal, which is therefore emptied.
 async fn preloaded(path: &Path) -> Result<Store> {
     let mut store = Store::open(path, options())?;
     for start in (0..PRELOAD / 2).step_by(1000) {

@@ -177,7 +177,8 @@ impl Machine for Host {
     }
 }
 
-/// Path of the library that shifts the wall clock of a process. Hosts share the kernel's, so nodes need no hook for this.
+/// Path of the library that shifts the wall clock of a process. Hosts share the kernel's, so nodes need no hook for
+/// this.
 fn libfaketime() -> io::Result<PathBuf> {
     let folder = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     let mut paths = [&folder, "/usr/lib64", "/usr/lib"]

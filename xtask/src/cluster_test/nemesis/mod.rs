@@ -55,7 +55,8 @@ fn probes<'a>(harness: &'a Harness, sick: &[Injected]) -> Probes<'a> {
     }
 }
 
-/// Waits until every node says that the cluster is healthy and survives the failure of any minority. Returns the leader.
+/// Waits until every node says that the cluster is healthy and survives the failure of any minority. Returns the
+/// leader.
 async fn healed(context: &Context<'_>) -> anyhow::Result<NodeId> {
     let probes = probes(&context.harness, &[]);
     let minority = (probes.healthy.len() as u64 - 1) / 2;

@@ -1,7 +1,7 @@
 //! [`Renewals`]: the latest renewal of this node's lease.
 //!
-//! A node without duties holds no lease, but must follow the assignments all the same to count as a leader. It rehearses
-//! the renewal, at a lower cost for the controller.
+//! A node without duties holds no lease, but must follow the assignments all the same to count as a leader. It
+//! rehearses the renewal, at a lower cost for the controller.
 
 use std::{
     sync::{

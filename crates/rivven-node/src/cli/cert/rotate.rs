@@ -1,7 +1,7 @@
 //! `rivven-node cert rotate-ca`: replaces the certificate authority of a running cluster, one step per run.
 //!
-//! The stage is that of the files beside `ca.key`, see [`Rotation`]. Which holders still need something is asked from the
-//! cluster in every run, so an interrupted run leaves nothing to clean up.
+//! The stage is that of the files beside `ca.key`, see [`Rotation`]. Which holders still need something is asked from
+//! the cluster in every run, so an interrupted run leaves nothing to clean up.
 
 mod origin;
 mod plan;
@@ -32,7 +32,8 @@ use crate::{
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RotateArgs {
-    /// Directory that `cert init` wrote, with ca.pem, ca.key and the directories of the holders. Always use the same copy.
+    /// Directory that `cert init` wrote, with ca.pem, ca.key and the directories of the holders. Always use the same
+    /// copy.
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
     /// Show the steps and which holders still need something, and change nothing.

@@ -25,8 +25,8 @@ pub(crate) struct TxnArgs {
     /// With `-`, one per line of standard input.
     #[arg(required = true, value_name = "OPERATION")]
     operations: Vec<String>,
-    /// Condition: "KEY exists", "KEY absent", "KEY = VALUE", "KEY != VALUE" or "KEY at REVISION". May be repeated; all must
-    /// hold.
+    /// Condition: "KEY exists", "KEY absent", "KEY = VALUE", "KEY != VALUE" or "KEY at REVISION". May be repeated; all
+    /// must hold.
     #[arg(long = "if", value_name = "CONDITION", value_parser = condition)]
     conditions: Vec<KvCompare>,
     /// Operation to execute if a condition does not hold. May be repeated. Default: none, and the command fails.

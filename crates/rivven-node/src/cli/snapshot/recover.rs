@@ -17,8 +17,8 @@ use crate::cli::{
 /// Recover a cluster from the log of one survivor after a permanent loss of its quorum. The node must not run.
 ///
 /// Use this only if a majority of the voters is lost FOR GOOD: every write that the others acknowledged and this node
-/// does not have is lost. If enough of them can still be started, start them instead. Also for a cluster of one node whose
-/// log is damaged.
+/// does not have is lost. If enough of them can still be started, start them instead. Also for a cluster of one node
+/// whose log is damaged.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RecoverArgs {
     /// Data directory of the survivor. Default: the one in its configuration.

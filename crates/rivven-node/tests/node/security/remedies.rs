@@ -29,8 +29,8 @@ const EFFECTIVE: Duration = Duration::from_secs(1);
 /// Command that no one may run without a credential.
 const CHANGE: &str = "settings set moves-in-flight 9";
 
-/// Applies each remedy, and checks that the stolen credential is of no use soon afterwards. `credentials` have the command
-/// that has created them.
+/// Applies each remedy, and checks that the stolen credential is of no use soon afterwards. `credentials` have the
+/// command that has created them.
 pub(super) async fn check(fixture: &mut Fixture, credentials: &[(&str, Credential)]) {
     for row in table("Stolen") {
         let remedy = commands(row[1]).next().unwrap();

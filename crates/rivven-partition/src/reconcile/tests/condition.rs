@@ -113,7 +113,8 @@ impl World {
         apply(&mut self.state, PartitionCommand::RegisterNode(next));
     }
 
-    /// Starts a node after a crash, with the offsets of its partitions if it knows them. The controller acts in between.
+    /// Starts a node after a crash, with the offsets of its partitions if it knows them. The controller acts in
+    /// between.
     fn restart(&mut self, node: NodeId, offsets: Option<&[u64]>) {
         let boot = self.start(node).boot_epoch.0 + 1;
         let at =

@@ -300,8 +300,8 @@ impl World {
     }
 }
 
-/// Runs one seed. Returns the first step after which a leader lacks an acknowledged record, if any, and how many records
-/// were acknowledged and how many eligible replicas elected.
+/// Runs one seed. Returns the first step after which a leader lacks an acknowledged record, if any, and how many
+/// records were acknowledged and how many eligible replicas elected.
 fn run(seed: u64, rules: Rules) -> (Option<usize>, usize, usize) {
     let mut world = World::new(seed, rules);
     let lost = (0..1_000).find(|_| {

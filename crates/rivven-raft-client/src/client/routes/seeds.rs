@@ -10,8 +10,8 @@ use super::question::{Asked, MIN_PAUSE, Question};
 /// Time for which only the known members are asked, before the seeds are dialled too.
 const SEED_DELAY: Duration = Duration::from_secs(1);
 
-/// Longest delay before the next seed is dialled in parallel to those that have not answered yet. The last one is dialled
-/// within [`SEED_DELAY`].
+/// Longest delay before the next seed is dialled in parallel to those that have not answered yet. The last one is
+/// dialled within [`SEED_DELAY`].
 const SEED_STAGGER: Duration = Duration::from_millis(200);
 
 /// Longest pause between two attempts at a seed. Each costs a handshake.

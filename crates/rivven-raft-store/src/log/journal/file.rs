@@ -157,8 +157,8 @@ impl JournalFile {
         self.file.sync_data()
     }
 
-    /// Checksum, length and sequence number of a frame. The number is combined with the random id, so that no value of a
-    /// user looks like the header of a later frame, which a start would have to verify.
+    /// Checksum, length and sequence number of a frame. The number is combined with the random id, so that no value of
+    /// a user looks like the header of a later frame, which a start would have to verify.
     fn header(&self, sequence: u64, changes: &[u8]) -> [u8; HEADER] {
         let mut header = [0; HEADER];
         let len = u32::try_from(changes.len()).unwrap_or(u32::MAX);

@@ -41,8 +41,9 @@ pub(super) fn append_timeout(link: Option<LinkEstimate>, bytes: usize) -> Durati
 
 /// Time limit for the answer to a heartbeat, of which the follower may take `base`.
 ///
-/// An answer confirms the leader as of the time of sending, so a late one is safe. But the core sends the next heartbeat
-/// only afterwards, and a fresh one is worth more: so the limit allows for the link, and not for a stalled disk.
+/// An answer confirms the leader as of the time of sending, so a late one is safe. But the core sends the next
+/// heartbeat only afterwards, and a fresh one is worth more: so the limit allows for the link, and not for a stalled
+/// disk.
 pub(super) fn heartbeat_timeout(link: Option<LinkEstimate>, base: Duration, lease: Duration) -> Duration {
     let longest = lease * 2;
     link.map_or(longest, |link| link.patience(base).min(longest))

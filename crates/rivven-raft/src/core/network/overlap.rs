@@ -1,7 +1,7 @@
 //! Removes the entries that a follower already has from the first request of a stream.
 //!
-//! The core searches for the end of a follower's log with full requests, and after an error it repeats requests that may
-//! have arrived. On a thin link that costs more than the missing entries. A request without entries asks the same
+//! The core searches for the end of a follower's log with full requests, and after an error it repeats requests that
+//! may have arrived. On a thin link that costs more than the missing entries. A request without entries asks the same
 //! question: it succeeds if the follower has the previous entry, and then it has all earlier ones (Raft, section 5.3).
 
 use futures_util::future::try_join3;

@@ -40,8 +40,8 @@ impl Rotation {
         Ok(known.iter().map(|authority| sha256(authority)).collect())
     }
 
-    /// Whether this directory has the key of one of the authorities with the fingerprints `trusted`. Other members need their
-    /// files by hand.
+    /// Whether this directory has the key of one of the authorities with the fingerprints `trusted`. Other members need
+    /// their files by hand.
     #[must_use]
     pub fn signs_for(&self, trusted: &[[u8; 32]]) -> bool {
         let mut own = self.old.iter().chain(&self.new);

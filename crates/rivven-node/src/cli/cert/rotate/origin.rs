@@ -6,8 +6,8 @@ use rivven_transport::identity::Rotation;
 use super::survey::trusted;
 use crate::cli::failure::Failure;
 
-/// Refuses a directory that does not know an authority which a member trusts: with it, the change would cut off the holders
-/// of that authority's certificates.
+/// Refuses a directory that does not know an authority which a member trusts: with it, the change would cut off the
+/// holders of that authority's certificates.
 pub(super) fn check(rotation: &Rotation, members: &[MemberAuthoritiesBody]) -> Result<(), Failure> {
     let known = rotation.known_authorities()?;
     let is_strange = |member: &&MemberAuthoritiesBody| {
