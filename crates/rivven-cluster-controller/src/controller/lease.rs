@@ -59,6 +59,11 @@ impl LeaseKeeper {
     /// Minimum of the lease. If a quorum answers slowly most of the time, it is doubled, up to the default lease:
     /// leases that expire before they are renewed are worse than a slower fail-over.
     fn minimum_ms(&mut self, current_ms: u64, shortest_ms: u64, (answered, now): (Duration, Instant)) -> u64 {
+        let longest_ms = LEADER_LEASE_MS.max(shortest_ms);
+        // No doubling leads this far: an earlier controller had a longer election timeout.
+        if current_ms > longest_ms {
+            return shortest_ms;
+        }
         let troubled = self.troubled.get_or_insert(now);
         // A partition leader needs a round trip to the controller besides, and two renewals may follow each other.
         if answered * 4 > Duration::from_millis(current_ms) {
@@ -69,8 +74,7 @@ impl LeaseKeeper {
         if self.slow >= MAX_SLOW {
             self.slow = 0;
             *troubled = now;
-            let longest_ms = LEADER_LEASE_MS.max(shortest_ms);
-            return current_ms.saturating_mul(2).min(longest_ms).max(current_ms);
+            return current_ms.saturating_mul(2).min(longest_ms);
         }
         if now - *troubled > CALM {
             return shortest_ms;
@@ -182,6 +186,17 @@ mod tests {
         assert_eq!(leases(20, ms(900)), 2_000, "not beyond the default");
         assert_eq!(leases(600, FAST), 2_000);
         assert_eq!(leases(1, FAST), 375);
+    }
+
+    #[test]
+    fn the_lease_of_a_controller_with_longer_timeouts_ends_with_its_term() {
+        let mut world = world();
+        let time = (FAST, world.now);
+        let wan = LeaseKeeper::default().decide(world.state.map(), shortest_ms(4_000), time);
+        world.state.apply(1, wan.unwrap()).unwrap();
+        assert_eq!(world.after(ms(0), FAST), (375, 5_000));
+        world.after(ms(0), FAST);
+        assert_eq!(world.after(ms(5_501), FAST), (375, 375));
     }
 
     #[test]
