@@ -265,8 +265,22 @@ const LONG: &[Step] = &[
             "upgrade-from-wire0",
         ],
     ),
-    nemesis!("nemesis: three nodes", "--nodes", "3", "--duration", "900"),
-    nemesis!("nemesis: five nodes", "--nodes", "5", "--duration", "900"),
+    nemesis!(
+        "nemesis: three nodes",
+        "--nodes",
+        "3",
+        "--duration",
+        "900",
+        "--release"
+    ),
+    nemesis!(
+        "nemesis: five nodes",
+        "--nodes",
+        "5",
+        "--duration",
+        "900",
+        "--release"
+    ),
     cargo(
         "beside etcd",
         &["xtask", "cluster-test", "--require-hosts", "beside-etcd"],

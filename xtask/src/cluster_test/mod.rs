@@ -72,6 +72,9 @@ pub(crate) struct Args {
     /// Path of the `rivven-node` program. Default: build it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Build the program with optimisation and all assertions, so that many nodes do not starve each other.
+    #[arg(long, conflicts_with = "binary")]
+    release: bool,
     /// Fail if nodes cannot run on simulated hosts with all faults, instead of running with fewer capabilities.
     #[arg(long)]
     require_hosts: bool,
@@ -94,7 +97,7 @@ pub(crate) fn main(root: &Path, args: &Args) -> anyhow::Result<bool> {
     let binary = match &args.binary {
         // The path must be absolute, because hosts have other working directories.
         Some(binary) => std::path::absolute(binary)?,
-        None => program::build(root, "rivven-node", None)?,
+        None => program::build(root, "rivven-node", args.release.then_some("sweep"))?,
     };
     let capability = detect_capability(args.require_hosts)?;
     // A new hasher has random keys from the operating system.

@@ -33,6 +33,8 @@ const NAMED_AFTER: Duration = Duration::from_secs(5);
 const VERDICT_MARGIN: Duration = Duration::from_secs(3);
 /// Factor of all these times while a node has the profile `wan`.
 const WAN_FACTOR: u32 = 3;
+/// Time after which the leases that a node with that profile has granted are known to have expired.
+const WAN_LEASE_END: Duration = Duration::from_secs(7);
 /// Minimum number of answered operations per second. A fiftieth as many transactions must commit.
 const OPERATIONS_FLOOR: usize = 2;
 
@@ -131,10 +133,12 @@ impl Nemesis {
                     Ok(())
                 })?;
                 context.restart(node)?;
-                match profile {
-                    Profile::Wan => self.wan.insert(node),
-                    Profile::Lan | Profile::Local => self.wan.remove(&node),
-                };
+                if profile == Profile::Wan {
+                    self.wan.insert(node);
+                } else if self.wan.remove(&node) {
+                    healed(context).await?;
+                    sleep(WAN_LEASE_END).await;
+                }
             }
         }
         self.faults += 1;
