@@ -1,10 +1,10 @@
 //! Links that are cut, or too thin.
 
-use rivven_cluster::{NodeStatus, TopicChange};
+use rivven_cluster::{NodeStatus, Profile, TopicChange};
 use rivven_transport::LinkProfile;
 use tokio::time::sleep;
 
-use crate::rig::{PARTITIONS, Rig, link, ms};
+use crate::rig::{Kind, PARTITIONS, Rig, link, ms};
 
 #[test]
 fn partitions_fail_over_after_the_network_was_away() {
@@ -153,5 +153,40 @@ fn a_leader_that_is_cut_from_its_replicas_but_not_from_the_controller_gives_way(
         rig.within(10_000, "the others serve", is_taken_over).await;
         rig.throughout(8_000, "they keep the partition", is_taken_over)
             .await;
+    });
+}
+
+#[test]
+fn a_leader_that_is_too_far_for_its_lease_releases_followers_with_longer_timeouts() {
+    rivven_sim::run(0..2, |world| async move {
+        let profiles = vec![Profile::Lan, Profile::Wan, Profile::Wan];
+        let rig = Rig::with_profiles(world, Kind::Metadata, profiles).await;
+        rig.node(1).transfer_leader(1).await.unwrap();
+        sleep(ms(1_000)).await;
+        for other in [2, 3] {
+            rig.world.network().link(1, other, link(800));
+            rig.world.network().link(other, 1, link(800));
+        }
+        let is_replaced = || matches!(rig.node(2).status().controller, Some(2 | 3));
+        rig.within(9_000, "another node leads", is_replaced).await;
+        rig.node(2).kv().put("k", "v").await.unwrap();
+    });
+}
+
+#[test]
+fn a_leader_whose_quorum_needs_a_hung_disk_releases_a_follower_with_longer_timeouts() {
+    rivven_sim::run(0, |world| async move {
+        let profiles = [vec![Profile::Local], vec![Profile::Wan; 4]].concat();
+        let rig = Rig::with_profiles(world, Kind::Metadata, profiles).await;
+        rig.node(1).transfer_leader(1).await.unwrap();
+        sleep(ms(1_000)).await;
+        rig.host(2).hang_disk();
+        rig.world.network().partition(&[1], &[4, 5]);
+        // Heartbeats wait for the hung disk once it has an entry to write.
+        let (node, kv) = (rig.node(1), rig.node(3).kv());
+        tokio::spawn(async move { node.kv().put("k", "lost").await });
+        let is_replaced = || matches!(rig.node(4).status().controller, Some(3..=5));
+        rig.within(15_000, "another node leads", is_replaced).await;
+        kv.put("k", "v").await.unwrap();
     });
 }

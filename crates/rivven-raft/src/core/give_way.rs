@@ -3,7 +3,8 @@
 //! A follower that hears its leader neither stands for election nor votes. A leader that reaches only a minority would
 //! so keep it from joining a majority. The core's own remedy (`quorum_loss_probe_interval`) stops heartbeats one lease
 //! after the last answer, also if all disks are merely slow, and does not stop appends. Here a leader without answers
-//! first asks the voters with a call that needs no disk and renews no lease.
+//! first asks the voters with a call that needs no disk and renews no lease. A voter whose round trip exceeds the lease
+//! can never confirm the leader, and does not count as reached.
 
 use std::{
     collections::BTreeMap,
@@ -30,6 +31,9 @@ use crate::{
 /// Shortest unit of the times here; otherwise it is one lease. Disks and hosts stall equally long under every timing.
 const MIN_STEP: Duration = Duration::from_millis(400);
 
+/// Shortest pause of a leader, which outlasts the election timeout of followers with the profile `wan`.
+const MIN_PAUSE: Duration = Duration::from_millis(4_400);
+
 /// Term in which this node, as its leader, sends neither heartbeats nor entries; 0 if there is none.
 #[derive(Debug, Default)]
 pub(crate) struct Silence(AtomicU64);
@@ -50,8 +54,14 @@ impl Silence {
 /// Without a quorum it speaks briefly now and then, to learn of its successor. With one it waits for their disks, and
 /// then pauses for long enough for an election, because those disks may hang.
 fn is_silent(reached: bool, lasted: Duration, lease: Duration) -> bool {
-    let step = lasted.as_millis() / lease.max(MIN_STEP).as_millis() % 12;
-    if reached { step >= 8 } else { step < 11 }
+    let step = lease.max(MIN_STEP);
+    let is_in_first = |first: Duration, second: Duration| {
+        lasted.as_millis() % (first + second).as_millis() < first.as_millis()
+    };
+    match reached {
+        true => !is_in_first(step * 8, MIN_PAUSE.max(step * 4)),
+        false => is_in_first(step * 11, step),
+    }
 }
 
 /// Term and members of a leader that no quorum has confirmed for `lease`; `None` for any other node.
@@ -86,7 +96,13 @@ async fn ask_voters(
     (term, silence): (u64, &Silence),
 ) {
     let (local, lease, begun) = (transport.local().node, timing.lease(), Instant::now());
-    let patience = |voter| transport.patience(voter, lease.max(MIN_STEP) * 2);
+    let step = lease.max(MIN_STEP);
+    let is_far = |voter| transport.link(voter).is_some_and(|link| link.round_trip >= step);
+    // A far voter counts for a short time only, in which a burst of traffic would pass.
+    let patience = |voter| match is_far(voter) {
+        true => step * 3,
+        false => transport.patience(voter, step * 2),
+    };
     let ask = |voter| async move {
         let ctx = CallCtx::timeout(patience(voter));
         let answer = transport.call::<QuorumAge>(voter, &(), ctx).await;
@@ -115,11 +131,11 @@ async fn ask_voters(
         silence.set(is_silent(reached, since.elapsed(), lease).then_some(term));
         tokio::select! {
             biased;
-            Some((voter, answers)) = asked.next() => if answers {
+            Some((voter, answers)) = asked.next() => if answers && !is_far(voter) {
                 answered.insert(voter, Instant::now());
             },
             () = sleep_until(next) => {
-                next = Instant::now() + timing.heartbeat().max(lease.max(MIN_STEP) / 4);
+                next = Instant::now() + timing.heartbeat().max(step / 4);
                 asked.extend(members.voter_ids().filter(|voter| *voter != local).map(ask));
             }
         }
@@ -134,13 +150,13 @@ mod tests {
     fn a_leader_waits_for_slow_disks_but_not_for_cut_links_and_is_never_silent_for_good() {
         let phases = |reached, lease_ms| {
             let silent = |step| is_silent(reached, MIN_STEP * step, Duration::from_millis(lease_ms));
-            (0..14)
+            (0..21)
                 .map(|step| if silent(step) { '.' } else { 'H' })
                 .collect::<String>()
         };
-        assert_eq!(phases(false, 400), "...........H..");
-        assert_eq!(phases(true, 400), "HHHHHHHH....HH");
+        assert_eq!(phases(false, 400), "...........H.........");
+        assert_eq!(phases(true, 400), "HHHHHHHH...........HH");
         assert_eq!(phases(true, 120), phases(true, 400));
-        assert_eq!(phases(true, 1_600), "HHHHHHHHHHHHHH");
+        assert_eq!(phases(true, 1_600), "HHHHHHHHHHHHHHHHHHHHH");
     }
 }
