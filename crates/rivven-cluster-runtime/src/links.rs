@@ -4,4 +4,4 @@ mod contacts;
 mod slow;
 
 pub use contacts::{Clock, Contacts, call_repeatedly, serve};
-pub use slow::{to_quorum, watch};
+pub use slow::{AskDistance, Distance, to_quorum, watch};

@@ -190,3 +190,30 @@ fn a_leader_whose_quorum_needs_a_hung_disk_releases_a_follower_with_longer_timeo
         kv.put("k", "v").await.unwrap();
     });
 }
+
+#[test]
+fn a_voter_is_too_far_by_the_shortest_timeouts_that_can_win_an_election() {
+    use Profile::{Lan, Local, Wan};
+    rivven_sim::run(0..3, |world| async move {
+        let cases = [
+            ([Lan, Lan, Wan], (2, 800), true),
+            ([Wan, Wan, Wan], (2, 800), false),
+            // Node 1 is itself too far to lead.
+            ([Local, Lan, Lan], (150, 150), false),
+        ];
+        let (profiles, (near_ms, far_ms), is_far) = cases[usize::try_from(world.seed() % 3).unwrap()];
+        let rig = Rig::with_profiles(world, Kind::Metadata, profiles.into()).await;
+        rig.node(2).transfer_leader(2).await.unwrap();
+        rig.world.network().default_link(link(near_ms));
+        for other in [1, 2] {
+            rig.world.network().link(3, other, link(far_ms));
+            rig.world.network().link(other, 3, link(far_ms));
+        }
+        sleep(ms(5_000)).await;
+        let is_judged_right = || rig.problems(3).contains(&"link-too-slow") == is_far;
+        rig.throughout(5_000, "the verdict", is_judged_right).await;
+        if is_far {
+            assert_eq!(rig.node(2).health().await.tolerance.failures, Some(0));
+        }
+    });
+}

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use rivven_cluster_runtime::{
-    links,
+    links::{self, AskDistance},
     local_raft::{Limits, LocalRaft},
 };
 use rivven_partition::{NodeStatus, Start};
@@ -18,8 +18,6 @@ use crate::failure_detector::probe;
 methods! {
     /// Request for the number of nodes that are connected with the receiver in both directions, including itself.
     CountLinks = 0x0221, "cluster.count-links", Control, 0 => 16, () => u64;
-    /// Request for the round trip from the receiver to its nearest quorum, in milliseconds.
-    AskDistance = 0x0222, "cluster.quorum-round-trip", Control, 0 => 16, () => Option<u64>;
 }
 
 /// Reason to look for another controller, the most urgent last.
@@ -37,10 +35,10 @@ pub(super) fn serve(router: &Router, raft: &Arc<LocalRaft>) {
     let raft = Arc::downgrade(raft);
     let weak = raft.clone();
     router.register::<AskDistance, _, _>(move |_caller, ()| {
-        let time = weak
+        let distance = weak
             .upgrade()
             .and_then(|raft| links::to_quorum(&raft.context, raft.get()?));
-        async move { Ok::<_, Rejection>(time.and_then(|time| time.as_millis().try_into().ok())) }
+        async move { Ok::<_, Rejection>(distance) }
     });
     router.register::<CountLinks, _, _>(move |_caller, ()| {
         let raft = raft.upgrade();
@@ -106,8 +104,8 @@ async fn near_a_quorum(raft: &LocalRaft, voters: Vec<NodeId>) -> Vec<NodeId> {
     );
     let ask = |voter| async move {
         let ctx = CallCtx::timeout(transport.patience(voter, patience(raft)));
-        let time_ms = transport.call::<AskDistance>(voter, &(), ctx).await.ok()??;
-        (time_ms <= near_ms).then_some((time_ms, voter))
+        let distance = transport.call::<AskDistance>(voter, &(), ctx).await.ok()??;
+        (distance.round_trip_ms <= near_ms).then_some((distance.round_trip_ms, voter))
     };
     let mut near: Vec<_> = join_all(voters.into_iter().map(ask))
         .await

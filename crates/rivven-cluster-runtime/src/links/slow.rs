@@ -1,13 +1,18 @@
 //! Detects round trips that are too long for the election timeout.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use rivven_cluster_client::state::ClusterState;
 use rivven_raft::RaftNode;
-use rivven_transport::{CallCtx, PeerStatus};
+use rivven_transport::{CallCtx, PeerStatus, methods};
 use rivven_types::NodeId;
-use tokio::time::{Instant, sleep_until};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::contacts::Clock;
 use crate::{ProblemKind, context::Context};
@@ -30,16 +35,73 @@ const SAMPLE_FOR: Duration = Duration::from_secs(1);
 /// Time limit of each of them, which bounds their number.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Round trip to a quorum that every profile allows. A nearer voter does not ask for the limits of the others.
+const NEAR_MS: u64 = 30;
+
+/// Interval of these questions.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+methods! {
+    /// Request for the distance of the receiver from a quorum.
+    pub AskDistance = 0x0222, "cluster.quorum-round-trip", Control, 0 => 32, () => Option<Distance>;
+}
+
+/// Distance of a voter from its nearest quorum.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Distance {
+    /// Round trip to that quorum, in milliseconds.
+    pub round_trip_ms: u64,
+    /// Longest round trip with which the voter can lead, in milliseconds.
+    pub limit_ms: u64,
+}
+
 /// Notes [`ProblemKind::LinkTooSlow`] while this node is a voter that is too far from a quorum. Never returns.
+pub async fn watch(context: &Context, raft: &RaftNode<ClusterState>) {
+    let limit_ms = AtomicU64::new(context.config.max_round_trip_ms());
+    tokio::join!(
+        learn_limit(context, raft, &limit_ms),
+        measure(context, raft, &limit_ms)
+    );
+}
+
+/// Keeps `limit_ms` at the lowest limit of this node and of the voters that are near enough to lead. A voter with shorter
+/// timeouts wins the elections, and cannot use this node beyond its own limit.
+async fn learn_limit(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &AtomicU64) {
+    let (local, own_ms) = (context.local.node, context.config.max_round_trip_ms());
+    loop {
+        sleep(ASK_INTERVAL).await;
+        let voters = raft.status().voters;
+        if !voters.contains(&local) || to_quorum(context, raft).is_none_or(|own| own.round_trip_ms <= NEAR_MS)
+        {
+            continue;
+        }
+        let ask = |voter: &NodeId| {
+            let ctx = CallCtx::timeout(SAMPLE_TIMEOUT);
+            context.transport.call::<AskDistance>(*voter, &(), ctx)
+        };
+        let answers = join_all(voters.iter().filter(|voter| **voter != local).map(ask)).await;
+        let answers: Vec<Distance> = answers.into_iter().flatten().flatten().collect();
+        // Without an answer, nothing new is known.
+        if !answers.is_empty() {
+            let near = answers
+                .iter()
+                .filter(|other| other.round_trip_ms <= other.limit_ms);
+            let lowest_ms = near.fold(own_ms, |lowest_ms, other| lowest_ms.min(other.limit_ms));
+            limit_ms.store(lowest_ms, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Compares the round trip to a quorum with `limit_ms`.
 ///
 /// The estimate of a round trip moves by an eighth with each sample, and followers exchange few packets. So a link
 /// whose estimate grows gets more calls, until the estimate is right.
-pub async fn watch(context: &Context, raft: &RaftNode<ClusterState>) {
-    let limit = Duration::from_millis(context.config.max_round_trip_ms());
+async fn measure(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &AtomicU64) {
     let (mut growth, mut samples) = (Growth::default(), FuturesUnordered::new());
     let (mut noted, mut agreed) = (false, Instant::now());
     loop {
         let (now, voters) = (Instant::now(), raft.status().voters);
+        let limit = Duration::from_millis(limit_ms.load(Ordering::Relaxed));
         // A learner needs no quorum. Under load, the calls of many learners would only slow the voters down further.
         let is_voter = voters.contains(&context.local.node);
         let measured = round_trips(context, voters.iter().copied().filter(|_| is_voter));
@@ -83,11 +145,15 @@ fn message(local: NodeId, (time, voter): (Duration, NodeId), limit: Duration) ->
     )
 }
 
-/// Round trip from this node to its nearest quorum; `None` if too few voters are connected.
-pub fn to_quorum(context: &Context, raft: &RaftNode<ClusterState>) -> Option<Duration> {
+/// Distance of this node from its nearest quorum; `None` if too few voters are connected.
+pub fn to_quorum(context: &Context, raft: &RaftNode<ClusterState>) -> Option<Distance> {
     let voters = raft.status().voters;
     let measured = round_trips(context, voters.iter().copied());
-    farthest_of_quorum(measured, voters.len()).map(|(time, _)| time)
+    let (time, _) = farthest_of_quorum(measured, voters.len())?;
+    Some(Distance {
+        round_trip_ms: time.as_millis().try_into().ok()?,
+        limit_ms: context.config.max_round_trip_ms(),
+    })
 }
 
 /// Estimated round trips to the connected ones among `voters`.

@@ -174,7 +174,8 @@ impl Nemesis {
         let verdict = until("the verdict names every fault", VERDICT_MARGIN, || async {
             let verdict = probes.verdict(asked).await?;
             let tolerated = |sick: &Injected| {
-                matches!(sick.fault, Fault::Delayed { .. }) && self.wan.contains(&sick.node)
+                let mut judges = probes.healthy.iter().chain([&sick.node]);
+                matches!(sick.fault, Fault::Delayed { .. }) && judges.all(|node| self.wan.contains(node))
             };
             for injected in sick.iter().filter(|sick| !tolerated(sick)) {
                 names(&verdict, injected.node, &injected.fault)?;
