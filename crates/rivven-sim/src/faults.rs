@@ -1,6 +1,5 @@
 //! Random faults.
 
-mod kind;
 mod lasting;
 mod passing;
 
@@ -11,9 +10,8 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use crate::{World, rng::Chance};
+use crate::{Fault, World, rng::Chance};
 
-pub use self::kind::Fault;
 pub(crate) use self::{lasting::Sickness, passing::pass};
 
 /// Faults to cause, and how often.

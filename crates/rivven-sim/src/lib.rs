@@ -50,8 +50,9 @@ mod trace;
 mod world;
 
 pub use damage::Damage;
-pub use faults::{Fault, Faults, Trouble};
+pub use faults::{Faults, Trouble};
 pub use host::Host;
+pub use model::Fault;
 pub use node::Node;
 pub use process::{Seeds, run, simulate};
 pub use rng::Chance;

@@ -2,9 +2,11 @@
 
 mod computer;
 mod effect;
+mod fault;
 
 pub(crate) use self::effect::{Effect, announce};
 pub use self::{
     computer::{Boot, Computer, System},
     effect::{Site, inflict},
+    fault::Fault,
 };

@@ -2,7 +2,7 @@
 
 use rivven_cluster::{NodeStatus, Profile, TopicChange};
 use rivven_transport::LinkProfile;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::rig::{Kind, PARTITIONS, Rig, link, ms};
 
@@ -183,11 +183,11 @@ fn a_leader_whose_quorum_needs_a_hung_disk_releases_a_follower_with_longer_timeo
         rig.host(2).hang_disk();
         rig.world.network().partition(&[1], &[4, 5]);
         // Heartbeats wait for the hung disk once it has an entry to write.
-        let (node, kv) = (rig.node(1), rig.node(3).kv());
-        tokio::spawn(async move { node.kv().put("k", "lost").await });
+        let write = timeout(ms(200), rig.node(1).kv().put("k", "lost")).await;
+        assert!(write.is_err(), "{write:?}");
         let is_replaced = || matches!(rig.node(4).status().controller, Some(3..=5));
         rig.within(15_000, "another node leads", is_replaced).await;
-        kv.put("k", "v").await.unwrap();
+        rig.node(3).kv().put("k", "v").await.unwrap();
     });
 }
 

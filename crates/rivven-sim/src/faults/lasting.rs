@@ -2,9 +2,8 @@
 
 use rivven_cluster::Profile;
 
-use super::Fault;
 use crate::{
-    Damage, World,
+    Damage, Fault, World,
     machine::Machine,
     model::{Effect, Site as _},
     rng::Chance,

@@ -6,9 +6,8 @@ use rivven_cluster::MAX_VALUE_BYTES;
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
-use super::Fault;
 use crate::{
-    World,
+    Fault, World,
     keys::LARGE_KEY,
     machine::Machine,
     model::{announce, inflict},

@@ -7,8 +7,8 @@ use rivven_transport::LinkProfile;
 use rivven_types::NodeId;
 use tokio::time::{sleep, timeout};
 
-use super::{Computer, System};
-use crate::{Chance, Fault, Trace};
+use super::{Computer, Fault, System};
+use crate::{Chance, Trace};
 
 /// Time for which a torn write waits for a commit to interrupt.
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
