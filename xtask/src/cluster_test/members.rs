@@ -100,17 +100,25 @@ async fn replace_disk(context: &mut Context<'_>, load: &Load) -> anyhow::Result<
     writes_go_on(load).await
 }
 
-/// Requests a change from another node.
+/// Requests a change from another node that is ready, as the command line does.
 pub(super) async fn change(context: &Context<'_>, node: NodeId, action: MemberAction) -> anyhow::Result<()> {
-    let others = context.harness.running();
-    let asked = others.into_iter().find(|other| *other != node).unwrap_or(node);
+    let harness = &context.harness;
+    let asked = until("another node is ready", STEP_LIMIT, || async move {
+        for other in harness.running().into_iter().filter(|other| *other != node) {
+            if harness.wait_ready(&[other], Duration::ZERO).await.is_ok() {
+                return Ok(other);
+            }
+        }
+        Err("none is".to_owned())
+    })
+    .await?;
     let ask = MemberAsk {
         node,
         action,
         force: None,
         wait: STEP_LIMIT,
     };
-    let client = context.harness.node(asked)?.client();
+    let client = harness.node(asked)?.client();
     client.with_timeout(ANSWER_LIMIT).change_member(&ask).await?;
     Ok(())
 }
