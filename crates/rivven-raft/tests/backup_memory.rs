@@ -18,13 +18,16 @@ use common::{
 use rivven_raft::{
     Consistency, Fabric, KvCommand, KvStore, NodeDir, RaftBuilder, RaftConfig, RaftNode, verify_backup,
 };
-use tokio::time::Instant;
+use tokio::{sync::Mutex, time::Instant};
 
 const VALUE_BYTES: usize = 1 << 20;
 
 /// Maximum memory that a backup may use in addition to the state while it is written, read and verified: disk
 /// and channel buffers, and the log entries kept in memory.
 const MAX_EXTRA_BYTES: u64 = 48 << 20;
+
+/// Held by the test that measures, since another would add to the memory of the process.
+static MEASURING: Mutex<()> = Mutex::const_new(());
 
 /// Returns the peak memory of this process since the last call.
 fn peak() -> u64 {
@@ -55,6 +58,7 @@ fn builder(dir: NodeDir) -> RaftBuilder<KvStore> {
 
 /// Backs up, verifies and restores a state of `values` values of 1 MiB each, and checks the memory use.
 async fn check(values: u64, root: &Path) {
+    let _alone = MEASURING.lock().await;
     let node = builder(open(&root.join("old"), 1)).start().await.unwrap();
     for key in 0..values {
         let value = vec![u8::try_from(key % 251).unwrap(); VALUE_BYTES];

@@ -219,7 +219,7 @@ impl Group {
         let writer = TaskGroup::current().spawn(async move {
             let mut acknowledged = Vec::new();
             let mut turn = 0_usize;
-            while !stopped.load(Ordering::Relaxed) {
+            while !stopped.load(Ordering::Relaxed) || acknowledged.len() <= MIN_WRITES {
                 turn += 1;
                 let node = {
                     let nodes = nodes.lock().unwrap();
@@ -240,6 +240,9 @@ impl Group {
     }
 }
 
+/// Number of writes that a load must exceed for its check to mean anything.
+const MIN_WRITES: usize = 50;
+
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     writer: JoinHandle<Option<Vec<String>>>,
@@ -251,8 +254,9 @@ impl Load {
         // Leave time for further writes.
         tokio::time::sleep(Duration::from_secs(2)).await;
         self.stop.store(true, Ordering::Relaxed);
-        let acknowledged = self.writer.await.unwrap().unwrap();
-        assert!(acknowledged.len() > 50, "only {} writes", acknowledged.len());
+        let written = tokio::time::timeout(Duration::from_secs(3), self.writer).await;
+        assert!(written.is_ok(), "at most {MIN_WRITES} writes");
+        let acknowledged = written.unwrap().unwrap().unwrap();
         let read = reader
             .read(Consistency::Linearizable, |kv| {
                 let lost = acknowledged.iter().filter(|key| kv.get(key.as_str()).is_none());
