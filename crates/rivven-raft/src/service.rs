@@ -38,7 +38,7 @@ use crate::{
     core::refill::AskLogEnd,
     node::{
         Inner, leader_exit,
-        lease_read::{self, LeaseIndex},
+        read_request::{self, ControlReadIndex},
         running,
     },
     service::{
@@ -91,7 +91,7 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
     register_for_clients(router, node);
     snapshot::register(router, node);
     leader_exit::register(router, node);
-    route::<LeaseIndex, _, _>(router, node, lease_read::answer);
+    route::<ControlReadIndex, _, _>(router, node, read_request::answer);
 }
 
 fn register_for_clients(router: &Router, node: &Arc<Inner>) {

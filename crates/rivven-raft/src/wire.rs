@@ -48,7 +48,7 @@ methods! {
     pub(crate) TransferLeader = 0x0107, "raft.transfer-leader", Control, MAX_SMALL_BYTES => MAX_SMALL_BYTES, WireTransfer => WireTransferResponse;
     /// Time since a quorum confirmed the asked node as the leader, in milliseconds; `None` if it does not lead.
     pub(crate) QuorumAge = 0x0109, "raft.quorum-age", Control, 16 => 16, () => Option<u64>;
-    /// Index that a linearizable read must wait for (Raft dissertation, section 6.4).
+    /// Index that a linearizable read must wait for (Raft dissertation, section 6.4), as earlier releases request it.
     pub(crate) ReadIndex = 0x0111, "raft.read-index", Client, MAX_SMALL_BYTES => MAX_SMALL_BYTES, Freshness => WireReadIndexResponse;
     /// Empty request that establishes the connection.
     pub(crate) Ping = 0x0113, "raft.ping", Client, 64 => 64, () => ();

@@ -1,6 +1,6 @@
 //! Links that are cut, or too thin.
 
-use rivven_cluster::{NodeStatus, Profile, TopicChange};
+use rivven_cluster::{Consistency, NodeStatus, Profile, TopicChange};
 use rivven_transport::LinkProfile;
 use tokio::time::{sleep, timeout};
 
@@ -114,6 +114,28 @@ fn a_node_that_falls_behind_on_a_thin_link_gives_way_and_says_why() {
             is_active() && rig.problems(behind).is_empty()
         })
         .await;
+    });
+}
+
+#[test]
+fn reads_of_a_follower_do_not_wait_for_a_large_write_that_it_forwards() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (controller, follower) = (rig.roles()[0], rig.roles()[1]);
+        let thin = LinkProfile {
+            bandwidth: Some(250_000),
+            ..link(2)
+        };
+        rig.world.network().link(follower, controller, thin);
+        let kv = rig.node(follower).kv();
+        kv.put("small", "v").await.unwrap();
+        let read = async {
+            sleep(ms(100)).await;
+            timeout(ms(500), kv.get("small", Consistency::Linearizable)).await
+        };
+        let (written, read) = tokio::join!(kv.put("large", vec![7; 1 << 20]), read);
+        written.unwrap();
+        assert!(matches!(read, Ok(Ok(Some(_)))), "{read:?}");
     });
 }
 

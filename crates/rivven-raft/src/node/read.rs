@@ -8,21 +8,19 @@ use openraft::{
     errors::{LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,
 };
-use rivven_raft_client::submit::{may_retry, unless_replaced};
+use rivven_raft_client::submit::may_retry;
 use rivven_raft_proto::{
     Consistency, Read, ReadError, StateMachine,
     consistency::Freshness,
     erased::{ErasedMachine, typed},
     error::not_leader,
 };
-use rivven_transport_rpc::CallCtx;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
     RaftNode,
     node::{Inner, read_index::ReadIndexFailure},
-    wire::ReadIndex,
 };
 
 /// Default time limit of a read.
@@ -154,7 +152,10 @@ impl Inner {
             return self.read_index_here(how, deadline).await;
         }
         let batcher = self.read_batchers.remote.of(how);
-        let ask = |deadline| self.read_index_at(leader, how, deadline);
+        let ask = |deadline| async move {
+            self.reach(leader).await.map_err(ReadIndexFailure::Unconfirmed)?;
+            self.request_index(leader, how.into(), deadline).await
+        };
         batcher.join(deadline, ask).await
     }
 
@@ -200,24 +201,5 @@ impl Inner {
             RaftError::APIError(error) => ReadIndexFailure::Unconfirmed(error.to_string()),
             RaftError::Fatal(fatal) => ReadIndexFailure::Stopped(fatal.to_string()),
         })
-    }
-
-    async fn read_index_at(
-        &self,
-        leader: NodeId,
-        how: Freshness,
-        deadline: Instant,
-    ) -> Result<u64, ReadIndexFailure> {
-        self.reach(leader).await.map_err(ReadIndexFailure::Unconfirmed)?;
-        let call = self
-            .transport
-            .call::<ReadIndex>(leader, &how, CallCtx::until(deadline));
-        let Some(response) = unless_replaced(call, self.source.superseded(leader)).await else {
-            return Err(ReadIndexFailure::NotLeader(None));
-        };
-        match response {
-            Ok(response) => response.into(),
-            Err(error) => Err(ReadIndexFailure::Unconfirmed(error.to_string())),
-        }
     }
 }

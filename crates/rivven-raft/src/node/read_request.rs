@@ -1,5 +1,5 @@
-//! Reads on which a lease depends. Each sends a request of its own in the class `Control`, so it waits neither for
-//! other reads nor for the calls of a program.
+//! Requests for a read index. They use the class `Control`, so they wait neither for forwarded writes nor for the calls
+//! of a program. Reads on which a lease depends send one of their own, so they do not wait for other reads either.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,12 +13,12 @@ use tokio::time::Instant;
 use crate::{
     RaftNode,
     node::{Inner, read_index::ReadIndexFailure},
-    wire::WireReadIndexResponse,
+    wire::{ReadIndex, WireReadIndexResponse},
 };
 
 methods! {
     /// Request for the index that a read must wait for.
-    pub(crate) LeaseIndex = 0x0140, "raft.lease-index", Control, 16 => 64 << 10, Proof => WireReadIndexResponse;
+    pub(crate) ControlReadIndex = 0x0140, "raft.control-read-index", Control, 16 => 64 << 10, Proof => WireReadIndexResponse;
 }
 
 /// Proof of its leadership that the leader needs for an answer.
@@ -28,6 +28,17 @@ pub(crate) enum Proof {
     Round,
     /// A quorum has confirmed it within the election timeout.
     Recent,
+    /// Its lease, if that is valid; otherwise a round.
+    Lease,
+}
+
+impl From<Freshness> for Proof {
+    fn from(how: Freshness) -> Self {
+        match how {
+            Freshness::Round => Self::Round,
+            Freshness::Lease => Self::Lease,
+        }
+    }
 }
 
 impl<S: StateMachine> RaftNode<S> {
@@ -59,41 +70,53 @@ pub(crate) async fn answer(
     caller: Caller,
     proof: Proof,
 ) -> Result<WireReadIndexResponse, Rejection> {
-    Ok(node.lease_index_here(proof, caller.deadline).await.into())
+    Ok(node.prove_index(proof, caller.deadline).await.into())
 }
 
 impl Inner {
     async fn barrier(&self, proof: Proof, within: Duration) -> Result<(), ReadError> {
-        let ask = move |leader, deadline| self.lease_index(leader, proof, deadline);
+        let ask = move |leader, deadline| async move {
+            match leader == self.node_id {
+                true => self.prove_index(proof, deadline).await,
+                false => self.request_index(leader, proof, deadline).await,
+            }
+        };
         self.await_index(within, ask).await
     }
 
-    async fn lease_index(
+    /// Read index of `leader`, which is another node.
+    pub(super) async fn request_index(
         &self,
         leader: NodeId,
         proof: Proof,
         deadline: Instant,
     ) -> Result<u64, ReadIndexFailure> {
-        if leader == self.node_id {
-            return self.lease_index_here(proof, deadline).await;
-        }
-        let call = self
-            .transport
-            .call::<LeaseIndex>(leader, &proof, CallCtx::until(deadline));
+        let ctx = CallCtx::until(deadline);
+        let call = async {
+            match self.transport.call::<ControlReadIndex>(leader, &proof, ctx).await {
+                // The leader runs an earlier release.
+                Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
+                    let how = match proof {
+                        Proof::Round | Proof::Recent => Freshness::Round,
+                        Proof::Lease => Freshness::Lease,
+                    };
+                    self.transport.call::<ReadIndex>(leader, &how, ctx).await
+                }
+                answer => answer,
+            }
+        };
         match unless_replaced(call, self.source.superseded(leader)).await {
             None => Err(ReadIndexFailure::NotLeader(None)),
             Some(Ok(response)) => response.into(),
-            // The leader runs an earlier release.
-            Some(Err(CallError::Rejected(rejection))) if rejection.code == "unknown-method" => {
-                self.read_index(leader, Freshness::Round, deadline).await
-            }
             Some(Err(error)) => Err(ReadIndexFailure::Unconfirmed(error.to_string())),
         }
     }
 
-    async fn lease_index_here(&self, proof: Proof, deadline: Instant) -> Result<u64, ReadIndexFailure> {
+    /// Read index of this node as the leader.
+    async fn prove_index(&self, proof: Proof, deadline: Instant) -> Result<u64, ReadIndexFailure> {
         match proof {
             Proof::Round => self.read_index_here(Freshness::Round, deadline).await,
+            Proof::Lease => self.read_index_here(Freshness::Lease, deadline).await,
             Proof::Recent => {
                 let status = self.status();
                 let index = status
