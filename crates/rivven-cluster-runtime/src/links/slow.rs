@@ -71,8 +71,11 @@ async fn learn_limit(context: &Context, raft: &RaftNode<ClusterState>, limit_ms:
     loop {
         sleep(ASK_INTERVAL).await;
         let voters = raft.status().voters;
-        if !voters.contains(&local) || to_quorum(context, raft).is_none_or(|own| own.round_trip_ms <= NEAR_MS)
-        {
+        let Some(own) = to_quorum(context, raft).filter(|_| voters.contains(&local)) else {
+            continue;
+        };
+        if own.round_trip_ms <= NEAR_MS {
+            limit_ms.store(own_ms, Ordering::Relaxed);
             continue;
         }
         let ask = |voter: &NodeId| {
