@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use nix::sys::signal::Signal;
 use rivven_cluster::{MAX_VALUE_BYTES, NodeId};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     etcd::Etcd,
@@ -180,15 +181,6 @@ async fn common_leader(context: &Context<'_>, etcd: &Etcd) -> anyhow::Result<Vec
 async fn observe(context: &Context<'_>, etcd: &Etcd, row: &Row, sick: &[Injected]) -> anyhow::Result<bool> {
     let probes = probes(&context.harness, sick);
     let asked = *probes.healthy.last().context("no node is healthy")?;
-    let large_value = async {
-        if row.large_value {
-            let mut client = context.harness.node(asked)?.client().with_timeout(WINDOW);
-            let ours = client.put("large", Bytes::from(vec![b'x'; MAX_VALUE_BYTES]));
-            // Only the effect on the small writes is measured.
-            let _ = tokio::join!(ours, etcd.put(std::slice::from_ref(&asked), MAX_VALUE_BYTES));
-        }
-        anyhow::Ok(())
-    };
     let verdicts = async {
         sleep(VERDICT_AFTER).await;
         tokio::join!(probes.verdict(asked), etcd.passing_health_checks())
@@ -198,9 +190,9 @@ async fn observe(context: &Context<'_>, etcd: &Etcd, row: &Row, sick: &[Injected
         longest_pause(WINDOW, || probes.partitions()),
         longest_pause(WINDOW, || etcd.put(&probes.healthy, 3)),
         verdicts,
-        large_value
+        OptionFuture::from(row.large_value.then(|| write_large(context, etcd, asked)))
     );
-    written?;
+    let written = written.transpose()?.unwrap_or_default();
     let [ours, led, theirs] = [keys, partitions, theirs].map(|pause| match pause {
         Some(pause) => format!("{:.1} s", pause.as_secs_f64()),
         None => format!("not within {} s", WINDOW.as_secs()),
@@ -208,7 +200,24 @@ async fn observe(context: &Context<'_>, etcd: &Etcd, row: &Row, sick: &[Injected
     let verdict = verdict.map_or_else(|error| error, |verdict| verdict.summary);
     let (name, members) = (row.name, context.harness.ids().len());
     say(format_args!(
-        "| {name} | {ours} | {led} | {verdict} | {theirs} | {passing} of {members} |"
+        "| {name}{written} | {ours} | {led} | {verdict} | {theirs} | {passing} of {members} |"
     ));
     Ok(keys.is_some() && partitions.is_some())
+}
+
+/// Writes a value of the largest size to both systems through `node`. Returns the results as a remark for the table.
+async fn write_large(context: &Context<'_>, etcd: &Etcd, node: NodeId) -> anyhow::Result<String> {
+    async fn timed<T, E>(write: impl Future<Output = Result<T, E>>) -> String {
+        let began = Instant::now();
+        match timeout(WINDOW, write).await {
+            Ok(Ok(_)) => format!("written in {:.1} s", began.elapsed().as_secs_f64()),
+            Ok(Err(_)) | Err(_) => "not acknowledged".to_owned(),
+        }
+    }
+    let mut client = context.harness.node(node)?.client().with_timeout(WINDOW);
+    let (ours, theirs) = tokio::join!(
+        timed(client.put("large", Bytes::from(vec![b'x'; MAX_VALUE_BYTES]))),
+        timed(etcd.put(std::slice::from_ref(&node), MAX_VALUE_BYTES))
+    );
+    Ok(format!(" ({ours}; etcd: {theirs})"))
 }
