@@ -24,7 +24,15 @@ async fn thousands_of_calls_that_expire_together_leave_no_handler_running() {
     let two = quic_at(identity(&ca, 2), 1, &events).start().unwrap();
     introduce(&one, &two);
     one.call::<Sleep>(2, &0, ctx(5000)).await.unwrap();
-    for round in 0..3 {
+    let mut round = 0;
+    // On a busy machine, some calls of a round expire before their handlers begin.
+    while events.count("cancelled") < 3 * MAX_IN_FLIGHT {
+        round += 1;
+        assert!(
+            round <= 20,
+            "{} handlers were cancelled",
+            events.count("cancelled")
+        );
         let ctx = ctx(400);
         let calls = (0..4_000).map(|_| one.call::<Sleep>(2, &60_000, ctx));
         let ended = timeout(Duration::from_secs(20), join_all(calls)).await.unwrap();
@@ -43,8 +51,7 @@ async fn thousands_of_calls_that_expire_together_leave_no_handler_running() {
         events.count("began") == events.count("cancelled") + events.count("ended")
     })
     .await;
-    assert_eq!(events.count("ended"), 4);
-    assert!(events.count("cancelled") >= 3 * MAX_IN_FLIGHT);
+    assert_eq!(events.count("ended"), 1 + round);
 }
 
 /// A peer with a blocked runtime reads no answers. It still acknowledges packets, so it counts as alive.
