@@ -31,7 +31,7 @@ use rivven_types::{InstanceId, NodeId};
 
 use self::{
     gossip::Gossip,
-    state::{Backoff, Fetches, LocalMember, Probe, Problem, Pull, PullState},
+    state::{Fetches, LocalMember, Probe, Problem, Pull, PullDelay, PullState},
     timer::{Timer, Timers},
 };
 use crate::{
@@ -140,7 +140,7 @@ pub struct Swim {
     pulls: BTreeMap<u32, Pull>,
     pull_state: PullState,
     /// Delays for members whose view keeps differing.
-    backoffs: BTreeMap<NodeId, Backoff>,
+    backoffs: BTreeMap<NodeId, PullDelay>,
     fetches: Fetches,
     /// End of the time for which a problem with a member is not reported again.
     muted: BTreeMap<(NodeId, Problem), Time>,

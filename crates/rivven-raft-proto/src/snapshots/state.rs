@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rivven_types::Backoff;
 use tokio::time::Instant;
 
 /// First delay before a snapshot is retried for lack of disk space. Doubles with each failure.
@@ -25,7 +26,7 @@ pub struct Failure {
     cause: String,
     /// Time of the next attempt.
     pub retry_at: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl SnapshotState {
@@ -47,12 +48,12 @@ impl SnapshotState {
 
     /// Records a snapshot that failed, and delays the next one.
     pub fn failed(&mut self, cause: String, now: Instant) {
-        let before = self.failure.as_ref().map(|failure| failure.pause);
-        let pause = before.map_or(FIRST_RETRY, |pause| pause.saturating_mul(2).min(MAX_RETRY));
+        let before = self.failure.as_ref().map(|failure| failure.backoff);
+        let mut backoff = before.unwrap_or(Backoff::new(FIRST_RETRY, MAX_RETRY));
         self.failure = Some(Failure {
             cause,
-            retry_at: now + pause,
-            pause,
+            retry_at: now + backoff.advance(),
+            backoff,
         });
     }
 
@@ -81,7 +82,7 @@ mod tests {
                 state
                     .failure
                     .as_ref()
-                    .map(|failure| failure.pause.as_secs())
+                    .map(|failure| (failure.retry_at - now).as_secs())
                     .unwrap(),
             );
         }

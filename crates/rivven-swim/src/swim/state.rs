@@ -3,7 +3,7 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{net::SocketAddr, time::Duration};
 
-use rivven_types::NodeId;
+use rivven_types::{Backoff, NodeId};
 
 use crate::{Health, Identity, Incarnation, MemberState, Settings, Time, meta::MetaDigest};
 
@@ -106,7 +106,7 @@ pub(super) struct Pull {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PullState {
     /// Delay before the known peers are contacted again while this node has no other members.
-    pub(super) seed_backoff: Duration,
+    pub(super) seed_backoff: Backoff,
     /// Earliest time of the next pull because of different views.
     pub(super) not_before: Time,
     /// Time since which all compared views differed.
@@ -118,7 +118,7 @@ pub(super) struct PullState {
 impl PullState {
     pub(super) const fn new(settings: &Settings) -> Self {
         Self {
-            seed_backoff: settings.period,
+            seed_backoff: Backoff::new(settings.period, settings.period.saturating_mul(5)),
             not_before: Time::ZERO,
             differs_since: None,
             begun: 0,
@@ -128,9 +128,9 @@ impl PullState {
 
 /// Delay of pulls from a member whose view differed at the last pull.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Backoff {
+pub(super) struct PullDelay {
     pub(super) not_before: Time,
-    pub(super) spacing: Duration,
+    pub(super) spacing: Backoff,
 }
 
 /// Fetches in progress and waiting fetches, at most one per member.

@@ -4,11 +4,11 @@
 use alloc::vec::Vec;
 use core::{net::SocketAddr, time::Duration};
 
-use rivven_types::NodeId;
+use rivven_types::{Backoff, NodeId};
 
 use super::{
     Incoming, Reply, Swim, Transmit,
-    state::{Backoff, Pull},
+    state::{Pull, PullDelay},
     timer::Timer,
     updates::same_addr,
 };
@@ -53,16 +53,12 @@ impl Swim {
         for seed in unknown {
             self.pull(now, seed, None);
         }
-        let longest = self.settings.period * 5;
         let wait = if alone {
-            self.pull_state.seed_backoff
+            self.pull_state.seed_backoff.advance()
         } else {
+            self.pull_state.seed_backoff.reset();
             self.settings.heal_interval()
         };
-        self.pull_state.seed_backoff = (self.pull_state.seed_backoff * 2).min(longest);
-        if !alone {
-            self.pull_state.seed_backoff = self.settings.period;
-        }
         if !self.seeds.is_empty() {
             self.timers.set(Timer::Seeds, now + wait);
         }
@@ -282,11 +278,11 @@ impl Swim {
             return;
         }
         self.pull_state.not_before = now + self.settings.period;
-        let longest = self.settings.period * 60;
-        let spacing = backoff.map_or(self.settings.period, |backoff| (backoff.spacing * 2).min(longest));
+        let first = Backoff::new(self.settings.period, self.settings.period * 60);
+        let mut spacing = backoff.map_or(first, |backoff| backoff.spacing);
         if backoff.is_some() || self.backoffs.len() < MAX_BACKOFFS {
-            let not_before = now + spacing;
-            self.backoffs.insert(node, Backoff { not_before, spacing });
+            let not_before = now + spacing.advance();
+            self.backoffs.insert(node, PullDelay { not_before, spacing });
         }
         self.pull_from(now, incoming);
     }

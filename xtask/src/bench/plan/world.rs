@@ -7,7 +7,7 @@ use rivven_partition::{
     Liveness, NORMAL_WEIGHT, NodeAddrs, NodeStatus, PartitionCommand, PartitionState, PlanOptions,
     Registration, plan,
 };
-use rivven_types::{BootEpoch, InstanceId, NodeId};
+use rivven_types::{BootEpoch, InstanceId, NodeId, SplitMix64};
 
 /// Number of partitions per topic.
 pub(super) const PARTITIONS: usize = 1_000;
@@ -103,7 +103,7 @@ impl World {
 /// zones.
 struct RandomAssignment {
     zones: Vec<Vec<NodeId>>,
-    random: u64,
+    random: SplitMix64,
 }
 
 impl RandomAssignment {
@@ -117,16 +117,12 @@ impl RandomAssignment {
         }
         Self {
             zones: lists,
-            random: 0x2545_f491_4f6c_dd1d,
+            random: SplitMix64(1),
         }
     }
 
     fn below(&mut self, count: usize) -> usize {
-        self.random = self
-            .random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        usize::try_from(self.random >> 33).unwrap_or(0) % count.max(1)
+        usize::try_from(self.random.below(count.max(1) as u64)).unwrap_or(0)
     }
 
     fn set(&mut self) -> Vec<NodeId> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rivven_types::SplitMix64;
 use tokio::time::Instant;
 
 /// Number of topics, and of partitions per topic.
@@ -24,11 +25,10 @@ impl Keys {
             .collect();
         let pairs = (0..TOPICS).flat_map(|topic| (0..PARTITIONS).map(move |partition| (topic, partition)));
         let mut order: Vec<_> = pairs.collect();
-        // Fisher-Yates shuffle, with a linear congruential generator.
-        let mut state = 0x2545_f491_4f6c_dd1d_u64;
+        // Fisher-Yates shuffle.
+        let mut random = SplitMix64(1);
         for last in (1..order.len()).rev() {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let other = usize::try_from(state >> 33).unwrap_or(0) % (last + 1);
+            let other = usize::try_from(random.below(last as u64 + 1)).unwrap_or(0);
             order.swap(last, other);
         }
         Self { topics, order }

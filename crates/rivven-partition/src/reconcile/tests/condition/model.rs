@@ -1,5 +1,7 @@
 //! Model test: processes crash at random, and one disk loses data or fails. Every leader has all acknowledged records.
 
+use rivven_types::SplitMix64;
+
 use super::*;
 
 /// Node whose disk is unreliable.
@@ -136,13 +138,9 @@ impl Model {
 
 /// Runs one seed, and then lets all nodes return. Returns the number of acknowledged records, or `None` if one is lost.
 fn run(seed: u64, records_crashes: bool) -> Option<usize> {
-    let (mut model, mut random) = (Model::new(records_crashes), seed);
+    let (mut model, mut random) = (Model::new(records_crashes), SplitMix64(seed));
     for record in 0..500 {
-        // A linear congruential generator, of which only the high bits are good.
-        random = random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        model.step((random >> 32) % 24, 1 + (random >> 48) % 3, record);
+        model.step(random.below(24), 1 + random.below(3), record);
         let has_all = |leader| model.processes[&leader].log.starts_with(&model.acknowledged);
         model.leader().is_none_or(has_all).then_some(())?;
     }
