@@ -29,6 +29,9 @@ use self::ledger::Ledger;
 
 pub use issued::{join_tokens, revoke_join_token};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::join_tokens";
+
 /// Timeout for a member to answer whether it is an issuer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -212,7 +215,7 @@ impl JoinTokens {
             Ok(issuer) => {
                 if issuer.as_ref().map(Issuer::fingerprint) != self.authority() {
                     let node_id = context.local.node;
-                    tracing::info!(node_id, "this node issues certificates of another authority now");
+                    tracing::info!(target: LOG_TARGET, node_id, "this node issues certificates of another authority now");
                     self.issue_with(issuer);
                 }
                 None
@@ -267,7 +270,7 @@ impl JoinTokens {
                 .collect(),
         })?;
         self.record(&token, now_s, founded).await?;
-        tracing::info!(node_id = local.node, joins = node, token = %token.id(), "made a join token");
+        tracing::info!(target: LOG_TARGET, node_id = local.node, joins = node, token = %token.id(), "made a join token");
         Ok(token)
     }
 

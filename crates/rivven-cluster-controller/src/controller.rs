@@ -26,6 +26,9 @@ use crate::{
     fitness::{Verdict, Verdicts},
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::controller";
+
 /// Interval of rounds without a change of state: rebalancing depends on elapsed time, and refused commands must be
 /// decided again.
 const TICK: Duration = Duration::from_secs(1);
@@ -84,6 +87,7 @@ async fn decide(
                 Some((term, since)) if term == now.term => since,
                 _ => {
                     tracing::info!(
+                        target: LOG_TARGET,
                         node_id = raft.context.local.node,
                         term = now.term,
                         "became controller"
@@ -146,7 +150,7 @@ impl Controller<'_> {
         let state = match state.await {
             Ok(read) => read.value,
             Err(error) => {
-                tracing::debug!(node_id = self.raft.context.local.node, %error, "the controller cannot read its state");
+                tracing::debug!(target: LOG_TARGET, node_id = self.raft.context.local.node, %error, "the controller cannot read its state");
                 return false;
             }
         };
@@ -174,6 +178,7 @@ impl Controller<'_> {
             match self.raft.propose_partitions(command, PROPOSE_TIMEOUT).await {
                 Ok(_) => {
                     tracing::info!(
+                        target: LOG_TARGET,
                         node_id = self.raft.context.local.node,
                         decision = what,
                         "applied a decision of the controller"
@@ -184,6 +189,7 @@ impl Controller<'_> {
                     // While this node stops, failures are expected; the next controller decides again.
                     if *self.raft.stage().borrow() == Stage::Up {
                         tracing::warn!(
+                            target: LOG_TARGET,
                             node_id = self.raft.context.local.node,
                             decision = what,
                             %error,

@@ -13,6 +13,9 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::data_plane::restart::Restart;
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::registration";
+
 /// Interval at which failed registrations are repeated.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -90,6 +93,7 @@ async fn in_sync_is_reported(raft: &LocalRaft, holds_data: bool) -> bool {
         }
         Err(error) => {
             tracing::warn!(
+                target: LOG_TARGET,
                 node_id = raft.context.local.node,
                 code = error.code(),
                 %error,
@@ -119,7 +123,7 @@ async fn minimum_is_kept(raft: &LocalRaft, plane: &DataPlaneKind) -> bool {
     let command = PartitionCommand::KeepsMinimum(start);
     let result = raft.propose_partitions(command, REGISTER_TIMEOUT).await;
     if let Err(error) = &result {
-        tracing::info!(node_id = local.node, code = error.code(), %error, "not registered yet; trying again");
+        tracing::info!(target: LOG_TARGET, node_id = local.node, code = error.code(), %error, "not registered yet; trying again");
     }
     result.is_ok()
 }
@@ -165,7 +169,7 @@ async fn register(raft: &LocalRaft, plane: &DataPlaneKind, failures: &mut u32) {
     match raft.propose_partitions(command, REGISTER_TIMEOUT).await {
         Ok(_) => {
             *failures = 0;
-            tracing::info!(node_id = local.node, "registered");
+            tracing::info!(target: LOG_TARGET, node_id = local.node, "registered");
             problems.set(MISMATCH, None);
         }
         // The controller removes the replaced disk from the assignments shortly.
@@ -178,9 +182,9 @@ async fn register(raft: &LocalRaft, plane: &DataPlaneKind, failures: &mut u32) {
             *failures += 1;
             let (node_id, code) = (local.node, error.code());
             if *failures > ORDINARY_FAILURES {
-                tracing::warn!(node_id, code, %error, "not registered yet; trying again");
+                tracing::warn!(target: LOG_TARGET, node_id, code, %error, "not registered yet; trying again");
             } else {
-                tracing::info!(node_id, code, %error, "not registered yet; trying again");
+                tracing::info!(target: LOG_TARGET, node_id, code, %error, "not registered yet; trying again");
             }
         }
     }

@@ -40,6 +40,9 @@ use tokio::{
 
 use self::record::{Candidate, Record, may_run, may_take};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::singleton";
+
 /// Prefix of the keys of all singletons.
 const SINGLETONS: &str = "rivven/singletons/";
 
@@ -292,7 +295,7 @@ impl JobRunner {
         };
         let held = run.held.clone();
         let node_id = self.me.start.node;
-        tracing::info!(node_id, key = self.key, token, "a singleton starts here");
+        tracing::info!(target: LOG_TARGET, node_id, key = self.key, token, "a singleton starts here");
         let mut job = self.tasks.spawn((self.job)(run));
         let mut lost = pin!(async {
             tokio::select! {
@@ -325,9 +328,9 @@ impl JobRunner {
             }
         };
         if ended.is_err_and(|error| error.is_panic()) {
-            tracing::error!(node_id, key = self.key, token, "the job of a singleton panicked");
+            tracing::error!(target: LOG_TARGET, node_id, key = self.key, token, "the job of a singleton panicked");
         }
-        tracing::info!(node_id, key = self.key, token, "a singleton has ended here");
+        tracing::info!(target: LOG_TARGET, node_id, key = self.key, token, "a singleton has ended here");
         match has_ended && !*cancel.borrow() {
             true => Ended::ByItself,
             false => Ended::Cancelled,

@@ -35,6 +35,9 @@ use crate::{
     node_health::{self, Facts, GOSSIP_GRACE},
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::monitor";
+
 /// Interval of a member's calls to the others while all answer.
 const ASK_INTERVAL: Duration = Duration::from_millis(750);
 
@@ -253,18 +256,19 @@ fn log_changes(facts: &Facts, reported: &mut BTreeSet<&'static str>) {
         }
         if facts.age < STARTING {
             tracing::info!(
+                target: LOG_TARGET,
                 node_id,
                 code,
                 problem = message,
                 "a problem while the cluster starts"
             );
         } else {
-            tracing::warn!(node_id, code, problem = message, "a problem needs attention");
+            tracing::warn!(target: LOG_TARGET, node_id, code, problem = message, "a problem needs attention");
         }
     }
     let codes = problems.iter().map(|problem| problem.code).collect();
     for code in reported.difference(&codes) {
-        tracing::info!(node_id, code, "a problem is resolved");
+        tracing::info!(target: LOG_TARGET, node_id, code, "a problem is resolved");
     }
     *reported = codes;
 }

@@ -26,6 +26,9 @@ use crate::{
 
 pub use self::joining::announce;
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::founding::bootstrap";
+
 /// Timeout of calls to founders, including the durable acceptance.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -60,7 +63,7 @@ pub async fn run(raft: Arc<LocalRaft>) {
     let voters = voters.map(|(node, founder)| (*node, (founder.addr.clone(), founder.instance)));
     match node.initialize_bound(voters.collect()).await {
         Ok(()) => {
-            tracing::info!(node_id = local.node, founding_id = %founding.id, "founded the cluster");
+            tracing::info!(target: LOG_TARGET, node_id = local.node, founding_id = %founding.id, "founded the cluster");
             let mut entry = AuditEntry::new("cluster.found", local.cluster.to_string(), AuditOutcome::Done);
             let nodes: Vec<_> = founding.founders.keys().collect();
             entry.parameters = Some(json!({ "nodes": nodes }).to_string());
@@ -80,15 +83,17 @@ async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState
     loop {
         match node.finalize_feature(RIVVEN_FEATURE, RIVVEN_LEVEL).await {
             Ok(level) => {
-                tracing::info!(node_id, level, "the cluster begins with this feature level");
+                tracing::info!(target: LOG_TARGET, node_id, level, "the cluster begins with this feature level");
                 let object = format!("{RIVVEN_FEATURE} {level}");
                 let reason = "the cluster is new, and every member supports the level";
                 return context.audit.record_own("feature.finalize", object, reason);
             }
             Err(error @ FinalizeError::Unsupported { .. }) => {
-                return tracing::info!(node_id, %error, "the cluster begins with an earlier feature level");
+                return tracing::info!(target: LOG_TARGET, node_id, %error, "the cluster begins with an earlier feature level");
             }
-            Err(error) => tracing::debug!(node_id, %error, "the feature level is not finalised yet"),
+            Err(error) => {
+                tracing::debug!(target: LOG_TARGET, node_id, %error, "the feature level is not finalised yet")
+            }
         }
         sleep(backoff.advance()).await;
     }
@@ -235,6 +240,7 @@ async fn found(context: &Context, others: BTreeMap<NodeId, Founder>) -> Option<A
     // This node accepts first, so that it proposes the same founding again after a restart.
     if let Err(rejection) = Arc::clone(founders).proposed(local.node, founding).await {
         tracing::error!(
+            target: LOG_TARGET,
             node_id = local.node,
             code = rejection.code,
             cause = rejection.message,
@@ -260,7 +266,7 @@ pub(crate) async fn introduce_to(founders: &Founders, transport: &Transport, nod
             Some(theirs)
         }
         Err(error) => {
-            tracing::debug!(node_id = founders.local.node, peer = node, %error, "peer did not answer yet");
+            tracing::debug!(target: LOG_TARGET, node_id = founders.local.node, peer = node, %error, "peer did not answer yet");
             None
         }
     }
@@ -279,7 +285,7 @@ async fn propose(founders: &Founders, transport: &Transport, founding: &Founding
             .await;
         founders.note(*node, accepted.as_ref().err().and_then(needs_operator));
         if let Err(error) = &accepted {
-            tracing::debug!(node_id = local, peer = node, %error, "founding not accepted yet");
+            tracing::debug!(target: LOG_TARGET, node_id = local, peer = node, %error, "founding not accepted yet");
         }
         accepted.err().map(|_| *node)
     });

@@ -11,6 +11,9 @@ use rivven_transport::{
 
 use crate::{Problem, ProblemKind, StartError};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::certificates";
+
 /// Loads the identity of this node, and the issuer if it is one. An issuer without a certificate creates its own.
 ///
 /// `founding` is the name of the file that a node has once its cluster is founded.
@@ -27,7 +30,7 @@ pub fn load(config: &CheckedConfig, founding: &str) -> Result<(NodeIdentity, Opt
             &config.name_template,
             issuer.life,
         )? {
-            tracing::info!(node_id, dir = %tls_dir.display(), "created the certificate of this node");
+            tracing::info!(target: LOG_TARGET, node_id, dir = %tls_dir.display(), "created the certificate of this node");
         }
     }
     let identity = load_identity(config)?;

@@ -19,6 +19,9 @@ use crate::{
     founding::{Founder, Founding, FoundingId, file},
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::offline";
+
 /// Name of the founding file in a data directory.
 pub const FOUNDING_FILE: &str = "founding.json";
 
@@ -266,6 +269,7 @@ async fn recover_audited(data_dir: &Path, audit: AuditConfig) -> Result<Recovere
     let refounding = rivven_raft::recover(&dir, clock::unix_ms()).await?;
     finish_recovery(&dir)?;
     tracing::warn!(
+        target: LOG_TARGET,
         node_id = plan.node,
         founding_id = %founding,
         before = before.as_ref().map(|before| before.id.to_string()),

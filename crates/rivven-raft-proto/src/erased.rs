@@ -18,6 +18,9 @@ use crate::{
     system::{Features, Reply, SystemCommand, encode_response},
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_raft::state::erased";
+
 /// Validation of an encoded command by the role and the grants of its caller.
 type Check = fn(Option<Role>, Option<&KeyGrants>, &[u8]) -> Result<Needs, Refusal>;
 
@@ -163,6 +166,7 @@ impl<S: StateMachine> ErasedMachine for Typed<S> {
             (Err(error), _) | (_, Err(error)) => {
                 let cause = not_encoded(index, &error);
                 tracing::error!(
+                    target: LOG_TARGET,
                     cause,
                     "the proposer gets no response; the type of the response must be encodable by postcard"
                 );

@@ -32,6 +32,9 @@ use due::{RECHECK, attempt_at, now};
 pub use due::{remind_at, renew_at};
 pub use issuance::Issuance;
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_transport::issuer";
+
 /// Validity period of a renewed certificate: 30 days.
 pub const ONLINE_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -208,7 +211,7 @@ impl Issuer {
         let certificate = renewed.as_deref();
         issuance::report(self.observer(), (subject, None), certificate);
         let certificate = renewed?;
-        info!(node, "renewed a certificate");
+        info!(target: LOG_TARGET, node, "renewed a certificate");
         Ok(RenewResponse { certificate })
     }
 
@@ -329,11 +332,11 @@ impl Renewer {
         let node_id = self.transport.local().node;
         if matches!(error, RenewError::NobodyIssues) && !self.identity.current().is_expired() {
             // The cluster may have no issuer at all; then the daily reminder tells the operator what to do.
-            debug!(node_id, %error, "this node's certificate is not renewed");
+            debug!(target: LOG_TARGET, node_id, %error, "this node's certificate is not renewed");
         } else if now() < remind_at(validity) {
-            info!(node_id, %error, "cannot renew this node's certificate yet; trying again");
+            info!(target: LOG_TARGET, node_id, %error, "cannot renew this node's certificate yet; trying again");
         } else {
-            warn!(node_id, %error, "cannot renew this node's certificate; trying again");
+            warn!(target: LOG_TARGET, node_id, %error, "cannot renew this node's certificate; trying again");
         }
     }
 

@@ -4,6 +4,9 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{Rejection, identity::Roles};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_transport::method";
+
 /// Traffic class of a method. Traffic of a class never delays that of a more urgent one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
@@ -135,6 +138,7 @@ pub(crate) fn is_taken(id: u16, name: &str, served: Option<&str>) -> bool {
     if let Some(served) = other {
         let id = format!("{id:#06x}");
         tracing::error!(
+            target: LOG_TARGET,
             id,
             served,
             refused = name,

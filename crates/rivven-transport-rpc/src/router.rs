@@ -28,6 +28,9 @@ use crate::{
     stream::{Handlers, TransferCheck},
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_transport::router";
+
 /// Rejection code: the role in the caller's certificate does not allow the method.
 pub const NOT_ALLOWED: &str = "role-not-allowed";
 
@@ -232,7 +235,7 @@ impl Router {
         match timeout_at(deadline, handling).await {
             Ok(Ok(answer)) => answer.map_err(CallError::Rejected),
             Ok(Err(_panic)) => {
-                error!(method = method.name, "handler panicked");
+                error!(target: LOG_TARGET, method = method.name, "handler panicked");
                 Err(CallError::MaybeExecuted {
                     node,
                     cause: "the handler ended without an answer; see this node's log".into(),

@@ -7,6 +7,7 @@ mod api;
 mod checks;
 mod compiler;
 mod json;
+mod log_targets;
 mod release;
 mod syntax;
 #[cfg(test)]
@@ -33,6 +34,9 @@ pub(crate) const DIRECTORY: &str = "tests/released";
 
 /// File of a release that lists its Cargo features.
 const FEATURES: &str = "features.txt";
+
+/// File of a release that lists the targets of its log lines.
+const LOG_TARGETS: &str = "log-targets.txt";
 
 /// Checks of an earlier release that a later release has broken. Restoring them would break the later one.
 const SUPERSEDED: [(&str, &str, Kind); 3] = [
@@ -75,10 +79,13 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
         }
     }
     write(&folder, commit, &checks)?;
-    let features = release::features(&source)?
-        .into_iter()
-        .map(|feature| feature + "\n");
-    fs::write(folder.join(FEATURES), features.collect::<String>())?;
+    for (file, names) in [
+        (FEATURES, release::features(&source)?),
+        (LOG_TARGETS, log_targets::of(&source)?),
+    ] {
+        let lines = names.into_iter().map(|name| name + "\n");
+        fs::write(folder.join(file), lines.collect::<String>())?;
+    }
     println!(
         "{} of them are in no other release, and were written",
         checks.len()

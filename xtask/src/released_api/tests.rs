@@ -1,4 +1,4 @@
-//! Tests that released features exist, and that the generated lines detect each kind of break.
+//! Tests that released features and log targets exist, and that the generated lines detect each kind of break.
 
 use std::process::Command;
 
@@ -78,6 +78,25 @@ fn each_release_is_compiled_and_keeps_its_features() {
                 "the feature {feature} of {commit} is missing"
             );
         }
+    }
+}
+
+/// `210dbfa` itself has renamed targets of the release before it.
+#[test]
+fn the_log_targets_of_the_releases_remain() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let targets = log_targets::of(root).unwrap();
+    let folders = fs::read_dir(root.join(DIRECTORY)).unwrap().flatten();
+    for folder in folders.filter(|folder| folder.file_name() != "44a43d7") {
+        let released = fs::read_to_string(folder.path().join(LOG_TARGETS)).unwrap();
+        let lost: Vec<_> = released
+            .lines()
+            .filter(|target| !targets.contains(*target))
+            .collect();
+        assert!(
+            lost.is_empty(),
+            "set `LOG_TARGET` where these have moved: {lost:?}"
+        );
     }
 }
 

@@ -101,13 +101,13 @@ fn top_level(root: &Path) -> Result<Vec<Finding>> {
 }
 
 /// Text files of the repository, with paths relative to its root.
-struct Files {
-    rust: Vec<(PathBuf, String)>,
+pub(crate) struct Files {
+    pub(crate) rust: Vec<(PathBuf, String)>,
     markdown: Vec<(PathBuf, String)>,
 }
 
 impl Files {
-    fn of(root: &Path) -> Result<Self> {
+    pub(crate) fn of(root: &Path) -> Result<Self> {
         let mut files = Self {
             rust: Vec::new(),
             markdown: Vec::new(),

@@ -11,6 +11,9 @@ use rivven_cluster_runtime::local_raft::LocalRaft;
 use rivven_raft::ProposeOptions;
 use tokio::time::sleep;
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::api_token_watch";
+
 /// Time limit of a change.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -38,7 +41,7 @@ pub async fn run(raft: &LocalRaft) {
         let (hashes, day_s) = (raft.token_uses.take(), now_s() / DAY_S * DAY_S);
         // A use that is not recorded is added again by the next one.
         if let Err(error) = propose(raft, ApiTokenCommand::Used { hashes, day_s }).await {
-            tracing::debug!(%error, "the use of API tokens was not recorded");
+            tracing::debug!(target: LOG_TARGET, %error, "the use of API tokens was not recorded");
         }
     }
 }

@@ -22,6 +22,9 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::certificate_watch";
+
 /// Interval at which a node adds newly presented certificates to the list of the cluster.
 const RECORD_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -179,7 +182,9 @@ async fn propose_record(raft: &LocalRaft, seen: Vec<CertificateRecord>, now_s: u
     let command = CertificateCommand::Record { seen, now_s };
     match propose(raft, command).await {
         Ok(_) => new.iter().for_each(|new| raft.context.audit.first_seen(new)),
-        Err(error) => tracing::debug!(%error, "the list of certificates was not extended"),
+        Err(error) => {
+            tracing::debug!(target: LOG_TARGET, %error, "the list of certificates was not extended")
+        }
     }
 }
 

@@ -25,6 +25,9 @@ use crate::{
     state::{ClusterState, published::Published},
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::client::topics";
+
 /// Longest time that a node delays its answer while nothing changes.
 const WAIT: Duration = Duration::from_secs(20);
 
@@ -347,7 +350,7 @@ async fn follow(
         match answer {
             Ok(answer) => update(&leaders, answer),
             Err(error) => {
-                tracing::debug!(%error, "no node answered a client that follows the leaders of a topic");
+                tracing::debug!(target: LOG_TARGET, %error, "no node answered a client that follows the leaders of a topic");
                 sleep(RETRY).await;
             }
         }

@@ -17,6 +17,9 @@ use crate::{
     fitness::{self, Verdicts},
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::node_watch";
+
 /// Conclusion about every other registered node. Empty while this node is not the controller.
 pub(crate) type Judgements = BTreeMap<NodeId, Judgement>;
 
@@ -98,6 +101,7 @@ async fn detect(
             biased;
             Some((checked, finding)) = checks.next() => {
                 tracing::debug!(
+                    target: LOG_TARGET,
                     node_id = raft.context.local.node,
                     peer = checked,
                     ?finding,

@@ -22,6 +22,9 @@ use super::{
     restart::Restart,
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::data_plane::host";
+
 /// Minimum interval between writes of the inventory.
 const SAVE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -92,6 +95,7 @@ impl PlaneHost {
         while changes.changed().await.is_ok() {
             if let Err(error) = self.write(None).await {
                 tracing::debug!(
+                    target: LOG_TARGET,
                     node_id = self.me.node,
                     error,
                     "the list of replicas was not written"

@@ -13,6 +13,9 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::duty::{PartitionKey, Replica};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::data_plane::inventory";
+
 /// Name of the file in the data directory.
 pub(super) const FILE: &str = "replicas";
 
@@ -71,7 +74,7 @@ impl Inventory {
             rivven_disk::read(path, MAX_BYTES).and_then(|bytes| Self::decode(&bytes).ok_or_else(damaged));
         read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(path = %path.display(), %error, "the list of replicas is unreadable and is written anew");
+                tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "the list of replicas is unreadable and is written anew");
             }
             Self::default()
         })

@@ -8,6 +8,9 @@ use rivven_raft::Consistency;
 
 use crate::duty::{PartitionKey, batches};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::data_plane::restart";
+
 /// Timeout for reading the map, and for committing one command.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -43,7 +46,7 @@ impl Restart {
         }
         for command in self.commands(&read.value) {
             if let Err(error) = raft.propose_replicas(command, TIMEOUT).await {
-                tracing::info!(node_id = node, code = error.code(), %error, "not registered yet; trying again");
+                tracing::info!(target: LOG_TARGET, node_id = node, code = error.code(), %error, "not registered yet; trying again");
                 return false;
             }
         }

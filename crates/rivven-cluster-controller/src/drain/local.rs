@@ -10,6 +10,9 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::led_partitions::Led;
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::drain::local";
+
 /// Interval at which a drained node checks whether it leads Raft.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -29,7 +32,7 @@ pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
         {
             if mark.is_lost(&seen) {
                 let marked = raft.mark_draining(MARK_TIMEOUT).await;
-                tracing::info!(node_id = seen.id(), error = ?marked.err(), "drained again after an interruption");
+                tracing::info!(target: LOG_TARGET, node_id = seen.id(), error = ?marked.err(), "drained again after an interruption");
             } else if seen.status == NodeStatus::Draining && node.status().role == Role::Leader {
                 hand_over(raft, node).await;
             }
@@ -52,13 +55,16 @@ async fn hand_over(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
         match node.transfer_leader(to).await {
             Ok(()) => {
                 tracing::info!(
+                    target: LOG_TARGET,
                     node_id = local,
                     to,
                     "this node is drained: handed over Raft leadership"
                 );
                 return;
             }
-            Err(error) => tracing::info!(node_id = local, to, %error, "Raft leadership was not handed over"),
+            Err(error) => {
+                tracing::info!(target: LOG_TARGET, node_id = local, to, %error, "Raft leadership was not handed over")
+            }
         }
     }
 }

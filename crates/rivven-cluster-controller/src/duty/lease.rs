@@ -22,6 +22,9 @@ use tokio::{
 
 use super::replica::PartitionKey;
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::duty::lease";
+
 /// Default time that a leader may act after a quorum last confirmed its leadership.
 ///
 /// A successor waits this long plus a tenth, unless the leader has released the partition or its process is known to
@@ -140,7 +143,7 @@ pub(super) async fn renew(raft: Arc<LocalRaft>, lease: Arc<Lease>, node_id: Node
             biased;
             Some(renewed) = running.next() => {
                 if let Err(error) = renewed {
-                    tracing::debug!(node_id, %error, "the leader lease was not renewed");
+                    tracing::debug!(target: LOG_TARGET, node_id, %error, "the leader lease was not renewed");
                     if running.is_empty() {
                         next = next.min(Instant::now() + known / RENEWALS / 5);
                     }

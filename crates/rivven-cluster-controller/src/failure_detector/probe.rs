@@ -14,6 +14,9 @@ use tokio::time::{Instant, interval, sleep, sleep_until, timeout_at};
 
 use crate::failure_detector::{Check, Finding, PINGS, ProbeResult, Tally, Timing};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::probe";
+
 /// Longest time that a host gets to refuse a packet, before the next one is sent.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(20);
 
@@ -88,6 +91,7 @@ pub fn serve_others(router: &Router, transport: &Transport, founders: &Arc<Found
         async move {
             let result = probe(&transport, &founders, request).await;
             tracing::debug!(
+                target: LOG_TARGET,
                 node_id = transport.local().node,
                 peer = request.node,
                 ?result,

@@ -15,6 +15,9 @@ use tokio::time::sleep;
 
 use crate::failure_detector::probe;
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::fitness::give_way";
+
 methods! {
     /// Request for the number of nodes that are connected with the receiver in both directions, including itself.
     CountLinks = 0x0221, "cluster.count-links", Control, 0 => 16, () => u64;
@@ -68,6 +71,7 @@ pub(super) async fn attempt(raft: &LocalRaft, reason: Reason, mut voters: Vec<No
     }
     for to in voters {
         tracing::warn!(
+            target: LOG_TARGET,
             node_id,
             to,
             ?reason,
@@ -75,7 +79,9 @@ pub(super) async fn attempt(raft: &LocalRaft, reason: Reason, mut voters: Vec<No
         );
         match node.transfer_leader(to).await {
             Ok(()) => break,
-            Err(error) => tracing::info!(node_id, to, %error, "Raft leadership was not handed over"),
+            Err(error) => {
+                tracing::info!(target: LOG_TARGET, node_id, to, %error, "Raft leadership was not handed over")
+            }
         }
     }
     sleep(Limits::current(&raft.published).disk).await;

@@ -26,6 +26,9 @@ use super::{
     judge::{Judge, Report},
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::fitness::survey";
+
 /// Conclusions between two requests to each node, so that an answer takes effect soon.
 const CONCLUSIONS: u32 = 3;
 
@@ -122,7 +125,7 @@ fn publish(node_id: NodeId, verdicts: &watch::Sender<Verdicts>, found: Verdicts)
         for (start, verdict) in &found {
             let is_unfit = matches!(verdict, Verdict::LeaseLapsed | Verdict::DiskHung);
             if is_unfit && known.get(start) != Some(verdict) {
-                tracing::info!(node_id, peer = start.node, ?verdict, "a node cannot serve");
+                tracing::info!(target: LOG_TARGET, node_id, peer = start.node, ?verdict, "a node cannot serve");
             }
         }
         let changed = *known != found;

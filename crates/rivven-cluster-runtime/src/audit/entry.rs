@@ -1,5 +1,6 @@
 //! [`AuditEntry`]: one action, and its line in the audit log.
 
+use data_encoding::HEXLOWER;
 use rivven_raft::ObservedResult;
 use rivven_transport::{
     TraceContext,
@@ -136,10 +137,7 @@ impl AuditEntry {
         Self {
             who: sender.as_ref().map(|sender| sender.name.clone()),
             from: address.map(|address| address.to_string()),
-            trace_id: TraceContext::current().map(|trace| {
-                let digits = trace.trace_id().map(|byte| format!("{byte:02x}"));
-                digits.concat()
-            }),
+            trace_id: TraceContext::current().map(|trace| HEXLOWER.encode(&trace.trace_id())),
             has_caller: true,
             ..Self::new(action, object, outcome)
         }

@@ -1,5 +1,6 @@
 //! Entries for what the cluster and its nodes change without a request of a client or operator.
 
+use data_encoding::HEXLOWER;
 use rivven_raft::{MembershipEventKind, ObservedResult, OwnChange};
 use rivven_transport::{identity::CertificateRecord, issuer::Issuance};
 use serde_json::json;
@@ -79,8 +80,7 @@ impl AuditLog {
     pub fn trusts(&self, authorities: &[[u8; 32]]) {
         let node = format!("node/{}", self.0.node);
         let mut entry = AuditEntry::new("authority.change", node, AuditOutcome::Done);
-        let hex = |hash: &[u8; 32]| hash.map(|byte| format!("{byte:02x}")).concat();
-        let authorities: Vec<_> = authorities.iter().map(hex).collect();
+        let authorities: Vec<_> = authorities.iter().map(|hash| HEXLOWER.encode(hash)).collect();
         entry.parameters = Some(json!({ "authorities": authorities }).to_string());
         entry.reason = Some("its files name other authorities than before".to_owned());
         self.record(entry);

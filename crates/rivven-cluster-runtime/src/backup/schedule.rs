@@ -19,6 +19,9 @@ use crate::{
     AuditEntry, AuditOutcome, BackupStatus, ProblemKind, SavedBackup, local_raft::LocalRaft, status::Stage,
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::backup::schedule";
+
 /// Time limit for the snapshot that a backup reads.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(600);
 
@@ -54,6 +57,7 @@ pub async fn run(raft: Arc<LocalRaft>, config: BackupConfig, tasks: TaskGroup) {
         status.failure = match directory.save(&node).await {
             Ok((name, saved)) => {
                 tracing::info!(
+                    target: LOG_TARGET,
                     node_id = local.node,
                     file = %saved.file.display(),
                     bytes = saved.bytes,

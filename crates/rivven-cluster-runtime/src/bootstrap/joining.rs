@@ -12,6 +12,9 @@ use crate::{
     status::Stage,
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::joining";
+
 /// Initial and maximum delay between announcement attempts; doubles with each attempt.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
@@ -40,7 +43,7 @@ pub(crate) async fn join(context: &Context, contacts: Vec<(NodeId, Founding)>) -
         }
         match Arc::clone(&context.founders).joined(founding).await {
             Ok(()) => {
-                tracing::info!(node_id = context.local.node, contact, "admitted to the cluster");
+                tracing::info!(target: LOG_TARGET, node_id = context.local.node, contact, "admitted to the cluster");
                 return context.founders.accepted();
             }
             Err(rejection) => context.wait_to_join(contact, &rejection.message),
@@ -86,7 +89,7 @@ pub async fn announce(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
             }
             Err(error) => {
                 let node_id = context.local.node;
-                tracing::debug!(node_id, %error, "not a member yet; trying again");
+                tracing::debug!(target: LOG_TARGET, node_id, %error, "not a member yet; trying again");
                 note(&context.problems, Some(&error));
             }
         }

@@ -18,6 +18,9 @@ use tokio::{
 use super::discovery::Discovery;
 use crate::{Problem, ProblemKind};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::founding::resolver";
+
 /// Initial and maximum timeout for all answers from one address; doubles with each attempt. If some of its nodes are
 /// down, the answers of the others are processed only after this time.
 const ANSWER_TIMEOUT: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(3));
@@ -135,9 +138,9 @@ impl Resolver {
         *reported = Some(Instant::now());
         let (node_id, code) = (self.transport.local().node, error.code());
         if began.elapsed() < EXPECTED_WITHIN && refusal(node_id, &error).is_none() {
-            tracing::info!(node_id, peer = %addr, code, %error, "peer not reached yet; trying again");
+            tracing::info!(target: LOG_TARGET, node_id, peer = %addr, code, %error, "peer not reached yet; trying again");
         } else {
-            tracing::warn!(node_id, peer = %addr, code, %error, "peer not reached yet; trying again");
+            tracing::warn!(target: LOG_TARGET, node_id, peer = %addr, code, %error, "peer not reached yet; trying again");
         }
     }
 

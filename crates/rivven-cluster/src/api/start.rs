@@ -11,6 +11,9 @@ use rivven_cluster_runtime::StartError;
 
 use crate::{Cluster, DataPlane, MetadataOnly, data_plane::Erased, node::LocalNode, simulation};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::start";
+
 impl Cluster {
     /// Starts a node.
     ///
@@ -50,6 +53,7 @@ impl Cluster {
             node.tasks.spawn(driver.run());
         } else {
             tracing::info!(
+                target: LOG_TARGET,
                 node_id,
                 "replicas hold only metadata, so every live replica counts as in sync"
             );

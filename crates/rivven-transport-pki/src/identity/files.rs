@@ -12,6 +12,9 @@ use zeroize::Zeroizing;
 
 use super::IdentityError;
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_transport::identity::files";
+
 /// Certificates of the trusted authorities, in every node's directory.
 pub const CA_FILE: &str = "ca.pem";
 
@@ -73,6 +76,7 @@ impl Files {
     pub(super) fn read(&self) -> Result<[Zeroizing<String>; 3], IdentityError> {
         if rivven_disk::is_open_for_writing(&self.ca) {
             tracing::warn!(
+                target: LOG_TARGET,
                 file = %self.ca.display(),
                 "every user can change whom this program trusts; run chmod go-w on the file and its directory"
             );

@@ -12,6 +12,9 @@ use super::{
     trust_update::TrustUpdate,
 };
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_transport::identity::install";
+
 impl NodeIdentity {
     /// SHA-256 of the certificates of the trusted authorities.
     #[must_use]
@@ -83,6 +86,7 @@ impl IdentityWatch {
         self.replace(changed)?;
         let authorities = current.0.anchors.len();
         info!(
+            target: LOG_TARGET,
             node_id = current.node(),
             earlier = authorities,
             "replaced the trusted authorities"
@@ -109,6 +113,7 @@ impl IdentityWatch {
         let node_id = current.node();
         if let Err(error) = renewed.store(certificate) {
             warn!(
+                target: LOG_TARGET,
                 node_id,
                 %error,
                 "this node's renewed certificate is in use but not on disk; the next start begins with the earlier one"
@@ -116,7 +121,7 @@ impl IdentityWatch {
             renewed = renewed.with_stored_files_of(&current);
         }
         self.replace(renewed)?;
-        info!(node_id, "this node's certificate is renewed");
+        info!(target: LOG_TARGET, node_id, "this node's certificate is renewed");
         Ok(())
     }
 }

@@ -7,6 +7,9 @@ use futures_util::future::BoxFuture;
 use rivven_types::NodeId;
 use tracing::{Instrument as _, debug, info_span};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_transport::trace";
+
 tokio::task_local! {
     /// Context of the current task, see [`TraceContext::scope`].
     static CURRENT: TraceContext;
@@ -119,10 +122,10 @@ impl TraceContext {
     ) -> BoxFuture<'static, T> {
         let trace_id = format_args!("{:032x}", u128::from_be_bytes(self.trace_id)).to_string();
         let parent_id = format_args!("{:016x}", u64::from_be_bytes(self.span_id)).to_string();
-        let span = info_span!("call", method, peer, trace_id, parent_id);
+        let span = info_span!(target: LOG_TARGET, "call", method, peer, trace_id, parent_id);
         let work = async move {
             let answer = self.scope(handler).await;
-            debug!("call handled");
+            debug!(target: LOG_TARGET, "call handled");
             answer
         };
         Box::pin(work.instrument(span))

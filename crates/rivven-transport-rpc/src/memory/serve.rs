@@ -14,6 +14,9 @@ use super::{
 };
 use crate::{MethodSpec, Rejection, metrics::refused, mutex::lock};
 
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_transport::memory::serve";
+
 /// Sends a frame to `to`; it may get lost.
 ///
 /// A frame without delay is delivered before this returns, unless others are queued.
@@ -97,7 +100,7 @@ fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
             Ok(Ok(Ok(response))) => Answer::Response(response),
             Ok(Ok(Err(rejection))) => Answer::Rejected(rejection),
             Ok(Err(_panic)) => {
-                tracing::error!(method = request.method.name, "handler panicked");
+                tracing::error!(target: LOG_TARGET, method = request.method.name, "handler panicked");
                 Answer::Lost
             }
             // The deadline has passed, so the caller no longer waits.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use data_encoding::HEXLOWER;
 use rivven_admin::{AuthoritiesBody, CertificatesBody, MemberAuthoritiesBody};
 use rivven_cluster::NodeId;
 use rivven_transport::identity::{CertificateRecord, Rotation};
@@ -58,9 +59,5 @@ pub(super) fn trusted(member: &MemberAuthoritiesBody) -> Vec<[u8; 32]> {
 
 /// SHA-256 in hexadecimal digits, as in the answers of the cluster.
 fn fingerprint(text: &str) -> Option<[u8; 32]> {
-    let mut bytes = [0; 32];
-    for (at, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
-    }
-    (text.len() == 64).then_some(bytes)
+    HEXLOWER.decode(text.as_bytes()).ok()?.try_into().ok()
 }

@@ -5,6 +5,7 @@ use std::{
     path::Path,
 };
 
+use data_encoding::HEXLOWER;
 use rivven_admin::MemberAuthoritiesBody;
 use rivven_transport::identity::{
     CA_KEY_FILE, CertificateRecord, Holder, OLD_CA_FILE, Rotation, RotationStage, Subject,
@@ -231,7 +232,7 @@ fn issue(ca: &Path, holder: &str) -> String {
 }
 
 pub(super) fn hex(fingerprint: &[u8; 32]) -> String {
-    fingerprint.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(fingerprint)
 }
 
 #[cfg(test)]
