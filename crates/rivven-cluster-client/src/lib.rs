@@ -23,3 +23,13 @@ pub use state::{
     api_tokens::{API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS},
     certificates::{Revocation, Revoke, RevokeRefusal},
 };
+
+// Types of the signatures above.
+pub use rivven_kv::{
+    CompareTarget, Comparison, KeyRange, KvCompare, KvEntry, KvEvent, KvLease, KvOp, KvOpResult, KvReadError,
+    KvTxn, LeaseId, Lifetime, MAX_KEY_BYTES, MAX_VALUE_BYTES, Refusal,
+};
+pub use rivven_partition::{LeaderEpoch, TopicId};
+pub use rivven_raft_proto::{Consistency, KvUpdate, KvWatchError, Read, SessionId, WatchFrom};
+pub use rivven_transport::{CallCtx, CallError, Method, Outcome, Rejection, identity, methods};
+pub use rivven_types::{NodeId, PeerAddr};
