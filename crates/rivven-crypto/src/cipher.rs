@@ -16,10 +16,6 @@ pub(crate) trait Cipher: Send + Sync + Sized + 'static {
     fn with_key(key: &[u8]) -> Self;
 
     /// Length of a key in bytes.
-    #[cfg_attr(
-        not(feature = "tls"),
-        expect(dead_code, reason = "only TLS derives keys by length")
-    )]
     fn key_len() -> usize;
 
     /// Encrypts `message` in place and returns the tag. `None` if the message is longer than the AEAD permits.

@@ -1,37 +1,23 @@
 //! Cryptography of the workspace: TLS provider, QUIC integration, keys and authenticated encryption.
 //!
-//! No other crate uses a cryptographic library directly, or enables cryptographic features of quinn, rustls or rcgen.
-//! This crate opens no sockets or files.
+//! Only this crate and `rivven-crypto-primitives` use a cryptographic library directly. No other crate enables
+//! cryptographic features of quinn, rustls or rcgen. This crate opens no sockets or files.
 
-mod aead;
 mod cipher;
-mod digest;
-#[cfg(feature = "tls")]
 mod pem;
-#[cfg(feature = "tls")]
 mod private_key;
-#[cfg(feature = "tls")]
 mod provider;
-#[cfg(feature = "tls")]
 mod quic;
-mod random;
-#[cfg(feature = "tls")]
 mod signing;
 #[cfg(test)]
 mod testing;
-#[cfg(feature = "tls")]
 mod tls;
 
-pub use aead::{AeadKey, NotAuthentic, TooLong};
-pub use digest::{Sha256, TooMuchOutput, hkdf_sha256, sha256};
-#[cfg(feature = "tls")]
 pub use pem::{boundaries_on_lines, certificate_pem};
-#[cfg(feature = "tls")]
 pub use private_key::{KeyFormatError, PrivateKey, PrivateKeyError};
-#[cfg(feature = "tls")]
 pub use provider::{NotForQuic, Provider, ProviderError};
-#[cfg(feature = "quic")]
 pub use quic::Negotiated;
-pub use random::{EntropyError, random_bytes};
-#[cfg(feature = "tls")]
+pub use rivven_crypto_primitives::{
+    AeadKey, EntropyError, NotAuthentic, Sha256, TooLong, TooMuchOutput, hkdf_sha256, random_bytes, sha256,
+};
 pub use signing::{KeyKind, SigningKey};

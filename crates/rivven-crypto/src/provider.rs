@@ -1,6 +1,5 @@
 //! [`Provider`]: cryptography for TLS and QUIC, as a value.
 
-#[cfg(feature = "quic")]
 mod quic;
 
 use std::{fmt, sync::Arc};

@@ -14,8 +14,6 @@ mod wiped;
 
 use rustls::crypto::{CryptoProvider, GetRandomFailed, SecureRandom};
 
-use crate::random::fill_random;
-
 /// Creates the provider. Cipher suites, key exchanges and signatures are sorted by preference.
 pub(crate) fn provider() -> CryptoProvider {
     CryptoProvider {
@@ -33,6 +31,6 @@ struct OsRandom;
 
 impl SecureRandom for OsRandom {
     fn fill(&self, bytes: &mut [u8]) -> Result<(), GetRandomFailed> {
-        fill_random(bytes).map_err(|_| GetRandomFailed)
+        getrandom::fill(bytes).map_err(|_| GetRandomFailed)
     }
 }

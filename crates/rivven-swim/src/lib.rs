@@ -9,7 +9,8 @@
 //! Actions that must not happen twice need more than this crate.
 //!
 //! References: Das, Gupta, Motivala, "SWIM" (DSN 2002); Dadgar, Phillips, Currey, "Lifeguard" (DSN-W 2018).
-// Runs the example as a test.
+// Runs the examples as tests.
+#![cfg_attr(doctest, doc = include_str!("../README.md"))]
 #![cfg_attr(doctest, doc = concat!("```\n", include_str!("../examples/membership.rs"), "```"))]
 #![no_std]
 
@@ -46,4 +47,9 @@ pub use swim::{Command, MAX_MEMBERS, StreamEvent, Swim, Transmit};
 pub use time::Time;
 pub use wire::{MAX_DATAGRAM_LEN, MAX_STREAM_LEN, MIN_DATAGRAM_LEN, SENT_DATAGRAM_LEN};
 
-pub use rivven_types::{BootEpoch, InstanceId, NodeId, PeerAddr};
+pub use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};
+#[cfg(feature = "driver")]
+pub use {
+    rivven_transport_rpc::LocalIdentity,
+    rivven_transport_seal::datagram::{GossipKey, GossipKeyError, GossipKeys},
+};

@@ -93,7 +93,7 @@ impl SwimBuilder {
     /// A member without keys sends nothing until they are set. Datagrams that no key opens are reported through
     /// [`GossipKeys::missing`].
     ///
-    /// [`GossipKey`]: rivven_transport_seal::datagram::GossipKey
+    /// [`GossipKey`]: crate::GossipKey
     pub fn key(mut self, keys: impl Into<GossipKeys>) -> Self {
         self.keys = Some(keys.into());
         self

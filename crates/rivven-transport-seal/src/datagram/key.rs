@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_crypto::{EntropyError, random_bytes};
+use rivven_crypto_primitives::{EntropyError, random_bytes};
 use zeroize::Zeroizing;
 
 use crate::secret_file::{self, ReadError};

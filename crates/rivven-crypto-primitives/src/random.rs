@@ -21,11 +21,6 @@ impl EntropyError {
 /// [`EntropyError`] if the operating system returns none.
 pub fn random_bytes<const N: usize>() -> Result<[u8; N], EntropyError> {
     let mut bytes = [0; N];
-    fill_random(&mut bytes)?;
+    getrandom::fill(&mut bytes).map_err(|_| EntropyError)?;
     Ok(bytes)
-}
-
-/// Fills `bytes` with random bytes from the operating system.
-pub(crate) fn fill_random(bytes: &mut [u8]) -> Result<(), EntropyError> {
-    getrandom::fill(bytes).map_err(|_| EntropyError)
 }

@@ -2,9 +2,13 @@
 
 use std::fmt;
 
-use aes_gcm::Aes128Gcm;
+use aes_gcm::{
+    Aes128Gcm,
+    aead::{AeadInOut as _, KeyInit as _},
+};
 
-use crate::cipher::{Cipher, TAG_LEN};
+/// Length of an authentication tag in bytes.
+const TAG_LEN: usize = 16;
 
 /// Key of AES-128-GCM (NIST SP 800-38D).
 ///
@@ -38,7 +42,7 @@ impl AeadKey {
     /// Creates a key from `bytes`, which the caller should zeroize.
     #[must_use]
     pub fn new(bytes: &[u8; Self::KEY_LEN]) -> Self {
-        Self(Cipher::with_key(bytes))
+        Self(Aes128Gcm::new(bytes.into()))
     }
 
     /// Seals `message` in place and returns the tag that must follow it.
@@ -51,7 +55,10 @@ impl AeadKey {
         associated: &[u8],
         message: &mut [u8],
     ) -> Result<[u8; Self::TAG_LEN], TooLong> {
-        self.0.seal(&nonce(counter), associated, message).ok_or(TooLong)
+        let tag = self
+            .0
+            .encrypt_inout_detached((&nonce(counter)).into(), associated, message.into());
+        tag.map(Into::into).map_err(|_| TooLong)
     }
 
     /// Opens a sealed message followed by its tag, in place, and returns the message.
@@ -64,9 +71,16 @@ impl AeadKey {
         associated: &[u8],
         sealed: &'a mut [u8],
     ) -> Result<&'a mut [u8], NotAuthentic> {
+        let (message, tag) = sealed.split_last_chunk_mut::<TAG_LEN>().ok_or(NotAuthentic)?;
         self.0
-            .open(&nonce(counter), associated, sealed)
-            .ok_or(NotAuthentic)
+            .decrypt_inout_detached(
+                (&nonce(counter)).into(),
+                associated,
+                (&mut *message).into(),
+                (&*tag).into(),
+            )
+            .map_err(|_| NotAuthentic)?;
+        Ok(message)
     }
 }
 
