@@ -184,7 +184,8 @@ impl Group {
                     .saturating_add(share.led)
                     .min(partitions.total);
             }
-            holders += u64::from(share.held > 0 && self.impaired.contains(node));
+            let is_holder = share.held > 0 && !partitions.out_of_sync.contains(node);
+            holders += u64::from(is_holder && self.impaired.contains(node));
         }
         self.impaired_holders = holders;
     }

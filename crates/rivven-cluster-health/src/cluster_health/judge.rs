@@ -85,24 +85,25 @@ fn tolerance(group: &Group) -> FailureTolerance {
         .then(|| fit.saturating_sub(group.needed) as u64);
     let voters = counted(group.voters.len() as u64, "voter");
     let of_quorum = format!("{fit} of {voters}, {} must agree", group.needed);
+    let has = |name: String, in_sync: u64| {
+        let has = format!("{name} has {} in sync", counted(in_sync, "replica"));
+        match group.impaired_holders.min(in_sync) {
+            0 => has,
+            sick => format!("{has}, of which sick nodes may hold {sick}"),
+        }
+    };
     let of_data = group.partitions.weakest.as_ref().map(|weakest| {
         let complete = weakest.complete.saturating_sub(group.impaired_holders);
         let reason = match weakest.wanted {
             1 => format!("topic {} has 1 replica", weakest.topic),
-            _ => format!("{} has {} in sync", weakest.name(), counted(complete, "replica")),
+            _ => has(weakest.name(), weakest.complete),
         };
         (complete.saturating_sub(1), reason)
     });
     let of_writes = group.partitions.tightest.as_ref().map(|tightest| {
-        let (in_sync, minimum) = (
-            tightest.in_sync.saturating_sub(group.impaired_holders),
-            tightest.minimum,
-        );
-        let (name, replicas) = (tightest.name(), counted(in_sync, "replica"));
-        (
-            in_sync.saturating_sub(minimum),
-            format!("{name} has {replicas} in sync, and needs {minimum}"),
-        )
+        let (in_sync, minimum) = (tightest.in_sync, tightest.minimum);
+        let reason = format!("{}, and needs {minimum}", has(tightest.name(), in_sync));
+        (in_sync.saturating_sub(group.impaired_holders + minimum), reason)
     });
     let [data, writes] = [&of_data, &of_writes].map(|limit| limit.as_ref().map(|(failures, _)| *failures));
     let of_partitions = of_data

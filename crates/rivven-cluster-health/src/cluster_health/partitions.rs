@@ -28,6 +28,8 @@ pub(super) struct PartitionReport {
     pub(super) nodes: BTreeMap<NodeId, Share>,
     /// Nodes that the reporting node considers dead or left.
     pub(super) gone: BTreeSet<NodeId>,
+    /// Nodes of which no replica is in sync or eligible. Earlier releases send none.
+    pub(super) out_of_sync: BTreeSet<NodeId>,
 }
 
 /// Replicas of one partition.
@@ -71,9 +73,11 @@ pub(super) struct Share {
 impl PartitionReport {
     /// Summary of `map`, where the nodes in `gone` count as dead.
     pub(super) fn of(map: &PartitionMap, gone: BTreeSet<NodeId>) -> Self {
+        let nodes = shares(map);
         let mut report = Self {
             generation: map.generation(),
-            nodes: shares(map),
+            out_of_sync: nodes.keys().copied().collect(),
+            nodes,
             gone,
             ..Self::default()
         };
@@ -87,6 +91,9 @@ impl PartitionReport {
     }
 
     fn add(&mut self, (topic, minimum): (TopicRef<'_>, u64), number: u32, partition: Partition<'_>) {
+        for node in partition.in_sync().chain(partition.eligible()) {
+            self.out_of_sync.remove(&node);
+        }
         let wanted = u64::from(topic.replication_factor);
         let lives = |node: &NodeId| !self.gone.contains(node);
         let in_sync = partition.in_sync().filter(lives).count() as u64;

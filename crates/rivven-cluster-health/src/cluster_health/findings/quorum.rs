@@ -23,7 +23,12 @@ pub(super) fn of(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> Op
         && finding.kind() == Some(ProblemKind::NoQuorum)
     {
         (finding.command, finding.run_on) = (cause.command.clone(), cause.run_on.clone());
-        if group.has_quorum() {
+        // A cause that explains the finding names it in its own title.
+        if group.has_quorum()
+            && !cause
+                .kind()
+                .is_some_and(|kind| kind.explains(ProblemKind::NoQuorum))
+        {
             finding.title = format!("{}; {}", finding.title, cause.title);
         }
     }
@@ -87,12 +92,24 @@ fn no_leader(survey: &Survey, group: &Group) -> HealthFinding {
             .finding(ProblemKind::Election, &voters)
             .message("Writes wait until the voters have elected a leader, which takes a moment.");
     };
-    let live: Vec<NodeId> = group.live.iter().copied().collect();
+    let missing: Vec<NodeId> = group.voters.difference(&group.live).copied().collect();
+    let needs_missing = !missing.is_empty() && group.live.difference(&group.impaired).count() < group.needed;
+    let (concerned, advice) = if needs_missing {
+        let advice = format!(
+            "Too few of the voters that answer are healthy, so bring back {}",
+            nodes(&missing)
+        );
+        (&group.voters, advice)
+    } else {
+        let advice = "Enough voters answer the asked node, so look for a blocked or slow connection between them, \
+                      and for a slow disk";
+        (&group.live, advice.to_owned())
+    };
     survey
-        .finding(ProblemKind::NoQuorum, &live)
+        .finding(
+            ProblemKind::NoQuorum,
+            &concerned.iter().copied().collect::<Vec<_>>(),
+        )
         .title("no quorum: the voters elect no leader")
-        .message(format!(
-            "Nothing can be written: {cause}. Enough voters answer the asked node, so look for a blocked or slow \
-             connection between them, and for a slow disk."
-        ))
+        .message(format!("Nothing can be written: {cause}. {advice}."))
 }

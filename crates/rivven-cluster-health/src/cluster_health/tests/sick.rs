@@ -50,6 +50,56 @@ fn the_minimum_of_replicas_in_sync_limits_what_is_survived() {
 }
 
 #[test]
+fn a_sick_node_counts_against_the_replicas_only_while_it_is_in_sync() {
+    let hangs_of_five = |survey: &mut Survey, in_sync, out_of_sync: &[NodeId]| {
+        for node in [4, 5] {
+            survey.answers.insert(node, survey.answers[&1].clone());
+        }
+        survey.report_problem(3, "disk-hung", "a write has not returned");
+        survey.change_all(|report| {
+            report.raft.as_mut().unwrap().voters = (1..=5).collect();
+            let partitions = &mut report.partitions;
+            partitions.out_of_sync = out_of_sync.iter().copied().collect();
+            for replicas in partitions.weakest.iter_mut().chain(&mut partitions.tightest) {
+                (replicas.complete, replicas.in_sync) = (in_sync, in_sync);
+            }
+        });
+    };
+    assert_eq!(survives(|survey| hangs_of_five(survey, 2, &[3])).0, Some(1));
+    let reason = "orders/0 has 2 replicas in sync, of which sick nodes may hold 1".to_owned();
+    assert_eq!(
+        survives(|survey| hangs_of_five(survey, 2, &[])),
+        (Some(0), reason)
+    );
+}
+
+#[test]
+fn voters_that_need_a_sick_one_for_a_quorum_wait_for_those_that_are_down() {
+    let first_line = |is_killed, code| {
+        let mut survey = healthy();
+        survey.report_problem(3, code, "the cause");
+        if is_killed {
+            survey.kill(2);
+        }
+        survey.change_all(|report| {
+            let raft = report.raft.as_mut().unwrap();
+            (raft.leader, raft.no_quorum) = (None, Some("no leader answers".into()));
+        });
+        judge(&survey, NOW_S).summary
+    };
+    assert_eq!(
+        first_line(true, "log-refilling"),
+        "UNHEALTHY · no quorum: the voters elect no leader; node 2 does not answer · on node 2 (10.0.0.2:9093): \
+         rivven-node run --config FILE"
+    );
+    assert_eq!(
+        first_line(false, "link-too-slow"),
+        "UNHEALTHY · node 3: round trips are too long for the election timeout, so no quorum: the voters elect no \
+         leader · rivven-node doctor"
+    );
+}
+
+#[test]
 fn a_node_that_others_hear_is_not_taken_for_dead() {
     let heard = |survey: &mut Survey, unheard_ms| {
         cut(survey, 1, 3);
