@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail};
 use rivven_transport::TaskGroup;
 use tokio::time::Instant;
 
@@ -68,7 +68,24 @@ impl LoadResults {
 }
 
 /// Keeps `at_a_time` requests in flight for `duration`, after a warm-up of a quarter of it.
+///
+/// If the requests of the warm-up outlast that time, as on a slow machine, the load is repeated for longer.
 pub(super) async fn run<F, Fut>(at_a_time: usize, duration: Duration, request: F) -> Result<LoadResults>
+where
+    F: Fn() -> Fut + Clone + Send + 'static,
+    Fut: Future<Output = Result<()>> + Send,
+{
+    for duration in [duration, duration * 8, duration * 64] {
+        let times = latencies(at_a_time, duration, request.clone()).await?;
+        if !times.is_empty() {
+            return Ok(LoadResults::new(times, duration));
+        }
+    }
+    bail!("not one request was made in {:?}", duration * 64)
+}
+
+/// Latencies of the requests that begin after the warm-up.
+async fn latencies<F, Fut>(at_a_time: usize, duration: Duration, request: F) -> Result<Vec<Duration>>
 where
     F: Fn() -> Fut + Clone + Send + 'static,
     Fut: Future<Output = Result<()>> + Send,
@@ -102,7 +119,22 @@ where
     for worker in workers {
         worker.await?.unwrap_or(Ok(()))?;
     }
-    let times = std::mem::take(&mut *all.lock().unwrap_or_else(PoisonError::into_inner));
-    ensure!(!times.is_empty(), "not one request was made in {duration:?}");
-    Ok(LoadResults::new(times, duration))
+    Ok(std::mem::take(
+        &mut *all.lock().unwrap_or_else(PoisonError::into_inner),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_that_outlast_the_duration_are_measured() {
+        let request = || async {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            Ok(())
+        };
+        let results = run(4, Duration::from_millis(400), request).await.unwrap();
+        assert!((1.9e6..2.1e6).contains(&results.max_us()));
+    }
 }
