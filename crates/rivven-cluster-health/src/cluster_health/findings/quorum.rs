@@ -19,16 +19,22 @@ pub(super) fn of(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> Op
         let node = cause.nodes.first().filter(|node| finding.nodes.contains(node));
         node.is_some() && cause.kind().is_some_and(|kind| kind.entry().impairs.voting())
     };
-    if let Some(cause) = causes.iter().find(impairs)
+    let (sick, missing): (Vec<_>, Vec<_>) = causes
+        .iter()
+        .filter(impairs)
+        .partition(|cause| cause.nodes.first().is_some_and(|node| group.live.contains(node)));
+    if let Some(cause) = missing.first().or(sick.first())
         && finding.kind() == Some(ProblemKind::NoQuorum)
     {
         (finding.command, finding.run_on) = (cause.command.clone(), cause.run_on.clone());
-        // A cause that explains the finding names it in its own title.
-        if group.has_quorum()
-            && !cause
-                .kind()
-                .is_some_and(|kind| kind.explains(ProblemKind::NoQuorum))
-        {
+        // A cause that explains the finding puts its own title in front.
+        let is_unnamed = |cause: &&&HealthFinding| {
+            group.has_quorum()
+                && !cause
+                    .kind()
+                    .is_some_and(|kind| kind.explains(ProblemKind::NoQuorum))
+        };
+        for cause in sick.first().into_iter().chain(missing.first()).filter(is_unnamed) {
             finding.title = format!("{}; {}", finding.title, cause.title);
         }
     }

@@ -89,8 +89,8 @@ fn voters_that_need_a_sick_one_for_a_quorum_wait_for_those_that_are_down() {
     };
     assert_eq!(
         first_line(true, "log-refilling"),
-        "UNHEALTHY · no quorum: the voters elect no leader; node 2 does not answer · on node 2 (10.0.0.2:9093): \
-         rivven-node run --config FILE"
+        "UNHEALTHY · no quorum: the voters elect no leader; node 3: its damaged log is being refilled; node 2 does not \
+         answer · on node 2 (10.0.0.2:9093): rivven-node run --config FILE"
     );
     assert_eq!(
         first_line(false, "link-too-slow"),
