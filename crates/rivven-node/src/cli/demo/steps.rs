@@ -18,6 +18,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 const WRITES_BEFORE: u64 = 1_000;
 /// Acknowledged writes after that, on the remaining nodes.
 const WRITES_AFTER: u64 = 500;
+/// Writes that must be acknowledged within [`STEP_TIMEOUT`]. Few, so that a busy machine passes too.
+const WRITES_PER_STEP: u64 = 100;
 /// Partitions of the demo topic, and replicas of each partition.
 const PARTITIONS: u32 = 12;
 const REPLICAS: u16 = 3;
@@ -28,7 +30,9 @@ pub(super) async fn run(harness: &mut Harness, screen: &mut Screen<'_>) -> anyho
     let load = write(harness, screen).await?;
     let arrivals = Arrivals::start(harness, "demo-paced")?;
     let killed = kill(harness, leader, &arrivals, screen).await?;
-    load.wait_acknowledged(WRITES_AFTER, STEP_TIMEOUT).await?;
+    for _ in 0..WRITES_AFTER / WRITES_PER_STEP {
+        load.wait_acknowledged(WRITES_PER_STEP, STEP_TIMEOUT).await?;
+    }
     restart(harness, leader, screen).await?;
     screen.begin("letting the writers finish");
     let mut history = load.stop().await?;
@@ -88,7 +92,7 @@ async fn write(harness: &Harness, screen: &mut Screen<'_>) -> anyhow::Result<Loa
     let began = Instant::now();
     let load = Load::start(harness, &options)?;
     while load.acknowledged() < WRITES_BEFORE {
-        load.wait_acknowledged(WRITES_BEFORE / 10, STEP_TIMEOUT).await?;
+        load.wait_acknowledged(WRITES_PER_STEP, STEP_TIMEOUT).await?;
         screen.update(format_args!("{} writes acknowledged", load.acknowledged()));
     }
     let rate = load.acknowledged() as f64 / began.elapsed().as_secs_f64();
