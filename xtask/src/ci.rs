@@ -193,6 +193,18 @@ const LONG: &[Step] = &[
         ],
     ),
     cargo(
+        "simulation: stuck replicas",
+        &[
+            "xtask",
+            "sim",
+            "--release",
+            "--seeds",
+            "0..30",
+            "--scenario",
+            "stuck-replicas",
+        ],
+    ),
+    cargo(
         "simulation: sick nodes, 200",
         &[
             "xtask",

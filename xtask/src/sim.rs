@@ -36,10 +36,10 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
     /// What to simulate: `cluster`, a whole cluster with the example broker on top and every kind of fault; `kills`,
-    /// the same with power cuts only; `sick`, the same with lasting faults of a minority, during which the cluster must
-    /// serve and tell the truth; `sick=HungDisk,Outage`, the same with these kinds only;
-    /// `sick-at-once`, those faults on any nodes; `raft`, consensus alone with random faults; `all`, every script for
-    /// `raft`. An unknown name lists the scripts.
+    /// the same with power cuts only; `stuck-replicas`, the same with followers that miss records before their leader
+    /// dies; `sick`, the same with lasting faults of a minority, during which the cluster must serve and tell the truth;
+    /// `sick=HungDisk,Outage`, the same with these kinds only; `sick-at-once`, those faults on any nodes; `raft`,
+    /// consensus alone with random faults; `all`, every script for `raft`. An unknown name lists the scripts.
     #[arg(long, value_name = "NAME", default_value = "cluster")]
     scenario: String,
     /// Write every event to this file. Requires a single seed.

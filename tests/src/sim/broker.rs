@@ -30,11 +30,11 @@ use std::{
 
 use example::broker::{Append, Broker};
 use rivven_cluster::{
-    Client, Cluster, Profile, StartError, Topic, TopicId, TopicSpec,
+    Client, Cluster, NodeId, Profile, StartError, Topic, TopicId, TopicSpec,
     transport::{CallCtx, CallError},
 };
 use rivven_sim::{Fault, Faults, Host, Node, World};
-use tokio::time::sleep;
+use tokio::{task::JoinSet, time::sleep};
 
 type Program = (Cluster, Broker);
 
@@ -43,6 +43,9 @@ type Acknowledged = Arc<Mutex<Vec<(u32, String)>>>;
 
 /// Simulated time that a round of [`serves_while_a_minority_is_sick`] takes, roughly.
 const ROUND_TIME: Duration = Duration::from_secs(20);
+
+/// Time for which [`stuck_replicas_lose_nothing`] holds up replicas: longer than the broker waits for both of them.
+const STUCK_TIME: Duration = Duration::from_secs(5);
 
 async fn start(node: Node) -> Result<Program, StartError> {
     let broker = Broker::new(node.dir());
@@ -88,6 +91,13 @@ async fn write(world: World, topic: TopicId, writer: u64, acknowledged: Acknowle
     }
 }
 
+/// Starts three writers of partition 0, which end when the set is dropped.
+fn start_writers(world: &World, topic: TopicId, acknowledged: &Acknowledged) -> JoinSet<()> {
+    (1..=3)
+        .map(|writer| write(world.clone(), topic, writer, Arc::clone(acknowledged)))
+        .collect()
+}
+
 /// Checks that the leaders of the partitions have every acknowledged record, and returns the number of these.
 async fn check_records(world: &World, topic: TopicId, acknowledged: &Acknowledged) -> usize {
     let (nodes, acknowledged): (Vec<Host<Program>>, _) =
@@ -115,17 +125,71 @@ async fn check_records(world: &World, topic: TopicId, acknowledged: &Acknowledge
 /// A record is lost, or too few were acknowledged.
 pub async fn no_acknowledged_record_is_lost(world: World, nodes: u64, time: Duration, faults: Faults) {
     let (topic, acknowledged) = (found(&world, nodes, 1).await, Acknowledged::default());
-    let writers: Vec<_> = (1..=3)
-        .map(|writer| tokio::spawn(write(world.clone(), topic, writer, Arc::clone(&acknowledged))))
-        .collect();
+    let writers = start_writers(&world, topic, &acknowledged);
     world
         .faults(faults.at_least(time.as_secs() / 4))
         .during(time)
         .await;
-    writers.iter().for_each(tokio::task::JoinHandle::abort);
+    drop(writers);
     let count = check_records(&world, topic, &acknowledged).await;
     let expected = usize::try_from(time.as_secs() / 2).unwrap();
     assert!(count > expected, "only {count} records acknowledged");
+}
+
+/// For about this long, holds up the logs of followers whose nodes stay healthy, then kills the leader.
+///
+/// A replica that misses records in a crash is elected last, so power cuts rarely expose a wrong acknowledgement. A
+/// stuck replica misses records too, and is elected unless its leader has reported it.
+///
+/// # Panics
+/// A record is lost, or too few were acknowledged.
+pub async fn stuck_replicas_lose_nothing(world: World, nodes: u64, time: Duration) {
+    let (topic, acknowledged) = (found(&world, nodes, 1).await, Acknowledged::default());
+    let writers = start_writers(&world, topic, &acknowledged);
+    let (hosts, mut chance) = (world.hosts::<Program>(), world.chance(2));
+    let host = |node| hosts.iter().find(|host| host.id() == node).unwrap();
+    for _ in 0..time.as_secs().div_ceil(2 * STUCK_TIME.as_secs()) {
+        sleep(chance.millis(500, 1_500)).await;
+        let map = hosts[0].cluster().unwrap().partitions().assignments();
+        let partition = map.partition_of(topic, 0).unwrap();
+        let leader = host(partition.leader().unwrap());
+        let mut followers: Vec<_> = partition.replicas().filter(|node| *node != leader.id()).collect();
+        chance.shuffle(&mut followers);
+        followers.truncate(*chance.pick(&[1, 2]).unwrap());
+        let mut stuck = Vec::new();
+        for node in followers {
+            let program = host(node).program().unwrap();
+            stuck.push((node, program.1.logs.lock((topic, 0)).await.unwrap()));
+            world.trace().count("stuck");
+        }
+        sleep(STUCK_TIME).await;
+        let (_, last) = acknowledged.lock().unwrap().last().unwrap().clone();
+        let lacking = stuck.iter().filter(|(_, log)| !log.records.contains(&last));
+        let lacking: Vec<_> = lacking.map(|(node, _)| *node).collect();
+        check_acknowledgement(&world, leader, topic, &lacking);
+        leader.kill().await;
+        drop(stuck);
+        sleep(chance.millis(10, 3_000)).await;
+        leader.boot().await;
+        world.settle().await;
+    }
+    drop(writers);
+    let count = check_records(&world, topic, &acknowledged).await;
+    assert!(count > 10, "only {count} records acknowledged");
+}
+
+/// Checks that `leader` was allowed to acknowledge a record that the replicas `lacking` do not have.
+fn check_acknowledgement(world: &World, leader: &Host<Program>, topic: TopicId, lacking: &[NodeId]) {
+    let map = leader.cluster().unwrap().partitions().assignments();
+    let mut in_sync = map.partition_of(topic, 0).unwrap().in_sync();
+    if let Some(node) = in_sync.find(|node| lacking.contains(node)) {
+        world.violation(format_args!(
+            "node {node} is in sync, and lacks an acknowledged record"
+        ));
+    }
+    if lacking.len() > 1 {
+        world.violation("only the leader has an acknowledged record, and `min-in-sync-replicas` is 2");
+    }
 }
 
 /// Checks progress and truth for about this long, on the default profile, and that no acknowledged record is lost.

@@ -21,11 +21,11 @@ const DEFECTS: &[(&str, &str)] = &[
     // A new leader of a partition has the epoch of the old one.
     ("lost-fence", "cluster"),
     // Writes of a partition are acknowledged before all in-sync replicas have them.
-    ("early-acknowledgement", "kills"),
+    ("early-acknowledgement", "stuck-replicas"),
     // Writes of a partition are acknowledged with too few in-sync replicas.
-    ("below-minimum", "kills"),
+    ("below-minimum", "stuck-replicas"),
     // The leader of a partition does not know all in-sync replicas.
-    ("forgotten-replica", "kills"),
+    ("forgotten-replica", "stuck-replicas"),
     // Log entries are acknowledged before they are synced.
     ("no-sync", "cluster"),
     // Votes are not stored.

@@ -16,7 +16,10 @@ use std::{
 
 use rivven_sim::{Faults, World};
 use rivven_tests::sim::{
-    broker::{kills, named, no_acknowledged_record_is_lost, serves_while_a_minority_is_sick},
+    broker::{
+        kills, named, no_acknowledged_record_is_lost, serves_while_a_minority_is_sick,
+        stuck_replicas_lose_nothing,
+    },
     run::{Plan, Report, run},
     scenario,
 };
@@ -60,6 +63,10 @@ fn main() -> ExitCode {
     plan.script = match name.as_deref() {
         Some("cluster") => return simulate_cluster(seed, survives(Faults::everything()), words.next()),
         Some("kills") => return simulate_cluster(seed, survives(kills()), words.next()),
+        Some("stuck-replicas") => {
+            let program = move |world| stuck_replicas_lose_nothing(world, nodes, time);
+            return simulate_cluster(seed, program, words.next());
+        }
         Some("sick") => return simulate_cluster(seed, serves(Faults::sick()), words.next()),
         Some("sick-at-once") => return simulate_cluster(seed, survives(Faults::sick()), words.next()),
         None | Some("raft") => None,
@@ -68,7 +75,7 @@ fn main() -> ExitCode {
             None => {
                 let names: Vec<_> = scenario::SCRIPTS.iter().map(|script| script.name).collect();
                 eprintln!(
-                    "there is no scenario `{name}`; there are cluster, kills, sick, sick=FAULT,FAULT, sick-at-once, raft, {}",
+                    "there is no scenario `{name}`; there are cluster, kills, stuck-replicas, sick, sick=FAULT,FAULT, sick-at-once, raft, {}",
                     names.join(", ")
                 );
                 return ExitCode::from(2);
