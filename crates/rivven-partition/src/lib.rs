@@ -31,6 +31,8 @@ pub use ids::position::Position;
 pub use ids::{LeaderEpoch, PartitionEpoch, TopicId};
 pub use limits::*;
 pub use map::history::{Changes, Compacted};
+#[doc(hidden)]
+pub use map::leader_history::LeaderChanges;
 pub use map::partition::Partition;
 pub use map::{PartitionMap, TopicRef};
 pub use node::level2::LeaderLease;

@@ -1,6 +1,7 @@
 //! [`PartitionMap`]: immutable view of nodes, topics and partitions at one generation.
 
 pub(super) mod history;
+pub(super) mod leader_history;
 pub(crate) mod partition;
 
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
@@ -9,6 +10,7 @@ use rivven_types::NodeId;
 
 use self::{
     history::{Changes, Compacted, History},
+    leader_history::{LeaderChanges, LeaderHistory},
     partition::Partition,
 };
 use crate::{
@@ -39,6 +41,7 @@ pub struct PartitionMap {
     pub(crate) unclean: Arc<Vec<UncleanElection>>,
     pub(crate) level2: Option<Arc<Level2>>,
     pub(crate) history: History,
+    pub(crate) leader_history: LeaderHistory,
 }
 
 impl Default for PartitionMap {
@@ -56,6 +59,7 @@ impl Default for PartitionMap {
             unclean: Arc::default(),
             level2: None,
             history: History::new(0),
+            leader_history: LeaderHistory::new(0),
         }
     }
 }
@@ -231,6 +235,19 @@ impl PartitionMap {
     /// [`Compacted`]: they are no longer known. Read the whole map and continue from its generation.
     pub fn changes_since(&self, generation: u64) -> Result<Changes, Compacted> {
         self.history.changes(generation, self.generation)
+    }
+
+    /// Changes since a generation that matter for routing to `topics`, which are ascending.
+    ///
+    /// # Errors
+    /// [`Compacted`]: they are no longer known.
+    #[doc(hidden)]
+    pub fn leader_changes_since(
+        &self,
+        generation: u64,
+        topics: &[TopicId],
+    ) -> Result<LeaderChanges, Compacted> {
+        self.leader_history.changes(generation, topics)
     }
 
     /// Number of partitions that a node leads.

@@ -19,12 +19,7 @@ use std::collections::BTreeMap;
 
 use rivven_types::NodeId;
 
-use self::{
-    batch::Change,
-    index::{Index, Worklist, ordered},
-    verdict::Verdict,
-    view::View,
-};
+use self::{batch::Change, index::Index, verdict::Verdict, view::View};
 use crate::{
     MAX_CHANGES_PER_RECONCILE, MAX_STATUS_CHANGES_PER_RECONCILE, NodeStatus, PartitionCommand,
     PartitionState, RebalanceCommand, RebalanceStatus,
@@ -101,7 +96,7 @@ impl Reconciler {
         let mut view = View::new(map, members, self.policy, now_ms);
         let repairs = self.repairs(&mut view);
         let quiet = repairs.elections.is_empty() && repairs.others.is_empty();
-        let steps = if repairs.elections.is_empty() {
+        let steps = if repairs.is_complete {
             repair::steps(&mut self.index, &mut view)
         } else {
             Vec::new()
@@ -123,29 +118,39 @@ impl Reconciler {
     }
 
     /// Changes required by failed and returned nodes.
+    ///
+    /// Stops examining once it has as many changes as one call may return. So a series of calls examines each partition
+    /// a few times, not once for each call.
     fn repairs(&mut self, view: &mut View<'_>) -> Repairs {
-        let mut found = Examined::default();
-        match self.index.worklist(view) {
-            Worklist::All => {
-                for (key, cell) in view.map.topics.cells() {
-                    found.look(key, Some(cell), view, &mut self.index);
-                }
-            }
-            Worklist::Some { first, rest } => {
-                let mut cursor = view.map.topics.cursor();
-                for key in &first {
-                    found.look(*key, cursor.cell(*key), view, &mut self.index);
-                }
-                if found.elections.is_empty() {
-                    let rest = ordered(rest).into_iter();
-                    for key in rest.filter(|key| first.binary_search(key).is_err()) {
-                        found.look(key, cursor.cell(key), view, &mut self.index);
-                    }
-                } else {
-                    self.index.defer(rest);
-                }
-            }
+        let (index, mut found) = (&mut self.index, Examined::default());
+        let mut cursor = view.map.topics.cursor();
+        let urgent = index.take_urgent(view);
+        let mut left = urgent.iter();
+        while found.elections.len() < MAX_CHANGES_PER_RECONCILE
+            && let Some(key) = left.next()
+        {
+            found.look(*key, cursor.cell(*key), view, index);
         }
+        index.wait(left.as_slice());
+        if found.elections.is_empty() {
+            // The changes with the lowest keys of both lists are made, as by a reconciler without an index.
+            let mut changes = std::mem::take(&mut found.others);
+            let deferred = index.take_deferred();
+            let mut left = deferred.iter();
+            while found.elections.len().max(found.others.len()) < MAX_CHANGES_PER_RECONCILE
+                && let Some(key) = left.next()
+            {
+                if urgent.binary_search(key).is_err() {
+                    found.look(*key, cursor.cell(*key), view, index);
+                }
+            }
+            index.defer(left.as_slice());
+            changes.append(&mut found.others);
+            changes.sort_by_key(|change| change.key);
+            changes.truncate(MAX_CHANGES_PER_RECONCILE);
+            found.others = changes;
+        }
+        index.defer(&found.changing);
         found.decide(view)
     }
 }
@@ -166,6 +171,8 @@ struct Repairs {
     others: Vec<Change>,
     /// Whether a leadership will end later, after a delay or once its leader releases it.
     waits: bool,
+    /// Whether no leader is elected and every due partition was examined, so that the index knows all moves.
+    is_complete: bool,
 }
 
 /// Results of examining partitions.
@@ -174,34 +181,34 @@ struct Examined {
     /// Partitions that need a leader, with their in-sync replicas.
     elections: Vec<(PartitionKey, u32)>,
     others: Vec<Change>,
+    /// Partitions that need a change other than an election, also those for which `others` has no room.
+    changing: Vec<PartitionKey>,
     waits: bool,
 }
 
 impl Examined {
     fn look(&mut self, key: PartitionKey, cell: Option<&Cell>, view: &mut View<'_>, index: &mut Index) {
-        let Some(cell) = cell else {
-            index.forget(key);
-            return;
-        };
+        #[cfg(test)]
+        tests::EXAMINED.set(tests::EXAMINED.get() + 1);
+        index.forget(key);
+        let Some(cell) = cell else { return };
         match view.verdict(cell) {
             Verdict::Settled => index.settle(key, cell, view),
             Verdict::Wait => {
-                index.wait(key);
+                index.wait(&[key]);
                 self.waits = true;
             }
             Verdict::Elect { in_sync } => {
-                index.wait(key);
-                if self.elections.len() < MAX_CHANGES_PER_RECONCILE {
-                    view.remove_leader(cell);
-                    self.elections.push((key, in_sync));
-                }
+                index.wait(&[key]);
+                view.remove_leader(cell);
+                self.elections.push((key, in_sync));
             }
             Verdict::Change {
                 in_sync,
                 leader,
                 step,
             } => {
-                index.wait(key);
+                self.changing.push(key);
                 if self.elections.is_empty() && self.others.len() < MAX_CHANGES_PER_RECONCILE {
                     self.others.push(Change {
                         key,
@@ -236,6 +243,7 @@ impl Examined {
         }
         let waits = self.waits;
         Repairs {
+            is_complete: elections.is_empty() && others.len() < MAX_CHANGES_PER_RECONCILE,
             elections,
             others,
             waits,

@@ -16,10 +16,13 @@ mod topics;
 use std::sync::Arc;
 
 use crate::{
-    Applied, PartitionCommand, PartitionError, PartitionMap, PartitionResponse, TopicId,
-    cell::{Cell, MovePhase, condition::ReplicaCommand},
+    Applied, LeaderEpoch, PartitionCommand, PartitionError, PartitionMap, PartitionResponse, TopicId,
+    cell::{Cell, MovePhase, Slot, condition::ReplicaCommand},
     ids::{MAX_TOPIC_ID, PartitionKey},
-    map::history::{Changed, History},
+    map::{
+        history::{Changed, History},
+        leader_history::LeaderHistory,
+    },
 };
 
 /// Nodes, topics and partitions, identical on every member at the same log index.
@@ -100,6 +103,7 @@ impl PartitionState {
         if effect.placed {
             self.map.placed = generation;
         }
+        self.map.leader_history.note(generation, &effect.changed);
         self.map.history.note(generation, effect.changed);
         match effect.created {
             Some(topic) => Applied::TopicCreated { generation, topic },
@@ -125,6 +129,7 @@ impl PartitionState {
         self.map.placed = generation;
         // Without a history, watchers of the map read all of it again.
         self.map.history = History::new(generation);
+        self.map.leader_history = LeaderHistory::new(generation);
     }
 
     /// Generation of a log entry. Never decreases.
@@ -208,18 +213,30 @@ impl PartitionState {
         let loads = Arc::make_mut(&mut self.map.loads);
         let topics = Arc::make_mut(&mut self.map.topics);
         let mut phases = Vec::new();
-        for (key, next) in cells {
-            let Some(cell) = topics.cell_mut(key) else {
-                continue;
-            };
-            loads.remove(cell);
-            loads.add(&next);
-            let (was, is) = (planned(cell), planned(&next));
-            if was != is {
-                phases.push((was, is));
+        let mut cells = cells.into_iter().peekable();
+        while let Some(id) = cells.peek().map(|(key, _)| key.topic()) {
+            // Finding a topic for a change costs more than replacing a partition, so it is done once for each run.
+            let mut topic = topics.get_mut(id);
+            while let Some((key, next)) = cells.next_if(|(key, _)| key.topic() == id) {
+                let Some(cell) = topic
+                    .as_mut()
+                    .and_then(|topic| topic.cells.get_mut(key.partition()))
+                else {
+                    continue;
+                };
+                loads.remove(cell);
+                loads.add(&next);
+                let (was, is) = (planned(cell), planned(&next));
+                if was != is {
+                    phases.push((was, is));
+                }
+                changed.push(if leadership(cell) == leadership(&next) {
+                    Changed::Partition(key)
+                } else {
+                    Changed::Leader(key)
+                });
+                *cell = next;
             }
-            *cell = next;
-            changed.push(Changed::Partition(key));
         }
         if !phases.is_empty() {
             self.count_phases(&phases);
@@ -227,6 +244,11 @@ impl PartitionState {
         }
         changed
     }
+}
+
+/// Node that leads the partition, and the leader epoch.
+fn leadership(cell: &Cell) -> (Option<Slot>, LeaderEpoch) {
+    (cell.leader().map(|replica| replica.slot), cell.leader_epoch)
 }
 
 /// Phase of the partition in the rebalance, if it is part of it.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use rivven_types::{BootEpoch, InstanceId, NodeId};
 
 use crate::{
-    NodeAddrs, NodeStatus, PartitionCommand, PartitionState, Registration, TopicSpec, place, reconcile,
-    settings::policy::Liveness,
+    LeaderChanges, NodeAddrs, NodeStatus, PartitionCommand, PartitionMap, PartitionState, Registration,
+    TopicRef, TopicSpec, map::history::ordered, place, reconcile, settings::policy::Liveness,
 };
 
 pub(crate) type Members = BTreeMap<NodeId, Liveness>;
@@ -100,4 +100,33 @@ pub(crate) fn leaders(state: &PartitionState) -> Vec<NodeId> {
         .partitions()
         .map(|partition| partition.leader().unwrap_or(0))
         .collect()
+}
+
+/// Asserts that the changes for routing are exactly the differences between two maps, for all topics and for some.
+pub(crate) fn check_leader_changes(before: &PartitionMap, after: &PartitionMap) {
+    let mut expected = LeaderChanges::default();
+    for node in before.nodes() {
+        if after.node(node.id()).unwrap().registration.endpoints != node.registration.endpoints {
+            expected.endpoints.insert(node.id());
+        }
+    }
+    let ids = before.topics().chain(after.topics()).map(|topic| topic.id);
+    let ids = ordered(ids.collect());
+    for step in [2, 1] {
+        let some: Vec<_> = ids.iter().copied().rev().step_by(step).rev().collect();
+        for id in &some {
+            let [was, is] = [before, after].map(|map| {
+                let partitions = map.topic_of(*id).into_iter().flat_map(TopicRef::partitions);
+                Vec::from_iter(partitions.map(|found| (found.leader(), found.leader_epoch())))
+            });
+            expected.resized.extend((was.len() != is.len()).then_some(*id));
+            for (number, _) in (0..).zip(was.iter().zip(&is)).filter(|(_, (was, is))| was != is) {
+                expected.leaders.entry(*id).or_default().insert(number);
+            }
+        }
+        assert_eq!(
+            &after.leader_changes_since(before.generation(), &some).unwrap(),
+            &expected
+        );
+    }
 }

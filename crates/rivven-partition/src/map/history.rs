@@ -1,6 +1,6 @@
 //! [`History`]: the latest changes, with bounded memory.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use rivven_types::NodeId;
 use thiserror::Error;
@@ -15,6 +15,12 @@ pub(crate) enum Changed {
     Partition(PartitionKey),
     Settings,
     Rebalance,
+    /// Node with other endpoints.
+    Endpoints(NodeId),
+    /// Topic that was created, extended or deleted.
+    Resized(TopicId),
+    /// Partition with another leader or leader epoch.
+    Leader(PartitionKey),
 }
 
 /// Changes of the latest commands, in two pages. When the newer page is full, it replaces the older one. So at least
@@ -100,6 +106,14 @@ impl History {
 
     /// Objects changed after `generation`, in any order and possibly repeated.
     pub(crate) fn after(&self, generation: u64) -> Result<impl Iterator<Item = Changed>, Compacted> {
+        Ok(self.commands_after(generation)?.flatten().copied())
+    }
+
+    /// Changes of each command after `generation`.
+    pub(super) fn commands_after(
+        &self,
+        generation: u64,
+    ) -> Result<impl Iterator<Item = &[Changed]>, Compacted> {
         if generation < self.since {
             return Err(Compacted {
                 known_after: self.since,
@@ -110,7 +124,7 @@ impl History {
             let from = page.commands.partition_point(|(of, _)| *of <= generation);
             page.commands.get(from..).unwrap_or_default()
         });
-        Ok(commands.flat_map(|(_, changed)| changed.iter().copied()))
+        Ok(commands.map(|(_, changed)| &**changed))
     }
 
     /// Objects changed after `from`, sorted and without duplicates.
@@ -120,18 +134,32 @@ impl History {
             to,
             ..Changes::default()
         };
-        let sorted: BTreeSet<Changed> = self.after(from)?.collect();
-        for changed in sorted {
+        for changed in self.after(from)? {
             match changed {
-                Changed::Node(node) => changes.nodes.push(node),
-                Changed::Topic(topic) => changes.topics.push(topic),
-                Changed::Partition(key) => changes.partitions.push((key.topic(), key.partition())),
+                Changed::Node(node) | Changed::Endpoints(node) => changes.nodes.push(node),
+                Changed::Topic(topic) | Changed::Resized(topic) => changes.topics.push(topic),
+                Changed::Partition(key) | Changed::Leader(key) => {
+                    changes.partitions.push((key.topic(), key.partition()));
+                }
                 Changed::Settings => changes.settings = true,
                 Changed::Rebalance => changes.rebalance = true,
             }
         }
-        Ok(changes)
+        Ok(Changes {
+            nodes: ordered(changes.nodes),
+            topics: ordered(changes.topics),
+            partitions: ordered(changes.partitions),
+            ..changes
+        })
     }
+}
+
+/// Sorts the list and removes duplicates. Takes linear time if the list consists of few sorted runs.
+pub(crate) fn ordered<T: Ord>(mut list: Vec<T>) -> Vec<T> {
+    // Only the stable sort merges runs.
+    list.sort();
+    list.dedup();
+    list
 }
 
 #[cfg(test)]

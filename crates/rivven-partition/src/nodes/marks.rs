@@ -28,6 +28,9 @@ impl Cell {
 
     /// Drops the marks that no longer hold.
     pub(crate) fn drop_outdated_marks(&mut self, nodes: &Nodes) {
+        if self.marks().is_empty() {
+            return;
+        }
         let holding: Vec<Mark> = self.holding(nodes).map(|(_, mark)| mark).collect();
         self.retain_marks(|mark| holding.contains(mark));
     }

@@ -7,7 +7,7 @@ use crate::{
     MovePhase, PartitionMap,
     cell::{Cell, Slot},
     ids::PartitionKey,
-    map::history::Changed,
+    map::history::{Changed, ordered},
 };
 
 /// Partitions by node, and partitions with pending work.
@@ -21,8 +21,10 @@ pub(super) struct Index {
     held: Vec<Vec<PartitionKey>>,
     /// Partitions with each node as current or former leader, by slot. May contain duplicates and outdated entries.
     led: Vec<Vec<PartitionKey>>,
-    /// Partitions to examine in the next call: a change was proposed, or is due later.
+    /// Partitions to examine first in the next call: they may need a leader, now or later.
     waiting: Vec<PartitionKey>,
+    /// Partitions to examine once no leader must be elected: they may need another change.
+    deferred: Vec<PartitionKey>,
     /// Partitions whose new replicas are catching up.
     pub(super) active: BTreeSet<PartitionKey>,
     /// Partitions with a move of the rebalance that has not started.
@@ -35,73 +37,75 @@ pub(super) struct Index {
     pub(super) cursor: Option<PartitionKey>,
 }
 
-/// Partitions to examine.
-pub(super) enum Worklist {
-    All,
-    /// Only these partitions.
-    Some {
-        /// Partitions that may need another leader, and other due ones: sorted, without duplicates.
-        first: Vec<PartitionKey>,
-        /// Partitions that lost a replica but not the leader, unsorted. They can wait while leaders must be elected.
-        rest: Vec<PartitionKey>,
-    },
-}
-
 impl Index {
-    /// Partitions that may have changed since the last call.
-    pub(super) fn worklist(&mut self, view: &View<'_>) -> Worklist {
+    /// Partitions that may need another leader, and others that have changed since the last call: sorted, without
+    /// duplicates.
+    pub(super) fn take_urgent(&mut self, view: &View<'_>) -> Vec<PartitionKey> {
         let map = view.map;
         let since = self.generation.filter(|generation| *generation <= map.generation);
         let changes = since.and_then(|generation| map.history.after(generation).ok());
         self.generation = Some(map.generation);
         let Some(changes) = changes else {
             self.rebuild(view);
-            return Worklist::All;
+            return map.topics.cells().map(|(key, _)| key).collect();
         };
         self.held.resize_with(view.seen.len(), Vec::new);
         self.led.resize_with(view.seen.len(), Vec::new);
-        let (mut keys, mut rest) = (std::mem::take(&mut self.waiting), Vec::new());
+        let mut keys = std::mem::take(&mut self.waiting);
         for (slot, seen) in view.seen.iter().enumerate() {
-            if self.seen.get(slot) == Some(seen) {
+            let before = self.seen.get(slot);
+            if before.is_some_and(|before| seen == before || seen.is_only_doubted(*before)) {
                 continue;
             }
             let held = self.held.get(slot).into_iter().flatten();
             if seen.availability == Availability::Gone {
                 // Only partitions that the failed node led need another leader.
                 keys.extend(self.led.get(slot).into_iter().flatten());
-                rest.extend(held);
+                self.deferred.extend(held);
             } else {
                 keys.extend(held);
             }
         }
         self.seen.clone_from(&view.seen);
+        let mut cursor = map.topics.cursor();
         for changed in changes {
-            match changed {
-                Changed::Partition(key) => {
-                    self.index_partition(key, map);
-                    keys.push(key);
+            let (topic, partitions) = match changed {
+                Changed::Partition(key) | Changed::Leader(key) => {
+                    (key.topic(), key.partition()..key.partition() + 1)
                 }
-                Changed::Topic(id) => {
+                Changed::Topic(id) | Changed::Resized(id) => {
                     let count = map.topics.get(id).map_or(0, crate::Topic::partition_count);
-                    for key in (0..count).filter_map(|partition| PartitionKey::new(id, partition)) {
-                        self.index_partition(key, map);
-                        keys.push(key);
-                    }
                     if count == 0 {
                         self.forget_topic(id);
                     }
+                    (id, 0..count)
                 }
-                Changed::Node(_) | Changed::Settings | Changed::Rebalance => {}
+                Changed::Node(_) | Changed::Endpoints(_) | Changed::Settings | Changed::Rebalance => continue,
+            };
+            for key in partitions.filter_map(|partition| PartitionKey::new(topic, partition)) {
+                if let Some(cell) = cursor.cell(key) {
+                    self.index_cell(key, cell);
+                }
+                keys.push(key);
             }
         }
         self.clean_up(map);
-        let first = ordered(keys);
-        Worklist::Some { first, rest }
+        ordered(keys)
     }
 
-    /// Adds partitions to examine in the next call.
-    pub(super) fn defer(&mut self, keys: Vec<PartitionKey>) {
+    /// Partitions that may need a change other than an election: sorted, without duplicates.
+    pub(super) fn take_deferred(&mut self) -> Vec<PartitionKey> {
+        ordered(std::mem::take(&mut self.deferred))
+    }
+
+    /// Examines the partitions first in the next call.
+    pub(super) fn wait(&mut self, keys: &[PartitionKey]) {
         self.waiting.extend(keys);
+    }
+
+    /// Examines the partitions in the next call that elects no leader.
+    pub(super) fn defer(&mut self, keys: &[PartitionKey]) {
+        self.deferred.extend(keys);
     }
 
     fn rebuild(&mut self, view: &View<'_>) {
@@ -113,12 +117,6 @@ impl Index {
         self.held.resize_with(view.seen.len(), Vec::new);
         self.led.resize_with(view.seen.len(), Vec::new);
         for (key, cell) in view.map.topics.cells() {
-            self.index_cell(key, cell);
-        }
-    }
-
-    fn index_partition(&mut self, key: PartitionKey, map: &PartitionMap) {
-        if let Some(cell) = map.topics.cell(key) {
             self.index_cell(key, cell);
         }
     }
@@ -139,23 +137,24 @@ impl Index {
 
     /// Removes duplicates and outdated entries from lists in which they are the majority.
     fn clean_up(&mut self, map: &PartitionMap) {
+        let mut cursor = map.topics.cursor();
         for (slot, held) in (0..).zip(&mut self.held) {
             clean(held, map.loads.of(slot).replicas, |key| {
-                let cell = map.topics.cell(key);
-                cell.is_some_and(|cell| cell.index_of(slot).is_some())
+                cursor.cell(key).is_some_and(|cell| cell.index_of(slot).is_some())
             });
         }
         for (slot, led) in (0..).zip(&mut self.led) {
             clean(led, map.loads.of(slot).leaders, |key| {
-                let leader = map.topics.cell(key).and_then(Cell::leader);
+                let leader = cursor.cell(key).and_then(Cell::leader);
                 leader.is_some_and(|replica| replica.slot == slot)
             });
         }
+        let partitions = u32::try_from(map.partitions).unwrap_or(u32::MAX);
+        clean(&mut self.deferred, partitions, |key| cursor.cell(key).is_some());
     }
 
-    /// Records the pending work of a partition that needs no immediate change.
+    /// Records the pending work of a partition that needs no immediate change, and is in none of the lists.
     pub(super) fn settle(&mut self, key: PartitionKey, cell: &Cell, view: &View<'_>) {
-        self.forget(key);
         let list = match cell.moving().map(|moving| moving.phase) {
             Some(MovePhase::Adding | MovePhase::Undoing) => &mut self.active,
             _ if view.is_unfit(key, cell) => &mut self.unfit,
@@ -164,12 +163,6 @@ impl Index {
             None => return,
         };
         list.insert(key);
-    }
-
-    /// Examines the partition again in the next call.
-    pub(super) fn wait(&mut self, key: PartitionKey) {
-        self.forget(key);
-        self.waiting.push(key);
     }
 
     pub(super) fn forget(&mut self, key: PartitionKey) {
@@ -215,22 +208,14 @@ impl Index {
     }
 }
 
-/// Sorts the list and removes duplicates.
-pub(super) fn ordered(mut keys: Vec<PartitionKey>) -> Vec<PartitionKey> {
-    keys.sort_unstable();
-    keys.dedup();
-    keys
-}
-
 /// Number of surplus entries that a list may always have before it is cleaned up.
 const SLACK: usize = 1_024;
 
 /// Removes duplicates and entries that do not belong to the list, if they are the majority. `count` entries belong.
-fn clean(list: &mut Vec<PartitionKey>, count: u32, belongs: impl Fn(PartitionKey) -> bool) {
+fn clean(list: &mut Vec<PartitionKey>, count: u32, mut belongs: impl FnMut(PartitionKey) -> bool) {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     if list.len() / 2 > count.saturating_add(SLACK) {
-        list.sort_unstable();
-        list.dedup();
+        *list = ordered(std::mem::take(list));
         list.retain(|key| belongs(*key));
     }
 }

@@ -15,6 +15,11 @@ use crate::{
 
 const LATER: u64 = LEADER_RETURN_HOLD_MS;
 
+thread_local! {
+    /// Number of partitions that reconcilers of this thread have examined.
+    pub(super) static EXAMINED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// Number of partitions with another leader.
 fn changed(before: &[NodeId], after: &[NodeId]) -> usize {
     before.iter().zip(after).filter(|(was, is)| was != is).count()
@@ -300,4 +305,42 @@ fn what_does_not_fit_into_one_call_follows_in_the_next() {
     assert_eq!(reconcile(&state, &members, 0), []);
     let led = state.map().leaders_per_node();
     assert_eq!(led.get(&3), state.map().replicas_per_node().get(&3));
+}
+
+#[test]
+fn a_call_examines_no_more_than_it_can_change_and_decides_as_without_an_index() {
+    let (mut state, mut members) = cluster(&["", "", ""]);
+    for topic in 0..5 {
+        let command = PartitionCommand::CreateTopic {
+            name: format!("t{topic}"),
+            replication_factor: 2,
+            allow_fewer_replicas: false,
+            settings: BTreeMap::new(),
+            assignment: vec![vec![1, 2]; 14_000],
+        };
+        state.apply(state.generation() + 1, command).unwrap();
+    }
+    let mut reconciler = Reconciler::default();
+    let mut round = |members: &Members| {
+        let before = EXAMINED.get();
+        let commands = reconciler.reconcile(&state, members, 0);
+        let examined = EXAMINED.get() - before;
+        assert!(commands == reconcile(&state, members, 0));
+        for command in commands {
+            state.apply(state.generation() + 1, command).unwrap();
+        }
+        (examined, state.map().leaders_of(1))
+    };
+    round(&members);
+    members.insert(1, Liveness::Suspect);
+    assert_eq!(round(&members), (0, 70_000));
+    members.insert(1, Liveness::Dead);
+    assert_eq!(round(&members), (MAX_CHANGES_PER_RECONCILE, 4_464));
+    assert_eq!(round(&members), (70_000, 0));
+    members.insert(1, Liveness::Alive);
+    for _ in 0..2 {
+        round(&members);
+    }
+    let mut partitions = state.map().topics().flat_map(crate::TopicRef::partitions);
+    assert!(partitions.all(|partition| partition.in_sync().count() == 2));
 }

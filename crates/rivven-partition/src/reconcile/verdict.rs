@@ -132,14 +132,13 @@ impl View<'_> {
     /// Next step of a handover, if one is running or required.
     fn hand_over(&self, cell: &Cell, leader: Replica) -> Verdict {
         let in_sync = cell.in_sync;
-        let next = self.least(
-            cell,
-            in_sync & !bit(cell.index_of(leader.slot)),
-            Availability::Available,
-        );
+        let others = in_sync & !bit(cell.index_of(leader.slot));
+        let next = || self.least(cell, others, Availability::Available);
         let Some(asked) = cell.hand_over() else {
-            let leaving = self.of(leader.slot).availability == Availability::Leaving;
-            return match next.filter(|_| leaving).and_then(|at| cell.replicas().get(at)) {
+            if self.of(leader.slot).availability != Availability::Leaving {
+                return Verdict::Settled;
+            }
+            return match next().and_then(|at| cell.replicas().get(at)) {
                 Some(to) => Verdict::Change {
                     in_sync,
                     leader: cell.index_of(leader.slot),
@@ -157,7 +156,7 @@ impl View<'_> {
         let to = cell.index_of(asked.to);
         let to = to.filter(|at| is_chosen && self.can_lead(cell, *at, in_sync, Availability::Available));
         // Without a successor the leader continues, under a new epoch.
-        let leader = to.or(next).or_else(|| cell.index_of(leader.slot));
+        let leader = to.or_else(next).or_else(|| cell.index_of(leader.slot));
         let step = Step::Stay;
         Verdict::Change {
             in_sync,

@@ -37,6 +37,20 @@ pub(super) struct NodeView {
     crash: Option<Crash>,
 }
 
+impl NodeView {
+    /// Whether the only difference to `before` is that the node may have failed. It then keeps its partitions and gains
+    /// none, so no partition needs a change that needed none before.
+    pub(super) fn is_only_doubted(self, before: Self) -> bool {
+        let availability = Availability::Uncertain { leaving: false };
+        before.availability == Availability::Available
+            && self
+                == Self {
+                    availability,
+                    ..before
+                }
+    }
+}
+
 /// Input of all decisions.
 pub(super) struct View<'a> {
     pub(super) map: &'a PartitionMap,

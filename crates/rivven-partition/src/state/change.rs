@@ -31,8 +31,9 @@ impl PartitionState {
         let keys = self.check_batch(changes.iter().map(|change| (change.topic, change.partition)))?;
         let mut cells = Vec::with_capacity(changes.len());
         let mut placed = false;
+        let mut cursor = self.map.topics.cursor();
         for (key, change) in keys.into_iter().zip(changes) {
-            let cell = self.cell_at(key)?;
+            let cell = cursor.cell(key).ok_or_else(|| unknown(key))?;
             if (change.leader_epoch, change.partition_epoch) != (cell.leader_epoch, cell.partition_epoch) {
                 return Err(stale(key));
             }
@@ -86,8 +87,9 @@ impl PartitionState {
         }
         let mut keys = Vec::with_capacity(changes);
         for (topic, partition) in batch {
-            let unknown = PartitionError::UnknownPartition { topic, partition };
-            let key = PartitionKey::new(topic, partition).ok_or(unknown)?;
+            let Some(key) = PartitionKey::new(topic, partition) else {
+                return Err(PartitionError::UnknownPartition { topic, partition });
+            };
             if keys.last().is_some_and(|before| *before >= key) {
                 return Err(PartitionError::UnorderedBatch { topic, partition });
             }
@@ -97,11 +99,7 @@ impl PartitionState {
     }
 
     pub(super) fn cell_at(&self, key: PartitionKey) -> Result<&Cell, PartitionError> {
-        let unknown = || PartitionError::UnknownPartition {
-            topic: key.topic(),
-            partition: key.partition(),
-        };
-        self.map.topics.cell(key).ok_or_else(unknown)
+        self.map.topics.cell(key).ok_or_else(|| unknown(key))
     }
 
     /// New version of a partition after a change.
@@ -340,6 +338,13 @@ fn reorder(cell: &mut Cell, order: &[Slot]) {
     cell.set_hand_over(None);
     // The caller sets leader and in-sync replicas next, by index.
     cell.set_leader(None);
+}
+
+const fn unknown(key: PartitionKey) -> PartitionError {
+    PartitionError::UnknownPartition {
+        topic: key.topic(),
+        partition: key.partition(),
+    }
 }
 
 pub(super) const fn stale(key: PartitionKey) -> PartitionError {

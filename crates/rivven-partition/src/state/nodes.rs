@@ -35,6 +35,11 @@ impl PartitionState {
         let placed = other_disk || known.zone() != new.zone.as_deref() || {
             known.weight_override.is_none() && known.registration.weight != new.weight
         };
+        let changed = if known.registration.endpoints == new.endpoints {
+            Changed::Node(node)
+        } else {
+            Changed::Endpoints(node)
+        };
         if let Some(known) = Arc::make_mut(&mut self.map.nodes).get_mut(node) {
             if other_disk {
                 // A new instance with the id of a removed node starts without its history of failures.
@@ -48,7 +53,7 @@ impl PartitionState {
             known.status = status;
         }
         Ok(Effect {
-            changed: vec![Changed::Node(node)],
+            changed: vec![changed],
             placed,
             created: None,
         })

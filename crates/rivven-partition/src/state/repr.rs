@@ -15,7 +15,7 @@ use crate::{
         condition::{Crash, FailedLead},
     },
     ids::PartitionKey,
-    map::history::History,
+    map::{history::History, leader_history::LeaderHistory},
     node::level2::Level2,
     nodes::{Loads, Nodes},
     topic::Topics,
@@ -226,6 +226,7 @@ fn restored(
             unclean: repr.unclean,
             level2,
             history: History::new(repr.generation),
+            leader_history: LeaderHistory::new(repr.generation),
         },
     };
     state.check()?;

@@ -62,13 +62,13 @@ impl PartitionState {
         Arc::make_mut(&mut self.map.topics).insert(topic);
         Ok(Effect {
             created: Some(id),
-            ..Effect::placed(Changed::Topic(id))
+            ..Effect::placed(Changed::Resized(id))
         })
     }
 
     pub(super) fn delete_topic(&mut self, name: &str) -> Result<Effect, PartitionError> {
         let id = self.map.topic(name).ok_or(PartitionError::UnknownTopic)?.id;
-        let mut effect = Effect::placed(Changed::Topic(id));
+        let mut effect = Effect::placed(Changed::Resized(id));
         if let Some(topic) = Arc::make_mut(&mut self.map.topics).remove(id) {
             let loads = Arc::make_mut(&mut self.map.loads);
             topic.cells.iter().for_each(|cell| loads.remove(cell));
@@ -107,7 +107,7 @@ impl PartitionState {
         if let Some(topic) = Arc::make_mut(&mut self.map.topics).get_mut(id) {
             cells.into_iter().for_each(|cell| topic.cells.push(cell));
         }
-        Ok(Effect::placed(Changed::Topic(id)))
+        Ok(Effect::placed(Changed::Resized(id)))
     }
 
     pub(super) fn set_replication_factor(

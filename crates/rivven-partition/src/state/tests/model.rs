@@ -358,6 +358,7 @@ fn check_changes(before: &PartitionState, after: &PartitionState) -> Result<(), 
     prop_assert!(!rebalance || changes.rebalance);
     let settings = before.map().settings() != after.map().settings();
     prop_assert!(!settings || changes.settings);
+    crate::testing::check_leader_changes(before.map(), after.map());
     Ok(())
 }
 
