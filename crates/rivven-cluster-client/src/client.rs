@@ -278,7 +278,7 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let endpoint = Arc::new(Endpoint(transport.clone()));
         let raft = rivven_raft_client::Client::connect(transport, nodes, timeout).await?;
-        let topics = Arc::new(Topics::new());
+        let topics = Arc::new(Topics::start(raft.clone()));
         Ok(Self {
             raft,
             topics,
@@ -332,15 +332,13 @@ impl Client {
         })
     }
 
-    /// Watches the leaders of a topic's partitions.
+    /// Watches the leaders of a topic's partitions. All watches of a client share one call, which returns only the
+    /// changes.
     ///
     /// # Errors
-    /// The topic does not exist, or no node answered.
+    /// The topic does not exist, no node answered, or this client holds watches of 10,000 other topics.
     pub async fn watch_assignments(&self, topic: &str) -> Result<LeaderWatch, LeaderError> {
-        self.topics
-            .watch(&self.raft, topic, DEFAULT_TIMEOUT)
-            .boxed()
-            .await
+        self.topics.watch(topic, DEFAULT_TIMEOUT).boxed().await
     }
 
     /// Calls method `M` of node `to`, if the method allows the role of this client. Asks the cluster for the address of

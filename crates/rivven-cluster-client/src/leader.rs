@@ -47,6 +47,14 @@ pub enum LeaderError {
         /// Partition number.
         partition: u32,
     },
+    /// The client holds watches of as many topics as it can follow. Drop some, or use another client.
+    #[error(
+        "this client already watches {limit} topics, which is its limit; drop some watches, or use another client"
+    )]
+    TooManyWatchedTopics {
+        /// Maximum number of topics.
+        limit: usize,
+    },
 }
 
 impl LeaderError {
@@ -58,6 +66,7 @@ impl LeaderError {
             Self::UnknownPartition { .. } => "unknown-partition",
             Self::NoAnswer { .. } => "no-node-answered",
             Self::Leaderless { .. } => "leaderless",
+            Self::TooManyWatchedTopics { .. } => "too-many-watched-topics",
         }
     }
 }

@@ -65,7 +65,7 @@ impl Client {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        let watch = self.topics.watch(&self.raft, topic, ctx.remaining()).boxed();
+        let watch = self.topics.watch(topic, ctx.remaining()).boxed();
         let mut watch = watch.await.map_err(not_called)?;
         let (mut pause, mut is_fresh) = (MIN_PAUSE, false);
         let id = watch.current().id();
@@ -87,7 +87,7 @@ impl Client {
                     Err(error) if may_repeat::<M>(&error, request) => error,
                     Err(error) => {
                         if error.outcome() == Outcome::Unknown {
-                            self.topics.recheck(topic);
+                            self.topics.recheck();
                         }
                         return Err(error);
                     }
@@ -97,13 +97,13 @@ impl Client {
                 // The topic or the partition may have been created a moment ago.
                 Err(_) => {
                     is_fresh = true;
-                    let asked = self.topics.ask(&self.raft, topic, ctx.remaining()).boxed();
+                    let asked = self.topics.ask(topic, ctx.remaining()).boxed();
                     watch = asked.await.map_err(not_called)?;
                     continue;
                 }
             };
             if Instant::now() + pause >= ctx.deadline {
-                self.topics.recheck(topic);
+                self.topics.recheck();
                 return Err(error);
             }
             let _ = timeout(pause, watch.until_other(partition, &leader)).await;

@@ -6,8 +6,9 @@ use std::{
 };
 
 use crate::common::{Nodes, PATIENCE, eventually};
+use futures_util::{StreamExt as _, stream};
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, Lapsed, NodeId, Outcome, TopicSpec,
+    Client, ClientConfig, Cluster, Lapsed, LeaderWatch, NodeId, Outcome, TopicSpec,
     identity::{Label, SanTemplate, Subject, issue_to},
     transport::{CallCtx, Rejection, identity::Roles, methods},
 };
@@ -16,6 +17,8 @@ use tokio::time::timeout;
 methods! {
     /// Does what the text says, if the node leads partition 0 of `orders`. Returns the id of the node.
     Do = 0x8000, "test.do", Client, 16 => 16, String => NodeId, Roles::ANY;
+    /// Id of the call that nodes of commit `210dbfa` lack.
+    FollowLeaders = 0x0230, "cluster.follow-leaders", Client, 16 => 16, () => (), Roles::ANY;
 }
 
 /// Serves [`Do`], and notes each execution in `done`. The first call finds the partition not open yet.
@@ -164,25 +167,77 @@ async fn a_client_follows_the_leaders_of_a_topic() {
     assert!(error.to_string().contains("shut down"), "{error}");
 }
 
-/// Each followed topic has a call in flight, and a connection carries a limited number of them.
+/// Creates topics of one partition with a replica on every node, and watches them.
+async fn watch_many(nodes: &[Cluster], client: &Client, count: usize) -> Vec<LeaderWatch> {
+    let topics = nodes[0].partitions();
+    let spec = || TopicSpec::new(1).replication_factor(nodes.len().try_into().unwrap());
+    let names = Vec::from_iter((0..count).map(|number| format!("topic-{number}")));
+    let created = stream::iter(&names).map(|name| topics.create_topic(name, spec()));
+    created.buffer_unordered(32).map(Result::unwrap).count().await;
+    let knows_all = |node: &Cluster| node.partitions().assignments().topic_count() == count;
+    eventually(nodes, "all nodes know the topics", || nodes.iter().all(knows_all)).await;
+    let watches = stream::iter(&names).map(|name| client.watch_assignments(name));
+    watches.buffered(32).map(Result::unwrap).collect().await
+}
+
+/// A connection carries 256 calls, which watches must leave to locks and writes.
+async fn check_free_calls(client: &Client) {
+    let calls = async {
+        let _guard = client.lock("lock").lock().await.unwrap();
+        client.kv().put("key", "value").await.unwrap();
+    };
+    timeout(Duration::from_secs(10), calls).await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_of_many_topics_can_still_write() {
-    let hosts = Nodes::new(1);
-    let app = Subject::Client(Label::new("app").unwrap());
-    issue_to(&hosts.path().join("certs"), &app, &SanTemplate::default()).unwrap();
-    let node = Cluster::start(hosts.config(1)).await.unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
-    let config = ClientConfig::new(hosts.path().join("certs/client-app"), [hosts.quic(1).into()]);
-    let client = Client::connect(config).await.unwrap();
-    for number in 0..300 {
-        let (name, spec) = (format!("topic-{number}"), TopicSpec::new(1).replication_factor(1));
-        node.partitions().create_topic(&name, spec).await.unwrap();
-        client.watch_assignments(&name).await.unwrap();
-    }
-    timeout(Duration::from_secs(5), client.kv().put("key", "value"))
-        .await
-        .expect("a free place for a call")
-        .unwrap();
+async fn a_client_that_watches_a_thousand_topics_writes_and_follows_a_fail_over() {
+    let hosts = Nodes::new(3);
+    let mut nodes = hosts.start_all().await;
+    let client = hosts.client(1).await;
+    let watches = watch_many(&nodes, &client, 1_000).await;
+    check_free_calls(&client).await;
+
+    // The waiting call is at the Raft leader.
+    let victim = client.leader().unwrap();
+    let at = nodes.iter().position(|node| node.node_id() == victim).unwrap();
+    nodes.remove(at).kill().await;
+    eventually(&nodes, "the watches show live leaders", || {
+        let topics = nodes[0].partitions();
+        watches.iter().enumerate().all(|(number, watch)| {
+            let leader = watch.current().leader(0);
+            leader == topics.leader(&format!("topic-{number}"), 0)
+                && leader.is_ok_and(|leader| leader.node != victim)
+        })
+    })
+    .await;
     client.shutdown().await;
-    node.shutdown().await;
+    for node in nodes {
+        node.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn topics_take_turns_at_a_node_of_the_previous_release() {
+    let hosts = Nodes::new(1);
+    let nodes = hosts.start_all().await;
+    nodes[0].router().unregister::<FollowLeaders>();
+    let client = hosts.client(1).await;
+    let watches = watch_many(&nodes, &client, 300).await;
+    check_free_calls(&client).await;
+
+    let deleted = Vec::from_iter((0..300).step_by(10));
+    for number in &deleted {
+        nodes[0]
+            .partitions()
+            .delete_topic(&format!("topic-{number}"))
+            .await
+            .unwrap();
+    }
+    let has_ended = |number: &usize| watches[*number].current().partition_count() == 0;
+    eventually(&nodes, "the watches show the deletions", || {
+        deleted.iter().all(has_ended)
+    })
+    .await;
+    client.shutdown().await;
+    nodes[0].kill().await;
 }
