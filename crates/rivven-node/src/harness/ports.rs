@@ -2,8 +2,6 @@
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-use anyhow::Context as _;
-
 /// First port of the range that is used. The range lies below the one from which Linux picks ports for outgoing
 /// connections, so that no port is taken while its node is down.
 const FIRST: u16 = 20_000;
@@ -11,12 +9,12 @@ const LAST: u16 = 32_000;
 /// Ports per block; the first port of a block is its lock.
 const BLOCK: u16 = 64;
 
-/// Block of loopback ports, reserved until it is dropped.
+/// Blocks of loopback ports, reserved until they are dropped.
 ///
-/// Its first port stays bound, so that two harnesses on one machine never share a block.
+/// The first port of each stays bound, so that two harnesses on one machine never share a block.
 #[derive(Debug)]
 pub(crate) struct Ports {
-    _lock: TcpListener,
+    locks: Vec<TcpListener>,
     next: u16,
     end: u16,
 }
@@ -31,7 +29,7 @@ impl Ports {
             let first = FIRST + (start + offset) % blocks * BLOCK;
             if let Ok(lock) = TcpListener::bind((Ipv4Addr::LOCALHOST, first)) {
                 return Ok(Self {
-                    _lock: lock,
+                    locks: vec![lock],
                     next: first + 1,
                     end: first + BLOCK,
                 });
@@ -40,16 +38,20 @@ impl Ports {
         anyhow::bail!("no free block of ports between {FIRST} and {LAST} on 127.0.0.1")
     }
 
-    /// Next port of the block that is free for both TCP and UDP.
+    /// Next port that is free for both TCP and UDP. Reserves another block when one is used up.
     pub(crate) fn take(&mut self) -> anyhow::Result<SocketAddr> {
-        while self.next < self.end {
+        loop {
+            if self.next == self.end {
+                let block = Self::reserve()?;
+                self.locks.extend(block.locks);
+                (self.next, self.end) = (block.next, block.end);
+            }
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, self.next));
             self.next += 1;
             if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
                 return Ok(address);
             }
         }
-        None.context("the block of ports is used up; start fewer nodes")
     }
 }
 
@@ -60,7 +62,7 @@ mod tests {
     #[test]
     fn blocks_held_at_the_same_time_share_no_port() {
         let (mut one, mut two) = (Ports::reserve().unwrap(), Ports::reserve().unwrap());
-        let ports: Vec<_> = (0..8)
+        let ports: Vec<_> = (0..2 * BLOCK)
             .flat_map(|_| [one.take().unwrap(), two.take().unwrap()])
             .collect();
         let mut distinct = ports.clone();
