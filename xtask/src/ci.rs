@@ -303,6 +303,7 @@ const LONG: &[Step] = &[
     bench!("plan"),
     bench!("store"),
     bench!("swim"),
+    bench!("scale"),
     cargo("fuzz", &["xtask", "fuzz", "--seconds", "10"]),
     cargo("providers", &["xtask", "providers", "--require"]),
     cargo("install", &["xtask", "install"]),

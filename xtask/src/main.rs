@@ -83,6 +83,8 @@ enum Bench {
     Ring(bench::CommonArgs),
     /// Rebalance plans, failover and lookups with a million partitions.
     Plan(bench::CommonArgs),
+    /// Cost of members, clients, watches, locks and partitions on rivven-node processes, against etcd.
+    Scale(bench::ScaleArgs),
     /// The Raft log, against bare redb and plain append + fdatasync.
     Store(bench::StoreArgs),
     /// Failure detection and gossip in a simulated network, against foca in the same network.
@@ -114,6 +116,7 @@ fn main() -> ExitCode {
         Command::Bench(Bench::Raft(args)) => bench::raft(root, &args),
         Command::Bench(Bench::Ring(args)) => bench::ring(root, &args),
         Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
+        Command::Bench(Bench::Scale(args)) => bench::scale(root, &args),
         Command::Bench(Bench::Store(args)) => bench::store(root, &args),
         Command::Bench(Bench::Swim(args)) => bench::swim(root, &args),
     };

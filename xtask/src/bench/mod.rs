@@ -8,6 +8,7 @@ mod raft;
 mod report;
 mod ring;
 mod rpc;
+mod scale;
 mod store;
 mod stream_per_request;
 mod swim;
@@ -23,6 +24,7 @@ use anyhow::{Context as _, Result};
 pub(crate) use peer::PeerArgs;
 pub(crate) use raft::{Args as RaftArgs, FloorArgs, NodeArgs};
 pub(crate) use report::CommonArgs;
+pub(crate) use scale::Args as ScaleArgs;
 pub(crate) use store::Args as StoreArgs;
 pub(crate) use swim::Args as SwimArgs;
 
@@ -77,6 +79,11 @@ pub(crate) fn plan(root: &Path, args: &CommonArgs) -> Result<bool> {
 /// Runs `cargo xtask bench raft`.
 pub(crate) fn raft(root: &Path, args: &RaftArgs) -> Result<bool> {
     optimized(root, || runtime()?.block_on(raft::main(args)))
+}
+
+/// Runs `cargo xtask bench scale`.
+pub(crate) fn scale(root: &Path, args: &ScaleArgs) -> Result<bool> {
+    optimized(root, || scale::main(root, args))
 }
 
 /// Runs a node of the Raft benchmark.

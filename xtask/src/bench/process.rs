@@ -63,6 +63,11 @@ impl Process {
         Ok(())
     }
 
+    /// Process id.
+    pub(super) const fn id(&self) -> u32 {
+        self.id
+    }
+
     /// CPU time so far, if the system reports it.
     pub(super) fn cpu(&self) -> Option<Duration> {
         usage::cpu_ns_of(self.id).map(Duration::from_nanos)

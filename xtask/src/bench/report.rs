@@ -25,6 +25,9 @@ pub(super) struct Figure {
     unit: &'static str,
     reference: BTreeMap<&'static str, f64>,
     ratio: BTreeMap<&'static str, f64>,
+    /// Cause of a failed measurement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
 }
 
 impl Figure {
@@ -76,6 +79,7 @@ impl Report {
                 .iter()
                 .map(|(name, base)| (*name, value / base))
                 .collect(),
+            error: None,
         };
         println!(
             "{:<48}{:<12}{:>10} {:<8} {}",
@@ -86,6 +90,22 @@ impl Report {
             figure.beside()
         );
         self.figures.push(figure);
+    }
+
+    /// Adds a failure as the result of `case`.
+    pub(super) fn add_failure(&mut self, case: String, error: &anyhow::Error) {
+        let error = format!("{error:#}");
+        println!("{case:<48}failed: {error}");
+        self.figures.push(Figure {
+            bench: self.bench,
+            case,
+            metric: "failed",
+            value: 1.0,
+            unit: "",
+            reference: BTreeMap::new(),
+            ratio: BTreeMap::new(),
+            error: Some(error),
+        });
     }
 
     /// All results as a Markdown table.

@@ -49,6 +49,16 @@ pub(super) fn status_of(id: &str, name: &str) -> Option<u64> {
     field(&Path::new("/proc").join(id).join("status"), name)
 }
 
+/// Packets and bytes that `interface` has received, in the network namespace of the calling thread.
+pub(super) fn received(interface: &str) -> Option<(u64, u64)> {
+    let table = std::fs::read_to_string("/proc/thread-self/net/dev").ok()?;
+    let mut lines = table.lines().filter_map(|line| line.split_once(':'));
+    let (_, counters) = lines.find(|(name, _)| name.trim() == interface)?;
+    let mut counters = counters.split_whitespace().map(|number| number.parse().ok());
+    let bytes = counters.next()??;
+    Some((counters.next()??, bytes))
+}
+
 fn field(status: &Path, name: &str) -> Option<u64> {
     let status = std::fs::read_to_string(status).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;

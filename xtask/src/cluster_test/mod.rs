@@ -9,7 +9,7 @@ mod disks;
 mod facts;
 mod fail_over;
 mod foreign_nodes;
-mod hosts;
+pub(crate) mod hosts;
 mod idle_strangers;
 mod kill_leader;
 mod members;
@@ -42,6 +42,8 @@ use self::{
     scenario::Scenario,
 };
 use crate::program;
+
+pub(crate) use self::nemesis::etcd::Etcd;
 
 /// Selection and settings of the scenarios.
 #[derive(Clone, Debug, clap::Args)]

@@ -1,13 +1,13 @@
-//! etcd with three members, and a client for its `Put` method: gRPC with one HTTP/2 stream for each call.
+//! etcd with three members, and a client for it: gRPC with one HTTP/2 stream for each call.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
     path::Path,
 };
 
-use anyhow::{Context as _, Result, ensure};
-use bytes::{BufMut as _, Bytes, BytesMut};
-use h2::client::SendRequest;
+use anyhow::{Context as _, Result, bail, ensure};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use h2::{RecvStream, SendStream, client::SendRequest};
 use http::Request;
 use rivven_transport::TaskGroup;
 use tokio::net::TcpStream;
@@ -53,11 +53,14 @@ pub(super) fn start(dir: &Path, program: &Path) -> Result<Reference> {
 }
 
 #[derive(Clone)]
-pub(super) struct Client(SendRequest<Bytes>);
+pub(in crate::bench) struct Client(SendRequest<Bytes>);
 
 impl Client {
-    pub(super) async fn connect(addr: SocketAddr, tasks: &TaskGroup) -> Result<Self> {
-        let stream = TcpStream::connect(addr).await?;
+    pub(in crate::bench) async fn connect(addr: SocketAddr, tasks: &TaskGroup) -> Result<Self> {
+        Self::over(TcpStream::connect(addr).await?, tasks).await
+    }
+
+    pub(in crate::bench) async fn over(stream: TcpStream, tasks: &TaskGroup) -> Result<Self> {
         stream.set_nodelay(true)?;
         let (client, connection) = h2::client::Builder::new()
             // Answers are small, and many wait for their callers.
@@ -69,47 +72,125 @@ impl Client {
     }
 
     /// Writes a value, and waits for the answer.
-    pub(super) async fn put(self, key: &str) -> Result<()> {
-        let request = Request::post("http://etcd/etcdserverpb.KV/Put")
-            .header("content-type", "application/grpc")
-            .header("te", "trailers");
-        let (answer, mut body) = self.0.ready().await?.send_request(request.body(())?, false)?;
-        body.send_data(put_request(key)?, true)?;
-        let mut answer = answer.await?.into_body();
+    pub(in crate::bench) async fn put(self, key: &str) -> Result<()> {
+        self.call("etcdserverpb.KV/Put", Message::put(key)).await
+    }
+
+    /// Calls a method, and checks the status of its answer.
+    pub(in crate::bench) async fn call(self, method: &str, request: Message) -> Result<()> {
+        let (_, mut answer) = self.begin(method, request, true).await?;
         while let Some(bytes) = answer.data().await {
             answer.flow_control().release_capacity(bytes?.len())?;
         }
-        let trailers = answer
-            .trailers()
-            .await?
-            .context("an answer of etcd without a status")?;
-        let status = trailers
-            .get("grpc-status")
-            .context("an answer of etcd without a status")?;
-        ensure!(status == "0", "etcd refused a write: {trailers:?}");
+        let trailers = answer.trailers().await?.unwrap_or_default();
+        let is_done = trailers.get("grpc-status").is_some_and(|status| status == "0");
+        ensure!(is_done, "etcd refused {method}: {trailers:?}");
         Ok(())
+    }
+
+    /// Opens a stream of requests and answers, with its first request.
+    pub(in crate::bench) async fn stream(self, method: &str, first: Message) -> Result<Stream> {
+        let (requests, answers) = self.begin(method, first, false).await?;
+        Ok(Stream {
+            requests,
+            answers,
+            buffer: BytesMut::new(),
+        })
+    }
+
+    async fn begin(
+        self,
+        method: &str,
+        first: Message,
+        is_last: bool,
+    ) -> Result<(SendStream<Bytes>, RecvStream)> {
+        let head = Request::post(format!("http://etcd/{method}"))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
+        let (answer, mut requests) = self.0.ready().await?.send_request(head.body(())?, false)?;
+        requests.send_data(first.framed()?, is_last)?;
+        let answer = answer.await?;
+        // A refusal before the first answer has its status in the headers.
+        if let Some(cause) = answer.headers().get("grpc-message") {
+            bail!("etcd refused {method}: {cause:?}");
+        }
+        Ok((requests, answer.into_body()))
     }
 }
 
-/// `PutRequest` in the encoding of protocol buffers: key is field 1, value is field 2. gRPC puts a flag and the length
-/// before it.
-fn put_request(key: &str) -> Result<Bytes> {
-    let mut message = BytesMut::with_capacity(VALUE_BYTES + 32);
-    for (field, bytes) in [(0x0a, key.as_bytes()), (0x12, &[7; VALUE_BYTES])] {
-        message.put_u8(field);
-        let mut len = bytes.len();
-        while len > 0x7f {
-            message.put_u8(u8::try_from(len & 0x7f)? | 0x80);
-            len >>= 7;
-        }
-        message.put_u8(u8::try_from(len)?);
-        message.put_slice(bytes);
+/// Call that carries many requests and answers.
+pub(in crate::bench) struct Stream {
+    requests: SendStream<Bytes>,
+    answers: RecvStream,
+    buffer: BytesMut,
+}
+
+impl Stream {
+    pub(in crate::bench) fn send(&mut self, request: Message) -> Result<()> {
+        Ok(self.requests.send_data(request.framed()?, false)?)
     }
-    let mut framed = BytesMut::with_capacity(message.len() + 5);
-    framed.put_u8(0);
-    framed.put_u32(u32::try_from(message.len())?);
-    framed.put(message);
-    Ok(framed.freeze())
+
+    /// Waits for the next answer, and discards it.
+    pub(in crate::bench) async fn answered(&mut self) -> Result<()> {
+        loop {
+            if let Some([_, length @ ..]) = self.buffer.first_chunk::<5>() {
+                let end = 5 + usize::try_from(u32::from_be_bytes(*length))?;
+                if self.buffer.len() >= end {
+                    self.buffer.advance(end);
+                    return Ok(());
+                }
+            }
+            let bytes = self.answers.data().await.context("etcd has ended a stream")??;
+            self.answers.flow_control().release_capacity(bytes.len())?;
+            self.buffer.put(bytes);
+        }
+    }
+}
+
+/// Request in the encoding of protocol buffers, with fields from 1 to 15.
+#[derive(Default)]
+pub(in crate::bench) struct Message(BytesMut);
+
+impl Message {
+    /// `PutRequest`: the key is field 1, the value is field 2.
+    pub(in crate::bench) fn put(key: &str) -> Self {
+        let empty = Self(BytesMut::with_capacity(VALUE_BYTES + 32));
+        empty.bytes(1, key).bytes(2, [7; VALUE_BYTES])
+    }
+
+    pub(in crate::bench) fn number(mut self, field: u8, value: u64) -> Self {
+        self.0.put_u8(field << 3);
+        self.put_varint(value);
+        self
+    }
+
+    pub(in crate::bench) fn bytes(mut self, field: u8, value: impl AsRef<[u8]>) -> Self {
+        self.0.put_u8((field << 3) | 2);
+        self.put_varint(value.as_ref().len() as u64);
+        self.0.put_slice(value.as_ref());
+        self
+    }
+
+    pub(in crate::bench) fn message(self, field: u8, value: Self) -> Self {
+        self.bytes(field, value.0)
+    }
+
+    fn put_varint(&mut self, mut value: u64) {
+        while value > 0x7f {
+            self.0.put_u8(value.to_le_bytes()[0] | 0x80);
+            value >>= 7;
+        }
+        self.0.put_u8(value.to_le_bytes()[0]);
+    }
+
+    /// The message behind the flag and the length that gRPC puts before it.
+    fn framed(self) -> Result<Bytes> {
+        let mut framed = BytesMut::with_capacity(self.0.len() + 5);
+        framed.put_u8(0);
+        framed.put_u32(u32::try_from(self.0.len())?);
+        framed.put(self.0);
+        Ok(framed.freeze())
+    }
 }
 
 #[cfg(test)]
@@ -118,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_put_has_the_encoding_of_protocol_buffers() {
-        let bytes = put_request("key").unwrap();
+        let bytes = Message::put("key").framed().unwrap();
         assert_eq!(bytes[..13], *b"\0\0\0\x01\x08\x0a\x03key\x12\x80\x02");
         assert_eq!(bytes.len(), 13 + VALUE_BYTES);
     }

@@ -1,11 +1,11 @@
 //! `cargo xtask bench raft`: three Raft nodes under external load, beside etcd, ZooKeeper and a baseline
 //! without consensus.
 
-mod etcd;
+pub(super) mod etcd;
 mod floor;
 mod group;
 mod node;
-mod reference;
+pub(super) mod reference;
 mod slow;
 mod zookeeper;
 
@@ -31,7 +31,7 @@ use super::{
 };
 
 /// Size of each value, in bytes.
-const VALUE_BYTES: usize = 256;
+pub(super) const VALUE_BYTES: usize = 256;
 
 /// Number of keys, which are written in turn.
 const KEYS: u64 = 10_000;
@@ -59,6 +59,9 @@ pub(crate) struct Args {
     /// Number of worker threads per node.
     #[arg(long, default_value_t = 1)]
     threads: usize,
+    /// Skip the baseline.
+    #[arg(long)]
+    no_floor: bool,
     #[command(flatten)]
     references: ReferenceArgs,
 }
@@ -137,7 +140,11 @@ pub(crate) async fn main(args: &Args) -> Result<()> {
     };
     let wanted = |part| args.only.is_none_or(|only| only == part);
     if wanted(Part::Puts) {
-        let references = reference::start(bench.dir.path(), &args.references, bench.effort.load).await?;
+        let mut references = reference::start(bench.dir.path(), &args.references, bench.effort.load).await?;
+        if !args.no_floor {
+            println!("floor: three processes over plain TCP, group commit to a plain file, no consensus");
+            references.push(floor::start(bench.dir.path()).await?);
+        }
         bench.puts(&references).await?;
         for reference in references {
             reference.stop().await?;
@@ -158,7 +165,7 @@ pub(crate) async fn main(args: &Args) -> Result<()> {
 }
 
 /// Key of write number `n`.
-fn key(n: u64) -> String {
+pub(super) fn key(n: u64) -> String {
     format!("key-{:05}", n % KEYS)
 }
 
@@ -175,11 +182,15 @@ type Figure = fn(&LoadResults) -> f64;
 
 /// Shared counter, which numbers the writes of all tasks.
 #[derive(Clone, Debug, Default)]
-struct Counter(std::sync::Arc<std::sync::atomic::AtomicU64>);
+pub(super) struct Counter(std::sync::Arc<std::sync::atomic::AtomicU64>);
 
 impl Counter {
-    fn next(&self) -> u64 {
+    pub(super) fn next(&self) -> u64 {
         self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed)
+    }
+
+    pub(super) fn get(&self) -> u64 {
+        self.0.load(std::sync::atomic::Ordering::Relaxed)
     }
 }
 

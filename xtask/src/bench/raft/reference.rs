@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{Counter, VALUE_BYTES, etcd, floor, zookeeper};
+use super::{Counter, VALUE_BYTES, etcd, zookeeper};
 use crate::bench::{
     load::{self, LoadResults},
     process::Process,
@@ -29,10 +29,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Selection of the references.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ReferenceArgs {
-    /// Skip the baseline.
-    #[arg(long)]
-    no_floor: bool,
+pub(in crate::bench) struct ReferenceArgs {
     /// Program of etcd. Default: `etcd` in PATH.
     #[arg(long, value_name = "PATH")]
     etcd: Option<PathBuf>,
@@ -42,11 +39,11 @@ pub(super) struct ReferenceArgs {
     /// Number of connections to etcd and ZooKeeper. More than one favours them: ZooKeeper reads one request of each at
     /// a time.
     #[arg(long, value_name = "N", default_value_t = 16)]
-    connections: usize,
+    pub(in crate::bench) connections: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum System {
+pub(in crate::bench) enum System {
     #[default]
     Floor,
     Etcd,
@@ -55,11 +52,11 @@ pub(super) enum System {
 
 /// Running system of three processes.
 #[derive(Debug, Default)]
-pub(super) struct Reference {
-    pub(super) system: System,
-    pub(super) processes: Vec<Process>,
+pub(in crate::bench) struct Reference {
+    pub(in crate::bench) system: System,
+    pub(in crate::bench) processes: Vec<Process>,
     /// Addresses for clients.
-    pub(super) members: Vec<SocketAddr>,
+    pub(in crate::bench) members: Vec<SocketAddr>,
     /// Output of a member.
     pub(super) log: PathBuf,
     /// Number of connections, if there are as many clients.
@@ -85,50 +82,86 @@ impl Connection {
     }
 }
 
-/// Starts all references that are installed, with files in `dir`.
+/// etcd or ZooKeeper, as installed on this machine.
+#[derive(Debug)]
+pub(in crate::bench) struct Installed {
+    pub(in crate::bench) system: System,
+    /// Program of etcd, or directory of ZooKeeper.
+    pub(in crate::bench) path: PathBuf,
+    connections: usize,
+}
+
+impl ReferenceArgs {
+    /// Finds etcd and ZooKeeper, and prints which of them is missing.
+    pub(in crate::bench) fn installed(&self) -> Vec<Installed> {
+        let mut found = Vec::new();
+        match self.etcd.clone().or_else(|| in_path("etcd")) {
+            Some(program) => found.push((System::Etcd, program)),
+            None => println!("etcd: not measured; install it, or name its program with --etcd"),
+        }
+        match self.zookeeper.clone().or_else(zookeeper::installed) {
+            Some(jars) => found.push((System::ZooKeeper, jars)),
+            None => println!("ZooKeeper: not measured; install it, or name its directory with --zookeeper"),
+        }
+        if !found.is_empty() {
+            println!(
+                "etcd, ZooKeeper: defaults, no TLS and up to {} connections to the leader, which favours them",
+                self.connections
+            );
+        }
+        let installed = |(system, path)| Installed {
+            system,
+            path,
+            connections: self.connections,
+        };
+        found.into_iter().map(installed).collect()
+    }
+}
+
+impl Installed {
+    /// Starts three members with files in `dir`.
+    pub(in crate::bench) async fn start(&self, dir: &Path) -> Result<Reference> {
+        let mut started = if self.system == System::Etcd {
+            etcd::start(dir, &self.path)?
+        } else {
+            let started = zookeeper::start(dir, &self.path)?;
+            started.create_keys().await?;
+            started
+        };
+        started.connections = self.connections;
+        Ok(started)
+    }
+}
+
+/// Starts etcd and ZooKeeper if they are installed, with files in `dir`.
 pub(super) async fn start(dir: &Path, args: &ReferenceArgs, warm_up: Duration) -> Result<Vec<Reference>> {
     let mut references = Vec::new();
-    match args.etcd.clone().or_else(|| in_path("etcd")) {
-        Some(program) => references.push(etcd::start(dir, &program)?),
-        None => println!("etcd: not measured; install it, or name its program with --etcd"),
-    }
-    match args.zookeeper.clone().or_else(zookeeper::installed) {
-        Some(jars) => {
-            let started = zookeeper::start(dir, &jars)?;
-            started.create_keys().await?;
-            references.push(started);
-        }
-        None => println!("ZooKeeper: not measured; install it, or name its directory with --zookeeper"),
-    }
-    if !references.is_empty() {
-        println!(
-            "etcd, ZooKeeper: defaults, no TLS and up to {} connections to the leader, which favours them",
-            args.connections
-        );
-    }
-    for reference in &mut references {
-        reference.connections = args.connections;
+    for installed in args.installed() {
+        let reference = installed.start(dir).await?;
         // Java compiles during the first load.
         reference.load(64, warm_up).await?;
-    }
-    if !args.no_floor {
-        println!("floor: three processes over plain TCP, group commit to a plain file, no consensus");
-        references.push(floor::start(dir).await?);
+        references.push(reference);
     }
     Ok(references)
 }
 
+impl System {
+    pub(in crate::bench) const fn name(self) -> &'static str {
+        match self {
+            Self::Floor => "floor",
+            Self::Etcd => "etcd",
+            Self::ZooKeeper => "ZooKeeper",
+        }
+    }
+}
+
 impl Reference {
     pub(super) const fn name(&self) -> &'static str {
-        match self.system {
-            System::Floor => "floor",
-            System::Etcd => "etcd",
-            System::ZooKeeper => "ZooKeeper",
-        }
+        self.system.name()
     }
 
     /// Writes with `clients` concurrent clients.
-    pub(super) async fn load(&self, clients: usize, duration: Duration) -> Result<LoadResults> {
+    pub(in crate::bench) async fn load(&self, clients: usize, duration: Duration) -> Result<LoadResults> {
         let tasks = TaskGroup::current();
         let mut connections = Vec::new();
         for _ in 0..self.connections.min(clients).max(1) {
@@ -178,24 +211,21 @@ impl Reference {
     }
 
     async fn connect(&self, tasks: &TaskGroup) -> Result<Connection> {
+        let leader = self.leader().await?;
         Ok(match self.system {
-            System::Floor => {
-                let leader = self.members.first().context("no leader")?;
-                Connection::Floor(tcp::Client::connect(*leader, tasks).await?)
-            }
-            System::Etcd => {
-                let leader = self.leader("GET /metrics HTTP/1.0\r\n\r\n", "\netcd_server_is_leader 1");
-                Connection::Etcd(etcd::Client::connect(leader.await?, tasks).await?)
-            }
-            System::ZooKeeper => {
-                let leader = self.leader("srvr\n", "\nMode: leader").await?;
-                Connection::ZooKeeper(zookeeper::Client::connect(leader, tasks).await?)
-            }
+            System::Floor => Connection::Floor(tcp::Client::connect(leader, tasks).await?),
+            System::Etcd => Connection::Etcd(etcd::Client::connect(leader, tasks).await?),
+            System::ZooKeeper => Connection::ZooKeeper(zookeeper::Client::connect(leader, tasks).await?),
         })
     }
 
-    /// Waits for the member whose answer to `question` contains `yes`.
-    async fn leader(&self, question: &str, yes: &str) -> Result<SocketAddr> {
+    /// Waits until a member says that it leads.
+    pub(in crate::bench) async fn leader(&self) -> Result<SocketAddr> {
+        let (question, yes) = match self.system {
+            System::Floor => return self.members.first().copied().context("no leader"),
+            System::Etcd => ("GET /metrics HTTP/1.0\r\n\r\n", "\netcd_server_is_leader 1"),
+            System::ZooKeeper => ("srvr\n", "\nMode: leader"),
+        };
         let until = Instant::now() + START_TIMEOUT;
         while Instant::now() < until {
             for member in &self.members {

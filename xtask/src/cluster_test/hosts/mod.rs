@@ -69,6 +69,16 @@ pub(super) fn prepare() -> (Capability, Option<anyhow::Error>) {
     }
 }
 
+/// Moves this process to namespaces in which it can create hosts, and in which no other process uses loopback. Must be
+/// called before any thread is started.
+pub(crate) fn isolate() -> anyhow::Result<()> {
+    namespaces::enter_own_mounts()?;
+    // The new network is of no use without this program.
+    run(&mut command("ip link show lo"))?;
+    system::own_mounts_and_network().context("cannot make a network namespace")?;
+    run(&mut command("ip link set lo up")).map(drop)
+}
+
 /// Simulated network: hosts that are connected by a switch.
 #[derive(Clone, Debug)]
 pub(crate) struct Network(Arc<Inner>);
@@ -105,13 +115,18 @@ impl Network {
         Ok(network)
     }
 
+    /// Creates a network whose hosts have file systems in memory, which need no privileges.
+    pub(crate) fn in_memory(disk_mb: u64) -> anyhow::Result<Self> {
+        Self::new(Capability::Hosts, disk_mb)
+    }
+
     /// Runs a command in the namespace of the switch.
     fn switch(&self, line: &str) -> anyhow::Result<String> {
         self.0.switch.run(&mut command(line))
     }
 
     /// Adds a host, connects it, and makes its name known to all hosts.
-    pub(super) fn add_host(&self, name: &str) -> anyhow::Result<Arc<Host>> {
+    pub(crate) fn add_host(&self, name: &str) -> anyhow::Result<Arc<Host>> {
         let port = format!("port{}", self.hosts().len());
         let home = self.0.dir.path().join(name);
         fs::create_dir(&home)?;
@@ -139,7 +154,7 @@ impl Network {
     }
 
     /// All hosts, in the order in which they were added.
-    fn hosts(&self) -> Vec<Arc<Host>> {
+    pub(crate) fn hosts(&self) -> Vec<Arc<Host>> {
         self.lock().clone()
     }
 
@@ -163,7 +178,7 @@ impl Network {
     }
 
     /// Host called `name`.
-    pub(super) fn host(&self, name: &str) -> anyhow::Result<Arc<Host>> {
+    pub(crate) fn host(&self, name: &str) -> anyhow::Result<Arc<Host>> {
         let host = self.hosts().into_iter().find(|host| host.name() == name);
         host.with_context(|| format!("there is no host {name}"))
     }

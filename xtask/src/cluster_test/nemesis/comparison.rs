@@ -97,7 +97,7 @@ fn rows(nodes: NodeId) -> Vec<Row> {
 pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let program = in_path("etcd").context("etcd is not in PATH; on Debian: apt-get install etcd-server")?;
     super::start(context, false).await?;
-    let mut etcd = Etcd::start_all(context, program)?;
+    let mut etcd = Etcd::start_all(context.network()?, &context.harness.ids(), program)?;
     say(
         "| Fault | Keys | Partitions | First line of `status` | etcd: keys | etcd: members whose `/health` passes |",
     );

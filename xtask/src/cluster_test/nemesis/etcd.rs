@@ -18,39 +18,39 @@ use rivven_cluster::NodeId;
 use rivven_node::harness::{Machine as _, until};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
     time::timeout,
 };
 
 use super::probes::{Attempt, REQUEST_LIMIT};
 use crate::cluster_test::{
-    context::{Context, STEP_LIMIT},
-    hosts::Host,
+    context::STEP_LIMIT,
+    hosts::{Host, Network},
 };
 
 const CLIENT_PORT: u16 = 2379;
 
 /// Members of etcd, by the id of the node on the same host. They are killed on drop.
 #[derive(Debug)]
-pub(super) struct Etcd {
+pub(crate) struct Etcd {
     program: PathBuf,
     hosts: BTreeMap<NodeId, Arc<Host>>,
     running: BTreeMap<NodeId, Child>,
 }
 
 impl Etcd {
-    pub(super) fn start_all(context: &Context<'_>, program: PathBuf) -> anyhow::Result<Self> {
-        let hosts = context
-            .harness
-            .ids()
-            .into_iter()
-            .map(|id| Ok((id, context.host(id)?)));
+    /// Starts a member on the host of each node of `ids`.
+    pub(crate) fn start_all(network: &Network, ids: &[NodeId], program: PathBuf) -> anyhow::Result<Self> {
+        let hosts = ids
+            .iter()
+            .map(|id| Ok((*id, network.host(&format!("node-{id}"))?)));
         let mut etcd = Self {
             program,
             hosts: hosts.collect::<anyhow::Result<_>>()?,
             running: BTreeMap::new(),
         };
-        for id in context.harness.ids() {
-            etcd.start(id)?;
+        for id in ids {
+            etcd.start(*id)?;
         }
         Ok(etcd)
     }
@@ -90,7 +90,7 @@ impl Etcd {
     }
 
     /// Waits until every member accepts a write, and returns the leader.
-    pub(super) async fn healed(&self) -> anyhow::Result<NodeId> {
+    pub(crate) async fn healed(&self) -> anyhow::Result<NodeId> {
         until("etcd heals", 2 * STEP_LIMIT, || async {
             let mut leader = Err("no member leads".to_owned());
             for id in self.hosts.keys() {
@@ -125,12 +125,17 @@ impl Etcd {
             .count()
     }
 
+    /// Connects to a member from its own host.
+    pub(crate) async fn connect(&self, id: NodeId) -> anyhow::Result<TcpStream> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, CLIENT_PORT));
+        let host = self.hosts.get(&id).context("there is no such member")?;
+        Ok(host.socket(address)?.connect(address).await?)
+    }
+
     /// Sends an HTTP request, and returns the answer if its status is 200.
     async fn request(&self, id: NodeId, line: &str, body: &str) -> Attempt<String> {
         let exchange = async {
-            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, CLIENT_PORT));
-            let host = self.hosts.get(&id).context("there is no such member")?;
-            let mut stream = host.socket(address)?.connect(address).await?;
+            let mut stream = self.connect(id).await?;
             let request = format!("{line} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
             stream.write_all(request.as_bytes()).await?;
             let mut answer = String::new();

@@ -4,7 +4,7 @@
 
 mod checker;
 pub(super) mod comparison;
-mod etcd;
+pub(super) mod etcd;
 mod fault;
 #[path = "../../../porcupine/src/history.rs"]
 mod history;

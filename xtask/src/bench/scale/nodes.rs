@@ -1,0 +1,124 @@
+//! Cluster of `rivven-node` processes with the default settings of a profile.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use rivven_cluster::{ClientConfig, NodeId, PeerAddr, Profile};
+use rivven_node::harness::{Harness, HarnessOptions};
+
+use super::trial::STEP_LIMIT;
+use crate::cluster_test::hosts::Network;
+
+/// Number of nodes that found the cluster. Further ones join it.
+pub(super) const FOUNDERS: u32 = 3;
+
+/// Size of the disk of a host, which is in memory.
+pub(super) const DISK_MB: u64 = 512;
+
+/// Running nodes, killed on drop.
+pub(super) struct Nodes {
+    pub(super) harness: Harness,
+    profile: Profile,
+    /// Addresses of the founders.
+    seeds: Vec<PeerAddr>,
+}
+
+impl Nodes {
+    /// Starts `count` nodes on loopback.
+    pub(super) async fn start(binary: &Path, count: u32) -> Result<Self> {
+        ensure!(count >= FOUNDERS, "the smallest size is {FOUNDERS} members");
+        let mut nodes = Self::found(Harness::prepare(HarnessOptions::new(binary))?, Profile::Lan).await?;
+        for id in FOUNDERS + 1..=count {
+            let joined = nodes.join(id.into()).await;
+            joined.with_context(|| format!("member {id} cannot join"))?;
+        }
+        Ok(nodes)
+    }
+
+    /// Starts the founders of a prepared harness.
+    pub(super) async fn found(harness: Harness, profile: Profile) -> Result<Self> {
+        let mut nodes = Self {
+            harness,
+            profile,
+            seeds: Vec::new(),
+        };
+        let ids = nodes.harness.ids();
+        for id in &ids {
+            nodes.launch(*id)?;
+        }
+        nodes.harness.wait_ready(&ids, STEP_LIMIT).await?;
+        nodes.leader().await?;
+        Ok(nodes)
+    }
+
+    /// Prepares the founders, each on a host of `network`.
+    pub(super) fn prepare_on(network: &Network, binary: &Path) -> Result<Harness> {
+        Harness::prepare_on(Box::new(network.clone()), HarnessOptions::new(binary))
+    }
+
+    /// Adds a node, and waits until it is ready.
+    pub(super) async fn join(&mut self, id: NodeId) -> Result<()> {
+        self.certificate("node", &id.to_string())?;
+        self.harness.add(id)?;
+        self.launch(id)?;
+        self.harness.wait_ready(&[id], STEP_LIMIT).await
+    }
+
+    /// Starts a node without the short timeouts of the harness.
+    fn launch(&mut self, id: NodeId) -> Result<()> {
+        self.harness.configure(id, |config| {
+            config.profile = self.profile;
+            config.founding.founders = Some(FOUNDERS);
+            config.raft.election_timeout_min_ms = None;
+            config.raft.election_timeout_max_ms = None;
+            config.gossip.protocol_period_ms = None;
+            config.gossip.suspect_timeout_ms = None;
+            if id <= FOUNDERS.into() {
+                self.seeds.extend(config.raft.peers.iter().cloned());
+                self.seeds.sort();
+                self.seeds.dedup();
+            }
+            Ok(())
+        })?;
+        self.harness.node_mut(id)?.start()
+    }
+
+    /// Waits until all running nodes name the same Raft leader.
+    pub(super) async fn leader(&self) -> Result<NodeId> {
+        self.harness.wait_leader(STEP_LIMIT).await
+    }
+
+    /// Process ids of the running nodes.
+    pub(super) fn pids(&self) -> Vec<u32> {
+        let nodes = self.harness.ids().into_iter();
+        nodes.filter_map(|id| self.harness.node(id).ok()?.pid()).collect()
+    }
+
+    /// Configuration of a client with the certificate of this number.
+    pub(super) fn client_config(&self, certificate: u32) -> Result<ClientConfig> {
+        let tls_dir = self.certificate("client", &format!("bench-{certificate}"))?;
+        Ok(ClientConfig::new(tls_dir, self.seeds.clone()))
+    }
+
+    /// Directory of a certificate, which is issued at its first use.
+    fn certificate(&self, role: &str, name: &str) -> Result<PathBuf> {
+        let authority = self.harness.dir().join("tls");
+        let dir = authority.join(format!("{role}-{name}"));
+        if !dir.is_dir() {
+            let mut issue = Command::new(self.harness.binary());
+            issue.args(["cert", "issue", &format!("--{role}"), name, "--ca"]);
+            let issued = issue.arg(authority).output()?;
+            let said = String::from_utf8_lossy(&issued.stderr);
+            ensure!(issued.status.success(), "cannot issue a certificate: {said}");
+        }
+        Ok(dir)
+    }
+}
+
+/// A founder other than `leader`.
+pub(super) const fn follower(leader: NodeId) -> NodeId {
+    if leader == 1 { 2 } else { 1 }
+}

@@ -1,0 +1,111 @@
+//! Servers on loopback: the nodes, or three members of etcd or ZooKeeper.
+
+use std::net::SocketAddr;
+
+use anyhow::{Context as _, Result, ensure};
+use futures_util::future::try_join_all;
+use rivven_cluster::{Client, HealthState};
+use rivven_transport::TaskGroup;
+use tempfile::TempDir;
+
+use super::{
+    connection::Connection,
+    nodes::Nodes,
+    trial::{STEP_LIMIT, Trial},
+};
+use crate::bench::{
+    process::Process,
+    raft::{etcd, reference::Reference},
+};
+
+/// Running servers, killed on drop.
+pub(super) enum Servers {
+    Nodes(Box<Nodes>),
+    Peer {
+        reference: Reference,
+        leader: SocketAddr,
+        _dir: TempDir,
+    },
+}
+
+impl Servers {
+    /// Starts the system of `trial`, and waits for its leader. A peer has three members, whatever `members` is.
+    pub(super) async fn start(trial: &Trial<'_>, members: u32) -> Result<Self> {
+        let Some(peer) = trial.peer else {
+            let nodes = Nodes::start(&trial.setup.binary, members).await?;
+            return Ok(Self::Nodes(Box::new(nodes)));
+        };
+        let dir = tempfile::tempdir()?;
+        let reference = peer.start(dir.path()).await?;
+        Ok(Self::Peer {
+            leader: reference.leader().await?,
+            reference,
+            _dir: dir,
+        })
+    }
+
+    /// Kills the leader with SIGKILL, and waits until there is another.
+    pub(super) async fn replace_leader(&mut self, leader: u64) -> Result<()> {
+        match self {
+            Self::Nodes(nodes) => {
+                nodes.harness.node_mut(leader)?.kill()?;
+                nodes.leader().await.map(drop)
+            }
+            Self::Peer { reference, .. } => {
+                let process = reference.processes.get_mut(usize::try_from(leader)?);
+                process.context("there is no such member")?.kill()?;
+                reference.leader().await.map(drop)
+            }
+        }
+    }
+
+    /// Current leader: the id of a node, or the index of a peer's member.
+    pub(super) async fn leader(&self) -> Result<u64> {
+        match self {
+            Self::Nodes(nodes) => nodes.leader().await,
+            Self::Peer { reference, .. } => {
+                let leader = reference.leader().await?;
+                let index = reference.members.iter().position(|member| *member == leader);
+                Ok(index.context("the leader is no member")? as u64)
+            }
+        }
+    }
+
+    /// Fails if the nodes do not call themselves healthy, or if `leader` no longer leads.
+    pub(super) async fn check_unharmed(&self, leader: u64) -> Result<()> {
+        ensure!(self.leader().await? == leader, "the leader has changed");
+        if let Self::Nodes(nodes) = self {
+            let mut admin = nodes.harness.node(leader)?.client().with_timeout(STEP_LIMIT);
+            let health = admin.health().await?;
+            ensure!(
+                health.state == HealthState::Healthy,
+                "not healthy: {}",
+                health.summary
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn pids(&self) -> Vec<u32> {
+        match self {
+            Self::Nodes(nodes) => nodes.pids(),
+            Self::Peer { reference, .. } => reference.processes.iter().map(Process::id).collect(),
+        }
+    }
+
+    /// Connects a client to the nodes, with the certificate of this number, or to the leader of etcd.
+    pub(super) async fn connect(&self, certificate: u32, tasks: &TaskGroup) -> Result<Connection> {
+        Ok(match self {
+            Self::Nodes(nodes) => {
+                let client = Client::connect(nodes.client_config(certificate)?).await?;
+                Connection::Nodes(Box::new(client))
+            }
+            Self::Peer { leader, .. } => Connection::Etcd(etcd::Client::connect(*leader, tasks).await?),
+        })
+    }
+
+    /// Connects `count` clients, each with a certificate of its own.
+    pub(super) async fn connect_all(&self, count: u32, tasks: &TaskGroup) -> Result<Vec<Connection>> {
+        try_join_all((0..count).map(|certificate| self.connect(certificate, tasks))).await
+    }
+}

@@ -1,0 +1,142 @@
+//! One measurement: one size of a row, on one system.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::{Context as _, Result};
+use rivven_transport::TaskGroup;
+use tokio::{task::JoinHandle, time::Instant};
+
+use crate::bench::{raft::reference::Installed, usage};
+
+/// Time limit of each step.
+pub(super) const STEP_LIMIT: Duration = Duration::from_secs(60);
+
+/// Results by metric, each with its unit.
+pub(super) type Figures = Vec<(&'static str, (f64, &'static str))>;
+
+/// Task that can fail.
+pub(super) type Task = JoinHandle<Option<Result<()>>>;
+
+/// Waits for the end of a task, and returns its result.
+pub(super) async fn ended(task: &mut Task) -> Result<()> {
+    task.await?.context("the task was aborted")?
+}
+
+/// Settings of a whole run.
+pub(super) struct Setup {
+    pub(super) binary: PathBuf,
+    /// Whether the run has a network namespace of its own.
+    pub(super) is_isolated: bool,
+    /// Maximum number of connections that carry the puts.
+    pub(super) connections: usize,
+    /// Time for connections to become idle after their last call.
+    pub(super) settle: Duration,
+    /// Duration of a measurement in which nothing happens.
+    pub(super) idle: Duration,
+    /// Duration of a measurement under load.
+    pub(super) load: Duration,
+}
+
+/// Running measurement.
+pub(super) struct Trial<'a> {
+    pub(super) setup: &'a Setup,
+    /// System to measure; `None` for the nodes.
+    pub(super) peer: Option<&'a Installed>,
+    pub(super) size: u32,
+    /// Tasks of the clients, which end with the trial.
+    pub(super) tasks: TaskGroup,
+    figures: Figures,
+}
+
+impl<'a> Trial<'a> {
+    pub(super) fn new(setup: &'a Setup, peer: Option<&'a Installed>, size: u32) -> Self {
+        Self {
+            setup,
+            peer,
+            size,
+            tasks: TaskGroup::current(),
+            figures: Vec::new(),
+        }
+    }
+
+    /// Adds a result, unless it could not be measured.
+    pub(super) fn add(&mut self, metric: &'static str, value: f64, unit: &'static str) {
+        if value.is_finite() {
+            self.figures.push((metric, (value, unit)));
+        }
+    }
+
+    /// Adds the cost of each of `count` requests.
+    pub(super) fn add_each(&mut self, cost: Cost, count: f64) {
+        self.add("packets", cost.packets / count, "each");
+        self.add("bytes", cost.bytes / count, "B each");
+        self.add("cpu", cost.cpu_us / count, "us each");
+        self.add("client cpu", cost.client_cpu_us / count, "us each");
+    }
+
+    /// Adds the cost per second of each of the idle members or clients.
+    pub(super) fn add_idle(&mut self, cost: Cost) {
+        let count = cost.seconds * f64::from(self.size);
+        self.add("packets", cost.packets / count, "1/s each");
+        self.add("bytes", cost.bytes / count, "B/s each");
+        self.add("cpu", cost.cpu_us / count, "us/s each");
+    }
+
+    /// Adds the resident memory of the largest of the processes `pids`, and the part of it that is not the program.
+    pub(super) fn add_memory(&mut self, pids: &[u32]) {
+        for (metric, field) in [("memory", "VmRSS:"), ("memory, own", "RssAnon:")] {
+            let kib = pids
+                .iter()
+                .filter_map(|id| usage::status_of(&id.to_string(), field));
+            self.add(
+                metric,
+                kib.max().map_or(f64::NAN, |kib| kib as f64 / 1024.0),
+                "MiB",
+            );
+        }
+    }
+
+    /// Runs `work`. Returns its result, and what loopback carried and the processes `pids` used meanwhile.
+    pub(super) async fn cost<T>(
+        &self,
+        pids: &[u32],
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<(T, Cost)> {
+        let read = || {
+            let traffic = usage::received("lo").filter(|_| self.setup.is_isolated);
+            let cpu_ns: Option<u64> = pids.iter().map(|id| usage::cpu_ns_of(*id)).sum();
+            let (packets, bytes) = traffic.unzip();
+            [packets, bytes, cpu_ns, usage::cpu_ns()]
+                .map(|counter| counter.map_or(f64::NAN, |count| count as f64))
+        };
+        let (before, began) = (read(), Instant::now());
+        let result = work.await?;
+        let after = read();
+        let cost = Cost {
+            packets: after[0] - before[0],
+            bytes: after[1] - before[1],
+            cpu_us: (after[2] - before[2]) / 1e3,
+            client_cpu_us: (after[3] - before[3]) / 1e3,
+            seconds: began.elapsed().as_secs_f64(),
+        };
+        Ok((result, cost))
+    }
+
+    /// Ends the tasks, and returns the results.
+    pub(super) fn finish(self) -> Figures {
+        self.tasks.abort();
+        self.figures
+    }
+}
+
+/// Resources that some work has used. A counter that cannot be read is NaN.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Cost {
+    pub(super) packets: f64,
+    pub(super) bytes: f64,
+    /// CPU time of the servers, in microseconds.
+    pub(super) cpu_us: f64,
+    /// CPU time of this process, in microseconds.
+    pub(super) client_cpu_us: f64,
+    pub(super) seconds: f64,
+}

@@ -1,0 +1,186 @@
+//! Rows under load: puts, puts beside watches, lease renewals and locks.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
+use tokio::time::{Instant, MissedTickBehavior, interval, interval_at, sleep, timeout};
+
+use super::{
+    connection::Connection,
+    nodes::FOUNDERS,
+    servers::Servers,
+    trial::{Cost, STEP_LIMIT, Task, Trial, ended},
+};
+use crate::bench::{
+    load::{self, LoadResults, WARM_UP},
+    raft::{Counter, key, reference::System},
+};
+
+/// Number of clients that share the watches, leases or contenders.
+const CLIENTS: u32 = 10;
+
+/// Interval of the puts beside watches. Faster puts would share the wake-ups that they cause.
+const PUT_INTERVAL: Duration = Duration::from_millis(5);
+
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Number of leases that are granted at a time.
+const GRANTS: usize = 64;
+
+/// Measures puts of concurrent clients, which share as many connections as those of the peers.
+pub(super) async fn puts(trial: &mut Trial<'_>) -> Result<()> {
+    let servers = Servers::start(trial, FOUNDERS).await?;
+    let (clients, duration) = (usize::try_from(trial.size)?, trial.setup.load);
+    let zookeeper = match &servers {
+        Servers::Peer { reference, .. } if reference.system == System::ZooKeeper => Some(reference),
+        Servers::Peer { .. } | Servers::Nodes(_) => None,
+    };
+    let count = match zookeeper {
+        Some(_) => 0,
+        None => u32::try_from(trial.setup.connections.clamp(1, clients))?,
+    };
+    let connections: Arc<[_]> = servers.connect_all(count, &trial.tasks).await?.into();
+    let load = async |clients| match zookeeper {
+        Some(reference) => reference.load(clients, duration).await,
+        None => put_load(Arc::clone(&connections), clients, duration).await,
+    };
+    // Java compiles during the first load.
+    load(64).await?;
+    let (results, cost) = trial.cost(&servers.pids(), load(clients)).await?;
+    trial.add_each(
+        cost,
+        results.per_second() * (duration + duration / WARM_UP).as_secs_f64(),
+    );
+    trial.add("rate", results.per_second(), "1/s");
+    trial.add("p50", results.percentile_us(50), "us");
+    trial.add("p99", results.percentile_us(99), "us");
+    Ok(())
+}
+
+/// Writes with `clients` concurrent clients, through each connection in turn.
+pub(super) async fn put_load(
+    connections: Arc<[Connection]>,
+    clients: usize,
+    duration: Duration,
+) -> Result<LoadResults> {
+    let counter = Counter::default();
+    load::run(clients, duration, move || {
+        let (connections, n) = (Arc::clone(&connections), counter.next());
+        async move {
+            let connection = connections.get(usize::try_from(n)? % connections.len());
+            connection.context("no connection")?.put(&key(n)).await
+        }
+    })
+    .await
+}
+
+/// Measures puts without watches, and again beside watches of other keys.
+pub(super) async fn watches(trial: &mut Trial<'_>) -> Result<()> {
+    let servers = Servers::start(trial, FOUNDERS).await?;
+    let writer = servers.connect(CLIENTS, &trial.tasks).await?;
+    let watchers = servers.connect_all(CLIENTS.min(trial.size), &trial.tasks).await?;
+    let (puts, alone) = paced_puts(trial, &servers, &writer).await?;
+    let mut watches = Vec::new();
+    for (first, watcher) in (0..).zip(&watchers) {
+        let keys = (first..trial.size).step_by(watchers.len());
+        let keys: Vec<_> = keys.map(|number| format!("quiet/{number}")).collect();
+        let watch = watcher.watch(&keys, &trial.tasks).await;
+        watches.push(watch.context("cannot start the watches")?);
+    }
+    let (_, beside) = paced_puts(trial, &servers, &writer).await?;
+    trial.add_each(beside, puts);
+    trial.add("bytes ratio", beside.bytes / alone.bytes, "x alone");
+    trial.add("cpu ratio", beside.cpu_us / alone.cpu_us, "x alone");
+    trial.add_memory(&servers.pids());
+    check_running(&mut watches).await.context("a watch has ended")?;
+    for (first, watch) in watches.iter_mut().enumerate() {
+        writer.put(&format!("quiet/{first}")).await?;
+        let seen = timeout(STEP_LIMIT, ended(watch)).await;
+        seen.context("a watch has missed a change")??;
+    }
+    Ok(())
+}
+
+/// Returns the number and the cost of puts at [`PUT_INTERVAL`], after the servers have settled.
+async fn paced_puts(trial: &Trial<'_>, servers: &Servers, writer: &Connection) -> Result<(f64, Cost)> {
+    writer.put(&key(0)).await?;
+    sleep(trial.setup.settle).await;
+    let count = u32::try_from(trial.setup.load.as_millis() / PUT_INTERVAL.as_millis())?;
+    let puts = async {
+        let mut ticks = interval(PUT_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        for n in 0..count {
+            ticks.tick().await;
+            writer.put(&key(n.into())).await?;
+        }
+        Ok(f64::from(count))
+    };
+    trial.cost(&servers.pids(), puts).await
+}
+
+/// Measures renewals that are spread evenly over time.
+pub(super) async fn leases(trial: &mut Trial<'_>) -> Result<()> {
+    let servers = Servers::start(trial, FOUNDERS).await?;
+    let clients = servers.connect_all(CLIENTS, &trial.tasks).await?;
+    let grants = stream::iter((0..trial.size).zip(clients.iter().cycle()));
+    let grants = grants.map(|(number, client)| client.lease(number));
+    let leases: Vec<_> = grants.buffer_unordered(GRANTS).try_collect().await?;
+    let (renewed, began) = (Counter::default(), Instant::now());
+    let renewers = (0..).zip(leases).map(|(number, mut lease)| {
+        let mut ticks = interval_at(began + RENEWAL_INTERVAL * number / trial.size, RENEWAL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let renewed = renewed.clone();
+        trial.tasks.spawn(async move {
+            loop {
+                ticks.tick().await;
+                lease.renew().await?;
+                renewed.next();
+            }
+        })
+    });
+    let renewers = renewers.collect();
+    sleep(RENEWAL_INTERVAL).await;
+    sustained(trial, &servers, renewers, &renewed).await
+}
+
+/// Measures contenders that release the lock at once, and queue again.
+pub(super) async fn locks(trial: &mut Trial<'_>) -> Result<()> {
+    let servers = Servers::start(trial, FOUNDERS).await?;
+    let clients = servers.connect_all(CLIENTS, &trial.tasks).await?;
+    let acquired = Counter::default();
+    let contenders = (0..trial.size).zip(clients.iter().cycle());
+    let contenders = contenders.map(|(number, client)| client.clone().contend(number, acquired.clone()));
+    let contenders = contenders.map(|contender| trial.tasks.spawn(contender)).collect();
+    sleep(trial.setup.settle / 2).await;
+    sustained(trial, &servers, contenders, &acquired).await
+}
+
+/// Measures tasks that repeat a request until it fails, and count it in `done`.
+async fn sustained(
+    trial: &mut Trial<'_>,
+    servers: &Servers,
+    mut tasks: Vec<Task>,
+    done: &Counter,
+) -> Result<()> {
+    let counted = async {
+        let before = done.get();
+        sleep(trial.setup.load * 2).await;
+        Ok(done.get() - before)
+    };
+    let (count, cost) = trial.cost(&servers.pids(), counted).await?;
+    trial.add_each(cost, count as f64);
+    trial.add("rate", count as f64 / cost.seconds, "1/s");
+    check_running(&mut tasks).await?;
+    ensure!(count > 0, "no request was answered in {:.0} s", cost.seconds);
+    Ok(())
+}
+
+/// Fails if a task has ended, with its error if it has one.
+async fn check_running(tasks: &mut [Task]) -> Result<()> {
+    let finished = tasks.iter_mut().filter(|task| task.is_finished());
+    if try_join_all(finished.map(ended)).await?.is_empty() {
+        return Ok(());
+    }
+    bail!("a task has ended early")
+}
