@@ -104,6 +104,9 @@ pub trait ErasedMachine: Any + Send + Sync {
     /// See [`StateMachine::batch_applied`].
     fn batch_applied(&mut self, last: u64);
 
+    /// See [`StateMachine::size_hint`].
+    fn size_hint(&self) -> u64;
+
     /// See [`StateMachine::snapshot`].
     fn snapshot(&self) -> Box<dyn ErasedSnapshot>;
 
@@ -203,6 +206,10 @@ impl<S: StateMachine> ErasedMachine for Typed<S> {
 
     fn batch_applied(&mut self, last: u64) {
         self.0.batch_applied(last);
+    }
+
+    fn size_hint(&self) -> u64 {
+        self.0.size_hint()
     }
 
     fn snapshot(&self) -> Box<dyn ErasedSnapshot> {

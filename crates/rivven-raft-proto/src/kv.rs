@@ -67,6 +67,10 @@ impl StateMachine for KvStore {
         self.skip(REFOUNDING_GAP);
     }
 
+    fn size_hint(&self) -> u64 {
+        self.used().bytes
+    }
+
     fn snapshot(&self) -> Self {
         self.clone()
     }

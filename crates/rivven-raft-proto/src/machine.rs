@@ -170,6 +170,13 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// once per batch.
     fn batch_applied(&mut self, _last: u64) {}
 
+    /// Approximate size of the state in bytes. Called after each batch, so it must be cheap. Default: 0, for unknown.
+    ///
+    /// When it falls by a quarter, and by at least 16 MiB, the node replaces its snapshots and purges its log.
+    fn size_hint(&self) -> u64 {
+        0
+    }
+
     /// Snapshot of the current state. Must be cheap, because no command is applied meanwhile: share data, do not
     /// copy it.
     fn snapshot(&self) -> Self::Snapshot;

@@ -68,6 +68,13 @@ struct State<C: RaftTypeConfig> {
     damaged: Vec<DamagedSnapshot>,
 }
 
+/// Treatment of a stored snapshot with the index of a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SameIndex {
+    Replace,
+    Keep,
+}
+
 /// Snapshot that failed its check or could not be restored, and was set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedSnapshot {
@@ -165,6 +172,28 @@ where
         meta: &SnapshotMetaOf<C>,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<SnapshotFile<C>, SnapshotError> {
+        self.write_as(meta, SameIndex::Replace, write)
+    }
+
+    /// Like [`Self::write`], but a snapshot of the same index stays, and the older one is removed. So the log can be
+    /// purged up to this index although no further entry follows.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    pub fn write_beside(
+        &self,
+        meta: &SnapshotMetaOf<C>,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<SnapshotFile<C>, SnapshotError> {
+        self.write_as(meta, SameIndex::Keep, write)
+    }
+
+    fn write_as(
+        &self,
+        meta: &SnapshotMetaOf<C>,
+        same_index: SameIndex,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<SnapshotFile<C>, SnapshotError> {
         // Check the encoding before creating a file.
         drop(Header::<C>::encode::<K>(self.dir.cluster, meta).map_err(SnapshotError::Encode)?);
         let name = Name {
@@ -184,7 +213,7 @@ where
         written().map_err(SnapshotError::at(&unfinished.path))?;
         // Verify the file, because the log may be purged because of it. Reading costs a fraction of writing.
         let snapshot = open_file::<C, K>(&unfinished.path, self.dir.cluster)?;
-        self.adopt(name.index, &snapshot, &unfinished.path)?;
+        self.adopt(name.index, same_index, &snapshot, &unfinished.path)?;
         unfinished.keep();
         Ok(snapshot)
     }
@@ -213,11 +242,17 @@ where
             let detail = "it is not the snapshot that was announced".into();
             return Err(SnapshotError::Damaged { path: from, detail });
         }
-        self.adopt(index_of::<C>(meta), snapshot, &from)
+        self.adopt(index_of::<C>(meta), SameIndex::Replace, snapshot, &from)
     }
 
     /// Renames a verified file to its final name, and removes all but the two newest snapshots.
-    fn adopt(&self, index: u64, snapshot: &SnapshotFile<C>, from: &Path) -> Result<(), SnapshotError> {
+    fn adopt(
+        &self,
+        index: u64,
+        same_index: SameIndex,
+        snapshot: &SnapshotFile<C>,
+        from: &Path,
+    ) -> Result<(), SnapshotError> {
         let mut state = self.state();
         let name = Name {
             index,
@@ -230,17 +265,12 @@ where
             SnapshotError::at(&to)(source)
         })?;
         snapshot.mark_kept(to);
-        // A new snapshot replaces an older one of the same index.
-        let surplus: Vec<Name> = state
-            .kept
-            .keys()
-            .filter(|kept| kept.index == name.index)
-            .copied()
-            .collect();
+        // Of two snapshots with this index one stays, because the log may be purged up to it.
+        let replaced = state.kept.keys().find(|kept| kept.index == index).copied();
         state.kept.insert(name, snapshot.clone());
-        surplus
-            .into_iter()
-            .for_each(|name| state.discard(&self.dir.path, name));
+        if let Some(replaced) = replaced.filter(|_| same_index == SameIndex::Replace) {
+            state.discard(&self.dir.path, replaced);
+        }
         while state.kept.len() > KEPT {
             let Some(oldest) = state.kept.keys().next().copied() else {
                 break;

@@ -1,6 +1,11 @@
-//! Decides when a snapshot is due, by the growth of the log since the last one.
+//! Decides when a snapshot is due, by the growth of the log since the last one, or because the state has shrunk.
 
-use tokio::sync::watch;
+use std::time::Duration;
+
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 
 /// Smallest growth of the log between two snapshots, in bytes.
 const MIN_GROWTH_BYTES: u64 = 8 << 20;
@@ -10,6 +15,16 @@ pub const DEFAULT_MAX_GROWTH_BYTES: u64 = 256 << 20;
 
 /// Bytes counted per entry in addition to its command, for its id and storage overhead.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
+
+/// Smallest loss of size, in bytes, for which the snapshots are replaced.
+const MIN_SHRINK_BYTES: u64 = 16 << 20;
+
+/// Delay of each snapshot after the state has shrunk. A delete in several commands can end before the first, and
+/// followers can fetch the entries that the second lets the node purge.
+const RECLAIM_DELAY: Duration = Duration::from_secs(10);
+
+/// Snapshots after the state has shrunk: a node keeps two, and the log since the older one.
+const RECLAIM_SNAPSHOTS: u8 = 2;
 
 /// Rule for taking snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +60,20 @@ struct Counts {
     covered: AppliedBytes,
     /// Size of the last snapshot in bytes.
     last: u64,
+    /// Largest size of the state since it has last shrunk.
+    peak: u64,
+    reclaim: Option<Reclaim>,
+}
+
+/// Snapshots that replace those of a larger state.
+#[derive(Clone, Copy, Debug)]
+struct Reclaim {
+    /// Position from which on snapshots contain the smaller state.
+    from: AppliedBytes,
+    /// Number of snapshots to be stored.
+    left: u8,
+    /// Time at which the next one is due.
+    at: Instant,
 }
 
 impl Counts {
@@ -62,6 +91,33 @@ impl Counts {
         if upto >= self.covered {
             (self.covered, self.last) = (upto, bytes);
         }
+        if let Some(reclaim) = self.reclaim.take_if(|reclaim| upto >= reclaim.from) {
+            self.reclaim = (reclaim.left > 1).then(|| Reclaim {
+                left: reclaim.left - 1,
+                at: Instant::now() + RECLAIM_DELAY,
+                ..reclaim
+            });
+        }
+    }
+
+    /// Returns whether the state has shrunk enough to replace the snapshots.
+    fn resized(&mut self, size: u64) -> bool {
+        self.peak = self.peak.max(size);
+        if self.peak - size < MIN_SHRINK_BYTES.max(self.peak / 4) {
+            return false;
+        }
+        self.peak = size;
+        // Tells later snapshots from those that are being written.
+        self.applied.0 = self.applied.0.saturating_add(1);
+        self.reclaim = Some(Reclaim {
+            from: self.applied,
+            left: RECLAIM_SNAPSHOTS,
+            // Further deletes do not postpone it.
+            at: self
+                .reclaim
+                .map_or_else(|| Instant::now() + RECLAIM_DELAY, |known| known.at),
+        });
+        true
     }
 }
 
@@ -84,6 +140,19 @@ impl LogGrowth {
             counts.applied.0 = counts.applied.0.saturating_add(added);
             !before && counts.due(self.rule)
         });
+    }
+
+    /// Records the size of the state. The caller must keep snapshots from being taken meanwhile.
+    pub fn resized(&self, size: u64) {
+        if matches!(self.rule, SnapshotRule::Growth { .. }) {
+            self.counts.send_if_modified(|counts| counts.resized(size));
+        }
+    }
+
+    /// Whether a stored snapshot may be of a much larger state, so that the next one must displace the oldest even if
+    /// no entry was applied since the newest.
+    pub fn is_reclaiming(&self) -> bool {
+        self.counts.borrow().reclaim.is_some()
     }
 
     /// Part of the log that a snapshot taken at this moment covers.
@@ -110,8 +179,19 @@ impl LogGrowth {
     /// Cancel safe.
     pub async fn due(&self) {
         let mut counts = self.counts.subscribe();
-        // The sender lives as long as this borrow.
-        let _ = counts.wait_for(|counts| counts.due(self.rule)).await;
+        loop {
+            let (is_due, reclaim) = {
+                let counts = counts.borrow_and_update();
+                (counts.due(self.rule), counts.reclaim)
+            };
+            // The sender lives as long as this borrow.
+            match reclaim {
+                _ if is_due => return,
+                Some(reclaim) if reclaim.at <= Instant::now() => return,
+                Some(reclaim) => drop(timeout_at(reclaim.at, counts.changed()).await),
+                None => drop(counts.changed().await),
+            }
+        }
     }
 }
 
@@ -196,6 +276,31 @@ mod tests {
         assert!(waits.as_mut().now_or_never().is_none());
         growth.add(0, 1);
         waits.await;
+    }
+
+    #[test]
+    fn a_state_has_shrunk_when_it_has_lost_a_quarter_and_16_mib() {
+        for (peak, size, has_shrunk) in [(400, 301, false), (400, 300, true), (15, 0, false), (16, 0, true)] {
+            let growth = by_growth();
+            growth.resized(peak << 20);
+            growth.resized(size << 20);
+            assert_eq!(growth.is_reclaiming(), has_shrunk, "{peak} to {size}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_snapshots_follow_a_shrink_and_one_from_before_does_not_count() {
+        let (growth, began) = (by_growth(), Instant::now());
+        growth.resized(100 << 20);
+        let before = growth.reach();
+        growth.resized(0);
+        growth.kept(before, 100 << 20);
+        for snapshot in 1..=2 {
+            growth.due().await;
+            assert_eq!(began.elapsed(), RECLAIM_DELAY * snapshot);
+            growth.kept(growth.reach(), 1);
+        }
+        assert!(!growth.is_reclaiming() && !is_due(&growth));
     }
 
     #[test]

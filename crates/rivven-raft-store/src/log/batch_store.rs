@@ -15,6 +15,13 @@ use super::{
 };
 use crate::error::StoreError;
 
+/// Smallest file that is compacted. A log under steady writes with a small state stays below it.
+const MIN_COMPACTED_FILE_BYTES: u64 = 32 << 20;
+
+/// Largest log whose file is compacted, so that few pages are moved. A longer log is still being written, and redb
+/// shrinks its file over the next transactions.
+const MAX_COMPACTED_LOG_BYTES: usize = 4 << 20;
+
 /// Stores batches in the journal, or in redb if the log has no journal or the batch is too large for it.
 pub(super) struct BatchStore<C: RaftTypeConfig> {
     shared: Arc<Shared<C>>,
@@ -61,6 +68,22 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             file.write()?;
             if is_urgent { file.sync() } else { Ok(()) }
         })
+    }
+
+    /// Starts to shrink the file if a purge has left it nearly empty. Otherwise the purge of an idle log would stay in
+    /// the journal, and its space in the file.
+    pub(super) fn reclaim(&mut self) -> Result<(), StoreError> {
+        let log_bytes = self.shared.state().cache.bytes_if_complete();
+        if self.journal.is_none() || log_bytes.is_none_or(|bytes| bytes > MAX_COMPACTED_LOG_BYTES) {
+            return Ok(());
+        }
+        let file_bytes = rivven_disk::File::open(&self.shared.path).and_then(|file| file.size());
+        if !file_bytes.is_ok_and(|bytes| bytes >= MIN_COMPACTED_FILE_BYTES) {
+            return Ok(());
+        }
+        let _write = self.shared.activity.write();
+        self.finish_checkpoint()?;
+        self.start_checkpoint_that(true)
     }
 
     fn make_durable(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Result<(), StoreError> {
@@ -122,6 +145,10 @@ impl<C: RaftTypeConfig> BatchStore<C> {
 
     /// Starts to move all frames of the journal to redb.
     fn start_checkpoint(&mut self) -> Result<(), StoreError> {
+        self.start_checkpoint_that(false)
+    }
+
+    fn start_checkpoint_that(&mut self, compacts: bool) -> Result<(), StoreError> {
         let Some(journal) = &mut self.journal else {
             return Ok(());
         };
@@ -132,6 +159,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             frames,
             appends: self.appends,
             tail_bytes: self.tail_bytes,
+            compacts,
         };
         if self.mode == WriterMode::Thread {
             let thread = std::thread::Builder::new().name("rivven-raft-checkpoint".into());

@@ -27,6 +27,8 @@ pub(super) struct Checkpoint<C: RaftTypeConfig> {
     /// Number of the newest append in the frames.
     pub(super) appends: u64,
     pub(super) tail_bytes: usize,
+    /// Whether to compact the file afterwards.
+    pub(super) compacts: bool,
 }
 
 impl<C: RaftTypeConfig> Checkpoint<C> {
@@ -36,7 +38,14 @@ impl<C: RaftTypeConfig> Checkpoint<C> {
             apply_frames(txn, &self.file, self.frames)?;
             put_journal(txn, self.file.id(), self.frames.to)
         });
-        if let Err(error) = moved {
+        let compact = || {
+            if self.compacts {
+                self.shared.compact()
+            } else {
+                Ok(())
+            }
+        };
+        if let Err(error) = moved.and_then(|()| compact()) {
             let cause = self.shared.fail(error);
             return Err(StoreError::Poisoned { cause });
         }

@@ -116,6 +116,10 @@ impl Journal {
 
     /// Frees the space of frames that redb has synced.
     pub(super) const fn free(&mut self, moved: Frames) {
+        // A write to an empty journal may have moved its beginning.
+        if moved.from.sequence == moved.to.sequence {
+            return;
+        }
         self.oldest = moved.to;
         self.used = self.used.saturating_sub(moved.blocks);
     }

@@ -70,18 +70,28 @@ where
         limit: usize,
     ) -> Result<Vec<C::Entry>, StoreError> {
         let mut entries = Vec::new();
-        let guard = self.shared.db();
-        let db = guard.as_ref().ok_or_else(|| self.shared.closed())?;
-        let (older, txn) = {
+        // Taken only to read the file, because a compaction holds this lock for several syncs.
+        let mut guard = None;
+        let (older, txn) = loop {
             let state = self.shared.state();
             self.shared.check()?;
+            if self.shared.is_closed() {
+                return Err(self.shared.closed());
+            }
             let range = state.cache.clip(&range);
             let older = range.start..range.end.min(state.cache.tail_start()).max(range.start);
+            if !older.is_empty() && guard.is_none() {
+                drop(state);
+                guard = Some(self.shared.db());
+                continue;
+            }
             // The newest transaction contains all entries that are no longer in memory, because entries leave memory
             // only after their commit. Begun under the state lock, it also matches the memory if entries are truncated
             // or purged meanwhile.
             let begin = || {
-                db.begin_read()
+                let db = guard.as_deref().and_then(Option::as_ref);
+                db.ok_or_else(|| self.shared.closed())?
+                    .begin_read()
                     .map_err(|error| StoreError::from_redb(&self.shared.path, error))
             };
             let txn = if older.is_empty() {
@@ -101,7 +111,7 @@ where
                 bytes = bytes.saturating_add(size);
                 entries.push(entry.clone());
             }
-            (older, txn)
+            break (older, txn);
         };
         let Some(txn) = txn else {
             self.shared.metrics.read(entries.len(), 0);

@@ -3,14 +3,18 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, mpsc::Receiver},
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard,
+        atomic::{AtomicBool, Ordering},
+        mpsc::Receiver,
+    },
 };
 
 use openraft::{
     RaftTypeConfig,
     type_config::alias::{LogIdOf, VoteOf},
 };
-use redb::{Database, WriteTransaction};
+use redb::{CompactionError, Database, WriteTransaction};
 
 use super::{
     activity::LogActivity,
@@ -31,6 +35,8 @@ pub(super) struct Shared<C: RaftTypeConfig> {
     progress: Mutex<Option<ProgressFile>>,
     /// `None` once the store is closed. Readers hold the lock while they use the database, but never across an await.
     db: RwLock<Option<Database>>,
+    /// Whether `db` is `None`, for readers that do not need its lock.
+    is_closed: AtomicBool,
     state: Mutex<State<C>>,
     pub(super) metrics: LogMetrics,
     pub(super) activity: LogActivity,
@@ -120,6 +126,7 @@ impl<C: RaftTypeConfig> Shared<C> {
             ended_journals,
             progress: Mutex::default(),
             db: RwLock::new(Some(db)),
+            is_closed: AtomicBool::new(false),
             state: Mutex::new(state),
             metrics: LogMetrics::new(),
             activity: LogActivity::default(),
@@ -179,7 +186,23 @@ impl<C: RaftTypeConfig> Shared<C> {
     pub(super) fn take_db(&self) -> Option<Database> {
         // The next store of this log owns the file from now on.
         *self.progress() = None;
+        self.is_closed.store(true, Ordering::SeqCst);
         self.db.write().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    /// Returns the free pages of the file to the file system. Reads of the file and transactions wait meanwhile.
+    pub(super) fn compact(&self) -> Result<(), StoreError> {
+        let mut guard = self.db.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(db) = guard.as_mut() else { return Ok(()) };
+        catch_panic(&self.path, || match db.compact() {
+            Err(CompactionError::Storage(error)) => Err(StoreError::from_redb(&self.path, error)),
+            // The other errors change nothing, and the next purge tries again.
+            Ok(_) | Err(_) => Ok(()),
+        })
     }
 
     /// Removes the journal of a log that was closed. The log does not refer to it any more.

@@ -127,13 +127,14 @@ impl<C: RaftTypeConfig> Writer<C> {
         let mut batch = Batch::new(first, queue, self.limits, &shared);
         let begin = Instant::now();
         self.bytes.clear(self.limits.bytes);
-        let mut vote = None;
+        let (mut vote, mut purges) = (None, false);
         while let Some(change) = batch.next() {
             self.bytes.push(&change);
             match change {
                 Change::Append(records) => batch.taken.spent.push(records),
                 Change::Vote(record) => vote = Some(record),
-                Change::Truncate { .. } | Change::Purge { .. } | Change::Committed(_) => {}
+                Change::Purge { .. } => purges = true,
+                Change::Truncate { .. } | Change::Committed(_) => {}
             }
         }
         let mut taken = batch.taken;
@@ -144,7 +145,8 @@ impl<C: RaftTypeConfig> Writer<C> {
             let before = shared.state().vote.clone();
             last_vote(&taken).map(RaftVote::leader_id) != before.as_ref().map(RaftVote::leader_id)
         });
-        match self.store.store(&mut self.bytes, taken.last_append(), vote) {
+        let stored = self.store.store(&mut self.bytes, taken.last_append(), vote);
+        match stored.and_then(|()| if purges { self.store.reclaim() } else { Ok(()) }) {
             Ok(()) => {
                 self.limits.expected = taken.appends;
                 let took = begin.elapsed();

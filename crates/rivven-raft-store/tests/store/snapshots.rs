@@ -105,6 +105,20 @@ fn a_snapshot_of_nothing_has_no_log_id() {
 }
 
 #[test]
+fn two_snapshots_of_one_index_let_the_log_be_purged_up_to_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    write(&store, 10, 100);
+    write(&store, 20, 100);
+    store.write_beside(&meta(20), |_| Ok(())).unwrap();
+    assert_eq!(store.purge_bound(), Some(20));
+    // The log no longer reaches further back, so there must always be two.
+    write(&store, 20, 100);
+    assert_eq!(files(dir.path()).len(), 2);
+    assert_eq!(open(dir.path()).purge_bound(), Some(20));
+}
+
+#[test]
 fn two_snapshots_are_kept_and_the_older_bounds_the_purge() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

@@ -261,12 +261,13 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotTask {
             return Err(io::Error::other("a snapshot task runs only once"));
         };
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
+        let beside = self.growth.is_reclaiming();
         let write = move || {
             let write = |out: &mut dyn io::Write| {
                 system.encode(out)?;
                 contain(|| state.encode(out)).unwrap_or_else(|cause| Err(io::Error::other(cause)))
             };
-            let snapshot = snapshots.write(&meta, write)?;
+            let snapshot = snapshots.write(&meta, beside, write)?;
             Ok(Snapshot { meta, snapshot })
         };
         let written = self.scope.group().blocking(write).await;

@@ -189,6 +189,7 @@ impl Shared {
             contain(|| state.machine.batch_applied(last)).map_err(io::Error::other)?;
         }
         self.published.set(&state.system, state.machine.client_limits());
+        self.growth.resized(state.machine.size_hint());
         drop(state);
         self.growth.add(entries, bytes);
         self.announce(last);
@@ -244,10 +245,10 @@ impl Shared {
             contain(|| state.machine.batch_applied(last)).map_err(io::Error::other)?;
         }
         self.published.set(&state.system, state.machine.client_limits());
+        self.growth.resized(state.machine.size_hint());
         drop(state);
         self.announce(last);
-        // Dropping a large state takes long, so the lock is released before.
-        drop(replaced);
+        drop(replaced); // Takes long for a large state, so the lock is released before.
         Ok(())
     }
 }

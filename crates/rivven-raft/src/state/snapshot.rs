@@ -51,10 +51,11 @@ impl Snapshots {
         Self::Memory(Arc::default())
     }
 
-    /// Writes a snapshot with `write` and stores it.
+    /// Writes a snapshot with `write` and stores it. `beside` keeps one of the same index in place of an older one.
     pub(crate) fn write(
         &self,
         meta: &SnapshotMeta,
+        beside: bool,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<SnapshotData> {
         match self {
@@ -62,9 +63,10 @@ impl Snapshots {
                 let mut bytes = Vec::new();
                 write(&mut bytes)?;
                 let bytes = Bytes::from(bytes);
-                keep_in_memory(kept, meta, &bytes);
+                keep_in_memory(kept, meta, &bytes, beside);
                 Ok(SnapshotData::Memory(bytes))
             }
+            Self::Files(store) if beside => Ok(SnapshotData::File(store.write_beside(meta, write)?)),
             Self::Files(store) => Ok(SnapshotData::File(store.write(meta, write)?)),
         }
     }
@@ -73,7 +75,7 @@ impl Snapshots {
     pub(crate) fn keep(&self, meta: &SnapshotMeta, data: &SnapshotData) -> io::Result<()> {
         match (self, data) {
             (Self::Memory(kept), SnapshotData::Memory(bytes)) => {
-                keep_in_memory(kept, meta, bytes);
+                keep_in_memory(kept, meta, bytes, false);
                 Ok(())
             }
             (Self::Files(store), SnapshotData::File(file)) => Ok(store.keep(meta, file)?),
@@ -171,9 +173,14 @@ fn another_kind() -> io::Error {
     io::Error::other("the snapshot belongs to another kind of store")
 }
 
-fn keep_in_memory(kept: &Mutex<Vec<(SnapshotMeta, Bytes)>>, meta: &SnapshotMeta, bytes: &Bytes) {
+fn keep_in_memory(
+    kept: &Mutex<Vec<(SnapshotMeta, Bytes)>>,
+    meta: &SnapshotMeta,
+    bytes: &Bytes,
+    beside: bool,
+) {
     let mut kept = lock(kept);
-    kept.retain(|(older, _)| older.last_log_id < meta.last_log_id);
+    kept.retain(|(older, _)| older.last_log_id < meta.last_log_id || (beside && older == meta));
     kept.push((meta.clone(), bytes.clone()));
     let surplus = kept.len().saturating_sub(KEPT);
     kept.drain(..surplus);

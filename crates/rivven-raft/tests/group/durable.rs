@@ -2,6 +2,7 @@
 
 mod damaged;
 mod interrupted;
+mod shrinking;
 mod snapshot_faults;
 mod throttled;
 

@@ -1,0 +1,40 @@
+//! Disk space after a large delete.
+
+use rivven_raft::{DiskUsage, KeyRange};
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn the_disk_is_freed_after_a_delete_that_no_write_follows() {
+    let (root, fabric) = (TempDir::new().unwrap(), Fabric::new());
+    let used = || {
+        let usage = DiskUsage::of(&root.path().join("1")).unwrap();
+        (usage.log >> 20, usage.snapshots >> 20)
+    };
+    let node = start_durable(&fabric, root.path(), 1, 1).await;
+    put(&node, "kept", "1").await;
+    let value = bytes::Bytes::from(vec![7; 1_000_000]);
+    for key in 0..60 {
+        let command = KvCommand::put(format!("large/{key}"), value.clone());
+        node.propose(command).await.unwrap();
+    }
+    let range = KeyRange::prefix("large/");
+    node.propose(KvCommand::DeleteRange { range }).await.unwrap();
+    let before = used();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    // The journal has up to 8 MiB, and each snapshot up to 16 MiB of history.
+    let after = used();
+    assert!(after.0 < 12 && after.1 < 36, "{before:?}, then {after:?}");
+
+    put(&node, "later", "2").await;
+    node.shutdown().await;
+    drop(node);
+    // The log reaches back to the remaining snapshot.
+    let files = std::fs::read_dir(root.path().join("1/snapshots")).unwrap();
+    let newest = files.map(|file| file.unwrap().path()).max().unwrap();
+    std::fs::write(newest, "damaged").unwrap();
+    let node = start_durable(&fabric, root.path(), 1, 1).await;
+    assert_eq!(get(&node, "kept").await.as_deref(), Some("1"));
+    assert_eq!(get(&node, "later").await.as_deref(), Some("2"));
+    assert_eq!(get(&node, "large/1").await, None);
+}
