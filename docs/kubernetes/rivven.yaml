@@ -90,8 +90,8 @@ spec:
           livenessProbe: { httpGet: { path: /livez, port: health }, timeoutSeconds: 5 }
           readinessProbe: { httpGet: { path: /readyz, port: health }, periodSeconds: 2, timeoutSeconds: 2 }
           resources:
-            requests: { cpu: 250m, memory: 256Mi }
-            limits: { memory: 1Gi } # keep the setting total-bytes below half of this
+            requests: { cpu: 250m, memory: 1Gi } # equal to the limit, on which the node relies
+            limits: { memory: 1Gi } # holds a state of 384 MiB; the cluster refuses more
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -110,4 +110,4 @@ spec:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
-        resources: { requests: { storage: 10Gi } }
+        resources: { requests: { storage: 10Gi } } # log and snapshots; keep it at four times the memory or more

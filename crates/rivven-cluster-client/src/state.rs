@@ -7,10 +7,12 @@ mod altered;
 pub(super) mod api_tokens;
 pub mod certificates;
 mod join_tokens;
+pub mod memory;
 mod op;
 #[cfg(test)]
 mod property_tests;
 pub mod published;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -26,12 +28,12 @@ use rivven_transport::{
     identity::{KeyGrants, Role},
     join::{TokenBook, TokenRefusal},
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 use self::{
     api_tokens::ApiTokenRegistry,
     certificates::{CertificateRegistry, LEARNING_LEVEL},
-    op::{API_TOKENS, unknown_namespace},
+    memory::{MEMORY_LEVEL, MemoryLimits},
     published::Published,
 };
 use crate::{ApiTokenRefusal, RevokeRefusal, WriteError};
@@ -46,15 +48,6 @@ const API_TOKENS_LEVEL: u32 = 4;
 
 /// Level of the feature `rivven` that commands about certificates need.
 pub const CERTIFICATES_LEVEL: u32 = 3;
-
-/// Version of a snapshot without certificates.
-const SNAPSHOT_VERSION: u8 = 0;
-
-/// Version of a snapshot that ends with the certificates.
-const SNAPSHOT_WITH_CERTIFICATES: u8 = 1;
-
-/// Version of a snapshot that ends with the certificates and a list of further modules by namespace.
-const SNAPSHOT_WITH_MODULES: u8 = 2;
 
 /// Maximum number of operations in one command.
 pub(crate) const MAX_OPS: usize = 128;
@@ -72,6 +65,8 @@ pub enum OpResponse {
     Certificates(Result<u64, RevokeRefusal>),
     /// Result of a change of the API tokens.
     ApiTokens(Result<(), ApiTokenRefusal>),
+    /// A memory limit was recorded or removed.
+    Memory,
 }
 
 impl AsRef<KvStore> for ClusterState {
@@ -107,6 +102,7 @@ pub struct ClusterState {
     pub tokens: Arc<TokenBook>,
     pub(crate) certificates: Arc<CertificateRegistry>,
     pub(crate) api_tokens: Arc<ApiTokenRegistry>,
+    memory: Arc<MemoryLimits>,
     /// Quotas in the settings of `partitions`.
     quotas: Quotas,
     published: Arc<Published>,
@@ -123,6 +119,7 @@ impl ClusterState {
             tokens: Arc::default(),
             certificates: Arc::default(),
             api_tokens: Arc::default(),
+            memory: Arc::default(),
             published,
         }
     }
@@ -132,6 +129,7 @@ impl ClusterState {
         self.published.publish_certificates(&self.certificates);
         self.published.publish_kv_use(self.kv.used());
         self.published.publish_api_tokens(&self.api_tokens);
+        self.published.publish_memory(&self.memory);
     }
 
     /// Replaces the state by a snapshot.
@@ -142,6 +140,7 @@ impl ClusterState {
             self.tokens,
             self.certificates,
             self.api_tokens,
+            self.memory,
         ) = snapshot;
         self.quotas = self.partitions.map().effective().quotas();
     }
@@ -167,14 +166,7 @@ impl ClusterState {
 
     fn apply_op(&mut self, ctx: &ApplyCtx, client: Option<&str>, op: Op) -> OpResponse {
         match op {
-            Op::Kv(command) => OpResponse::Kv(match client {
-                Some(client) if ctx.of_restricted_client => {
-                    let quotas = kv_quotas(&self.quotas);
-                    self.kv.execute_for_restricted(client, &quotas, command)
-                }
-                Some(client) => self.kv.execute_for(client, &kv_quotas(&self.quotas), command),
-                None => self.kv.apply(ctx, command),
-            }),
+            Op::Kv(command) => OpResponse::Kv(self.apply_kv(ctx, client, command)),
             Op::Partitions(command) => {
                 let changes_quotas = matches!(
                     command,
@@ -201,7 +193,22 @@ impl ClusterState {
             Op::ApiTokens(command) => {
                 OpResponse::ApiTokens(Arc::make_mut(&mut self.api_tokens).apply(command))
             }
+            Op::Memory(command) => {
+                Arc::make_mut(&mut self.memory).apply(command);
+                OpResponse::Memory
+            }
         }
+    }
+
+    /// Applies a command to the keys, within the quotas of its client and the memory of the voters.
+    fn apply_kv(&mut self, ctx: &ApplyCtx, client: Option<&str>, command: KvCommand) -> KvResponse {
+        let (quotas, map) = (kv_quotas(&self.quotas), self.partitions.map());
+        let execute = |kv: &mut KvStore, command| match client {
+            Some(client) if ctx.of_restricted_client => kv.execute_for_restricted(client, &quotas, command),
+            Some(client) => kv.execute_for(client, &quotas, command),
+            None => kv.apply(ctx, command),
+        };
+        self.memory.execute((&mut self.kv, map), client, command, execute)
     }
 }
 
@@ -233,6 +240,7 @@ impl OpResponse {
             Self::Tokens(response) => response.is_err(),
             Self::Certificates(response) => response.is_err(),
             Self::ApiTokens(response) => response.is_err(),
+            Self::Memory => false,
         }
     }
 }
@@ -240,13 +248,7 @@ impl OpResponse {
 impl StateMachine for ClusterState {
     type Command = ClusterCommand;
     type Response = ClusterResponse;
-    type Snapshot = (
-        KvStore,
-        PartitionState,
-        Arc<TokenBook>,
-        Arc<CertificateRegistry>,
-        Arc<ApiTokenRegistry>,
-    );
+    type Snapshot = snapshot::Snapshot;
 
     const HAS_FEATURES: bool = false;
 
@@ -263,9 +265,12 @@ impl StateMachine for ClusterState {
         }
         command.ops.iter().try_for_each(|op| match op {
             Op::Kv(command) => KvStore::check(command),
-            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::Replicas(_) => {
-                Ok(())
-            }
+            Op::Partitions(_)
+            | Op::Tokens(_)
+            | Op::Certificates(_)
+            | Op::ApiTokens(_)
+            | Op::Replicas(_)
+            | Op::Memory(_) => Ok(()),
         })
     }
 
@@ -276,6 +281,7 @@ impl StateMachine for ClusterState {
             Op::ApiTokens(_) => API_TOKENS_LEVEL,
             Op::Tokens(command) => command.level(),
             Op::Replicas(_) => ReplicaCommand::LEVEL,
+            Op::Memory(_) => MEMORY_LEVEL,
             Op::Kv(_) => 0,
         };
         let level = command.ops.iter().map(level).max().filter(|level| *level > 0)?;
@@ -286,18 +292,24 @@ impl StateMachine for ClusterState {
     fn open_to(role: Role, command: &ClusterCommand) -> bool {
         command.ops.iter().all(|op| match op {
             Op::Kv(command) => KvStore::open_to(role, command),
-            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::Replicas(_) => {
-                false
-            }
+            Op::Partitions(_)
+            | Op::Tokens(_)
+            | Op::Certificates(_)
+            | Op::ApiTokens(_)
+            | Op::Replicas(_)
+            | Op::Memory(_) => false,
         })
     }
 
     fn is_command_within(keys: &KeyGrants, command: &ClusterCommand) -> bool {
         command.ops.iter().all(|op| match op {
             Op::Kv(command) => KvStore::is_command_within(keys, command),
-            Op::Partitions(_) | Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::Replicas(_) => {
-                false
-            }
+            Op::Partitions(_)
+            | Op::Tokens(_)
+            | Op::Certificates(_)
+            | Op::ApiTokens(_)
+            | Op::Replicas(_)
+            | Op::Memory(_) => false,
         })
     }
 
@@ -366,6 +378,10 @@ impl StateMachine for ClusterState {
         self.publish();
     }
 
+    fn size_hint(&self) -> u64 {
+        memory::needed(&self.kv.used(), self.partitions.map())
+    }
+
     fn snapshot(&self) -> Self::Snapshot {
         (
             self.kv.clone(),
@@ -373,69 +389,16 @@ impl StateMachine for ClusterState {
             Arc::clone(&self.tokens),
             Arc::clone(&self.certificates),
             Arc::clone(&self.api_tokens),
+            Arc::clone(&self.memory),
         )
     }
 
-    /// Writes the version, the map in its own format, then partitions, tokens and, if there are any, certificates and
-    /// further modules, each with a length prefix.
-    fn encode_snapshot(
-        (kv, partitions, tokens, certificates, api_tokens): &Self::Snapshot,
-        out: &mut dyn Write,
-    ) -> io::Result<()> {
-        let version = if !api_tokens.is_empty() {
-            SNAPSHOT_WITH_MODULES
-        } else if !certificates.is_empty() {
-            SNAPSHOT_WITH_CERTIFICATES
-        } else {
-            SNAPSHOT_VERSION
-        };
-        out.write_all(&[version])?;
-        KvStore::encode_snapshot(kv, out)?;
-        write_part(partitions, out)?;
-        write_part(&**tokens, out)?;
-        if version >= SNAPSHOT_WITH_CERTIFICATES {
-            write_part(&**certificates, out)?;
-        }
-        if version >= SNAPSHOT_WITH_MODULES {
-            // Number of modules, then each with its namespace.
-            out.write_all(&[1])?;
-            out.write_all(&API_TOKENS.to_le_bytes())?;
-            write_part(&**api_tokens, out)?;
-        }
-        Ok(())
+    fn encode_snapshot(snapshot: &Self::Snapshot, out: &mut dyn Write) -> io::Result<()> {
+        snapshot::encode(snapshot, out)
     }
 
     fn decode_snapshot(input: &mut dyn Read) -> io::Result<Self::Snapshot> {
-        let mut version = [0];
-        input.read_exact(&mut version)?;
-        if version > [SNAPSHOT_WITH_MODULES] {
-            let what = "the snapshot of the cluster has an unknown version; upgrade this node";
-            return Err(invalid(what));
-        }
-        let kv = KvStore::decode_snapshot(input)?;
-        let partitions = read_part(input)?;
-        let tokens = read_part(input)?;
-        let certificates = if version >= [SNAPSHOT_WITH_CERTIFICATES] {
-            read_part(input)?
-        } else {
-            CertificateRegistry::default()
-        };
-        let mut api_tokens = Arc::default();
-        if version >= [SNAPSHOT_WITH_MODULES] {
-            let mut modules = [0];
-            input.read_exact(&mut modules)?;
-            let [modules] = modules;
-            for _ in 0..modules {
-                let mut namespace = [0; 2];
-                input.read_exact(&mut namespace)?;
-                match u16::from_le_bytes(namespace) {
-                    API_TOKENS => api_tokens = Arc::new(read_part(input)?),
-                    other => return Err(invalid(unknown_namespace(other))),
-                }
-            }
-        }
-        let (tokens, certificates) = (Arc::new(tokens), Arc::new(certificates));
-        Ok((kv, partitions, tokens, certificates, api_tokens))
+        snapshot::decode(input)
     }
 
     fn restore(&mut self, snapshot: Self::Snapshot) {
@@ -459,25 +422,4 @@ pub fn kv_quotas(quotas: &Quotas) -> KvQuotas {
             ..default.total
         },
     }
-}
-
-/// Writes a module's state in postcard format with a length prefix.
-fn write_part(part: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
-    let bytes = postcard::to_allocvec(part).map_err(io::Error::other)?;
-    out.write_all(&(bytes.len() as u64).to_le_bytes())?;
-    out.write_all(&bytes)
-}
-
-/// Reads the output of [`write_part`]. Without a length limit, since a state that outgrew it could not be restored.
-fn read_part<T: DeserializeOwned>(input: &mut dyn Read) -> io::Result<T> {
-    let mut len = [0; 8];
-    input.read_exact(&mut len)?;
-    // The buffer grows as bytes arrive, so that a corrupt length allocates nothing.
-    let mut bytes = Vec::new();
-    input.take(u64::from_le_bytes(len)).read_to_end(&mut bytes)?;
-    postcard::from_bytes(&bytes).map_err(|error| invalid(error.to_string()))
-}
-
-fn invalid(what: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what.into())
 }

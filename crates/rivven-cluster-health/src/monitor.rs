@@ -183,7 +183,7 @@ impl Monitor {
             silent,
             ahead_ms: self.contacts.ahead_ms(),
             age: self.contacts.age(),
-            state: quotas::total(&self.raft),
+            state: quotas::total_by_settings(&self.raft),
             revocations: self.raft.published.certificates().revocations.len(),
             node: local.node,
             data_dir: context.config.data_dir.clone(),

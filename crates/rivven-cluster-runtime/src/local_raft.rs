@@ -64,7 +64,7 @@ pub struct LocalRaft {
     /// Data directory, until Raft takes it over.
     dir: Mutex<Option<NodeDir>>,
     /// Simulated machine that this node runs on.
-    machine: Option<Machine>,
+    pub(crate) machine: Option<Machine>,
 }
 
 impl LocalRaft {

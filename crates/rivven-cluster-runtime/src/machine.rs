@@ -23,6 +23,8 @@ pub struct Machine {
     pub seed: u64,
     /// Speed of the consensus core's clock, in percent.
     pub clock_percent: u32,
+    /// Memory in bytes; `None` for unlimited.
+    pub memory: Option<u64>,
 }
 
 /// Machines by data directory. Only a directory on a simulated disk can be registered, and no real path begins like

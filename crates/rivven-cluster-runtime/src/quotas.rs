@@ -1,8 +1,9 @@
 //! Use of the cluster by clients, and their quotas.
 
 pub(super) mod client_use;
+pub mod memory;
 
-use rivven_cluster_client::state::kv_quotas;
+use rivven_cluster_client::state::{kv_quotas, memory::needed};
 use rivven_partition::Quotas;
 use rivven_raft::{KvUse, MAX_SESSIONS, RESERVED_SESSIONS, RaftNode};
 
@@ -75,8 +76,21 @@ pub(crate) fn quotas(raft: &LocalRaft) -> Quotas {
     raft.published.read(|state| state.map().effective().quotas())
 }
 
-/// Use and limit of the whole cluster, as this node has applied them.
+/// Use and limit of the whole cluster, as this node has applied them. The limit of bytes is lower than its setting if
+/// the memory of a voter demands that.
 pub fn total(raft: &LocalRaft) -> TotalUse {
+    let mut total = total_by_settings(raft);
+    if let Some((_, limit)) = raft.published.memory().smallest() {
+        let used = raft.published.kv_use();
+        let needed = raft.published.read(|state| needed(&used, state.map()));
+        let overhead = needed.saturating_sub(used.bytes);
+        total.limit.bytes = total.limit.bytes.min(limit.capacity.saturating_sub(overhead));
+    }
+    total
+}
+
+/// Use of the whole cluster, and its limit by the settings alone.
+pub fn total_by_settings(raft: &LocalRaft) -> TotalUse {
     let sessions = raft.get().map_or(0, RaftNode::session_count);
     TotalUse {
         used: Resources::new(sessions as u64, &raft.published.kv_use()),

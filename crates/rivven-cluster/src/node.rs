@@ -38,6 +38,7 @@ use rivven_cluster_runtime::{
     machine::{self, Machine},
     members::{self, RingMeta, compare_foundings, watch_gossip},
     offline::{self, FOUNDING_FILE},
+    quotas::memory,
     status::Stage,
 };
 use rivven_raft::NodeDir;
@@ -285,6 +286,7 @@ async fn take_part(monitor: Arc<Monitor>, keys: Arc<GossipKeys>, plane: DataPlan
         monitor.watch(&node),
         registration::run(raft, &monitor.contacts, plane),
         members::run(raft),
+        memory::run(raft, &node),
         revocation::run(raft),
         api_tokens::run(raft),
         compare_foundings(raft),

@@ -85,6 +85,7 @@ impl System for WholeNode {
             tasks: boot.tasks.child(),
             seed: boot.seed,
             clock_percent: boot.clock_percent,
+            memory: None,
         };
         simulation::set_machine(&data_dir, simulated);
         let node = Node {

@@ -14,13 +14,14 @@ const WAIT: &str = "wait until /readyz passes and repeat, or ask another node";
 const SEE_STATUS: &str = "look at /v1/status and repeat";
 
 /// Refusals of a write that depend on the current state, in contrast to invalid requests.
-const CONFLICTS: [&str; 10] = [
+const CONFLICTS: [&str; 11] = [
     "session-quota",
     "lease-quota",
     "key-quota",
     "byte-quota",
     "too-many-keys",
     "state-full",
+    "memory-full",
     "too-many-leases",
     "lease-full",
     "too-many-sessions",

@@ -9,7 +9,10 @@ use serde::{
     de::{Error as _, SeqAccess, Visitor},
 };
 
-use super::{api_tokens::ApiTokenCommand, certificates::CertificateCommand, join_tokens::TokenCommand};
+use super::{
+    api_tokens::ApiTokenCommand, certificates::CertificateCommand, join_tokens::TokenCommand,
+    memory::MemoryCommand,
+};
 
 /// Namespace of the key-value map in a command. 0 is reserved for the system; user modules start at 1,024.
 const KV: u16 = 1;
@@ -29,6 +32,9 @@ pub(super) const API_TOKENS: u16 = 5;
 /// Namespace of the reports of nodes about their own replicas.
 const REPLICAS: u16 = 6;
 
+/// Namespace of the memory limits of voters.
+pub(super) const MEMORY: u16 = 7;
+
 /// Operation on one module of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
@@ -44,6 +50,8 @@ pub enum Op {
     ApiTokens(ApiTokenCommand),
     /// Reports the condition of replicas.
     Replicas(ReplicaCommand),
+    /// Changes the memory limits of voters.
+    Memory(MemoryCommand),
 }
 
 pub(super) fn unknown_namespace(namespace: u16) -> String {
@@ -61,6 +69,7 @@ impl Serialize for Op {
             Self::Certificates(command) => (CERTIFICATES, command).serialize(serializer),
             Self::ApiTokens(command) => (API_TOKENS, command).serialize(serializer),
             Self::Replicas(command) => (REPLICAS, command).serialize(serializer),
+            Self::Memory(command) => (MEMORY, command).serialize(serializer),
         }
     }
 }
@@ -90,6 +99,7 @@ impl<'de> Visitor<'de> for OpVisitor {
             CERTIFICATES => Ok(Op::Certificates(seq.next_element()?.ok_or_else(missing)?)),
             API_TOKENS => Ok(Op::ApiTokens(seq.next_element()?.ok_or_else(missing)?)),
             REPLICAS => Ok(Op::Replicas(seq.next_element()?.ok_or_else(missing)?)),
+            MEMORY => Ok(Op::Memory(seq.next_element()?.ok_or_else(missing)?)),
             other => Err(A::Error::custom(unknown_namespace(other))),
         }
     }

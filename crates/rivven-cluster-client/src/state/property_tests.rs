@@ -13,7 +13,7 @@ use rivven_types::{BootEpoch, NodeId};
 use super::{
     altered::altered,
     join_tokens::TokenCommand,
-    tests::{TOKEN, create_api_token, registration, revoke, state},
+    tests::{TOKEN, create_api_token, limit_memory, registration, revoke, state},
     *,
 };
 
@@ -187,7 +187,7 @@ fn commands() -> Vec<Vec<u8>> {
     let keys = [KvCommand::put("a", "v"), KvCommand::cas("a", Some(1), None)];
     let alone = partitions
         .chain(tokens.into_iter().map(Op::Tokens))
-        .chain([revoke(), create_api_token()])
+        .chain([revoke(), create_api_token(), limit_memory(1, 100)])
         .chain(replica_commands().map(Op::Replicas))
         .chain(keys.clone().into_iter().map(Op::Kv));
     let mut commands: Vec<ClusterCommand> = alone.map(Into::into).collect();

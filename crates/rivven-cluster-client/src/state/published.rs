@@ -11,7 +11,7 @@ use rivven_partition::PartitionState;
 use rivven_transport::identity::ApiSecretHash;
 use tokio::sync::watch;
 
-use super::{api_tokens::ApiTokenRegistry, certificates::CertificateRegistry};
+use super::{api_tokens::ApiTokenRegistry, certificates::CertificateRegistry, memory::MemoryLimits};
 use crate::{MAX_API_TOKENS, mutex::lock};
 
 /// Partition state with one writer, the state machine, and any number of wait-free readers.
@@ -23,6 +23,7 @@ pub struct Published {
     /// Size of the key-value store.
     kv_use: Mutex<KvUse>,
     api_tokens: watch::Sender<Arc<ApiTokenRegistry>>,
+    memory: watch::Sender<Arc<MemoryLimits>>,
     /// Names of the tokens that were revoked or replaced while this process ran, the latest last.
     former_tokens: Mutex<VecDeque<(ApiSecretHash, String)>>,
 }
@@ -42,6 +43,7 @@ impl Published {
             certificates: watch::Sender::default(),
             kv_use: Mutex::default(),
             api_tokens: watch::Sender::default(),
+            memory: watch::Sender::default(),
             former_tokens: Mutex::default(),
         }
     }
@@ -67,6 +69,15 @@ impl Published {
     /// Resources that the keys use.
     pub fn kv_use(&self) -> KvUse {
         *lock(&self.kv_use)
+    }
+
+    pub(crate) fn publish_memory(&self, limits: &Arc<MemoryLimits>) {
+        publish(&self.memory, limits);
+    }
+
+    /// Memory limits of the voters.
+    pub fn memory(&self) -> Arc<MemoryLimits> {
+        Arc::clone(&self.memory.borrow())
     }
 
     /// Known certificates and revocations.

@@ -79,6 +79,15 @@ pub(super) fn create_api_token() -> Op {
     })
 }
 
+pub(super) fn limit_memory(node: NodeId, capacity: u64) -> Op {
+    let limit = memory::MemoryLimit {
+        bytes: 100,
+        source: "rlimit".into(),
+        capacity,
+    };
+    Op::Memory(memory::MemoryCommand::Record { node, limit })
+}
+
 fn delete_topic() -> Op {
     Op::Partitions(PartitionCommand::DeleteTopic {
         name: "missing".into(),
@@ -267,6 +276,39 @@ fn settings_of_quotas_apply_to_clients_and_not_to_members() {
 }
 
 #[test]
+fn the_smallest_memory_limits_the_keys_also_after_a_snapshot_is_restored() {
+    let mut original = state();
+    let limits = vec![limit_memory(1, 1 << 30), limit_memory(2, 400), create_api_token()];
+    apply(&mut original, 1, limits);
+    let mut bytes = Vec::new();
+    ClusterState::encode_snapshot(&original.snapshot(), &mut bytes).unwrap();
+    let mut state = state();
+    state.restore(ClusterState::decode_snapshot(&mut bytes.as_slice()).unwrap());
+    let mut check = |client: Option<&str>, op: Op, code: Option<&str>| {
+        let response = state.apply_of(&ApplyCtx::new(2, 1), client, op.clone().into());
+        let refused = match response.only().unwrap() {
+            OpResponse::Kv(KvResponse::Refused(refusal)) => Some(refusal.code),
+            _ => None,
+        };
+        assert_eq!(refused.as_deref(), code, "{client:?} {op:?}");
+    };
+    let (client, full) = (Some("client/a"), Some("memory-full"));
+    check(client, put("a"), None);
+    check(client, put("b"), full);
+    check(None, put("b"), full);
+    check(client, put("rivven/locks/a@1"), full);
+    check(None, put("rivven/locks/a@1"), None);
+    // Beyond the limit, everything that adds nothing still works.
+    check(client, put("a"), None);
+    check(client, Op::Kv(KvCommand::put("a", "longer")), full);
+    check(client, Op::Kv(KvCommand::Delete { key: "a".into() }), None);
+    check(client, put("b"), full);
+    check(None, Op::Memory(memory::MemoryCommand::Remove { node: 2 }), None);
+    check(client, put("b"), None);
+    assert_eq!((state.kv.len(), state.kv.revision()), (2, 5));
+}
+
+#[test]
 fn a_command_carries_its_namespace_and_an_unknown_one_is_an_error() {
     let command = ClusterCommand {
         ops: vec![put("k"), delete_topic()],
@@ -287,6 +329,9 @@ fn a_command_carries_its_namespace_and_an_unknown_one_is_an_error() {
     // Namespace 5, variant create, cluster, hash, name, role, granted keys, times of creation, expiry and last use.
     let fields = b"\x02ci\x00\x01\x01\x02a/\x01\x05\x06\x00";
     assert_eq!(token, [&[5, 0][..], &[4; 16], &[3; 32], fields].concat());
+    // Namespace 7, variant record, node, limit, its source, capacity.
+    let limit = postcard::to_allocvec(&limit_memory(2, 9)).unwrap();
+    assert_eq!(limit, b"\x07\x00\x02\x64\x06rlimit\x09");
     assert!(postcard::from_bytes::<ClusterCommand>(b"\x01\x06\x00\x01k\x01v").is_err());
     assert!(postcard::from_bytes::<ClusterCommand>(b"\x01\x01").is_err());
 }

@@ -375,6 +375,11 @@ catalogue! {
         remedy: "delete keys, or raise the total if the nodes have the memory",
         command: Anywhere("rivven-node quota list"),
     }
+    /// The state has reached 80 % of what the node's memory can hold, or the process uses 90 % of its limit.
+    MemoryNearlyFull("memory-nearly-full", Degraded, "its memory is nearly full") {
+        remedy: "delete keys, or give the node more memory",
+        command: Anywhere("rivven-node quota list"),
+    }
     /// 9,000 revocations of certificates are in force, and 10,000 are the limit.
     RevocationsNearlyFull("revocations-nearly-full", Degraded, "soon no certificate can be revoked") {
         remedy: "delete the revocations that no certificate needs any more",

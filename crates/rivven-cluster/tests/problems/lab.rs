@@ -59,6 +59,8 @@ pub(crate) struct Lab {
     /// Settings for the next start of each node.
     pub(crate) configs: BTreeMap<NodeId, ClusterConfig>,
     pub(crate) disks: BTreeMap<NodeId, Disk>,
+    /// Memory in bytes for the next start of the nodes that have a limit.
+    pub(crate) memory: BTreeMap<NodeId, u64>,
     running: BTreeMap<NodeId, (Cluster, TaskGroup)>,
 }
 
@@ -85,6 +87,7 @@ impl Lab {
             network,
             configs: (1..=founders + 1).map(config).collect(),
             disks: ids.iter().map(|node| (*node, Disk::empty())).collect(),
+            memory: BTreeMap::new(),
             running: BTreeMap::new(),
             dir,
         }
@@ -124,6 +127,7 @@ impl Lab {
             tasks: tasks.clone(),
             seed: node,
             clock_percent: 100,
+            memory: self.memory.get(&node).copied(),
         };
         simulation::set_machine(&disk.data_dir(), machine);
         let mut config = self.configs[&node].clone();

@@ -13,6 +13,7 @@ mod disk;
 mod founding;
 mod lab;
 mod members;
+mod memory;
 mod network;
 mod partitions;
 mod settings;

@@ -1,0 +1,127 @@
+//! Memory limit of this node: records it in the replicated state, and warns before it is reached.
+
+mod probe;
+
+use std::{path::Path, time::Duration};
+
+use rivven_cluster_client::state::{
+    ClusterState, Op,
+    memory::{MEMORY_LEVEL, MemoryCommand, MemoryLimit, MemoryLimits, needed},
+};
+use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode, RaftStatus};
+use rivven_types::NodeId;
+use tokio::time::sleep;
+
+use self::probe::{Memory, Source};
+use super::NEARLY_FULL_PERCENT;
+use crate::{ProblemKind, local_raft::LocalRaft};
+
+/// Interval at which the limit is read again, since a container can be resized while it runs. No message is sent
+/// unless it has changed.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// First delay while the limit cannot be recorded, as during the founding. Doubles up to [`INTERVAL`].
+const FIRST_RETRY: Duration = Duration::from_millis(50);
+
+/// Share of the limit, in percent, from which on the use of the process is a problem.
+const PROCESS_PERCENT: u64 = 90;
+
+/// Records the limit whenever the replicated one differs, and raises `memory-nearly-full`. Never returns.
+pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
+    let mut retry = FIRST_RETRY;
+    loop {
+        let memory = match &raft.machine {
+            Some(machine) => machine.memory.map(|bytes| Memory::new(bytes, Source::Machine)),
+            None => probe::read(Path::new("/")),
+        };
+        let state = raft
+            .published
+            .read(|state| needed(&raft.published.kv_use(), state.map()));
+        let problem = memory.and_then(|memory| problem(raft.context.local.node, &memory, state));
+        raft.context.problems.note(ProblemKind::MemoryNearlyFull, problem);
+        if record(raft, node, memory.map(Memory::limit)).await {
+            sleep(INTERVAL).await;
+        } else {
+            sleep(retry).await;
+            retry = INTERVAL.min(retry * 2);
+        }
+    }
+}
+
+/// Proposes the changes that this node is responsible for. Returns `false` if some may be left.
+async fn record(raft: &LocalRaft, node: &RaftNode<ClusterState>, own: Option<MemoryLimit>) -> bool {
+    let status = node.status();
+    let commands = changes(&raft.published.memory(), &status, own.as_ref());
+    if commands.is_empty() {
+        // A node that joins becomes a voter soon, or never.
+        return own.is_none() || status.voters.contains(&status.node_id);
+    }
+    let level = node.finalized_features().await.get(RIVVEN_FEATURE).copied();
+    if status.leader.is_none() || level < Some(MEMORY_LEVEL) {
+        return false;
+    }
+    for command in commands {
+        if let Err(error) = raft.propose(Op::Memory(command), ProposeOptions::default()).await {
+            tracing::debug!(node_id = status.node_id, %error, "the memory limit is not recorded yet");
+            return false;
+        }
+    }
+    true
+}
+
+/// Each voter records its own limit, and the leader removes those of nodes that no longer vote.
+fn changes(recorded: &MemoryLimits, status: &RaftStatus, own: Option<&MemoryLimit>) -> Vec<MemoryCommand> {
+    let (node, recorded) = (status.node_id, recorded.all());
+    let is_outdated = status.voters.contains(&node) && recorded.get(&node) != own;
+    let own = is_outdated.then(|| match own.cloned() {
+        Some(limit) => MemoryCommand::Record { node, limit },
+        None => MemoryCommand::Remove { node },
+    });
+    let is_gone = |other: &NodeId| status.leader == Some(node) && !status.voters.contains(other);
+    let gone = recorded.keys().copied().filter(is_gone);
+    gone.map(|node| MemoryCommand::Remove { node })
+        .chain(own)
+        .collect()
+}
+
+/// Message if a state of `state` bytes, or the whole process, nearly fills the memory. It contains no current figure,
+/// because each new text is logged.
+fn problem(node: NodeId, memory: &Memory, state: u64) -> Option<String> {
+    let limit = memory.limit();
+    let reaches = |used: u64, all: u64, percent: u64| used >= all / 100 * percent;
+    if reaches(state, limit.capacity, NEARLY_FULL_PERCENT) {
+        return Some(format!(
+            "{}, and the state has reached {NEARLY_FULL_PERCENT} % of that; delete keys, or give the node more \
+             memory, before writes fail with `memory-full`. `rivven-node quota list` shows who uses it",
+            limit.describe(node)
+        ));
+    }
+    reaches(memory.used, limit.bytes, PROCESS_PERCENT).then(|| {
+        format!(
+            "node {node} has {} MiB of memory ({}), and its process uses more than {PROCESS_PERCENT} % of that, \
+             although the state fits; give the node more memory, or restart it",
+            limit.bytes >> 20,
+            limit.source
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_state_and_a_large_process_are_problems() {
+        for (state, used, expected) in [
+            (300, 900, None),
+            (310, 400, Some("the state has reached 80 %")),
+            (10, 930, Some("uses more than 90 %")),
+        ] {
+            let mut memory = Memory::new(1 << 30, Source::Cgroup);
+            memory.used = used << 20;
+            let found = problem(2, &memory, state << 20);
+            assert_eq!(found.is_some(), expected.is_some(), "{found:?}");
+            assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()));
+        }
+    }
+}
