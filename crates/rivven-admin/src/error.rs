@@ -13,6 +13,12 @@ use serde::{Deserialize, Serialize};
 /// Body of an answer: complete, or streamed.
 pub(crate) type Body = UnsyncBoxBody<Bytes, Infallible>;
 
+/// Media type of JSON bodies.
+pub(crate) const JSON: &str = "application/json";
+
+/// Media type of server-sent events.
+pub(crate) const EVENT_STREAM: &str = "text/event-stream";
+
 /// Result of a request.
 pub(crate) type Answer = Result<Response<Body>, ApiError>;
 
@@ -121,12 +127,12 @@ pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Response<Body
     match serde_json::to_vec(value) {
         Ok(mut bytes) => {
             bytes.push(b'\n');
-            plain(status, "application/json", bytes)
+            plain(status, JSON, bytes)
         }
         // Serialization fails only for maps whose keys are not text, and no body has one.
         Err(_) => plain(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "application/json",
+            JSON,
             &br#"{"code":"internal","message":"the answer could not be encoded","remedy":"report this"}"#[..],
         ),
     }
@@ -143,6 +149,11 @@ pub(crate) fn plain(
         .headers_mut()
         .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
+}
+
+pub(crate) fn has_type(response: &Response<Body>, media_type: &str) -> bool {
+    let declared = response.headers().get(CONTENT_TYPE);
+    declared.is_some_and(|declared| declared == media_type)
 }
 
 /// Response to HEAD: that to GET without its body, but with its length (RFC 9110, section 9.3.2).

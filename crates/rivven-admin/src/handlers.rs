@@ -5,10 +5,13 @@ pub(crate) mod certificates;
 pub(crate) mod cluster;
 pub(crate) mod drain;
 mod errors;
+mod key_json;
 pub(crate) mod keys;
+pub(crate) mod listing;
 pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod page;
+mod paging;
 pub(crate) mod partitions;
 pub(crate) mod quotas;
 pub(crate) mod snapshot;
@@ -20,7 +23,7 @@ use std::{any::TypeId, future::Future, marker::PhantomData, sync::Arc};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use hyper::HeaderMap;
-use rivven_cluster::{Cluster, transport::FairLimit};
+use rivven_cluster::{Cluster, identity::Principal, transport::FairLimit};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::Semaphore;
 
@@ -41,8 +44,19 @@ pub(crate) struct Api {
     pub(crate) metrics: Option<MetricsRecorder>,
     /// Permits for concurrent watches, by caller.
     pub(crate) watches: FairLimit<String>,
+    /// Number of these permits.
+    pub(crate) max_watches: usize,
+    /// Further permits for watches of the status, by caller.
+    pub(crate) status_watches: FairLimit<String>,
+    /// Permits for concurrent long listings, by caller.
+    pub(crate) listings: FairLimit<String>,
     /// Permits for concurrent backups.
     pub(crate) backups: Arc<Semaphore>,
+}
+
+/// Name of the caller of the current request. All callers without a credential count as one.
+fn caller() -> String {
+    Principal::current().map_or_else(String::new, |caller| caller.name.clone())
 }
 
 /// Parameters of a request, which its handler takes.

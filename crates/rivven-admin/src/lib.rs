@@ -13,6 +13,7 @@ mod error;
 mod handlers;
 mod health;
 mod metrics;
+mod pieces;
 mod query;
 mod remote;
 mod routing;
@@ -23,7 +24,7 @@ mod startup;
 pub use access::admin_token::{AdminToken, TOKEN_BYTES};
 pub use api::*;
 pub use error::ErrorBody;
-pub use handlers::{snapshot::MAX_BACKUPS, watch::MAX_WATCHES};
+pub use handlers::snapshot::MAX_BACKUPS;
 pub use health::HealthService;
 pub use metrics::{MAX_SERIES, MetricsRecorder, RecorderInUse, names::reported_metrics};
 pub use remote::{
@@ -32,7 +33,7 @@ pub use remote::{
 };
 pub use server::{
     BODY_TIMEOUT, BindError, HEADER_TIMEOUT, HEALTH_HEADER_TIMEOUT, MAX_CONNECTIONS, MAX_HEADER_BYTES,
-    MAX_HEADERS, STOP_GRACE, WRITE_TIMEOUT, bind_admin, bind_health,
+    MAX_HEADERS, MAX_WATCHES, STOP_GRACE, WRITE_TIMEOUT, bind_admin, bind_health,
 };
 pub use service::{AdminOptions, AdminService, MAX_BODY_BYTES};
 pub use startup::Startup;

@@ -2,6 +2,7 @@
 
 mod connection;
 mod limits;
+mod open_files;
 mod policy;
 mod stream;
 
@@ -12,10 +13,12 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet};
 use self::{connection::Incoming, limits::Limits};
 pub(crate) use self::{
     connection::{Accepted, Connect, Connection, connection},
+    open_files::FileBudget,
     policy::ConnectionPolicy,
 };
 pub use self::{
     limits::MAX_CONNECTIONS,
+    open_files::MAX_WATCHES,
     policy::{HEADER_TIMEOUT, HEALTH_HEADER_TIMEOUT, MAX_HEADER_BYTES, MAX_HEADERS},
     stream::WRITE_TIMEOUT,
 };
@@ -115,7 +118,7 @@ pub(crate) async fn serve(
         while connections.try_join_next().is_some() {}
         match accepted {
             Ok((stream, remote)) => {
-                // Answers are small and complete, so Nagle's algorithm would only delay them.
+                // Answers are written whole or in large pieces, so Nagle's algorithm would only delay them.
                 let _ = stream.set_nodelay(true);
                 let Some(entry) = limits.enter(remote) else {
                     continue;

@@ -5,7 +5,12 @@ use std::{convert::Infallible, future::Future, path::PathBuf, pin::Pin, sync::Ar
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::BoxFuture};
 use http_body_util::{BodyExt as _, BodyStream, LengthLimitError, Limited, StreamBody};
-use hyper::{Method, Request, Response, StatusCode, body::Body as HttpBody, service::Service};
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::Body as HttpBody,
+    header::{CONNECTION, HeaderValue},
+    service::Service,
+};
 use rivven_cluster::{AnonymousAccess, Cluster, TraceContext, transport::TlsServer};
 use tokio::{net::TcpListener, sync::Semaphore};
 
@@ -19,11 +24,11 @@ use crate::{
     },
     audit::Audited,
     conditions::{self, Conditions, Revisions},
-    error::{Answer, ApiError, Body, without_body},
-    handlers::{Api, Input, Rules, Run, snapshot::MAX_BACKUPS, watch},
+    error::{Answer, ApiError, Body, EVENT_STREAM, JSON, has_type, without_body},
+    handlers::{Api, Input, Rules, Run, listing, snapshot::MAX_BACKUPS, watch},
     health::HealthService,
     routing,
-    server::{self, Accepted, BODY_TIMEOUT, Connect, Connection, ConnectionPolicy},
+    server::{self, Accepted, BODY_TIMEOUT, Connect, Connection, ConnectionPolicy, FileBudget},
 };
 
 /// Maximum size of a request body: 1 MiB, the largest value of the key-value store.
@@ -62,12 +67,16 @@ impl AdminService {
             host_names,
             metrics,
         } = options;
+        let max_watches = FileBudget::of_process().watches;
         Self(Arc::new(Api {
             cluster,
             access: AccessCheck::new(token),
             host_names,
             metrics,
-            watches: watch::limit(),
+            watches: watch::limit(max_watches),
+            max_watches,
+            status_watches: watch::limit(watch::MAX_STATUS_WATCHES),
+            listings: listing::limit(),
             backups: Arc::new(Semaphore::new(MAX_BACKUPS)),
         }))
     }
@@ -194,7 +203,8 @@ where
     let (rules, run) = routing::find(request.method(), uri.path(), uri.query(), headers)?;
     let needed = (rules.needs, rules.keys.as_str());
     let sender = api.access.check(&request, sender, needed)?;
-    if let Some(connection) = request.extensions().get::<Connection>() {
+    let connection = request.extensions().get::<Connection>().cloned();
+    if let Some(connection) = &connection {
         if rules.needs.acts() {
             site_check::check_site(connection, headers)?;
         }
@@ -203,13 +213,21 @@ where
         }
     }
     let answering = respond(api, request, (rules, run), audited);
-    let response = match sender.principal {
+    let caller = sender.principal.as_ref().map(|caller| caller.name.clone());
+    let mut response = match sender.principal {
         Some(principal) => principal.scope(answering).await?,
         None => answering.await?,
     };
+    if let Some(connection) = connection.filter(|_| has_type(&response, EVENT_STREAM)) {
+        connection.watches(caller.unwrap_or_default());
+        // Further requests would escape the limits of other connections.
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(CONNECTION, close);
+    }
     Ok(match sender.token {
-        Some(token) => until(api.cluster.api_token_ended(&token), response),
-        None => response,
+        // A listing shows the state of the time at which the token was valid.
+        Some(token) if !has_type(&response, JSON) => until(api.cluster.api_token_ended(&token), response),
+        _ => response,
     })
 }
 

@@ -16,12 +16,14 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::{Method, Request, StatusCode, header};
 use rivven_admin::{
     APPLIED_INDEX_HEADER, AdminOptions, AdminService, AdminToken, ErrorBody, GossipKeysBody, HealthService,
-    ListingBody, MAX_BODY_BYTES, MAX_WATCHES, MetricsRecorder, SessionBody, TOKEN_BYTES,
+    ListingBody, MAX_BODY_BYTES, MetricsRecorder, SessionBody, TOKEN_BYTES,
 };
 use rivven_cluster::{Cluster, ClusterConfig, identity};
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
+#[path = "api/listings.rs"]
+mod listings;
 #[path = "api/partitions.rs"]
 mod partitions;
 #[path = "api/protocol.rs"]
@@ -307,12 +309,7 @@ async fn a_watch_sends_the_state_then_changes_and_says_how_it_ends() {
     let mut resumed = watch(format!("/v1/watch?prefix=w/&from_revision={removed}")).await;
     assert_eq!(frame(&mut resumed).await, change);
 
-    let mut held = Vec::new();
-    for _ in 2..MAX_WATCHES {
-        held.push(watch("/v1/watch".into()).await);
-    }
-    api.refuses("GET /v1/watch", "", 503, "too-many-watches").await;
-    drop(held);
+    protocol::the_limit_of_watches_is_named(&api, 2).await;
     let mut forgotten = watch("/v1/watch?from_revision=0".into()).await;
     let end = frame(&mut forgotten).await;
     assert!(

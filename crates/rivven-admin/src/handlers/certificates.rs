@@ -1,13 +1,15 @@
 //! Certificates of the cluster, and their revocation.
 
+use std::{num::ParseIntError, str::FromStr};
+
 use hyper::StatusCode;
 use rivven_cluster::{
-    Certificates, Cluster, JoinTokenError, Revocation, Revoke, RevokeError, RevokeRefusal, WriteError,
+    Certificates, JoinTokenError, Revocation, Revoke, RevokeError, RevokeRefusal, WriteError,
     join::{IssuedToken, TokenRefusal},
 };
 use serde_json::{Value, json};
 
-use super::{Params, Prepared, answer, answer_to};
+use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
 use crate::{
     api::{
         CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, RevocationBody, RevokeBody,
@@ -16,33 +18,61 @@ use crate::{
     error::ApiError,
 };
 
-pub(crate) fn list(cluster: &Cluster) -> CertificatesBody {
-    let Certificates {
-        known,
-        revocations,
-        needed_until_s,
-        now_s,
-        ..
-    } = cluster.certificates();
-    let mut certificates: Vec<_> = known
-        .into_iter()
-        .map(|(record, state)| CertificateBody {
+/// Position in the pages, which have the certificates first and then the revocations.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Position {
+    Serial(String),
+    /// Written as `revocation/7`.
+    Revocation(u64),
+}
+
+impl FromStr for Position {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        match text.strip_prefix("revocation/") {
+            Some(id) => id.parse().map(Self::Revocation),
+            None => Ok(Self::Serial(text.to_owned())),
+        }
+    }
+}
+
+/// Lists certificates by holder. Pages are in order of serial numbers, which are unique.
+pub(crate) fn list(params: &mut Params<'_>) -> Prepared<CertificatesBody> {
+    let page = PageQuery::take(
+        &mut params.query,
+        "a serial number, or a revocation such as revocation/7",
+    )?;
+    listing(async move |api, out| {
+        let Certificates {
+            mut known,
+            mut revocations,
+            needed_until_s,
+            now_s,
+            ..
+        } = api.cluster.certificates();
+        if page.is_paged() {
+            known.retain(|(record, _)| page.admits(&Position::Serial(record.serial.clone())));
+            revocations.retain(|id, _| page.admits(&Position::Revocation(*id)));
+        } else {
+            known.sort_by_cached_key(|(record, _)| (record.holder.to_string(), record.issued_s));
+        }
+        let certificates = known.into_iter().map(|(record, state)| CertificateBody {
             holder: record.holder.to_string(),
             serial: record.serial,
             issuer: record.issuer,
             issued_s: record.issued_s,
             expires_s: record.expires_s,
             state: state.as_str().to_owned(),
-        })
-        .collect();
-    certificates.sort_by(|a, b| (&a.holder, a.issued_s).cmp(&(&b.holder, b.issued_s)));
-    let revocations = revocations
-        .into_iter()
-        .map(|(id, revoked)| revocation(id, revoked, (needed_until_s.get(&id).copied(), now_s)));
-    CertificatesBody {
-        certificates,
-        revocations: revocations.collect(),
-    }
+        });
+        let revocations = revocations
+            .into_iter()
+            .map(|(id, revoked)| revocation(id, revoked, (needed_until_s.get(&id).copied(), now_s)));
+        let mut out = page.begin(out);
+        out.list("certificates", certificates).await;
+        out.list("revocations", revocations).await;
+        Ok(out.finish())
+    })
 }
 
 fn revocation(
@@ -102,18 +132,19 @@ pub(crate) fn unrevoke(params: &mut Params<'_>) -> Prepared<RevokedBody> {
     })
 }
 
-pub(crate) fn join_tokens(_: &mut Params<'_>) -> Prepared<JoinTokensBody> {
-    answer(async |api| {
-        let tokens = api.cluster.join_tokens().await?;
+pub(crate) fn join_tokens(params: &mut Params<'_>) -> Prepared<JoinTokensBody> {
+    let page = PageQuery::take(&mut params.query, "the id of a join token")?;
+    listing(async move |api, out| {
+        let (mut tokens, mut out) = (api.cluster.join_tokens().await?, page.begin(out));
+        tokens.retain(|token| page.admits(&token.id.to_string()));
         let token = |token: IssuedToken| IssuedTokenBody {
             id: token.id.to_string(),
             node: token.node,
             expires_s: token.expires_s,
             is_used: token.is_spent,
         };
-        Ok(JoinTokensBody {
-            tokens: tokens.into_iter().map(token).collect(),
-        })
+        out.list("tokens", tokens.into_iter().map(token)).await;
+        Ok(out.finish())
     })
 }
 

@@ -1,6 +1,6 @@
 //! Keys of the key-value store, and sessions.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use hyper::{
@@ -12,11 +12,12 @@ use rivven_cluster::{
     Lifetime, SessionId, Swap,
 };
 
-use super::{Params, Prepared, Raw, answer, errors, respond};
+use super::{Params, Prepared, Raw, answer, errors, key_json, listing, respond};
 use crate::{
-    api::{APPLIED_INDEX_HEADER, ChangedBody, KeyBody, ListingBody, REVISION_HEADER, SessionBody},
+    api::{APPLIED_INDEX_HEADER, ChangedBody, ListingBody, REVISION_HEADER, SessionBody},
     conditions::{Revisions, not_met, tag},
     error::{Answer, ApiError, json, plain},
+    pieces::Writer,
     query::Query,
 };
 
@@ -98,24 +99,22 @@ pub(crate) fn list(params: &mut Params<'_>) -> Prepared<ListingBody> {
     let (consistency, revision) = take_read(query)?;
     respond(async move |api, _| {
         let kv = api.cluster.kv();
-        let listing = kv.range(&range, revision, limit, consistency).await?;
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        let mut more = listing.more;
-        for (key, entry) in &listing.entries {
+        let mut found = kv.range(&range, revision, limit, consistency).await?;
+        let mut bytes = 0;
+        let too_large = found.entries.iter().position(|(key, entry)| {
             bytes += key.len() + entry.value.len();
-            if bytes > MAX_LIST_BYTES && !entries.is_empty() {
-                more = true;
-                break;
-            }
-            entries.push(KeyBody::new(key, entry));
-        }
-        let revision = listing.revision;
-        let body = ListingBody {
-            revision,
-            entries,
-            more,
+            bytes > MAX_LIST_BYTES
+        });
+        let fits = too_large.map_or(found.entries.len(), |first| first.max(1));
+        let (revision, more) = (found.revision, found.more || fits < found.entries.len());
+        found.entries.truncate(fits);
+        let entries = Arc::new(found.entries);
+        let write = async move |mut out: Writer| {
+            key_json::listing(&mut out, revision, &entries, more).await;
+            out.text('\n');
+            Ok(out.finish())
         };
-        let mut response = json(StatusCode::OK, &body);
+        let mut response = listing::send(api.listings.clone(), write).await?;
         tag(&mut response, revision, true);
         Ok(response)
     })

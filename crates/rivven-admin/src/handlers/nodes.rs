@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use hyper::StatusCode;
 use rivven_cluster::{
-    Cluster, NodeId, SETTING_KEYS,
+    Cluster, NodeId, PartitionMap, SETTING_KEYS,
     partition::{LEVEL_2_KEYS, LEVEL_4_KEYS},
 };
 
-use super::{Params, Prepared, Raw, answer, answer_to, partitions::changed, respond};
+use super::{
+    Params, Prepared, Raw, answer, answer_to, listing::listing, paging::PageQuery, partitions::changed,
+    respond,
+};
 use crate::{
     api::{
         ChangedBody, ConfigureBody, NodeBody, NodesBody, RingBody, RingShareBody, SettingBody, SettingsBody,
@@ -16,9 +19,19 @@ use crate::{
     error::plain,
 };
 
-pub(crate) fn list(cluster: &Cluster) -> NodesBody {
-    let map = cluster.partitions().assignments();
-    let nodes = map.nodes().map(|node| {
+pub(crate) fn list(params: &mut Params<'_>) -> Prepared<NodesBody> {
+    let page = PageQuery::take(&mut params.query, "the id of a node")?;
+    params.rules.shows_partition_map = true;
+    listing(async move |api, out| {
+        let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
+        out.field("generation", &map.generation());
+        out.list("nodes", nodes(&map, &page)).await;
+        Ok(out.finish())
+    })
+}
+
+fn nodes(map: &PartitionMap, page: &PageQuery<NodeId>) -> impl Iterator<Item = NodeBody> + Send {
+    map.nodes().filter(|node| page.admits(&node.id())).map(|node| {
         let (id, said) = (node.id(), &node.registration);
         let endpoints = said.endpoints.iter();
         NodeBody {
@@ -36,11 +49,7 @@ pub(crate) fn list(cluster: &Cluster) -> NodesBody {
             replicas: map.replicas_of(id),
             leaders: map.leaders_of(id),
         }
-    });
-    NodesBody {
-        generation: map.generation(),
-        nodes: nodes.collect(),
-    }
+    })
 }
 
 pub(crate) fn set_weight(params: &mut Params<'_>) -> Prepared<ChangedBody> {

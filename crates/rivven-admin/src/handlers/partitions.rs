@@ -1,11 +1,14 @@
 //! Topics, partition assignments, unclean elections and rebalances.
 
+use std::{cmp::Reverse, collections::BinaryHeap, iter, str::FromStr};
+
 use rivven_cluster::{
     Cluster, NodeId, PartitionMap, Plan, PlanOptions, RebalanceAction, TopicChange, TopicRef, TopicSpec,
     ZoneRule,
 };
+use tokio::task::yield_now;
 
-use super::{Params, Prepared, answer, answer_to};
+use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
 use crate::{
     api::{
         AssignmentsBody, ChangeTopicBody, ChangedBody, CreateTopicBody, CreatedTopicBody, PartitionBody,
@@ -16,33 +19,59 @@ use crate::{
     query::Query,
 };
 
+/// Number of topics that are sorted in one turn of a task.
+const TOPICS_PER_TURN: usize = 4_096;
+
 /// Answer of a change of the partition map.
 pub(super) const fn changed(revision: u64) -> ChangedBody {
     let lease = None;
     ChangedBody { revision, lease }
 }
 
-pub(crate) fn topics(cluster: &Cluster) -> TopicsBody {
-    let map = cluster.partitions().assignments();
-    let mut topics: Vec<_> = map.topics().collect();
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
-    let topics = topics.into_iter().map(|topic| TopicBody {
-        name: topic.name.to_string(),
-        partitions: topic.partition_count(),
-        replication_factor: topic.replication_factor,
-    });
-    TopicsBody {
-        topics: topics.collect(),
-    }
+pub(crate) fn topics(params: &mut Params<'_>) -> Prepared<TopicsBody> {
+    let page = PageQuery::<String>::take(&mut params.query, "a name")?;
+    params.rules.shows_partition_map = true;
+    listing(async move |api, out| {
+        let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
+        let topics = topics_after(&map, page.start_after.as_deref().unwrap_or_default()).await;
+        let topics = topics.map(|topic| TopicBody {
+            name: topic.name.to_string(),
+            partitions: topic.partition_count(),
+            replication_factor: topic.replication_factor,
+        });
+        out.list("topics", topics).await;
+        Ok(out.finish())
+    })
 }
+
+/// Topics whose names come after `name`, sorted by name. A heap sorts only as many as are taken.
+async fn topics_after<'a>(map: &'a PartitionMap, name: &str) -> Topics<'a> {
+    let mut names = BinaryHeap::with_capacity(map.topic_count());
+    let topics: Topics<'a> = Box::new(map.topics());
+    for (count, topic) in (1..).zip(topics) {
+        if topic.name.as_str() > name {
+            names.push(Reverse(&topic.get().name));
+        }
+        if count % TOPICS_PER_TURN == 0 {
+            yield_now().await;
+        }
+    }
+    Box::new(iter::from_fn(move || map.topic(names.pop()?.0)))
+}
+
+type Topics<'a> = Box<dyn Iterator<Item = TopicRef<'a>> + Send + 'a>;
 
 pub(crate) fn topic(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
     let name = params.name()?;
+    let page = PageQuery::<u32>::take(&mut params.query, "the number of a partition")?;
     params.rules.shows_partition_map = true;
-    answer(async move |api| {
-        let map = api.cluster.partitions().assignments();
+    listing(async move |api, out| {
+        let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
         let topic = map.topic(&name).ok_or_else(|| unknown_topic(&name))?;
-        Ok(assignments_of(&map, [topic]))
+        out.field("generation", &map.generation());
+        out.list("partitions", partitions_after(topic, page.start_after))
+            .await;
+        Ok(out.finish())
     })
 }
 
@@ -76,30 +105,59 @@ pub(crate) fn delete_topic(params: &mut Params<'_>) -> Prepared<ChangedBody> {
     answer(async move |api| Ok(changed(api.cluster.partitions().delete_topic(&name).await?)))
 }
 
-pub(crate) fn assignments(cluster: &Cluster) -> AssignmentsBody {
-    let map = cluster.partitions().assignments();
-    assignments_of(&map, map.topics())
+/// Position in the assignments, such as `orders/3`.
+#[derive(Clone)]
+struct PartitionName {
+    topic: String,
+    number: u32,
 }
 
-fn assignments_of<'a>(map: &PartitionMap, topics: impl IntoIterator<Item = TopicRef<'a>>) -> AssignmentsBody {
-    let partitions = topics.into_iter().flat_map(|topic| {
-        (0..)
-            .zip(topic.partitions())
-            .map(move |(number, partition)| PartitionBody {
-                topic: topic.name.to_string(),
-                partition: number,
-                replicas: partition.replicas().collect(),
-                isr: partition.in_sync().collect(),
-                eligible: partition.eligible().collect(),
-                leader: partition.leader(),
-                leader_epoch: partition.leader_epoch().0,
-                partition_epoch: partition.partition_epoch().0,
-            })
-    });
-    AssignmentsBody {
-        generation: map.generation(),
-        partitions: partitions.collect(),
+impl FromStr for PartitionName {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (topic, number) = pin(text.to_owned()).ok_or(())?;
+        let number = number.ok_or(())?;
+        Ok(Self { topic, number })
     }
+}
+
+/// Lists topics in order of creation. Pages are in order of names, which continues after a deleted topic too.
+pub(crate) fn assignments(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
+    let page = PageQuery::<PartitionName>::take(&mut params.query, "a partition such as orders/3")?;
+    params.rules.shows_partition_map = true;
+    listing(async move |api, out| {
+        let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
+        let after = page.start_after.as_ref();
+        let later: Topics<'_> = match page.is_paged() {
+            true => topics_after(&map, after.map_or("", |after| &after.topic)).await,
+            false => Box::new(map.topics()),
+        };
+        let begun =
+            after.and_then(|after| Some(partitions_after(map.topic(&after.topic)?, Some(after.number))));
+        let later = later.flat_map(|topic| partitions_after(topic, None));
+        out.field("generation", &map.generation());
+        out.list("partitions", begun.into_iter().flatten().chain(later))
+            .await;
+        Ok(out.finish())
+    })
+}
+
+fn partitions_after(topic: TopicRef<'_>, after: Option<u32>) -> impl Iterator<Item = PartitionBody> + Send {
+    let first = after.map_or(0, |after| after.saturating_add(1));
+    (first..topic.partition_count()).filter_map(move |number| {
+        let partition = topic.partition(number)?;
+        Some(PartitionBody {
+            topic: topic.name.to_string(),
+            partition: number,
+            replicas: partition.replicas().collect(),
+            isr: partition.in_sync().collect(),
+            eligible: partition.eligible().collect(),
+            leader: partition.leader(),
+            leader_epoch: partition.leader_epoch().0,
+            partition_epoch: partition.partition_epoch().0,
+        })
+    })
 }
 
 pub(crate) fn unclean_elections(cluster: &Cluster) -> UncleanElectionsBody {

@@ -2,20 +2,21 @@
 
 use rivven_cluster::Resources;
 
-use super::{Params, Prepared, answer};
+use super::{Params, Prepared, listing::listing, paging::PageQuery};
 use crate::api::{QuotasBody, ResourcesBody};
 
-pub(crate) fn list(_: &mut Params<'_>) -> Prepared<QuotasBody> {
-    answer(async |api| {
-        let used = api.cluster.client_use().await?;
-        let clients = used.clients.into_iter();
-        Ok(QuotasBody {
-            in_force: api.cluster.limits_clients(),
-            client_quota: body(used.quota),
-            clients: clients.map(|(name, used)| (name, body(used))).collect(),
-            total: body(used.total.used),
-            total_limit: body(used.total.limit),
-        })
+pub(crate) fn list(params: &mut Params<'_>) -> Prepared<QuotasBody> {
+    let page = PageQuery::take(&mut params.query, "a name")?;
+    listing(async move |api, out| {
+        let (mut used, mut out) = (api.cluster.client_use().await?, page.begin(out));
+        used.clients.retain(|name, _| page.admits(name));
+        out.field("in_force", &api.cluster.limits_clients());
+        out.field("client_quota", &body(used.quota));
+        let clients = used.clients.into_iter().map(|(name, used)| (name, body(used)));
+        out.map("clients", clients).await;
+        out.field("total", &body(used.total.used));
+        out.field("total_limit", &body(used.total.limit));
+        Ok(out.finish())
     })
 }
 

@@ -7,12 +7,12 @@ use hyper::{
     header::{CACHE_CONTROL, HeaderValue},
 };
 use rivven_cluster::{
-    ApiToken, ApiTokenError, ApiTokenRefusal, Cluster,
+    ApiToken, ApiTokenError, ApiTokenRefusal,
     identity::{Access, AccessError, KeyGrant, ParseAccessRoleError},
 };
 use serde_json::{Value, json};
 
-use super::{Params, Prepared, answer, respond};
+use super::{Params, Prepared, answer, listing::listing, paging::PageQuery, respond};
 use crate::{
     api::{CreateTokenBody, CreatedTokenBody, TokenBody, TokensBody},
     error::{ApiError, Body, ok},
@@ -21,10 +21,14 @@ use crate::{
 /// Life of a token if the request names none.
 const DEFAULT_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
 
-pub(crate) fn list(cluster: &Cluster) -> TokensBody {
-    TokensBody {
-        tokens: cluster.api_tokens().into_iter().map(token).collect(),
-    }
+pub(crate) fn list(params: &mut Params<'_>) -> Prepared<TokensBody> {
+    let page = PageQuery::take(&mut params.query, "a name")?;
+    listing(async move |api, out| {
+        let (mut tokens, mut out) = (api.cluster.api_tokens(), page.begin(out));
+        tokens.retain(|token| page.admits(&token.name));
+        out.list("tokens", tokens.into_iter().map(token)).await;
+        Ok(out.finish())
+    })
 }
 
 fn token(token: ApiToken) -> TokenBody {

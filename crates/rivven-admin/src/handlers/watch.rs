@@ -12,28 +12,22 @@ use hyper::{
 };
 use rivven_cluster::{
     Cluster, Consistency, KeyRange, KvEvent, KvUpdate, KvWatch, KvWatchError, WatchFrom,
-    identity::Principal,
     transport::{FairLimit, FairPermit, FairShare},
 };
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::{Api, Params, Prepared, Raw, cluster::status_body, respond, view};
+use super::{Api, Params, Prepared, Raw, caller, cluster::status_body, key_json, respond, view};
 use crate::{
-    api::{ChangesBody, KeyBody, ListingBody, StatusBody},
-    error::{Answer, ApiError, Body, ErrorBody},
+    api::StatusBody,
+    error::{Answer, ApiError, Body, EVENT_STREAM, ErrorBody},
+    pieces::{Pieces, Step, Writer},
     query::bad_parameter,
+    server::MAX_WATCHES,
 };
 
-/// Maximum number of concurrent watches, which leaves connections for other requests. While all run, a caller with
-/// fewer of them than another takes the place of the other's oldest.
-pub const MAX_WATCHES: usize = 64;
-
-const SHARE: FairShare = FairShare {
-    permits: MAX_WATCHES,
-    per_source: MAX_WATCHES,
-    protected: Duration::from_secs(1),
-};
+/// Maximum number of watches of the status, each of which is woken by every write.
+pub(crate) const MAX_STATUS_WATCHES: usize = 64;
 
 /// Interval of keep-alive comments on an idle watch, which reveal a dead connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -41,9 +35,13 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Minimum interval between two status events.
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
 
-/// Limit of the watches of one node, by the name of the caller.
-pub(crate) fn limit() -> FairLimit<String> {
-    FairLimit::new(SHARE)
+/// Limit of `permits` watches of one node, by the name of the caller.
+pub(crate) fn limit(permits: usize) -> FairLimit<String> {
+    FairLimit::new(FairShare {
+        permits,
+        per_source: permits,
+        protected: Duration::from_secs(1),
+    })
 }
 
 /// Header with the `id` of the last event that a client has seen. A browser sends it when it reconnects.
@@ -74,15 +72,21 @@ pub(crate) fn keys(params: &mut Params<'_>) -> Prepared<Raw> {
             Some(revision) => {
                 if let Some(current) = never_reached(&api.cluster, revision).await? {
                     let end = event("end", Some(""), &future_revision(current));
-                    return Ok(events(permit, stream::iter([end])));
+                    return Ok(events(permit, stream::iter([end.into()])));
                 }
                 WatchFrom::Revision(revision)
             }
         };
         let watch = api.cluster.kv().watch(KeyRange::prefix(prefix), from)?;
-        // Nothing is read ahead: an event is created once the connection has taken the previous one.
-        let texts = stream::unfold(Some(watch), |watch| async { Some(next(watch?).await) });
-        Ok(events(permit, texts))
+        // Nothing is read ahead: a piece is written once the connection has taken the previous one.
+        let pieces = stream::unfold(Some(next_pieces(watch)), |pieces| async {
+            let mut pieces = pieces?;
+            Some(match pieces.next().await? {
+                Step::Piece(piece) => (piece, Some(pieces)),
+                Step::Done((last, watch)) => (last, watch.map(next_pieces)),
+            })
+        });
+        Ok(events(permit, pieces))
     })
 }
 
@@ -114,7 +118,7 @@ fn future_revision(current: u64) -> ErrorBody {
 /// Shows the status, or follows it for a client that requests server-sent events.
 pub(crate) fn status(params: &mut Params<'_>) -> Prepared<StatusBody> {
     let accepted = params.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    if accepted.is_some_and(|accepted| accepted.contains("text/event-stream")) {
+    if accepted.is_some_and(|accepted| accepted.contains(EVENT_STREAM)) {
         return respond(async |api, _| serve_status(&api));
     }
     view(|cluster| status_body(cluster.status()))
@@ -122,6 +126,12 @@ pub(crate) fn status(params: &mut Params<'_>) -> Prepared<StatusBody> {
 
 /// Sends the current status of the node, then the latest status after each change.
 fn serve_status(api: &Api) -> Answer {
+    let of_status = acquire(&api.status_watches).ok_or_else(|| {
+        too_many(
+            format!("this node serves {MAX_STATUS_WATCHES} watches of its status already"),
+            "end one, or poll GET /v1/status",
+        )
+    })?;
     let (permit, active) = (acquire_permit(api)?, (api.cluster.watch(), Duration::ZERO));
     let texts = stream::unfold(Some(active), |active| async {
         let (mut watch, pause) = active?;
@@ -133,40 +143,65 @@ fn serve_status(api: &Api) -> Answer {
         let text = event("status", None::<u64>, &status_body(status?));
         Some((text, Some((watch, STATUS_PAUSE))))
     });
-    Ok(events(permit, texts))
+    let texts = texts.take_until(async move { of_status.revoked().await });
+    Ok(events(permit, texts.map(|text: String| text.into())))
 }
 
 fn acquire_permit(api: &Api) -> Result<FairPermit, ApiError> {
-    // All callers without a credential count as one.
-    let caller = Principal::current().map_or_else(String::new, |caller| caller.name.clone());
-    let permit = api.watches.try_acquire(caller).ok_or_else(|| {
-        ApiError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "too-many-watches",
-            format!("this node serves {MAX_WATCHES} watches already"),
-            "ask another node, or end a watch",
+    acquire(&api.watches).ok_or_else(|| {
+        let full = format!("this node serves {} watches already", api.max_watches);
+        if api.max_watches == MAX_WATCHES {
+            return too_many(full, "ask another node, or end a watch");
+        }
+        too_many(
+            format!("{full}, as many as its limit of open files allows"),
+            "ask another node, end a watch, or raise the limit (`ulimit -n`, `LimitNOFILE`) and restart the node",
         )
-    })?;
-    // A caller does not replace its own watches.
-    permit.set_idle(false);
-    Ok(permit)
+    })
 }
 
-/// Response that streams `texts` until another caller takes the permit.
-fn events(permit: FairPermit, texts: impl Stream<Item = String> + Send + 'static) -> Response<Body> {
-    let texts = texts.take_until(async move { permit.revoked().await });
-    let frames = texts.map(|text| Ok::<_, Infallible>(Frame::data(Bytes::from(text))));
+fn acquire(limit: &FairLimit<String>) -> Option<FairPermit> {
+    let permit = limit.try_acquire(caller())?;
+    // A caller does not replace its own watches.
+    permit.set_idle(false);
+    Some(permit)
+}
+
+fn too_many(message: String, remedy: &str) -> ApiError {
+    ApiError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "too-many-watches",
+        message,
+        remedy,
+    )
+}
+
+/// Response that streams `pieces` until another caller takes the permit.
+fn events(permit: FairPermit, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response<Body> {
+    let pieces = pieces.take_until(async move { permit.revoked().await });
+    let frames = pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-/// Next text of a watch, and the watch unless it has ended.
-async fn next(mut watch: KvWatch) -> (String, Option<KvWatch>) {
+/// Pieces of the next text of a watch, and the watch unless it has ended.
+fn next_pieces(mut watch: KvWatch) -> Pieces<(Bytes, Option<KvWatch>)> {
+    Pieces::new(async move |mut out: Writer| {
+        let continues = write_next(&mut out, &mut watch).await;
+        // The last piece is never full, because a long wait may follow it.
+        out.send_if_full().await;
+        (out.finish(), continues.then_some(watch))
+    })
+}
+
+/// Waits for the next text of a watch and writes it. Returns `false` if the watch has ended.
+async fn write_next(out: &mut Writer, watch: &mut KvWatch) -> bool {
     let Ok(update) = tokio::time::timeout(KEEP_ALIVE, watch.next()).await else {
-        return (keep_alive(watch.next_revision()), Some(watch));
+        out.text(keep_alive(watch.next_revision()));
+        return true;
     };
     match update {
         Ok(KvUpdate::Snapshot {
@@ -174,28 +209,23 @@ async fn next(mut watch: KvWatch) -> (String, Option<KvWatch>) {
             entries,
             last,
         }) => {
-            let body = ListingBody {
-                revision,
-                entries: entries
-                    .iter()
-                    .map(|(key, entry)| KeyBody::new(key, entry))
-                    .collect(),
-                more: !last,
-            };
             // Only the last part of a snapshot has an id, because a client cannot resume in the middle of it.
-            let text = event("snapshot", last.then_some(revision), &body);
-            (text, Some(watch))
+            out.text(event_head("snapshot", last.then_some(revision)));
+            key_json::listing(out, revision, &entries, !last).await;
+            out.text("\n\n");
         }
-        Ok(KvUpdate::Changes { events }) => (changed(&events), Some(watch)),
+        Ok(KvUpdate::Changes { events }) => write_changes(out, &events).await,
         // Updates of unknown kinds are not sent to clients.
-        Ok(_) => (":\n\n".into(), Some(watch)),
+        Ok(_) => out.text(":\n\n"),
         Err(error) => {
             // A browser reconnects by itself. The empty id makes it forget the compacted revision, so that it starts
             // with the current keys (section 9.2.6).
             let id = matches!(error, KvWatchError::Compacted { .. }).then_some("");
-            (event("end", id, &ended(&error)), None)
+            out.text(event("end", id, &ended(&error)));
+            return false;
         }
     }
+    true
 }
 
 /// Keep-alive text of an idle watch. A client stores an id without data and dispatches no event for it (section
@@ -206,10 +236,18 @@ fn keep_alive(next: Option<u64>) -> String {
 }
 
 /// One event per revision, because the changes of a revision take effect together.
-fn changed(events: &[KvEvent]) -> String {
-    ChangesBody::of(events)
-        .map(|body| event("changes", Some(body.revision), &body))
-        .collect()
+async fn write_changes(out: &mut Writer, mut events: &[KvEvent]) {
+    while let Some(revision) = events.first().map(|event| event.revision) {
+        let count = events
+            .iter()
+            .take_while(|event| event.revision == revision)
+            .count();
+        let (changes, later) = events.split_at(count);
+        out.text(event_head("changes", Some(revision)));
+        key_json::changes(out, revision, changes).await;
+        out.text("\n\n");
+        events = later;
+    }
 }
 
 fn ended(error: &KvWatchError) -> ErrorBody {
@@ -232,10 +270,15 @@ fn ended(error: &KvWatchError) -> ErrorBody {
 
 /// Formats an event. JSON contains no line breaks, so one data line is enough.
 fn event<T: Serialize>(name: &str, id: Option<impl Display>, body: &T) -> String {
-    let id = id.map_or(String::new(), |id| format!("id: {id}\n"));
     // Serialization fails only for maps whose keys are not text, and no body has one.
     let data = serde_json::to_string(body).unwrap_or_default();
-    format!("event: {name}\n{id}data: {data}\n\n")
+    format!("{}{data}\n\n", event_head(name, id))
+}
+
+/// Text of an event before its data.
+fn event_head(name: &str, id: Option<impl Display>) -> String {
+    let id = id.map_or(String::new(), |id| format!("id: {id}\n"));
+    format!("event: {name}\n{id}data: ")
 }
 
 #[cfg(test)]

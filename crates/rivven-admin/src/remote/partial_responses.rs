@@ -17,7 +17,10 @@ use tokio::{
 };
 
 use super::wire::{AnswerPart, MAX_PART_BYTES, RemoteAnswer, header_list};
-use crate::error::{ApiError, Body};
+use crate::{
+    error::{ApiError, Body},
+    pieces::PIECE_BYTES,
+};
 
 /// Maximum number of partly sent answers of a node: the watches and backups that it serves, and some more.
 pub const MAX_UNFINISHED_ANSWERS: usize = 96;
@@ -30,6 +33,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longest wait for the next bytes of an answer. Then the part is empty, and the caller requests another one.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Longest wait for further pieces of a long answer, to fill a part. Each part costs the caller a round trip.
+const FILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Process that requested an answer, and the number of the answer.
 type Key = (InstanceId, u64);
@@ -55,6 +61,8 @@ struct Rest {
     /// Bytes that were taken from `body` and did not fit into the last part.
     taken: Bytes,
     body: Body,
+    /// True if the last frame was a full piece, which another one follows without a wait.
+    is_flowing: bool,
 }
 
 impl PartialResponses {
@@ -65,15 +73,14 @@ impl PartialResponses {
         response: Response<Body>,
     ) -> RemoteAnswer {
         let (head, body) = response.into_parts();
-        let rest = Rest {
-            taken: Bytes::new(),
-            body,
-        };
-        let (bytes, rest) = rest.next_part(Instant::now()).await;
-        let next = match rest.map(|rest| self.keep(caller, rest)) {
-            None => None,
-            Some(Some(number)) => Some(number),
-            Some(None) => return too_many().await,
+        let (bytes, next) = match Rest::of(body).next_part(Instant::now()).await {
+            Some((bytes, None)) => (bytes, None),
+            Some((bytes, Some(rest))) => match self.keep(caller, rest) {
+                Some(number) => (bytes, Some(number)),
+                None => return too_many().await,
+            },
+            // No answer has the number 0, so the caller's next call reports that this one was cut off.
+            None => (Bytes::new(), Some(0)),
         };
         RemoteAnswer {
             status: head.status.as_u16(),
@@ -82,12 +89,13 @@ impl PartialResponses {
         }
     }
 
-    /// Returns the next part of an answer, after at most [`PART_TIMEOUT`]; `None` if no such answer is kept.
+    /// Returns the next part of an answer, after at most [`PART_TIMEOUT`]; `None` if no such answer is kept, or it
+    /// was cut off.
     ///
     /// The answer ends if the future is dropped.
     pub(super) async fn next(self: &Arc<Self>, caller: InstanceId, number: u64) -> Option<AnswerPart> {
         let partial = self.table().answers.remove(&(caller, number))?;
-        let (bytes, rest) = partial.rest.next_part(Instant::now() + PART_TIMEOUT).await;
+        let (bytes, rest) = partial.rest.next_part(Instant::now() + PART_TIMEOUT).await?;
         let next = rest.map(|rest| {
             self.insert(&mut self.table(), (caller, number), rest);
             number
@@ -132,27 +140,37 @@ impl PartialResponses {
 }
 
 impl Rest {
-    /// Next bytes, at most [`MAX_PART_BYTES`], and the rest unless the body has ended. Waits for the first bytes until
-    /// `until`, and for no others.
-    async fn next_part(mut self, until: Instant) -> (Bytes, Option<Self>) {
-        let mut part = BytesMut::new();
+    const fn of(body: Body) -> Self {
+        Self {
+            taken: Bytes::new(),
+            body,
+            is_flowing: false,
+        }
+    }
+
+    /// Next bytes, at most [`MAX_PART_BYTES`], and the rest unless the body has ended; `None` if the body was
+    /// [cut off](crate::pieces::cut_off). Waits for the first bytes until `until`, and else only for further pieces.
+    async fn next_part(mut self, until: Instant) -> Option<(Bytes, Option<Self>)> {
+        let (mut part, filled) = (BytesMut::new(), Instant::now() + FILL_TIMEOUT);
         loop {
             let fits = self.taken.len().min(MAX_PART_BYTES - part.len());
             part.extend_from_slice(&self.taken.split_to(fits));
             if !self.taken.is_empty() {
-                return (part.freeze(), Some(self));
+                return Some((part.freeze(), Some(self)));
             }
             let frame = if part.is_empty() {
                 timeout_at(until, self.body.frame()).await.ok()
+            } else if self.is_flowing {
+                timeout_at(filled, self.body.frame()).await.ok()
             } else {
                 self.body.frame().now_or_never()
             };
             match frame {
-                None => return (part.freeze(), Some(self)),
-                Some(None) => return (part.freeze(), None),
-                // Trailers, which the API never sends, are ignored.
-                Some(Some(Ok(frame))) => self.taken = frame.into_data().unwrap_or_default(),
+                None => return Some((part.freeze(), Some(self))),
+                Some(None) => return Some((part.freeze(), None)),
+                Some(Some(Ok(frame))) => self.taken = frame.into_data().ok()?,
             }
+            self.is_flowing = self.taken.len() >= PIECE_BYTES;
         }
     }
 }
@@ -169,12 +187,8 @@ async fn too_many() -> RemoteAnswer {
     );
     let (head, body) = error.into_response().into_parts();
     // The body is complete and small.
-    let (bytes, _) = Rest {
-        taken: Bytes::new(),
-        body,
-    }
-    .next_part(Instant::now())
-    .await;
+    let Ok(body) = body.collect().await;
+    let bytes = body.to_bytes();
     RemoteAnswer {
         status: head.status.as_u16(),
         headers: header_list(&head.headers),
@@ -186,12 +200,12 @@ async fn too_many() -> RemoteAnswer {
 mod tests {
     use std::convert::Infallible;
 
-    use futures_util::stream;
+    use futures_util::{StreamExt as _, stream};
     use http_body_util::StreamBody;
     use hyper::body::Frame;
 
     use super::*;
-    use crate::error::plain;
+    use crate::{error::plain, pieces::cut_off};
 
     const CALLER: InstanceId = InstanceId::from_random([1; 16]);
     const OTHER: InstanceId = InstanceId::from_random([2; 16]);
@@ -234,6 +248,26 @@ mod tests {
             );
         }
         assert_eq!(answers.next(CALLER, 1).await, None, "the end was sent");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pieces_fill_a_part_and_an_answer_that_is_cut_off_fails() {
+        let answers = Arc::new(PartialResponses::default());
+        let pieces = (0..40).map(|_| Frame::data(Bytes::from(vec![7; PIECE_BYTES])));
+        let mut is_first = true;
+        let frames = stream::iter(pieces.chain([cut_off()])).then(move |frame| {
+            let waits = !std::mem::take(&mut is_first);
+            async move {
+                if waits {
+                    sleep(Duration::from_millis(1)).await;
+                }
+                Ok::<_, Infallible>(frame)
+            }
+        });
+        let response = Response::new(StreamBody::new(frames).boxed_unsync());
+        let part = answers.begin(CALLER, response).await.part;
+        assert_eq!(part.bytes.len(), MAX_PART_BYTES);
+        assert_eq!(answers.next(CALLER, part.next.unwrap()).await, None);
     }
 
     #[tokio::test(start_paused = true)]

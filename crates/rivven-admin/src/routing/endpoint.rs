@@ -34,6 +34,16 @@ impl<A, Q> Endpoint<A, Q> {
         self
     }
 
+    /// Same request, whose answer is read as a `B`, such as a page of an `A`.
+    #[must_use]
+    pub fn answering<B>(self) -> Endpoint<B, Q> {
+        Endpoint {
+            method: self.method,
+            target: self.target,
+            bodies: PhantomData,
+        }
+    }
+
     /// Appends parameters such as `a=1&b=2` to the query. The caller percent-encodes them.
     #[must_use]
     pub fn query(mut self, parameters: impl Display) -> Self {

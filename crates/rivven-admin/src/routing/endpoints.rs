@@ -77,7 +77,7 @@ endpoints! {
         cluster::make_join_token, "join-token.create";
     REVOKE_JOIN_TOKEN: DELETE "/v1/join-tokens/{token}", Administer, () => Value,
         certificates::revoke_join_token, "join-token.revoke";
-    CERTIFICATES: GET "/v1/certificates", View, () => CertificatesBody, |_| view(certificates::list);
+    CERTIFICATES: GET "/v1/certificates", View, () => CertificatesBody, certificates::list;
     REVOKE: POST "/v1/revocations", Administer, RevokeBody => RevokedBody,
         certificates::revoke, "certificate.revoke";
     UNREVOKE: DELETE "/v1/revocations/{id}", Administer, () => RevokedBody,
@@ -86,7 +86,7 @@ endpoints! {
     AUTHORITIES: GET "/v1/authorities", Administer, () => AuthoritiesBody, authorities::list;
     CHANGE_TRUST: POST "/v1/authorities/{id}", Administer, TrustChange => Value,
         authorities::change, "authority.change";
-    TOKENS: GET "/v1/tokens", View, () => TokensBody, |_| view(tokens::list);
+    TOKENS: GET "/v1/tokens", View, () => TokensBody, tokens::list;
     CREATE_TOKEN: POST "/v1/tokens", Administer, CreateTokenBody => CreatedTokenBody,
         tokens::create, "token.create";
     REVOKE_TOKEN: DELETE "/v1/tokens/{*name}", Administer, () => Value, tokens::revoke, "token.revoke";
@@ -106,7 +106,7 @@ endpoints! {
         members::demote, "member.demote";
 
     // Topics and partitions.
-    TOPICS: GET "/v1/topics", View, () => TopicsBody, |params| map_view(params, partitions::topics);
+    TOPICS: GET "/v1/topics", View, () => TopicsBody, partitions::topics;
     TOPIC: GET "/v1/topics/{*name}", View, () => AssignmentsBody, partitions::topic;
     CREATE_TOPIC: POST "/v1/topics", Manage, CreateTopicBody => CreatedTopicBody,
         partitions::create_topic, "topic.create";
@@ -114,8 +114,7 @@ endpoints! {
         partitions::change_topic, "topic.change";
     DELETE_TOPIC: DELETE "/v1/topics/{*name}", Manage, () => ChangedBody,
         partitions::delete_topic, "topic.delete";
-    ASSIGNMENTS: GET "/v1/assignments", View, () => AssignmentsBody,
-        |params| map_view(params, partitions::assignments);
+    ASSIGNMENTS: GET "/v1/assignments", View, () => AssignmentsBody, partitions::assignments;
     UNCLEAN_ELECTIONS: GET "/v1/unclean-elections", View, () => UncleanElectionsBody,
         |params| map_view(params, partitions::unclean_elections);
     ELECT_UNCLEAN: POST "/v1/unclean-elections", Manage, () => ChangedBody,
@@ -132,7 +131,7 @@ endpoints! {
         |params| partitions::control_rebalance(params, RebalanceAction::Cancel), "rebalance.cancel";
 
     // Nodes.
-    NODES: GET "/v1/nodes", View, () => NodesBody, |params| map_view(params, nodes::list);
+    NODES: GET "/v1/nodes", View, () => NodesBody, nodes::list;
     SET_WEIGHT: PUT "/v1/nodes/{id}/weight", Manage, () => ChangedBody, nodes::set_weight, "node.weight";
     RESET_WEIGHT: DELETE "/v1/nodes/{id}/weight", Manage, () => ChangedBody,
         nodes::reset_weight, "node.weight";

@@ -88,6 +88,7 @@ struct Inner {
     needs_credential: bool,
     permit: FairPermit,
     holders: FairLimit<String>,
+    watchers: FairLimit<String>,
     /// True once `permit` is one of `holders`.
     is_authenticated: AtomicBool,
 }
@@ -104,6 +105,7 @@ impl Connection {
             needs_credential: false,
             permit: permit.unwrap(),
             holders: limits.holders,
+            watchers: limits.watchers,
             is_authenticated: AtomicBool::new(false),
         }))
     }
@@ -143,6 +145,13 @@ impl Connection {
             is_authenticated.store(true, Ordering::Relaxed);
         }
     }
+
+    /// Records that the connection serves a watch of `caller` until it closes, so that it leaves its place to other
+    /// requests.
+    pub(crate) fn watches(&self, caller: String) {
+        // Without a free permit, the connection keeps the one that it has.
+        self.0.permit.move_to(&self.0.watchers, caller);
+    }
 }
 
 impl Incoming {
@@ -150,7 +159,7 @@ impl Incoming {
     pub(super) async fn serve(self, service: Arc<dyn Connect>, entry: Entry, limits: Limits) {
         let remote = self.remote;
         let Some(permit) = self.wait(entry, &limits).await else {
-            return limits.refused(remote, "too-many-connections", "others hold all of them");
+            return limits.refused_at_limit(remote);
         };
         let client = Inner {
             remote,
@@ -158,6 +167,7 @@ impl Incoming {
             needs_credential: self.policy.encryption == Encryption::Required,
             permit,
             holders: limits.holders.clone(),
+            watchers: limits.watchers.clone(),
             is_authenticated: AtomicBool::new(false),
         };
         self.answer(service, client, &limits).await;
@@ -365,7 +375,8 @@ impl Drop for Busy {
     }
 }
 
-/// Body of an answer, during which the connection is busy.
+/// Body of an answer, during which the connection is busy. Fails if the answer is [cut off](crate::pieces::cut_off), so
+/// that the connection ends without the last chunk and the client sees an error.
 struct BusyBody {
     body: Body,
     _busy: Busy,
@@ -373,13 +384,17 @@ struct BusyBody {
 
 impl HttpBody for BusyBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
+    ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
+        let frame = std::task::ready!(Pin::new(&mut self.body).poll_frame(cx));
+        Poll::Ready(frame.map(|Ok(frame)| match frame.is_data() {
+            true => Ok(frame),
+            false => Err(io::Error::other("the answer was cut off")),
+        }))
     }
 
     fn is_end_stream(&self) -> bool {

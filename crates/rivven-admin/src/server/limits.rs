@@ -10,6 +10,7 @@ use metrics::{counter, describe_counter};
 use rivven_cluster::transport::{FairLimit, FairPermit, FairShare};
 use tokio::time::Instant;
 
+use super::open_files::FileBudget;
 use crate::metrics::names::{HTTP_REFUSED, METRICS};
 
 /// Maximum number of concurrent connections without a credential. One source, an IPv4 address or a /64 network of IPv6,
@@ -35,15 +36,6 @@ const WAITING: FairShare = FairShare {
     protected: FIRST_BYTE,
 };
 
-/// Connections of callers with a certificate or a token, by holder. Strangers cannot take their place.
-///
-/// All connections of both servers of a node stay below 1,024, the usual limit of open files.
-const HOLDERS: FairShare = FairShare {
-    permits: 64,
-    per_source: 48,
-    protected: FIRST_BYTE,
-};
-
 /// Interval between log messages about refused connections.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -51,7 +43,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(super) struct Limits {
     pub(super) strangers: FairLimit,
+    /// Connections of callers with a certificate or a token, by holder. Strangers cannot take their place.
     pub(super) holders: FairLimit<String>,
+    /// Connections that serve a watch, by caller.
+    pub(super) watchers: FairLimit<String>,
     waiting: FairLimit,
     log: Arc<Mutex<Refusals>>,
 }
@@ -77,9 +72,16 @@ impl Limits {
         if let Some(metric) = METRICS.iter().find(|metric| metric.name == HTTP_REFUSED) {
             describe_counter!(HTTP_REFUSED, metric.help);
         }
+        let budget = FileBudget::of_process();
+        let share = |permits, per_source| FairShare {
+            permits,
+            per_source,
+            protected: FIRST_BYTE,
+        };
         Self {
             strangers: FairLimit::new(STRANGERS),
-            holders: FairLimit::new(HOLDERS),
+            holders: FairLimit::new(share(budget.holders, budget.holders / 4 * 3)),
+            watchers: FairLimit::new(share(budget.watch_connections(), usize::MAX)),
             waiting: FairLimit::new(WAITING),
             log: Arc::default(),
         }
@@ -93,9 +95,19 @@ impl Limits {
         }
         let waiting = self.waiting.try_acquire(source);
         if waiting.is_none() {
-            self.refused(remote, "too-many-connections", "others hold all of them");
+            self.refused_at_limit(remote);
         }
         waiting.map(Entry::Waiting)
+    }
+
+    /// Counts and logs a connection that got no permit.
+    pub(super) fn refused_at_limit(&self, remote: SocketAddr) {
+        let cause = format!(
+            "this address serves {MAX_CONNECTIONS} connections without a credential, {} from one source, and lets {} \
+             wait; send a token or certificate, or open fewer connections at once",
+            STRANGERS.per_source, WAITING.permits
+        );
+        self.refused(remote, "too-many-connections", &cause);
     }
 
     /// Counts a connection that this node closes, and logs it unless another one was logged recently. `reason` is one

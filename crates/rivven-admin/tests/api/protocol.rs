@@ -8,6 +8,7 @@ use hyper::{
         WWW_AUTHENTICATE,
     },
 };
+use rivven_admin::{ErrorBody, MAX_WATCHES};
 
 use super::{Answer, Api, frame, revision};
 
@@ -143,4 +144,25 @@ async fn a_watch_goes_on_after_the_last_event_or_says_that_it_cannot() {
     let request = request.header("last-event-id", "yesterday");
     let refused = api.send(request.body(Full::default()).unwrap()).await;
     assert_eq!(refused.status, StatusCode::BAD_REQUEST);
+}
+
+/// Opens watches beside `running` ones until the node refuses. The limit depends on that of open files.
+pub(crate) async fn the_limit_of_watches_is_named(api: &Api, running: usize) {
+    let mut held = Vec::new();
+    let refusal = loop {
+        let request = Request::get("/v1/watch").header(HOST, "localhost");
+        let request = request.body(Full::new(hyper::body::Bytes::new())).unwrap();
+        let response = api.service.handle(request).await;
+        if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+            break response.into_body().collect().await.unwrap().to_bytes();
+        }
+        held.push(response);
+        assert!(running + held.len() <= MAX_WATCHES);
+    };
+    let error: ErrorBody = serde_json::from_slice(&refusal).unwrap();
+    let limit = format!("serves {} watches", running + held.len());
+    assert!(
+        error.code == "too-many-watches" && error.message.contains(&limit),
+        "{error:?}"
+    );
 }

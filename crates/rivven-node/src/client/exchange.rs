@@ -4,8 +4,8 @@ use bytes::Bytes;
 use hyper::{HeaderMap, Method, StatusCode, header::HeaderName};
 use serde::Serialize;
 
-/// Maximum size of an answer: 64 MiB.
-pub(super) const MAX_ANSWER: usize = 64 << 20;
+/// Maximum size of an answer: 512 MiB, for the assignments of a million partitions.
+pub(super) const MAX_ANSWER: usize = 512 << 20;
 
 /// Request.
 pub(super) struct Ask<'a> {

@@ -1,15 +1,21 @@
 //! `rivven-node topic`: lists, creates, changes and deletes topics.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt::Display};
 
-use clap::Subcommand;
-use rivven_admin::{ChangeTopicBody, CreateTopicBody};
-use serde::Serialize;
+use clap::{Args, Subcommand};
+use rivven_admin::{
+    ChangeTopicBody, CreateTopicBody,
+    internal::{Endpoint, endpoints},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::cli::{
-    args::{AskArgs, ChangeArgs},
-    failure::Failure,
-    output::{Output, joined, table},
+use crate::{
+    cli::{
+        args::{AskArgs, ChangeArgs},
+        failure::Failure,
+        output::{Output, joined, table},
+    },
+    client::percent_encoded,
 };
 
 #[derive(Debug, Subcommand)]
@@ -18,6 +24,8 @@ pub(crate) enum TopicCommand {
     List {
         /// Name of a topic. Default: list all topics.
         name: Option<String>,
+        #[command(flatten)]
+        page: PageArgs,
         #[command(flatten)]
         ask: AskArgs,
     },
@@ -61,13 +69,51 @@ pub(crate) enum TopicCommand {
     },
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct PageArgs {
+    /// Maximum number of topics or partitions. Default: all.
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+    /// List the topics after this name, or the partitions after this number, to continue a list.
+    #[arg(long, value_name = "NAME|N")]
+    after: Option<String>,
+}
+
+/// Listing, or a page of it.
+#[derive(Serialize, Deserialize)]
+struct Page<T> {
+    #[serde(flatten)]
+    body: T,
+    /// True if there are more entries; missing for a whole listing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    more: Option<bool>,
+}
+
+impl PageArgs {
+    fn get<T: DeserializeOwned>(&self, mut endpoint: Endpoint<T>, ask: &AskArgs) -> Result<Page<T>, Failure> {
+        if let Some(limit) = self.limit {
+            endpoint = endpoint.query(format!("limit={limit}"));
+        }
+        if let Some(after) = &self.after {
+            endpoint = endpoint.query(format!("start_after={}", percent_encoded(after)));
+        }
+        ask.ask(async |client| client.call(endpoint.answering()).await)
+    }
+}
+
+/// Tells how to continue after the entry `last`, if there are more.
+fn continuation(more: Option<bool>, last: Option<impl Display>, out: &mut Output) {
+    if let (Some(true), Some(last)) = (more, last) {
+        out.line(format_args!("\nthere are more; continue with --after {last}"));
+    }
+}
+
 pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
-        TopicCommand::List { name: None, ask } => list(&ask, out)?,
-        TopicCommand::List {
-            name: Some(name),
-            ask,
-        } => show(&name, &ask, out)?,
+        TopicCommand::List { name, page, ask } => match name {
+            None => list(&page, &ask, out)?,
+            Some(name) => show(&name, &page, &ask, out)?,
+        },
         TopicCommand::Create {
             names,
             partitions,
@@ -110,28 +156,33 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
     Ok(())
 }
 
-fn list(ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let topics = ask.ask(async |client| client.topics().await)?;
+fn list(page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
+    let topics = page.get(endpoints::TOPICS, ask)?;
     if out.json(&topics) {
         return Ok(());
     }
     let mut table = table(["TOPIC", "PARTITIONS", "REPLICAS"]);
-    for topic in topics.topics {
+    for topic in &topics.body.topics {
         let (partitions, factor) = (topic.partitions, topic.replication_factor);
-        table.add_row([topic.name, partitions.to_string(), factor.to_string()]);
+        table.add_row([topic.name.clone(), partitions.to_string(), factor.to_string()]);
     }
     out.table(table);
+    continuation(
+        topics.more,
+        topics.body.topics.last().map(|topic| &topic.name),
+        out,
+    );
     Ok(())
 }
 
 /// Shows the partitions of a topic.
-fn show(name: &str, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let shown = ask.ask(async |client| client.topic(name).await)?;
+fn show(name: &str, page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
+    let shown = page.get(endpoints::TOPIC.at(percent_encoded(name)), ask)?;
     if out.json(&shown) {
         return Ok(());
     }
     let mut table = table(["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "ELIGIBLE"]);
-    for partition in shown.partitions {
+    for partition in &shown.body.partitions {
         let leader = partition
             .leader
             .map_or("none".into(), |leader| leader.to_string());
@@ -145,6 +196,8 @@ fn show(name: &str, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
         ]);
     }
     out.table(table);
+    let last = shown.body.partitions.last();
+    continuation(shown.more, last.map(|last| last.partition), out);
     Ok(())
 }
 

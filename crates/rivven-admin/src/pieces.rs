@@ -1,0 +1,116 @@
+//! Long answers in pieces, each of which is written only when the previous one was taken.
+
+use std::{
+    fmt::Display,
+    io::Write as _,
+    pin::Pin,
+    sync::{Arc, Mutex, PoisonError},
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, Stream, future::BoxFuture};
+use hyper::{HeaderMap, body::Frame};
+use serde::Serialize;
+use tokio::task::yield_now;
+
+/// Size from which the written bytes leave as a piece: 32 KiB. Another piece follows each such piece without a wait.
+pub(crate) const PIECE_BYTES: usize = 32 << 10;
+
+/// Last frame of an answer that was cut off. Bodies have no errors, and the API sends trailers for nothing else.
+pub(crate) fn cut_off() -> Frame<Bytes> {
+    Frame::trailers(HeaderMap::new())
+}
+
+/// Item of [`Pieces`].
+#[derive(Debug)]
+pub(crate) enum Step<T> {
+    /// At least [`PIECE_BYTES`].
+    Piece(Bytes),
+    /// Result of the function that writes, which has the last bytes.
+    Done(T),
+}
+
+/// Stream of the bytes that an async function writes. The function runs only while the stream is polled, so it can
+/// iterate over a snapshot that it owns.
+pub(crate) struct Pieces<T> {
+    writing: Option<BoxFuture<'static, T>>,
+    slot: Slot,
+}
+
+impl<T> Pieces<T> {
+    pub(crate) fn new<F>(write: impl FnOnce(Writer) -> F) -> Self
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
+        let slot = Slot::default();
+        let writer = Writer {
+            buffer: Vec::new(),
+            slot: slot.clone(),
+        };
+        let writing = Some(write(writer).boxed());
+        Self { writing, slot }
+    }
+}
+
+impl<T> Stream for Pieces<T> {
+    type Item = Step<T>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Step<T>>> {
+        // The function has yielded after it filled the slot, so other tasks run between any two pieces.
+        if let Some(piece) = self.slot.replace(None) {
+            return Poll::Ready(Some(Step::Piece(piece)));
+        }
+        let Some(writing) = &mut self.writing else {
+            return Poll::Ready(None);
+        };
+        let result = std::task::ready!(writing.poll_unpin(cx));
+        self.writing = None;
+        Poll::Ready(Some(Step::Done(result)))
+    }
+}
+
+/// Piece that was written and not taken yet.
+#[derive(Clone, Default)]
+struct Slot(Arc<Mutex<Option<Bytes>>>);
+
+impl Slot {
+    fn replace(&self, piece: Option<Bytes>) -> Option<Bytes> {
+        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut slot, piece)
+    }
+}
+
+/// Buffer of the next piece.
+pub(crate) struct Writer {
+    buffer: Vec<u8>,
+    slot: Slot,
+}
+
+impl Writer {
+    pub(crate) fn text(&mut self, text: impl Display) {
+        // A vector accepts every write.
+        let _ = write!(self.buffer, "{text}");
+    }
+
+    pub(crate) fn json(&mut self, value: &(impl Serialize + ?Sized)) {
+        // Serialization fails only for maps whose keys are not text, and no body has one.
+        let _ = serde_json::to_writer(&mut self.buffer, value);
+    }
+
+    /// Sends the buffer if it is full, and waits until the next piece is needed.
+    pub(crate) async fn send_if_full(&mut self) {
+        if self.buffer.len() >= PIECE_BYTES {
+            // The entry that fills a piece ends a little beyond it.
+            let next = Vec::with_capacity(PIECE_BYTES + PIECE_BYTES / 8);
+            let piece = std::mem::replace(&mut self.buffer, next);
+            self.slot.replace(Some(piece.into()));
+            yield_now().await;
+        }
+    }
+
+    /// Bytes that were not sent yet.
+    pub(crate) fn finish(self) -> Bytes {
+        self.buffer.into()
+    }
+}
