@@ -326,6 +326,10 @@ impl StateMachine for ClusterState {
         self.kv.query(role, query)
     }
 
+    fn queried_store(&self) -> Option<&KvStore> {
+        Some(&self.kv)
+    }
+
     fn apply(&mut self, ctx: &ApplyCtx, command: ClusterCommand) -> ClusterResponse {
         self.apply_of(ctx, None, command)
     }

@@ -68,6 +68,8 @@ pub(super) struct History {
     oldest: u64,
     bytes: usize,
     limits: Limits,
+    /// Newest revision with its keys, if it alone exceeds the limits. Not replicated.
+    oversized: Option<(u64, Arc<[Arc<str>]>)>,
 }
 
 impl History {
@@ -82,6 +84,7 @@ impl History {
     /// Adds a change of the newest or the next revision. The changes of one revision must be added in key
     /// order. Call [`Self::limit`] afterwards.
     pub(super) fn record(&mut self, change: Change) {
+        self.oversized = None;
         if change.entry.is_none() {
             self.index_removal(&change.key, change.at);
         }
@@ -94,6 +97,12 @@ impl History {
             let Some(revision) = self.changes.front().map(|change| change.at) else {
                 return;
             };
+            if self.changes.back().is_some_and(|change| change.at == revision) {
+                let keys = self
+                    .changes(0..self.changes.len())
+                    .map(|change| Arc::clone(&change.key));
+                self.oversized = Some((revision, keys.collect()));
+            }
             self.compact(revision);
         }
     }
@@ -114,6 +123,12 @@ impl History {
 
     pub(super) const fn oldest(&self) -> u64 {
         self.oldest
+    }
+
+    /// Keys of `revision`, if it is the newest one and was too large to be kept.
+    pub(super) fn oversized(&self, revision: u64) -> Option<&[Arc<str>]> {
+        let (at, keys) = self.oversized.as_ref()?;
+        (*at == revision).then_some(keys)
     }
 
     /// Returns the entry of `key` at `revision`, given its current entry.

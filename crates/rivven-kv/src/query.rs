@@ -1,9 +1,11 @@
 //! Queries of client programs to the `KvStore`.
 
 pub(super) mod key_use;
+pub(super) mod predecessor;
 
 use serde::{Deserialize, Serialize};
 
+use self::predecessor::PredecessorQuery;
 use crate::{ChangePosition, KeyRange, KvEntry, KvEvent, KvLease, KvReadError, KvStore, LeaseId, Refusal};
 
 /// Size limit in bytes of keys and values in one answer. The client requests the rest of a range separately.
@@ -100,9 +102,18 @@ impl KvStore {
                 format!("the query is not understood: {error}"),
             )
         };
-        let query = postcard::from_bytes(query).map_err(malformed)?;
-        let answer = evaluate(self, query).unwrap_or_else(KvAnswer::NotAt);
-        postcard::to_allocvec(&answer).map_err(|error| Refusal::new("malformed-response", error.to_string()))
+        let answer = match PredecessorQuery::decode(query) {
+            Some(query) => postcard::to_allocvec(&query.answer(self)?),
+            None => postcard::to_allocvec(&self.evaluate(postcard::from_bytes(query).map_err(malformed)?)),
+        };
+        answer.map_err(|error| Refusal::new("malformed-response", error.to_string()))
+    }
+
+    /// Answers a query.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn evaluate(&self, query: KvQuery) -> KvAnswer {
+        evaluate(self, query).unwrap_or_else(KvAnswer::NotAt)
     }
 }
 

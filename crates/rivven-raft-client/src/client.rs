@@ -4,6 +4,7 @@ mod kv;
 mod kv_watch;
 mod routes;
 mod search;
+mod watches;
 
 use std::{collections::BTreeMap, fmt, marker::PhantomData, sync::Arc, time::Duration};
 
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 use self::{
     routes::{Need, Route},
     search::{NoRoute, Search},
+    watches::Watches,
 };
 use crate::submit::{
     Attempt, Attempting, ProposalLimits, Proposer, answered,
@@ -76,6 +78,7 @@ pub struct Inner {
     /// Forwarder of proposals to a follower.
     relay: Arc<BatchForwarder>,
     search: Arc<Search>,
+    watches: Arc<Watches>,
     proposal_limits: ProposalLimits,
 }
 
@@ -322,10 +325,14 @@ impl Inner {
     fn new(transport: Transport, seeds: &[PeerAddr], nodes: BTreeMap<NodeId, PeerAddr>) -> Self {
         let group = TaskGroup::current();
         let forwarder = || BatchForwarder::new(transport.clone(), group.clone());
+        let search = Search::start(transport.clone(), group.clone(), seeds, nodes);
+        let watches = Arc::<Watches>::default();
+        drop(group.spawn(Arc::clone(&watches).serve(Arc::clone(&search), transport.clone())));
         Self {
             forwarder: Arc::new(forwarder()),
             relay: Arc::new(forwarder().through_followers()),
-            search: Search::start(transport.clone(), group.clone(), seeds, nodes),
+            search,
+            watches,
             proposal_limits: ProposalLimits::default(),
             transport,
             group,

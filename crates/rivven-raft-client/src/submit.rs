@@ -11,6 +11,7 @@ use futures_util::{
     future::{BoxFuture, Either, select},
 };
 use rivven_kv::Refusal;
+pub use rivven_raft_proto::clients::load::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
 use rivven_raft_proto::{
     ProposeError, StateMachine,
     command::Sender,
@@ -45,12 +46,6 @@ pub async fn may_retry(deadline: Instant) -> bool {
 
 /// Time limit for opening, renewing and closing a session, and for finalising a feature level.
 pub const SYSTEM_DEADLINE: Duration = Duration::from_secs(5);
-
-/// Maximum number of proposals that wait for their outcome at one time. More are refused as overloaded.
-pub const MAX_PROPOSALS: usize = 65_536;
-
-/// Size limit in bytes of proposals that wait for their outcome at one time.
-pub const MAX_PROPOSAL_BYTES: usize = 64 << 20;
 
 /// Permits that a waiting proposal holds: one for its number, one for its bytes.
 pub(crate) type Permits<'a> = (SemaphorePermit<'a>, SemaphorePermit<'a>);

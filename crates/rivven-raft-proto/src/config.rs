@@ -111,7 +111,7 @@ impl Timing {
         [Duration::from_millis(self.election_min_ms), self.heartbeat()]
     }
 
-    /// Interval at which a follower checks that the leader's process runs: half a heartbeat interval.
+    /// Interval at which a follower checks the process of a silent leader: half a heartbeat interval.
     pub const fn leader_check_interval(&self) -> Duration {
         Duration::from_micros(self.heartbeat_ms.saturating_mul(500))
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_kv::Refusal;
+use rivven_kv::{KvStore, Refusal};
 use rivven_transport_rpc::identity::{KeyGrants, Role};
 use serde::de::DeserializeOwned;
 
@@ -91,6 +91,9 @@ pub trait ErasedMachine: Any + Send + Sync {
     /// # Errors
     /// The query is not valid or not allowed.
     fn query(&self, role: Role, keys: Option<&KeyGrants>, query: &[u8]) -> Result<Vec<u8>, Refusal>;
+
+    /// See [`StateMachine::queried_store`].
+    fn queried_store(&self) -> Option<&KvStore>;
 
     /// See [`StateMachine::needs_ticks`].
     fn needs_ticks(&self) -> bool;
@@ -187,6 +190,10 @@ impl<S: StateMachine> ErasedMachine for Typed<S> {
             Some(keys) if !S::is_query_within(keys, query) => Err(key_not_granted(keys)),
             _ => self.0.query(role, query),
         }
+    }
+
+    fn queried_store(&self) -> Option<&KvStore> {
+        self.0.queried_store()
     }
 
     fn needs_ticks(&self) -> bool {

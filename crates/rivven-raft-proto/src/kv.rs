@@ -39,6 +39,10 @@ impl StateMachine for KvStore {
         }
     }
 
+    fn queried_store(&self) -> Option<&Self> {
+        Some(self)
+    }
+
     fn apply(&mut self, _ctx: &ApplyCtx, command: KvCommand) -> KvResponse {
         self.execute(command)
     }

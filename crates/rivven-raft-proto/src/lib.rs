@@ -4,6 +4,7 @@
 //! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
+pub mod clients;
 pub mod command;
 pub mod config;
 pub mod consistency;

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use rivven_kv::Refusal;
+use rivven_kv::{KvStore, Refusal};
 use rivven_transport_rpc::identity::{KeyGrants, Role};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -116,6 +116,15 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     fn query(&self, _role: Role, _query: &[u8]) -> Result<Vec<u8>, Refusal> {
         let message = "this state machine answers no queries; read on a node";
         Err(Refusal::new("no-queries", message))
+    }
+
+    /// Key-value store whose answers [`Self::query`] returns unchanged, and that `AsRef<KvStore>` gives. Default: `None`.
+    ///
+    /// With it, nodes push changes to the watches of clients, and keep the revision of a long listing readable.
+    /// [`Self::query`] is asked once for each watch, whether the client may read its keys. Without it, each watch asks
+    /// again after every write.
+    fn queried_store(&self) -> Option<&KvStore> {
+        None
     }
 
     /// Applies one committed command.

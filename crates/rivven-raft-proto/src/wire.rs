@@ -30,7 +30,7 @@ pub const ANSWER_BYTES: usize = (4 << 20) - (128 << 10);
 const MAX_QUERY_BYTES: usize = MAX_COMMAND_MESSAGE_BYTES;
 
 /// Roles that may call these methods: nodes, operators and clients.
-const USERS: Roles = Roles::of(&[Role::Node, Role::Operator, Role::Client]);
+pub(crate) const USERS: Roles = Roles::of(&[Role::Node, Role::Operator, Role::Client]);
 
 /// Roles whose requests a follower relays. Nodes are not among them, so no request is relayed twice.
 const OUTSIDERS: Roles = Roles::of(&[Role::Operator, Role::Client]);

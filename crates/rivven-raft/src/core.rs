@@ -14,7 +14,6 @@ pub(crate) mod network;
 pub(crate) mod node_log;
 pub(crate) mod refill;
 pub(crate) mod snapshot_install;
-pub(crate) mod snapshot_rate;
 pub(crate) mod snapshot_repair;
 pub(crate) mod snapshot_schedule;
 pub(crate) mod supervise;

@@ -29,7 +29,7 @@ mod status;
 mod types;
 mod wire;
 
-pub use self::core::{snapshot_rate::MIN_SNAPSHOT_RATE, tick::TICK_INTERVAL};
+pub use self::core::tick::TICK_INTERVAL;
 pub use backup::{Backup, BackupError};
 pub use builder::RaftBuilder;
 pub use fabric::Fabric;
@@ -44,6 +44,7 @@ pub use offline::{
     BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MemberEntry, OfflineError, RecoveryPlan,
     RestoreAs, check_dir, plan_recovery, recover, restore_backup, verify_backup, verify_log,
 };
+pub use rivven_raft_proto::snapshots::rate::MIN_SNAPSHOT_RATE;
 pub use status::{Leadership, NoLeader, RaftStatus, RaftWatch, Role, StatusChange, StatusUpdate};
 
 #[cfg(feature = "signed-backups")]

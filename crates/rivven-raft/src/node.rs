@@ -1,7 +1,6 @@
 //! `RaftNode`: the application's handle to a running node.
 
 pub(crate) mod append_order;
-pub(crate) mod client_load;
 #[cfg(test)]
 mod client_tests;
 mod clients;
@@ -17,7 +16,6 @@ pub(crate) mod quorum;
 pub(crate) mod read;
 pub(crate) mod read_index;
 pub(crate) mod read_request;
-pub(crate) mod reply_cache;
 mod sessions;
 pub(crate) mod transfer;
 
@@ -33,7 +31,11 @@ use futures_util::{FutureExt, future::BoxFuture};
 use openraft::{async_runtime::watch::WatchReceiver, errors::RaftError};
 use rivven_raft_client::submit::{BatchForwarder, ProposalLimits};
 use rivven_raft_proto::{
-    CommandObserver, InitializeError, StartError, StateMachine, TransferError, config::Timing, error::Down,
+    CommandObserver, InitializeError, StartError, StateMachine, TransferError,
+    clients::{load::ClientLoads, reply_cache::ReplyCache},
+    config::Timing,
+    error::Down,
+    snapshots::rate::SnapshotRate,
     system::Levels,
 };
 use rivven_raft_store::NodeDir;
@@ -46,15 +48,13 @@ use crate::{
     core::{
         CoreHandle, CoreSlot,
         factory::{CoreFactory, Disk},
-        snapshot_rate::SnapshotRate,
         supervise::supervise,
         vote_lease::VoteLease,
         write_metrics::WriteMetrics,
     },
     node::{
-        append_order::AppendOrder, client_load::ClientLoads, divergence::compare_replicas,
-        leader_signs::LeaderSigns, membership::Driver, read_index::ReadIndexBatchers,
-        reply_cache::ReplyCache,
+        append_order::AppendOrder, cut_off::CutOff, divergence::compare_replicas, leader_signs::LeaderSigns,
+        membership::Driver, read_index::ReadIndexBatchers,
     },
     runtime::scope::NodeScope,
     state::{
@@ -129,6 +129,7 @@ pub(crate) struct Inner {
     pub(crate) supported: Levels,
     pub(crate) proposal_limits: ProposalLimits,
     pub(crate) client_loads: Arc<ClientLoads>,
+    pub(crate) cut_off: Arc<CutOff>,
     pub(crate) forwarder: Arc<BatchForwarder>,
     pub(crate) reply_cache: Mutex<ReplyCache>,
     pub(crate) read_batchers: ReadIndexBatchers,
@@ -340,6 +341,7 @@ impl Inner {
                 .await,
             proposal_limits: ProposalLimits::default(),
             client_loads: Arc::default(),
+            cut_off: Arc::new(CutOff::new(Arc::clone(&source))),
             forwarder: Arc::new(BatchForwarder::new(
                 factory.transport.clone(),
                 factory.scope.group().clone(),
@@ -363,6 +365,8 @@ impl Inner {
             Arc::clone(&source),
         );
         drop(group.spawn(compare));
+        let (shared, tasks) = (Arc::clone(&factory.shared), group.clone());
+        drop(group.spawn(async move { shared.readers.expire(&tasks).await }));
         drop(group.spawn(supervise(factory, slot, source, core)));
         Ok(Arc::new(node))
     }

@@ -7,6 +7,7 @@ mod relay;
 mod snapshot;
 #[cfg(test)]
 pub(crate) mod tests;
+mod watch;
 
 use std::{
     future::Future,
@@ -28,6 +29,7 @@ use rivven_raft_proto::{
     system::membership::{
         AskMembership, Exclusion, Joiner, MemberRefusal, RemovedNotice, WireAnswer, WireAsk,
     },
+    watch::wire::PollWatches,
     wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery},
 };
 use rivven_transport_rpc::{Caller, Method, Rejection, Router};
@@ -107,6 +109,7 @@ fn register_for_clients(router: &Router, node: &Arc<Inner>) {
     route::<RelayQuery, _, _>(router, node, |node, caller, query| {
         client::query(node, caller, query, Via::Relay)
     });
+    route::<PollWatches, _, _>(router, node, watch::poll);
     route::<CheckRelay, _, _>(router, node, relay::check);
     route::<HeldReply, _, _>(router, node, client::held_reply);
     route::<Members, _, _>(router, node, client::members);

@@ -7,7 +7,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rivven_kv::{KeyRange, KvCompare, KvEntry, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime};
+use rivven_kv::{
+    KeyRange, KvCompare, KvEntry, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime, Predecessor, PredecessorQuery,
+};
 use rivven_raft_proto::{Consistency, KvUpdate, WatchFrom};
 use rivven_transport::{Outcome, TaskGroup, random_bytes};
 use tokio::{
@@ -16,10 +18,11 @@ use tokio::{
 };
 
 use super::{
-    Kv,
+    Backend, Kv,
     guards::Awaited,
     held::{Held, Holder, validity},
     lock_error::{LockError, LockLost, MAX_LOCK_NAME_BYTES},
+    read_on,
 };
 use crate::WriteError;
 
@@ -182,23 +185,20 @@ impl Contender {
     /// Position at revision `seen` or later. `None` if the queue cannot be read, or does not contain this contender any
     /// more, which the next renewal notices too.
     async fn position(&self, seen: u64) -> Option<Position> {
-        let read = |consistency| self.kv.range(&self.range, None, usize::MAX, consistency);
-        // A node has applied what its watches deliver, so the read usually needs no message.
-        let mut listing = read(Consistency::Stale).await.ok()?;
-        if listing.revision < seen {
-            listing = read(Consistency::Linearizable).await.ok()?;
+        let query = PredecessorQuery {
+            range: self.range.clone(),
+            created: self.token,
+        };
+        // A node has applied what its watches deliver, so the read usually needs no quorum.
+        let mut found = predecessor(&self.kv, &query, Consistency::Stale).await?;
+        if found.revision < seen {
+            found = predecessor(&self.kv, &query, Consistency::Linearizable).await?;
         }
-        let entries = listing.entries.into_iter();
-        let mut queue: Vec<_> = entries.map(|(key, entry)| (entry.create_revision, key)).collect();
-        queue.sort_unstable();
-        let place = queue.iter().position(|(token, _)| *token == self.token)?;
-        Some(match place.checked_sub(1) {
-            None => Position::First,
-            Some(previous) => Position::After {
-                key: queue.swap_remove(previous).1,
-                revision: listing.revision,
-            },
-        })
+        let revision = found.revision;
+        let position = found
+            .key
+            .map_or(Position::First, |key| Position::After { key, revision });
+        found.is_present.then_some(position)
     }
 
     /// Waits until `key` is deleted, and returns the revision; `None` if the watch fails.
@@ -213,6 +213,27 @@ impl Contender {
             }
         }
     }
+}
+
+/// Finds the contender before another one. `None` if the queue cannot be read.
+async fn predecessor(kv: &Kv, query: &PredecessorQuery, consistency: Consistency) -> Option<Predecessor> {
+    match &kv.backend {
+        Backend::Node(node) => {
+            let read = read_on(node, consistency, kv.timeout, |state| query.answer(&state.kv));
+            if let Ok(found) = read.await.ok()?.value {
+                return Some(found);
+            }
+        }
+        Backend::Client(client) => match client.query(consistency, query.encode(), kv.timeout).await {
+            Ok(answer) => return postcard::from_bytes(&answer.value).ok(),
+            // Nodes of commit 210dbfa do not know the query.
+            Err(rivven_raft_proto::ReadError::Refused(_)) => {}
+            Err(_) => return None,
+        },
+    }
+    let listing = kv.range(&query.range, None, usize::MAX, consistency).await.ok()?;
+    let entries = listing.entries.iter().map(|(key, entry)| (key.as_str(), entry));
+    Some(query.search(listing.revision, entries))
 }
 
 /// Position of a contender in its queue.

@@ -82,10 +82,15 @@ async fn detect(
     let node = raft.started().await;
     let mut checks = FuturesUnordered::new();
     loop {
-        let now = Instant::now();
-        detector.observe(now, &heard(raft, &node.heartbeat_ages(), now));
+        let (now, voters, mut ages) = (Instant::now(), node.status().voters, node.heartbeat_ages());
+        // A learner gets every other heartbeat.
+        let heartbeat = Duration::from_millis(raft.context.config.heartbeat_interval_ms);
+        for (_, age) in ages.iter_mut().filter(|(member, _)| !voters.contains(member)) {
+            *age = age.saturating_sub(heartbeat);
+        }
+        detector.observe(now, &heard(raft, &ages, now));
         while let Some(check) = detector.poll_check(now) {
-            let voters = node.status().voters;
+            let voters = voters.clone();
             checks.push(async move {
                 let finding = probe::check(&raft.context, check, &voters, timing).await;
                 (check.node, finding)

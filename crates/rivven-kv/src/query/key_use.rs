@@ -1,5 +1,6 @@
 //! Keys that a command or query reads or changes, for access control.
 
+use super::predecessor::PredecessorQuery;
 use crate::{KeyRange, KvCommand, KvOp, KvQuery, KvStore, KvTxn};
 
 /// Keys that a command or query uses.
@@ -60,6 +61,9 @@ impl KvStore {
     /// Keys that an encoded [`KvQuery`] reads. `None` if it cannot be decoded.
     #[must_use]
     pub fn keys_of_query(query: &[u8]) -> Option<Vec<KeyUse>> {
+        if let Some(query) = PredecessorQuery::decode(query) {
+            return Some(vec![KeyUse::read(query.range)]);
+        }
         Some(match postcard::from_bytes(query).ok()? {
             KvQuery::Get { key, .. } => vec![KeyUse::read(KeyRange::key(key))],
             KvQuery::Range { range, .. } | KvQuery::Changes { range, .. } => vec![KeyUse::read(range)],

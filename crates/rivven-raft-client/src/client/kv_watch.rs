@@ -1,28 +1,104 @@
-//! Watch of a client: requests changes in order; the node delays its answer until there are some.
+//! Watch of a client: a snapshot in pages, then changes in order.
 
-use std::{fmt, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::Stream;
 use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent, KvQuery, KvStore};
-use rivven_raft_proto::{Consistency, KvUpdate, KvWatchError, StateMachine, WatchFrom, watch::SNAPSHOT_KEYS};
-use tokio::time::sleep;
+use rivven_raft_proto::{
+    Consistency, KvUpdate, KvWatchError, ReadError, StateMachine, WatchFrom,
+    watch::{SNAPSHOT_KEYS, wire::fits},
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
-use super::{Client, kv};
+use super::{
+    Client, kv,
+    watches::{Reply, Watches},
+};
 
-/// Longest time that a node may delay its answer while nothing changes.
+/// Longest time that a node may delay its answer to a query while nothing changes.
 const WAIT: Duration = Duration::from_secs(10);
 
-/// Delay after changes of other keys only, so that such writes do not cause one request each.
+/// Delay after an answer without changes, so that writes of other keys do not cause one query each.
 const REST: Duration = Duration::from_millis(10);
 
 /// Watch of a key range by a client, created by [`Client::watch_kv`].
 ///
-/// Delivers the same updates as a `KvWatch` on a node, each change once, from any node that can
-/// be reached. The nodes keep no state for it. If it reads too late, it ends with [`KvWatchError::Compacted`].
+/// Delivers the same updates as a `KvWatch` on a node, each change once, from any node that can be reached. All watches
+/// of a client share one call, and cost nothing while other keys change. If it reads too late, it ends with
+/// [`KvWatchError::Compacted`].
 pub struct KvClientWatch<S: StateMachine> {
     client: Client<S>,
     range: KeyRange,
     state: State,
+    pushed: Pushed,
+}
+
+/// Part of a watch in the session of its client.
+struct Pushed {
+    watches: Arc<Watches>,
+    id: u64,
+    /// Request in progress, and the time from which the client's timeout counts.
+    request: Option<(watch::Receiver<Reply>, Instant)>,
+}
+
+impl Drop for Pushed {
+    fn drop(&mut self) {
+        self.watches.end(self.id);
+    }
+}
+
+impl Pushed {
+    /// Requests the changes from `from` on, unless a request is in progress or a query is needed.
+    fn request(&mut self, range: &KeyRange, from: ChangePosition) {
+        if self.request.is_none() && fits(range) {
+            let reply = self.watches.request(self.id, range, from);
+            self.request = reply.map(|reply| (reply, Instant::now()));
+        }
+    }
+
+    /// Waits for the next changes. `None` if they must be asked for by a query.
+    async fn answer(
+        &mut self,
+        range: &KeyRange,
+        reading: &mut Reading,
+        timeout: Duration,
+    ) -> Result<Option<KvAnswer>, ReadError> {
+        self.request(range, reading.next);
+        let Some((reply, asked)) = &mut self.request else {
+            return Ok(None);
+        };
+        let progress = Progress(reply, reading);
+        let reply = tokio::select! {
+            biased;
+            reply = progress.0.wait_for(|reply| !matches!(reply, Reply::Quiet(_))) => reply.map(|reply| reply.clone()),
+            cause = self.watches.lost(*asked, timeout) => {
+                *asked = Instant::now();
+                return Err(ReadError::NoLeader { waited: timeout, cause });
+            }
+        };
+        drop(progress);
+        self.request = None;
+        match reply {
+            Ok(Reply::Answered(answer)) => answer.map(Some).map_err(ReadError::Refused),
+            _ => Ok(None),
+        }
+    }
+}
+
+/// Advances a watch over the revisions of other keys when its wait ends, also by a dropped future.
+struct Progress<'a>(&'a mut watch::Receiver<Reply>, &'a mut Reading);
+
+impl Drop for Progress<'_> {
+    fn drop(&mut self) {
+        if let Reply::Quiet(revision) = *self.0.borrow()
+            && self.1.next.revision < revision
+        {
+            self.1.next = ChangePosition::at(revision);
+        }
+    }
 }
 
 enum State {
@@ -80,12 +156,20 @@ impl<S: StateMachine> fmt::Debug for KvClientWatch<S> {
 }
 
 impl<S: StateMachine> KvClientWatch<S> {
-    pub(super) const fn new(client: Client<S>, range: KeyRange, from: WatchFrom) -> Self {
+    pub(super) fn new(client: Client<S>, range: KeyRange, from: WatchFrom) -> Self {
         let state = match from {
             WatchFrom::Current => State::New,
             WatchFrom::Revision(revision) => State::Changes(Reading::from(revision, None)),
         };
-        Self { client, range, state }
+        let watches = Arc::clone(&client.inner.watches);
+        let (id, request) = (watches.new_id(), None);
+        let pushed = Pushed { watches, id, request };
+        Self {
+            client,
+            range,
+            state,
+            pushed,
+        }
     }
 
     /// Revision from which another watch can resume; `None` until the whole snapshot has been delivered.
@@ -118,11 +202,23 @@ impl<S: StateMachine + AsRef<KvStore>> KvClientWatch<S> {
                     return self.page(rest, Some(revision)).await;
                 }
                 State::Changes(reading) => {
-                    let events = changes(&self.client, &self.range, reading).await?;
+                    let from = reading.next;
+                    let pushed = self
+                        .pushed
+                        .answer(&self.range, reading, self.client.timeout)
+                        .await?;
+                    let events = match pushed {
+                        Some(KvAnswer::Changes { events, next, .. }) => {
+                            reading.applied = None;
+                            reading.take(events, next)
+                        }
+                        Some(other) => return Err(kv::unexpected(&other).into()),
+                        None => changes(&self.client, &self.range, reading).await?,
+                    };
                     if !events.is_empty() {
                         return Ok(KvUpdate::Changes { events });
                     }
-                    if reading.applied.is_some() {
+                    if reading.applied.is_some() || reading.next == from {
                         sleep(REST).await;
                     }
                 }
@@ -139,6 +235,9 @@ impl<S: StateMachine + AsRef<KvStore>> KvClientWatch<S> {
         let read = page.await?;
         let (page, applied) = (read.value, read.applied_index);
         let revision = page.revision;
+        // The node collects the later changes while the other pages are fetched.
+        self.pushed
+            .request(&self.range, ChangePosition::at(revision.saturating_add(1)));
         let last = page.entries.last().filter(|_| page.more);
         self.state = match last {
             Some((key, _)) => State::Snapshot {
@@ -165,7 +264,7 @@ impl<S: StateMachine + AsRef<KvStore>> KvClientWatch<S> {
     }
 }
 
-/// Requests the next changes, and waits while there are none. Returns the changes of complete revisions.
+/// Queries the next changes from a node that cannot push them, and waits while there are none. Returns the changes of complete revisions.
 async fn changes<S: StateMachine + AsRef<KvStore>>(
     client: &Client<S>,
     range: &KeyRange,

@@ -20,8 +20,14 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Round trips of the first call on a connection: handshake, hello and call.
 const FIRST_CALL_ROUND_TRIPS: u32 = 3;
 
-/// Interval at which a request that waits for long checks that its node still follows a leader.
+/// First interval at which a request that waits for long checks that its node still follows a leader.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Longest interval of these checks, which grows with the wait.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(6);
+
+/// Time after its promised answer at which a node is checked, in addition to two round trips.
+const OVERDUE_AFTER: Duration = Duration::from_millis(250);
 
 /// Interval at which a client that uses a relay checks it, and tries the leader again.
 const RELAY_INTERVAL: Duration = Duration::from_secs(2);
@@ -147,16 +153,25 @@ impl Search {
     /// Completes with the reason when `node` no longer answers, or knows no leader and therefore receives no changes.
     pub(super) async fn lost(self: &Arc<Self>, node: NodeId) -> String {
         let mut answers = self.routes.subscribe();
-        let mut check = Instant::now() + CHECK_INTERVAL;
+        let began = Instant::now();
+        let mut check = began + CHECK_INTERVAL;
         loop {
             if let Some(cause) = answers.borrow_and_update().trouble(node) {
                 return cause;
             }
             if timeout_at(check, answers.changed()).await.is_err() {
-                check = Instant::now() + CHECK_INTERVAL;
+                check = Instant::now() + (began.elapsed() / 2).clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL);
                 self.send(|routes, now| routes.ask(node, now, CHECK_INTERVAL / 2));
             }
         }
+    }
+
+    /// Completes with the reason when `node` is [lost](Self::lost), which is not checked while it may still `wait`.
+    pub(super) async fn overdue(self: &Arc<Self>, node: NodeId, wait: Duration) -> String {
+        let round_trip = self.routes.borrow().round_trip();
+        sleep(wait + OVERDUE_AFTER + 2 * round_trip).await;
+        self.ask_leader(node).await;
+        self.lost(node).await
     }
 
     /// Completes when `node` is [lost](Self::lost), and another node takes requests.

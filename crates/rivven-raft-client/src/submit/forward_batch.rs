@@ -1,9 +1,10 @@
 //! Forwards proposals to a remote leader in batches. The first proposal is sent at once; those that arrive before
-//! its reply share the next message. No timer is involved.
+//! its reply share the next message. Only on a long link does a timer send them before that reply.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use rivven_raft_proto::wire::{
@@ -14,7 +15,7 @@ use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, TraceConte
 use rivven_types::NodeId;
 use tokio::{
     sync::oneshot,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use crate::submit::proposal::Proposal;
@@ -25,6 +26,15 @@ use crate::submit::proposal::Proposal;
 /// costs the leader and its followers a round of wake-ups and an fsync, so waiting proposals are better sent
 /// together. The busier the leader, the larger the messages.
 const MAX_SENDERS: usize = 4;
+
+/// Round trip from which waiting for a reply costs more than a further message.
+const LONG_ROUND_TRIP: Duration = Duration::from_millis(20);
+
+/// Messages per round trip on such a link.
+const MESSAGES_PER_ROUND_TRIP: u32 = 8;
+
+/// Maximum number of messages in flight on such a link. A reply takes two round trips if the followers are as far.
+const MAX_TIMED_SENDERS: usize = 24;
 
 impl From<&Proposal> for WireProposal {
     fn from(proposal: &Proposal) -> Self {
@@ -55,6 +65,10 @@ struct PeerQueue {
     /// Total size of `waiting`.
     bytes: usize,
     senders: usize,
+    /// Round trip when the last batch was taken.
+    round_trip: Duration,
+    /// Whether a sender waits for its timer.
+    is_timed: bool,
     last: u64,
 }
 
@@ -83,6 +97,12 @@ impl PeerQueue {
     /// Returns whether to start another sender now, instead of waiting for the replies to messages in flight.
     fn is_due(&self) -> bool {
         self.senders == 0 || (self.is_full() && self.senders < MAX_SENDERS)
+    }
+
+    /// Delay of a further sender on a long link, if one is to be started.
+    fn timer(&self) -> Option<Duration> {
+        let is_due = self.round_trip >= LONG_ROUND_TRIP && !self.is_timed && self.senders < MAX_TIMED_SENDERS;
+        is_due.then(|| self.round_trip / MESSAGES_PER_ROUND_TRIP)
     }
 
     fn is_full(&self) -> bool {
@@ -211,6 +231,9 @@ impl BatchForwarder {
         if queue.is_due() {
             queue.senders += 1;
             drop(self.group.spawn(Arc::clone(self).run_sender(to)));
+        } else if let Some(delay) = queue.timer() {
+            (queue.senders, queue.is_timed) = (queue.senders + 1, true);
+            drop(self.group.spawn(Arc::clone(self).run_timed_sender(to, delay)));
         }
         number
     }
@@ -229,10 +252,25 @@ impl BatchForwarder {
         }
     }
 
+    /// Sends the proposals that wait after `delay`, and continues as any sender.
+    async fn run_timed_sender(self: Arc<Self>, to: NodeId, delay: Duration) {
+        sleep(delay).await;
+        let batch = self.queues().get_mut(&to).map(|queue| {
+            queue.is_timed = false;
+            queue.take()
+        });
+        if let Some(batch) = batch.filter(|batch| !batch.is_empty()) {
+            self.deliver(to, batch).await;
+        }
+        self.run_sender(to).await;
+    }
+
     /// Next batch; `None` ends the sender.
     fn next(&self, to: NodeId) -> Option<Vec<QueuedProposal>> {
+        let link = self.transport.link(to);
         let mut queues = self.queues();
         let queue = queues.get_mut(&to)?;
+        queue.round_trip = link.map_or(Duration::ZERO, |link| link.round_trip);
         let batch = queue.next();
         if queue.senders == 0 {
             queues.remove(&to);

@@ -8,6 +8,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
+use rivven_raft_proto::snapshots::rate::SnapshotRate;
 use rivven_raft_proto::{
     InitializeError, RaftConfig, StartError,
     config::Timing,
@@ -24,7 +25,6 @@ use crate::{
     core::{
         factory::{CoreConfig, CoreFactory, Disk},
         log_disk::LogDisk,
-        snapshot_rate::SnapshotRate,
         vote_lease::VoteLease,
     },
     fabric::fabric_addr,

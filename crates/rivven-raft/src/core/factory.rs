@@ -1,12 +1,17 @@
 //! Starts the consensus core: opens the log, restores the state and connects both.
 
-use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use openraft::{Config, Raft, RaftLogReader, SnapshotPolicy, storage::RaftLogStorage};
 use rivven_raft_proto::{
     StartError,
     config::Timing,
-    snapshots::{SnapshotRule, SnapshotState},
+    snapshots::{SnapshotRule, SnapshotState, rate::SnapshotRate},
     system::membership::Policy,
 };
 use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotGap, SnapshotStore, StoreError};
@@ -28,7 +33,6 @@ use crate::{
         network::PeerFactory,
         node_log::{NodeLog, Store},
         refill::Refill,
-        snapshot_rate::SnapshotRate,
         snapshot_repair::SnapshotRepair,
         snapshot_schedule::maintain_snapshots,
         tick::propose_ticks,
@@ -259,13 +263,14 @@ impl CoreFactory {
             fault: Arc::clone(&fault),
             next_verification: Instant::now() + VERIFICATION_INTERVAL,
         };
-        let silence = Arc::<Silence>::default();
+        let (silence, metrics) = (Arc::<Silence>::default(), Arc::<OnceLock<_>>::default());
         let peers = PeerFactory {
             transport: self.transport.clone(),
             sender_check: Arc::clone(self.shared.sender_check()),
             snapshot_rate: Arc::clone(&self.snapshot_rate),
             timing: self.timing,
             silence: Arc::clone(&silence),
+            metrics: Arc::clone(&metrics),
             vote_lease: self.vote_lease.clone(),
         };
         if let Some(vote_lease) = &self.vote_lease {
@@ -280,6 +285,7 @@ impl CoreFactory {
         let starting = Raft::new(self.node_id, Arc::new(config), peers, log, machine);
         let started = scope.run(starting).await;
         let raft = started.map_err(|fatal| not_started(monitor.as_ref(), &fatal))?;
+        metrics.get_or_init(|| raft.metrics());
         let giving_way = give_way(raft.metrics(), self.transport.clone(), self.timing, silence);
         drop(scope.group().spawn(giving_way));
         Ok(Core {

@@ -6,7 +6,12 @@ mod link;
 mod overlap;
 mod pipeline;
 
-use std::{future::Future, pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    pin::pin,
+    sync::{Arc, Mutex, OnceLock},
+    time::Duration,
+};
 
 use futures_util::{
     FutureExt, Stream,
@@ -24,6 +29,7 @@ use openraft::{
     },
 };
 use openraft_rt::AsyncRuntime;
+use rivven_raft_proto::snapshots::rate::SnapshotRate;
 use rivven_raft_proto::{config::Timing, system::membership::SenderCheck};
 use rivven_transport_rpc::{
     CallCtx, CallError, LinkEstimate, MAX_CALL_TIME, Method, PeerStatus, TransferCtx, Transport,
@@ -32,12 +38,10 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    core::{
-        give_way::Silence, snapshot_rate::SnapshotRate, vote_lease::VoteLease,
-        write_metrics::replicate_seconds,
-    },
+    core::{give_way::Silence, vote_lease::VoteLease, write_metrics::replicate_seconds},
     runtime::{NodeRuntime, scope::VOTE_TIMEOUT},
     state::snapshot::SnapshotData,
+    status::Metrics,
     types::{LogId, Member, Snapshot, TypeConfig, Vote},
     wire::{
         AppendEntries, InstallSnapshot, MAX_APPEND_BYTES, RequestPreVote, RequestVote, SNAPSHOT_PIECE_BYTES,
@@ -56,13 +60,14 @@ type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 type StreamingResult<T> = Result<T, StreamingError<TypeConfig>>;
 
 /// Factory of [`Peer`] clients for the nodes that the core connects to.
-#[derive(Debug)]
 pub(crate) struct PeerFactory {
     pub(crate) transport: Transport,
     pub(crate) sender_check: Arc<SenderCheck>,
     pub(crate) snapshot_rate: Arc<SnapshotRate>,
     pub(crate) timing: Timing,
     pub(crate) silence: Arc<Silence>,
+    /// Set once the core runs.
+    pub(crate) metrics: Arc<OnceLock<Metrics>>,
     /// `None` while lease reads are off.
     pub(crate) vote_lease: Option<Arc<VoteLease>>,
 }
@@ -74,6 +79,9 @@ pub(crate) struct Peer {
     snapshot_rate: Arc<SnapshotRate>,
     timing: Timing,
     silence: Arc<Silence>,
+    metrics: Arc<OnceLock<Metrics>>,
+    /// Time of sending of the last heartbeat that was answered.
+    answered: Mutex<Option<Instant>>,
     vote_lease: Option<Arc<VoteLease>>,
     to: NodeId,
     stream: CallStream,
@@ -100,6 +108,8 @@ impl PeerFactory {
             snapshot_rate: Arc::clone(&self.snapshot_rate),
             timing: self.timing,
             silence: Arc::clone(&self.silence),
+            metrics: Arc::clone(&self.metrics),
+            answered: Mutex::default(),
             vote_lease: self.vote_lease.clone(),
             to,
             stream,

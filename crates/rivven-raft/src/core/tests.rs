@@ -81,7 +81,7 @@ fn snapshot(index: u64) -> Snapshot<SnapshotData> {
         last_log_id: Some(log_id(9, index)),
         last_membership: StoredMembership::new(Some(log_id(0, 0)), membership()),
     };
-    let written = Snapshots::memory().write(&meta, |out| {
+    let written = Snapshots::memory().write(&meta, false, |out| {
         System::default().encode(out)?;
         KvStore::encode_snapshot(&KvStore::new(), out)
     });
@@ -124,6 +124,7 @@ async fn a_commit_index_of_a_later_term_is_not_sent() {
         snapshot_rate: Arc::clone(&inner.snapshot_rate),
         timing: inner.timing,
         silence: Arc::default(),
+        metrics: Arc::default(),
         vote_lease: None,
     };
     let mut peer = peers.new_client(2, &Member::unbound(fabric_addr(2))).await;

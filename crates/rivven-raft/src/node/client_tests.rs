@@ -2,6 +2,7 @@
 
 mod sick;
 mod watch;
+mod watch_cost;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use rivven_raft_proto::{StateMachine, command::CLIENT_COMMANDS_LEVEL, wire::ProposeResponse};
+use rivven_raft_proto::{
+    StateMachine, clients::load::InFlight, command::CLIENT_COMMANDS_LEVEL, wire::ProposeResponse,
+};
 use rivven_transport_rpc::identity::Principal;
 use tokio::time::Instant;
 
 use crate::{
     RaftNode, Refusal,
-    node::{Inner, client_load::InFlight, cut_off::without_leader},
+    node::{Inner, cut_off::without_leader},
 };
 
 impl Inner {

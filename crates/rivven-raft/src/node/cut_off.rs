@@ -1,17 +1,23 @@
 //! Detects that a node receives none of the changes that its group may commit.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::{Mutex, watch},
+    time::{Instant, sleep_until},
+};
 
 use crate::{RaftStatus, status::StatusSource};
 
-/// Interval at which a waiting watch looks at the status of its node.
+/// Interval at which the status of the node is read while watches wait.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time without a quorum or without progress after which a node counts as cut off. A quorum counts as lost only after
 /// 2.5 s, so the two together outlast an election.
-const GRACE: Duration = Duration::from_secs(3);
+pub(crate) const GRACE: Duration = Duration::from_secs(3);
+
+/// Time without progress after which the watches of clients are better served by another node.
+const STUCK_TIME: Duration = Duration::from_secs(1);
 
 /// Reason why a node cannot serve requests that need the leader, as the rest of a sentence about the node.
 pub(crate) fn without_leader(status: &RaftStatus) -> Option<String> {
@@ -25,38 +31,81 @@ pub(crate) fn without_leader(status: &RaftStatus) -> Option<String> {
     Some(format!("has no quorum: {cause}"))
 }
 
-/// Observations of one watch. They outlast a dropped future, so a caller with a short timeout is told too.
-#[derive(Debug)]
+/// Observations that all watches of a node share. They outlast a dropped future, so a caller with a short timeout is
+/// told too.
 pub(crate) struct CutOff {
-    next_check: Instant,
+    source: Arc<StatusSource>,
+    /// Time of the next check. Locked by the waiting watch that makes the checks.
+    next_check: Mutex<Instant>,
+    /// Result of the last check. Receivers are notified of each check that finds trouble.
+    found: watch::Sender<Option<Trouble>>,
+}
+
+struct Trouble {
+    cause: String,
+    has_leader: bool,
     /// Applied index at which the trouble began, and its time.
-    since: Option<(Option<u64>, Instant)>,
+    since: (Option<u64>, Instant),
 }
 
 impl CutOff {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(source: Arc<StatusSource>) -> Self {
         Self {
-            next_check: Instant::now() + CHECK_INTERVAL,
-            since: None,
+            source,
+            next_check: Mutex::new(Instant::now()),
+            found: watch::Sender::new(None),
         }
     }
 
-    /// Completes with the reason once the node has been cut off for [`GRACE`], and again after each further [`GRACE`].
-    pub(crate) async fn detect(&mut self, source: &StatusSource) -> String {
-        loop {
-            sleep_until(self.next_check).await;
-            let (now, status) = (Instant::now(), source.status());
-            self.next_check = now + CHECK_INTERVAL;
-            match (trouble(&status), self.since) {
-                (None, _) => self.since = None,
-                (Some(cause), Some((applied, since))) if applied == status.applied_index => {
-                    if now >= since + GRACE {
-                        self.since = None;
-                        return format!("node {} {cause}", status.node_id);
-                    }
+    /// Completes with the reason once the node has been cut off for [`GRACE`], but not before `earliest`.
+    pub(crate) async fn detect(&self, earliest: Instant) -> String {
+        self.until(|trouble| Instant::now() >= earliest.max(trouble.since.1 + GRACE))
+            .await
+    }
+
+    /// Completes with the reason once clients should watch on another node.
+    pub(crate) async fn suspect(&self) -> String {
+        self.until(|trouble| !trouble.has_leader || trouble.since.1.elapsed() >= STUCK_TIME)
+            .await
+    }
+
+    async fn until(&self, is_due: impl Fn(&Trouble) -> bool) -> String {
+        let mut found = self.found.subscribe();
+        let due = async {
+            loop {
+                // The sender is part of `self`.
+                let _ = found.changed().await;
+                if let Some(trouble) = found.borrow().as_ref().filter(|trouble| is_due(trouble)) {
+                    return trouble.cause.clone();
                 }
-                (Some(_), _) => self.since = Some((status.applied_index, now)),
             }
+        };
+        tokio::select! {
+            biased;
+            cause = due => cause,
+            never = self.check() => never,
+        }
+    }
+
+    /// Checks the status at intervals, while no other watch does. Never returns.
+    async fn check(&self) -> String {
+        let mut next_check = self.next_check.lock().await;
+        loop {
+            sleep_until(*next_check).await;
+            let (now, status) = (Instant::now(), self.source.status());
+            // Nothing is known about a time without checks.
+            let is_continued = now < *next_check + GRACE;
+            *next_check = now + CHECK_INTERVAL;
+            self.found.send_if_modified(|found| {
+                let since = found.take().map(|trouble| trouble.since);
+                let since = since.filter(|(applied, _)| is_continued && *applied == status.applied_index);
+                *found = trouble(&status).map(|cause| Trouble {
+                    cause: format!("node {} {cause}", status.node_id),
+                    has_leader: without_leader(&status).is_none(),
+                    since: since.unwrap_or((status.applied_index, now)),
+                });
+                found.is_some()
+            });
         }
     }
 }

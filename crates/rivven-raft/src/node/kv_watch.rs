@@ -7,11 +7,20 @@ use std::{
 };
 
 use futures_util::Stream;
-use rivven_raft_proto::{KvUpdate, KvWatchError, StateMachine, WatchFrom, watch::SNAPSHOT_KEYS};
-use tokio::sync::watch;
+use rivven_raft_proto::{
+    KvUpdate, KvWatchError, StateMachine, WatchFrom,
+    erased::typed,
+    watch::{
+        SNAPSHOT_KEYS,
+        feed::{Signal, Subscription, Taken},
+    },
+};
+use tokio::time::Instant;
 
 use crate::{
-    KeyRange, KvEntry, KvReadError, KvStore, RaftNode, node::cut_off::CutOff, state::applied::Shared,
+    KeyRange, KvEntry, KvEvent, KvReadError, KvStore, RaftNode,
+    node::cut_off::{CutOff, GRACE},
+    state::applied::Shared,
     status::StatusSource,
 };
 
@@ -23,9 +32,9 @@ const MAX_CHANGES_READ: usize = 1_024;
 
 /// Watch of a key range, created by [`RaftNode::watch_kv`].
 ///
-/// Updates are not buffered. Each call reads the store's history, so a slow reader does not affect others;
-/// one that falls behind the history ends with [`KvWatchError::Compacted`]. A watch holds no lock between
-/// calls and does not keep the node running. Followers deliver the same changes as the leader, slightly
+/// A waiting watch costs nothing while other keys change. The node queues up to 256 KiB of changes for it. Beyond that
+/// it reads the store's history, and ends with [`KvWatchError::Compacted`] if it falls behind that too. A watch holds no
+/// lock between calls and does not keep the node running. Followers deliver the same changes as the leader, slightly
 /// later.
 ///
 /// ```
@@ -53,8 +62,12 @@ const MAX_CHANGES_READ: usize = 1_024;
 pub struct KvWatch<S> {
     shared: Weak<Shared>,
     source: Arc<StatusSource>,
-    applied: watch::Receiver<Option<u64>>,
-    cut_off: CutOff,
+    cut_off: Arc<CutOff>,
+    /// Earliest time of the next [`KvWatchError::Lost`].
+    may_be_lost: Instant,
+    signal: Arc<Signal>,
+    /// `None` before the first call of [`Self::next`].
+    subscription: Option<Subscription>,
     range: KeyRange,
     state: State,
     machine: PhantomData<fn() -> S>,
@@ -86,11 +99,19 @@ impl<S: StateMachine + AsRef<KvStore>> RaftNode<S> {
     #[must_use]
     pub fn watch_kv(&self, range: KeyRange, from: WatchFrom) -> KvWatch<S> {
         let node = self.inner();
+        // Fails if an earlier watch has set the same function.
+        let _ = node
+            .shared
+            .readers
+            .local_store
+            .set(|machine| typed::<S>(machine).as_ref());
         KvWatch {
             shared: Arc::downgrade(&node.shared),
             source: Arc::clone(&node.source),
-            applied: node.shared.watch_applied(),
-            cut_off: CutOff::new(),
+            cut_off: Arc::clone(&node.cut_off),
+            may_be_lost: Instant::now() + GRACE,
+            signal: Arc::default(),
+            subscription: None,
             range,
             state: match from {
                 WatchFrom::Current => State::New,
@@ -121,56 +142,57 @@ impl<S: StateMachine + AsRef<KvStore>> KvWatch<S> {
     /// After [`KvWatchError::Lost`] the next call resumes the watch. Other errors end it, and further calls return them
     /// again.
     pub async fn next(&mut self) -> Result<KvUpdate, KvWatchError> {
+        let signal = Arc::clone(&self.signal);
         loop {
             if self.source.stop_reason().is_some() {
                 return Err(KvWatchError::Stopped);
             }
-            let shared = self.shared.upgrade().ok_or(KvWatchError::Stopped)?;
-            // Reset before the state is read, so that entries applied meanwhile wake the watch.
-            self.applied.mark_unchanged();
-            match &mut self.state {
-                State::New => {
-                    let (store, _) = shared.read(|state: &S| Box::new(state.as_ref().clone())).await;
-                    self.state = State::Snapshot { store, after: None };
-                    continue;
+            // Created before the changes are taken, so that later ones wake the watch.
+            let raised = signal.raised.notified();
+            if let Some(update) = self.take().await? {
+                return Ok(update);
+            }
+            let _progress = Progress(self.subscription.as_ref(), &mut self.state);
+            tokio::select! {
+                biased;
+                () = self.source.until_stopped() => return Err(KvWatchError::Stopped),
+                () = raised => {}
+                cause = self.cut_off.detect(self.may_be_lost) => {
+                    self.may_be_lost = Instant::now() + GRACE;
+                    return Err(KvWatchError::Lost { cause });
                 }
-                State::Snapshot { store, after } => {
+            }
+        }
+    }
+
+    /// Next update, if there is one.
+    async fn take(&mut self) -> Result<Option<KvUpdate>, KvWatchError> {
+        let shared = self.shared.upgrade().ok_or(KvWatchError::Stopped)?;
+        loop {
+            match (&self.subscription, &mut self.state) {
+                (None, _) | (_, State::New) => {
+                    let (range, signal) = (self.range.clone(), Arc::clone(&self.signal));
+                    let subscribe = |state: &S| {
+                        let store = state.as_ref();
+                        if matches!(self.state, State::New) {
+                            let store = Box::new(store.clone());
+                            self.state = State::Snapshot { store, after: None };
+                        }
+                        self.subscription = Some(shared.readers.feed.subscribe(store, range, signal, 0));
+                    };
+                    shared.read(subscribe).await;
+                }
+                (_, State::Snapshot { store, after }) => {
                     let (update, next) = next_part(store, &self.range, after);
                     if let Some(next) = next {
                         self.state = State::Changes { next };
                     }
-                    return Ok(update);
+                    return Ok(Some(update));
                 }
-                State::Changes { next } => {
-                    let from = *next;
-                    let range = &self.range;
-                    let (changes, _) = shared
-                        .read(|state: &S| {
-                            let store = state.as_ref();
-                            (store.changes(range, from, MAX_CHANGES_READ), store.revision())
-                        })
-                        .await;
-                    let (changes, revision) = changes;
-                    let changes = changes.map_err(|error| match error {
-                        KvReadError::Compacted { oldest } => KvWatchError::Compacted { oldest },
-                        _ => KvWatchError::Stopped,
-                    })?;
-                    *next = changes.next;
-                    if !changes.events.is_empty() {
-                        let events = changes.events;
-                        return Ok(KvUpdate::Changes { events });
-                    }
-                    if *next <= revision {
-                        continue;
-                    }
+                (Some(subscription), State::Changes { next }) => {
+                    let events = changes::<S>(&shared, subscription, next).await?;
+                    return Ok((!events.is_empty()).then_some(KvUpdate::Changes { events }));
                 }
-            }
-            drop(shared);
-            tokio::select! {
-                biased;
-                () = self.source.until_stopped() => return Err(KvWatchError::Stopped),
-                changed = self.applied.changed() => changed.map_err(|_| KvWatchError::Stopped)?,
-                cause = self.cut_off.detect(&self.source) => return Err(KvWatchError::Lost { cause }),
             }
         }
     }
@@ -183,6 +205,47 @@ impl<S: StateMachine + AsRef<KvStore>> KvWatch<S> {
             let rest = update.is_ok().then_some(watch);
             Some((update, rest))
         })
+    }
+}
+
+/// Takes the changes from revision `next` on, and advances it. Empty if the watch is up to date.
+async fn changes<S: StateMachine + AsRef<KvStore>>(
+    shared: &Shared,
+    subscription: &Subscription,
+    next: &mut u64,
+) -> Result<Vec<KvEvent>, KvWatchError> {
+    loop {
+        match subscription.take(*next) {
+            Taken::Changes { events, next: end } => {
+                *next = end;
+                return Ok(events);
+            }
+            Taken::Behind(from) => *next = from,
+        }
+        let read = |state: &S| {
+            state
+                .as_ref()
+                .changes(subscription.range(), *next, MAX_CHANGES_READ)
+        };
+        let changes = shared.read(read).await.0.map_err(|error| match error {
+            KvReadError::Compacted { oldest } => KvWatchError::Compacted { oldest },
+            _ => KvWatchError::Stopped,
+        })?;
+        *next = changes.next;
+        if !changes.events.is_empty() {
+            return Ok(changes.events);
+        }
+    }
+}
+
+/// Advances a watch over the revisions of other keys when its wait ends, also by a dropped future.
+struct Progress<'a>(Option<&'a Subscription>, &'a mut State);
+
+impl Drop for Progress<'_> {
+    fn drop(&mut self) {
+        if let (Some(subscription), State::Changes { next }) = (self.0, &mut *self.1) {
+            *next = subscription.quiet_until(*next);
+        }
     }
 }
 

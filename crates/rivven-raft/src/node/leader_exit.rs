@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use openraft::{async_runtime::watch::WatchReceiver, raft::TransferLeaderRequest};
 use rivven_transport_rpc::{CallCtx, Rejection, Router, methods};
 use rivven_types::NodeId;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use crate::{
     node::{Inner, leader_signs::ExitedLeader, running},
@@ -34,6 +34,9 @@ const ANSWER_TIME: Duration = Duration::from_millis(10);
 /// Time limit for another voter to confirm that it is refused too, without the round trips and its wait for a
 /// heartbeat.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// Interval of the probes while heartbeats arrive, which find a firewall before the leader is late.
+const FIREWALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum time between two elections that this node starts because of a hint, so that a host that refuses by
 /// mistake does not cause constant elections.
@@ -113,20 +116,28 @@ fn leader(node: &Inner) -> Option<ExitedLeader> {
     })
 }
 
-/// Checks the port of the leader's process while the node runs, and stands for election if a quorum confirms its
+/// Checks the port of the leader's process when a heartbeat is late, and stands for election if a quorum confirms its
 /// end.
 pub(crate) async fn watch_leader(node: Weak<Inner>) {
-    let Some(interval) = node.upgrade().map(|node| node.timing.leader_check_interval()) else {
-        return;
-    };
-    let mut next_election = Instant::now();
+    let (mut next_election, mut next_check, mut probed) = (Instant::now(), Instant::now(), Instant::now());
     loop {
-        sleep(interval).await;
+        sleep_until(next_check).await;
         // The node is not held during the pause, so that dropping its last handle stops it.
         let Some(node) = node.upgrade() else { return };
-        let Some(exited) = leader(&node).filter(|_| Instant::now() >= next_election) else {
+        let now = Instant::now();
+        let Some(exited) = leader(&node).filter(|_| now >= next_election) else {
+            next_check = now + node.timing.lease();
             continue;
         };
+        // The leader's time to answer ends when the heartbeat is overdue.
+        next_check = node.leader_signs.heard()
+            + overdue_after(&node)
+                .saturating_sub(ANSWER_TIME)
+                .max(node.timing.heartbeat());
+        if next_check > now && now < probed + FIREWALL_INTERVAL {
+            continue;
+        }
+        (probed, next_check) = (now, now + node.timing.leader_check_interval());
         if !has_exited(&node, exited).await {
             continue;
         }

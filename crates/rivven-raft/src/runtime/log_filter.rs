@@ -8,15 +8,15 @@ use tracing::{
 };
 
 /// Log target of the consensus library, which logs each step of an election with the level `INFO`, and each message to
-/// a dead node with `WARN`.
+/// a dead node, and each heartbeat that is left out, with `WARN`.
 const LIBRARY: &str = "openraft";
 
 /// Subscriber for the tasks of the consensus core, or `None` if they can use that of the program.
 ///
-/// A program that shows everything from `INFO` on gets the library's errors only. One that selects the target itself,
+/// A program that shows everything from `INFO` or `WARN` on gets the library's errors only. One that selects the target itself,
 /// with `openraft=error` or `openraft=debug`, gets what it selected, and nothing stands between it and the core.
 pub(crate) fn subscriber() -> Option<Dispatch> {
-    let shows_steps = tracing::enabled!(target: LIBRARY, Level::INFO);
+    let shows_steps = tracing::enabled!(target: LIBRARY, Level::WARN);
     let wants_steps = tracing::enabled!(target: LIBRARY, Level::DEBUG);
     let quiet = || Dispatch::new(Quiet(dispatcher::get_default(Clone::clone)));
     (shows_steps && !wants_steps).then(quiet)

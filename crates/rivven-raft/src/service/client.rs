@@ -229,13 +229,8 @@ pub(super) async fn query(
         Ok(watch) => watch,
         Err(refusal) => return Ok(WireQueryResponse::Refused(refusal)),
     };
-    let node = match query.wait {
-        Some(wait) => match applied_beyond(node, wait).await {
-            Some(node) => node,
-            None => return Err(stopped("it has been dropped")),
-        },
-        None => node,
-    };
+    let node = applied_beyond(node, query.wait).await;
+    let node = node.ok_or_else(|| stopped("it has been dropped"))?;
     let left = caller.deadline.saturating_duration_since(Instant::now());
     let within = if via == Via::Relay {
         left.min(relay::READ_TIMEOUT)
@@ -244,7 +239,9 @@ pub(super) async fn query(
     };
     let read = node
         .read_erased(query.consistency, within, |machine| {
-            machine.query(role, keys, &query.body)
+            let answer = machine.query(role, keys, &query.body)?;
+            let kept = node.shared.readers.kept_store(machine, &query.body);
+            kept.map_or(Ok(answer), |kept| kept.answer(&query.body))
         })
         .await;
     Ok(match read {
@@ -274,7 +271,8 @@ pub(super) async fn query(
 
 /// Waits until `node` has applied more entries or stops, or until the time is over. Holds the node only weakly
 /// meanwhile.
-async fn applied_beyond(node: Arc<Inner>, wait: WireWait) -> Option<Arc<Inner>> {
+async fn applied_beyond(node: Arc<Inner>, wait: Option<WireWait>) -> Option<Arc<Inner>> {
+    let Some(wait) = wait else { return Some(node) };
     let at_most = Duration::from_millis(wait.at_most_ms.min(MAX_QUERY_WAIT_MS).into());
     let mut applied = node.shared.watch_applied();
     let source = Arc::clone(&node.source);

@@ -22,6 +22,7 @@ use rivven_raft_proto::{
         Admission, Features, Numbers, Published, Reply, SessionTag, System, SystemCommand, SystemResponse,
         body_crc, encode_system_response, membership::SenderCheck,
     },
+    watch::readers::Readers,
 };
 use tokio::sync::{RwLock, watch};
 
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     sender_check: Arc<SenderCheck>,
     journal: Arc<Journal>,
     growth: Arc<LogGrowth>,
+    pub(crate) readers: Readers,
 }
 
 struct Applied {
@@ -92,6 +94,7 @@ impl Shared {
             applied: watch::Sender::new(None),
             published: Published::default(),
             growth: Arc::new(LogGrowth::new(snapshots)),
+            readers: Readers::default(),
         }
     }
 
@@ -182,6 +185,7 @@ impl Shared {
                 bytes = bytes.saturating_add(command.body.len());
             }
             let reply = state.apply(entry).map_err(io::Error::other)?;
+            self.readers.observe(&*state.machine);
             replies.extend(responder.map(|responder| (responder, reply)));
         }
         let last = state.last.map(|id| id.index);
@@ -240,6 +244,7 @@ impl Shared {
         }
         let replaced = state.replace(meta, decoded).map_err(io::Error::other)?;
         self.growth.restored(bytes);
+        self.readers.observe(&*state.machine);
         let last = state.last.map(|id| id.index);
         if let Some(last) = last {
             contain(|| state.machine.batch_applied(last)).map_err(io::Error::other)?;

@@ -1,9 +1,9 @@
 //! Heartbeats to one follower, also where the round trip is longer than their interval.
 
-use std::time::Duration;
+use std::{sync::PoisonError, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use openraft::RPCTypes;
+use openraft::{RPCTypes, async_runtime::watch::WatchReceiver as _, errors::NetworkError};
 use rivven_transport_rpc::CallError;
 use tokio::time::{Instant, sleep_until};
 
@@ -21,6 +21,13 @@ impl Peer {
         request: &WireAppend,
         base: Duration,
     ) -> RpcResult<WireAppendResponse> {
+        let (sent, answered) = (Instant::now(), || {
+            self.answered.lock().unwrap_or_else(PoisonError::into_inner)
+        });
+        // No lease and no election depends on a learner, so every other heartbeat suffices.
+        if answered().is_some_and(|last| sent < last + self.timing.heartbeat() * 3 / 2) && self.is_learner() {
+            return Err(NetworkError::from_string("a learner has answered the previous heartbeat").into());
+        }
         let timeout = heartbeat_timeout(self.link(), base, self.timing.lease());
         let interval = self.timing.heartbeat().max(timeout / MAX_COPIES);
         let (deadline, mut next) = (Instant::now() + timeout, Instant::now() + interval);
@@ -30,6 +37,7 @@ impl Peer {
             tokio::select! {
                 biased;
                 Some(answer) = copies.next() => {
+                    *answered() = answer.is_ok().then_some(sent);
                     return answer.map_err(|error| self.rpc_error(&error, RPCTypes::AppendEntries, timeout));
                 }
                 () = sleep_until(next), if next < deadline => {
@@ -38,6 +46,16 @@ impl Peer {
                 }
             }
         }
+    }
+
+    fn is_learner(&self) -> bool {
+        self.metrics.get().is_some_and(|metrics| {
+            let metrics = metrics.borrow_watched();
+            !metrics
+                .membership_config
+                .voter_ids()
+                .any(|voter| voter == self.to)
+        })
     }
 
     /// Sends one copy. With lease reads, records the lease that the follower grants.

@@ -264,3 +264,28 @@ async fn a_lost_quorum_is_not_blamed_on_a_quota() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn on_a_long_link_a_write_does_not_wait_for_the_reply_to_another() {
+    let network = MemoryNetwork::new();
+    let _nodes = group(&network).await;
+    let round_trip = Duration::from_millis(60);
+    let far = LinkProfile {
+        delay: round_trip / 2,
+        ..LinkProfile::default()
+    };
+    for node in 1..=3 {
+        network.link(CLIENT, node, far);
+        network.link(node, CLIENT, far);
+    }
+    let client = &client(&network, Role::Client);
+    client.propose(KvCommand::put("k", "v")).await.unwrap();
+    let write = |number: u32| async move {
+        sleep(Duration::from_millis(3) * number).await;
+        let began = Instant::now();
+        client.propose(KvCommand::put("k", "v")).await.unwrap();
+        began.elapsed()
+    };
+    let slowest = join_all((0..60).map(write)).await.into_iter().max().unwrap();
+    assert!(slowest < round_trip * 3 / 2, "{slowest:?}");
+}

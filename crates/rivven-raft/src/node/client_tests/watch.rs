@@ -65,7 +65,7 @@ async fn a_watch_delivers_the_keys_as_they_are_and_then_each_change_of_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_arrives_at_once_and_silence_costs_a_question_a_second() {
+async fn a_change_arrives_at_once_and_silence_costs_little() {
     let network = MemoryNetwork::new();
     let _nodes = group(&network).await;
     let client = client(&network, Role::Client);
@@ -80,9 +80,8 @@ async fn a_change_arrives_at_once_and_silence_costs_a_question_a_second() {
     let before = frames();
     let waited = timeout(Duration::from_secs(15), watch.next()).await;
     assert!(waited.is_err(), "nothing changed");
-    // One check per second and a few requests for changes, each with an answer.
     let asked = (frames() - before).saturating_sub(quiet);
-    assert!(asked < 45, "{asked} frames more than without the watch");
+    assert!(asked < 25, "{asked} frames more than without the watch");
     let began = Instant::now();
     let (changes, _) = tokio::join!(changed(&mut watch), async {
         sleep(Duration::from_secs(3)).await;

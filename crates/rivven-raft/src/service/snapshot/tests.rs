@@ -31,7 +31,7 @@ fn snapshot(keys: u64) -> (WireSnapshotOffer, Bytes) {
         last_membership: StoredMembership::new(Some(log_id(0, 0)), membership),
     };
     let data = Snapshots::memory()
-        .write(&meta, |out| {
+        .write(&meta, false, |out| {
             System::default().encode(out)?;
             KvStore::encode_snapshot(&kv, out)
         })

@@ -6,14 +6,19 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft_client::submit::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
-use rivven_raft_proto::ClientLimits;
+use rivven_kv::Refusal;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout_at},
 };
 
-use crate::Refusal;
+use crate::{ClientLimits, watch::session::over_quota};
+
+/// Maximum number of proposals that wait for their outcome at one time. More are refused as overloaded.
+pub const MAX_PROPOSALS: usize = 65_536;
+
+/// Size limit in bytes of proposals that wait for their outcome at one time.
+pub const MAX_PROPOSAL_BYTES: usize = 64 << 20;
 
 /// Bytes of a request or an answer that count as one further request.
 const BYTES_PER_REQUEST: usize = 4 << 10;
@@ -33,7 +38,7 @@ const MAX_CLIENTS: usize = 10_000;
 
 /// Loads by the name of the client. Idle clients are forgotten.
 #[derive(Debug, Default)]
-pub(crate) struct ClientLoads(Mutex<BTreeMap<String, Load>>);
+pub struct ClientLoads(Mutex<BTreeMap<String, Load>>);
 
 #[derive(Debug)]
 struct Load {
@@ -87,7 +92,7 @@ fn time_of(cost: usize, per_second: u32) -> Duration {
 
 /// Proposals or a watch of a client, counted until this is dropped.
 #[derive(Debug)]
-pub(crate) struct InFlight<'a> {
+pub struct InFlight<'a> {
     loads: &'a ClientLoads,
     client: String,
     proposals: usize,
@@ -101,7 +106,7 @@ pub(crate) struct InFlight<'a> {
 impl InFlight<'_> {
     /// Ends proposals that have reached no leader. They cost nothing, or their repetitions would use up the client's
     /// rate.
-    pub(crate) fn refund(self) {
+    pub fn refund(self) {
         if let Some(load) = self.loads.lock().get_mut(&self.client) {
             load.served_at = load.served_at.checked_sub(self.charged).unwrap_or(load.served_at);
         }
@@ -127,7 +132,7 @@ impl ClientLoads {
     ///
     /// # Errors
     /// The client has too many in flight, or sends so many that their turn comes after `deadline`.
-    pub(crate) async fn propose(
+    pub async fn propose(
         &self,
         client: &str,
         (count, bytes): (usize, usize),
@@ -166,22 +171,16 @@ impl ClientLoads {
     ///
     /// # Errors
     /// The client has `most` on this node already.
-    pub(crate) fn watch(&self, client: &str, most: usize) -> Result<InFlight<'_>, Refusal> {
+    pub fn watch(&self, client: &str, most: usize) -> Result<InFlight<'_>, Refusal> {
         let watch = self.begin(client, |load| (load.watches < most).then_some((0, 0, 1)));
-        watch.ok_or_else(|| {
-            let message = format!(
-                "{client} has {most} watches on this node, which is its quota; end some, or ask an operator to raise \
-                 `client-watches`"
-            );
-            Refusal::new("watch-quota", message)
-        })
+        watch.ok_or_else(|| over_quota(client, most))
     }
 
     /// Waits until a request of a client has its turn at the client's rate.
     ///
     /// # Errors
     /// Its turn comes after `deadline`.
-    pub(crate) async fn pace(
+    pub async fn pace(
         &self,
         client: &str,
         cost: usize,
@@ -212,7 +211,7 @@ impl ClientLoads {
     ///
     /// # Errors
     /// The client exceeds one of its `limits`.
-    pub(crate) async fn read(
+    pub async fn read(
         &self,
         client: &str,
         waits: bool,
@@ -225,7 +224,7 @@ impl ClientLoads {
     }
 
     /// Counts an answer of this many bytes, for which the next requests of the client wait.
-    pub(crate) fn charge(&self, client: &str, bytes: usize, per_second: u32) {
+    pub fn charge(&self, client: &str, bytes: usize, per_second: u32) {
         let (cost, now) = (bytes / BYTES_PER_REQUEST, Instant::now());
         if cost > 0 {
             let mut loads = self.lock();

@@ -1,0 +1,4 @@
+//! State that a node keeps for the clients that call it. Not replicated.
+
+pub mod load;
+pub mod reply_cache;

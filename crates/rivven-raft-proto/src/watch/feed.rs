@@ -1,0 +1,299 @@
+//! [`Feed`]: hands each change of a store to the watches of its key, and wakes no other.
+//!
+//! A watch has a short queue. When that is full, the watch notes the revision and reads on from the history of the
+//! store. So a watch that is up to date does not depend on the history, which a large deletion can empty.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::{Arc, Mutex},
+};
+
+use rivven_kv::{KeyRange, KvEvent, KvStore};
+use tokio::sync::Notify;
+
+use super::{event_bytes, lock, range_index::RangeIndex};
+
+/// Size limit in bytes of the queue of one watch.
+const MAX_QUEUE_BYTES: usize = 256 << 10;
+
+/// Size limit in bytes of all queues of a node.
+const MAX_QUEUED_BYTES: usize = 16 << 20;
+
+/// Watches of one store.
+#[derive(Debug, Default)]
+pub struct Feed(Mutex<Watches>);
+
+#[derive(Debug, Default)]
+struct Watches {
+    /// Revision of the store at the last [`Feed::observe`].
+    revision: u64,
+    queues: BTreeMap<u64, Queue>,
+    index: RangeIndex,
+    next_id: u64,
+    queued_bytes: usize,
+}
+
+/// All changes of a range from revision `since` on, or only those before `overflow`.
+#[derive(Debug)]
+struct Queue {
+    since: u64,
+    overflow: Option<u64>,
+    events: Vec<KvEvent>,
+    bytes: usize,
+    signal: Arc<Signal>,
+    tag: u64,
+}
+
+/// Tags of the watches of one reader that may have something to take.
+#[derive(Debug, Default)]
+pub struct Signal {
+    tags: Mutex<BTreeSet<u64>>,
+    /// Notified when a tag is added.
+    pub raised: Notify,
+}
+
+impl Signal {
+    pub(super) fn raise(&self, tag: u64) {
+        lock(&self.tags).insert(tag);
+        self.raised.notify_waiters();
+    }
+
+    /// Removes all tags.
+    pub(super) fn take(&self) -> BTreeSet<u64> {
+        mem::take(&mut lock(&self.tags))
+    }
+}
+
+/// Result of [`Subscription::take`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Taken {
+    /// All changes before the revision `next`; possibly none.
+    Changes {
+        /// Changes of whole revisions.
+        events: Vec<KvEvent>,
+        /// Revision to continue from.
+        next: u64,
+    },
+    /// The changes from this revision on must be read from the history. There are none before it.
+    Behind(u64),
+}
+
+impl Feed {
+    /// Adds a watch of `range` that raises `signal` with `tag`. Commands must not be applied to `store` meanwhile.
+    pub fn subscribe(
+        self: &Arc<Self>,
+        store: &KvStore,
+        range: KeyRange,
+        signal: Arc<Signal>,
+        tag: u64,
+    ) -> Subscription {
+        self.observe(store);
+        let mut watches = lock(&self.0);
+        let (id, since) = (watches.next_id, watches.revision + 1);
+        watches.next_id += 1;
+        watches.index.insert(&range, id);
+        let queue = Queue {
+            since,
+            overflow: None,
+            events: Vec::new(),
+            bytes: 0,
+            signal,
+            tag,
+        };
+        watches.queues.insert(id, queue);
+        let feed = Arc::clone(self);
+        Subscription { feed, id, range }
+    }
+
+    /// Distributes the changes since the last call. Must be called after each command.
+    pub fn observe(&self, store: &KvStore) {
+        let watches = &mut *lock(&self.0);
+        let from = mem::replace(&mut watches.revision, store.revision()) + 1;
+        if watches.queues.is_empty() || from > watches.revision {
+            return;
+        }
+        let overflown: BTreeSet<u64> = match store.changes(&KeyRange::all(), from, usize::MAX) {
+            Ok(changes) => return changes.events.iter().for_each(|event| watches.distribute(event)),
+            Err(_) => match store.oversized_revision().filter(|_| from == watches.revision) {
+                Some(keys) => keys.flat_map(|key| watches.index.containing(key)).collect(),
+                // A snapshot has replaced the store.
+                None => watches.queues.keys().copied().collect(),
+            },
+        };
+        for id in overflown {
+            if let Some(queue) = watches.queues.get_mut(&id) {
+                queue.overflow.get_or_insert(from);
+                queue.signal.raise(queue.tag);
+            }
+        }
+    }
+}
+
+impl Watches {
+    fn distribute(&mut self, event: &KvEvent) {
+        let bytes = event_bytes(event);
+        for id in self.index.containing(&event.key) {
+            let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.overflow.is_none()) else {
+                continue;
+            };
+            if queue.events.is_empty() {
+                queue.signal.raise(queue.tag);
+            }
+            if queue.bytes + bytes > MAX_QUEUE_BYTES || self.queued_bytes + bytes > MAX_QUEUED_BYTES {
+                queue.overflow = Some(event.revision);
+                continue;
+            }
+            queue.events.push(event.clone());
+            queue.bytes += bytes;
+            self.queued_bytes += bytes;
+        }
+    }
+}
+
+/// Watch of a [`Feed`], until it is dropped.
+#[derive(Debug)]
+pub struct Subscription {
+    feed: Arc<Feed>,
+    id: u64,
+    range: KeyRange,
+}
+
+impl Subscription {
+    /// Range that is watched.
+    pub const fn range(&self) -> &KeyRange {
+        &self.range
+    }
+
+    /// Takes the changes from revision `from` on. The signal is raised by the first change after that.
+    pub fn take(&self, from: u64) -> Taken {
+        let watches = &mut *lock(&self.feed.0);
+        let Some(queue) = watches
+            .queues
+            .get_mut(&self.id)
+            .filter(|queue| queue.since <= from)
+        else {
+            return Taken::Behind(from);
+        };
+        let end = queue.overflow.unwrap_or(watches.revision + 1);
+        let mut events = mem::take(&mut queue.events);
+        watches.queued_bytes -= mem::take(&mut queue.bytes);
+        events.retain(|event| (from..end).contains(&event.revision));
+        queue.since = watches.revision + 1;
+        let next = from.max(end);
+        if queue.overflow.take().is_some() && events.is_empty() && next < queue.since {
+            return Taken::Behind(next);
+        }
+        Taken::Changes { events, next }
+    }
+
+    /// First revision from `from` on in which the range may have changed.
+    pub fn quiet_until(&self, from: u64) -> u64 {
+        let watches = lock(&self.feed.0);
+        let queue = watches.queues.get(&self.id).filter(|queue| queue.since <= from);
+        let changed = |queue: &Queue| {
+            queue
+                .events
+                .first()
+                .map(|event| event.revision)
+                .or(queue.overflow)
+        };
+        queue.map_or(from, |queue| {
+            changed(queue).unwrap_or(watches.revision + 1).max(from)
+        })
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut watches = lock(&self.feed.0);
+        watches.index.remove(&self.range, self.id);
+        watches.queued_bytes -= watches.queues.remove(&self.id).map_or(0, |queue| queue.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use proptest::{collection::vec, prelude::*};
+    use rivven_kv::{KvCommand, KvOp, KvTxn};
+
+    use super::*;
+
+    fn execute(feed: &Feed, store: &mut KvStore, command: KvCommand) {
+        store.execute(command);
+        feed.observe(store);
+    }
+
+    #[test]
+    fn a_deletion_that_empties_the_history_concerns_only_the_watches_of_its_keys() {
+        let (feed, mut store, signal) = (Arc::<Feed>::default(), KvStore::new(), Arc::<Signal>::default());
+        let value = Bytes::from(vec![0; 1 << 20]);
+        for number in 0..20 {
+            store.execute(KvCommand::put(format!("old/{number}"), value.clone()));
+        }
+        let subscribe =
+            |(tag, prefix)| feed.subscribe(&store, KeyRange::prefix(prefix), Arc::clone(&signal), tag);
+        let [old, quiet, busy] = [(0, "old/"), (1, "quiet/"), (2, "busy/")].map(subscribe);
+        execute(&feed, &mut store, KvCommand::put("busy/1", "v"));
+        let range = KeyRange::prefix("old/");
+        execute(&feed, &mut store, KvCommand::DeleteRange { range });
+        assert_eq!((store.oldest_revision(), signal.take()), (22, [0, 2].into()));
+        assert_eq!(old.take(21), Taken::Behind(22));
+        let (events, next) = (Vec::new(), 23);
+        assert_eq!(quiet.take(21), Taken::Changes { events, next });
+        assert!(matches!(busy.take(21), Taken::Changes { events, next: 23 } if events.len() == 1));
+    }
+
+    #[test]
+    fn readers_that_take_nothing_cost_bounded_memory() {
+        let (feed, mut store) = (Arc::<Feed>::default(), KvStore::new());
+        let subscribe = |tag| feed.subscribe(&store, KeyRange::all(), Arc::default(), tag);
+        let watches: Vec<_> = (0..100).map(subscribe).collect();
+        for _ in 0..100 {
+            execute(&feed, &mut store, KvCommand::put("k", vec![0; 10_000]));
+        }
+        assert!((MAX_QUEUED_BYTES / 2..=MAX_QUEUED_BYTES).contains(&lock(&feed.0).queued_bytes));
+        drop(watches);
+        assert_eq!(lock(&feed.0).queued_bytes, 0);
+    }
+
+    proptest! {
+        /// Each step is a revision of puts, small or too large for the queue, and tells whether the reader takes a turn.
+        #[test]
+        fn queue_and_history_together_deliver_each_change_once(
+            steps in vec((vec((0_u8..4, any::<bool>()), 1..4), any::<bool>()), 1..25),
+            from in 1_u64..6,
+        ) {
+            let (feed, mut store, signal) = (Arc::<Feed>::default(), KvStore::new(), Arc::<Signal>::default());
+            store.execute(KvCommand::put("k1", "before"));
+            let range = KeyRange::from_to("k1", "k3");
+            let watch = feed.subscribe(&store, range.clone(), Arc::clone(&signal), 0);
+            signal.raise(0);
+            let (large, mut position, mut seen) = (Bytes::from(vec![0; 70_000]), from, Vec::new());
+            for (puts, reads) in steps {
+                let put = |(key, is_large)| KvOp::put(format!("k{key}"), large.slice(..if is_large { 70_000 } else { 1 }));
+                execute(&feed, &mut store, KvCommand::Txn(puts.into_iter().map(put).fold(KvTxn::new(), KvTxn::then)));
+                position = watch.quiet_until(position);
+                let mut reading = reads && !signal.take().is_empty();
+                while reading {
+                    let (events, next) = match watch.take(position) {
+                        Taken::Changes { events, next } => {
+                            reading = !events.is_empty();
+                            (events, next)
+                        }
+                        Taken::Behind(from) => {
+                            let changes = store.changes(&range, from, 2).unwrap();
+                            (changes.events, changes.next)
+                        }
+                    };
+                    seen.extend(events.into_iter().map(|event| (event.revision, event.key)));
+                    position = next;
+                }
+                let all = store.changes(&range, from, usize::MAX).unwrap().events.into_iter();
+                let due = all.filter(|event| reads || event.revision < position);
+                prop_assert_eq!(&seen, &due.map(|event| (event.revision, event.key)).collect::<Vec<_>>());
+            }
+        }
+    }
+}

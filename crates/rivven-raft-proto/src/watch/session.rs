@@ -1,0 +1,262 @@
+//! Sessions of [`PollWatches`](super::wire::PollWatches) on a node: the watches of each, and their results.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use rivven_kv::{ChangePosition, KvAnswer, KvQuery, KvStore, Refusal};
+use tokio::{sync::watch, time::Instant};
+
+use super::{
+    event_bytes,
+    feed::{Feed, Signal, Subscription, Taken},
+    lock,
+    wire::{MAX_WAIT, Wanted, WatchResults, fits},
+};
+
+/// Time after its last call at which a session ends.
+const SESSION_TTL: Duration = MAX_WAIT.saturating_mul(2);
+
+/// Size in bytes at which an answer takes no further result.
+const ANSWER_BYTES: usize = 1 << 20;
+
+/// Maximum number of reads of the history for one [`Session::collect`]. Commands wait meanwhile.
+const MAX_HISTORY_READS: usize = 16;
+
+/// Sessions of a node.
+#[derive(Debug, Default)]
+pub struct Sessions(Mutex<Table>);
+
+#[derive(Debug, Default)]
+struct Table {
+    /// Sessions by their id, with the time of the last call.
+    sessions: BTreeMap<u64, (Arc<Session>, Instant)>,
+    /// Each session of a client holds a reference, and so does each of its watches through [`Usage::watches`].
+    clients: BTreeMap<String, Weak<Usage>>,
+}
+
+/// Use of a node by one client, in reference counts.
+#[derive(Debug)]
+struct Usage {
+    client: String,
+    watches: Arc<()>,
+}
+
+/// Watches of one client process.
+#[derive(Debug)]
+pub struct Session {
+    id: u64,
+    usage: Arc<Usage>,
+    /// Raised when there may be results.
+    pub signal: Arc<Signal>,
+    /// Number of the latest call.
+    pub turn: watch::Sender<u64>,
+    watches: Mutex<BTreeMap<u64, Watch>>,
+}
+
+#[derive(Debug)]
+struct Watch {
+    subscription: Subscription,
+    /// Position from which the client wants a result.
+    wanted: Option<ChangePosition>,
+    _counted: Arc<()>,
+}
+
+/// Refusal of a watch beyond the quota `most` of `client`.
+pub fn over_quota(client: &str, most: usize) -> Refusal {
+    let message = format!(
+        "{client} has {most} watches on this node, which is its quota; end some, or ask an operator to raise \
+         `client-watches`"
+    );
+    Refusal::new("watch-quota", message)
+}
+
+impl Sessions {
+    /// Opens a session with a random `id`.
+    ///
+    /// # Errors
+    /// The client has `most` sessions, each of which has or has just had a watch.
+    pub fn open(&self, id: u64, client: &str, most: usize, now: Instant) -> Result<Arc<Session>, Refusal> {
+        let mut table = lock(&self.0);
+        let known = table.clients.get(client);
+        if known.map_or(0, Weak::strong_count) >= most {
+            return Err(over_quota(client, most));
+        }
+        let usage = known.and_then(Weak::upgrade).unwrap_or_else(|| {
+            let (client, watches) = (client.to_owned(), Arc::default());
+            Arc::new(Usage { client, watches })
+        });
+        table.clients.insert(client.to_owned(), Arc::downgrade(&usage));
+        let session = Arc::new(Session {
+            id,
+            usage,
+            signal: Arc::default(),
+            turn: watch::Sender::new(0),
+            watches: Mutex::default(),
+        });
+        table.sessions.insert(id, (Arc::clone(&session), now));
+        Ok(session)
+    }
+
+    /// Returns a session of `client` for its next call.
+    pub fn resume(&self, id: u64, client: &str, now: Instant) -> Option<Arc<Session>> {
+        let mut table = lock(&self.0);
+        let (session, called) = table.sessions.get_mut(&id)?;
+        (session.usage.client == client).then(|| {
+            *called = now;
+            Arc::clone(session)
+        })
+    }
+
+    /// Ends a session.
+    pub fn close(&self, session: &Session) {
+        lock(&self.0).sessions.remove(&session.id);
+    }
+
+    /// Ends a session that `client` has given up, and its watches at once.
+    pub fn abandon(&self, id: u64, client: &str, now: Instant) {
+        if let Some(session) = self.resume(id, client, now) {
+            self.close(&session);
+            lock(&session.watches).clear();
+        }
+    }
+
+    /// Ends the sessions whose clients have gone.
+    pub fn expire(&self, now: Instant) {
+        let mut table = lock(&self.0);
+        table
+            .sessions
+            .retain(|_, (_, called)| now <= *called + SESSION_TTL);
+        table.clients.retain(|_, usage| usage.strong_count() > 0);
+    }
+
+    /// Number of sessions.
+    pub fn count(&self) -> usize {
+        lock(&self.0).sessions.len()
+    }
+}
+
+impl Session {
+    /// Makes the call `number` the latest one, and ends watches.
+    pub fn advance(&self, number: u64, ended: &[u64]) {
+        let mut watches = lock(&self.watches);
+        self.turn.send_replace(number);
+        for id in ended {
+            watches.remove(id);
+        }
+    }
+
+    /// Notes that a watch wants its next result. A new one is added if `may_read` allows its query.
+    ///
+    /// # Errors
+    /// The client may not read the range, or has `most` watches.
+    pub fn want(
+        &self,
+        (feed, store): (&Arc<Feed>, &KvStore),
+        Wanted { id, range, from }: Wanted,
+        most: usize,
+        may_read: impl FnOnce(&[u8]) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let mut watches = lock(&self.watches);
+        if let Some(watch) = watches.get_mut(&id) {
+            watch.wanted = Some(from);
+        } else {
+            if !fits(&range) {
+                return Err(Refusal::new(
+                    "malformed-request",
+                    "the range of the watch is longer than any key",
+                ));
+            }
+            // A position after every change, so that the query reads nothing.
+            let query = KvQuery::Changes {
+                range: range.clone(),
+                from: ChangePosition::at(u64::MAX),
+            };
+            may_read(&postcard::to_allocvec(&query).unwrap_or_default())?;
+            if Arc::strong_count(&self.usage.watches) > most {
+                return Err(over_quota(&self.usage.client, most));
+            }
+            let watch = Watch {
+                subscription: feed.subscribe(store, range, Arc::clone(&self.signal), id),
+                wanted: Some(from),
+                _counted: Arc::clone(&self.usage.watches),
+            };
+            watches.insert(id, watch);
+        }
+        self.signal.raise(id);
+        Ok(())
+    }
+
+    /// Whether the session has no watches.
+    pub fn is_empty(&self) -> bool {
+        lock(&self.watches).is_empty()
+    }
+
+    /// Results for the call `number`, and their size in bytes. Only the latest call gets any, so that they reach the
+    /// client in order. The signal is raised again if work is left. Commands must not be applied to `store` meanwhile.
+    pub fn collect(&self, number: u64, store: &KvStore) -> (WatchResults, usize) {
+        let mut watches = lock(&self.watches);
+        let (mut answer, mut bytes, mut reads) = (WatchResults::default(), 0, 0);
+        answer.session = self.id;
+        if *self.turn.borrow() != number {
+            return (answer, 0);
+        }
+        answer.quiet_before = store.revision() + 1;
+        for id in self.signal.take() {
+            let Some(watch) = watches.get_mut(&id) else {
+                continue;
+            };
+            while let Some(from) = watch.wanted {
+                if bytes >= ANSWER_BYTES || reads >= MAX_HISTORY_READS {
+                    answer.quiet_before = 0;
+                    self.signal.raise(id);
+                    break;
+                }
+                match watch.read(store, from, &mut reads) {
+                    // In the middle of a revision, the client may hold changes back until it learns of its end.
+                    KvAnswer::Changes { events, next, more } if events.is_empty() && from.skip == 0 => {
+                        watch.wanted = Some(next);
+                        if !more {
+                            break;
+                        }
+                    }
+                    result => {
+                        if let KvAnswer::Changes { events, .. } = &result {
+                            bytes += events.iter().map(event_bytes).sum::<usize>();
+                        }
+                        answer.results.push((id, Ok(result)));
+                        watch.wanted = None;
+                    }
+                }
+            }
+        }
+        (answer, bytes)
+    }
+}
+
+impl Watch {
+    /// Next changes from the queue, or else from the history. With `more`, the watch must be read again to be woken.
+    fn read(&self, store: &KvStore, mut from: ChangePosition, reads: &mut usize) -> KvAnswer {
+        if from.skip == 0 {
+            match self.subscription.take(from.revision) {
+                Taken::Changes { events, next } => {
+                    let (next, more) = (ChangePosition::at(next), false);
+                    return KvAnswer::Changes { events, next, more };
+                }
+                Taken::Behind(revision) => from.revision = revision,
+            }
+        }
+        *reads += 1;
+        let range = self.subscription.range().clone();
+        match store.evaluate(KvQuery::Changes { range, from }) {
+            KvAnswer::Changes { events, next, .. } => KvAnswer::Changes {
+                events,
+                next,
+                more: true,
+            },
+            other => other,
+        }
+    }
+}

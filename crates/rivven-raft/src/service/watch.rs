@@ -1,0 +1,198 @@
+//! Handler of the call that carries all key watches of a client.
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_kv::KvAnswer;
+use rivven_raft_proto::{
+    machine::not_allowed,
+    observer::Observer,
+    watch::{
+        session::Session,
+        wire::{MAX_PER_CALL, MAX_WAIT, Turn, WatchAnswer, WatchPoll, WatchResults},
+    },
+};
+use rivven_transport_rpc::{Caller, Rejection, identity::Principal};
+use rivven_types::NodeId;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::{
+    Refusal,
+    node::Inner,
+    runtime::scope::entropy,
+    service::reject::{malformed, stopped},
+    state::applied::Shared,
+};
+
+/// Number of sessions from which a leader spreads new ones over the members. Below it, a client saves a second
+/// connection, and the time until a follower has applied a change.
+const SPREAD_FROM: usize = 64;
+
+/// Longest time since the last answer of a member that gets sessions.
+const MAX_SILENCE: Duration = Duration::from_secs(2);
+
+/// Adds and ends watches, and answers once some have changes.
+pub(super) async fn poll(
+    node: Arc<Inner>,
+    caller: Caller,
+    poll: WatchPoll,
+) -> Result<WatchAnswer, Rejection> {
+    if poll.wanted.len().max(poll.ended.len()) > MAX_PER_CALL {
+        return Err(malformed(format!("more than {MAX_PER_CALL} watches in one call")));
+    }
+    let (shared, loads) = (Arc::clone(&node.shared), Arc::clone(&node.client_loads));
+    let (client, limits) = (Principal::current(), shared.numbers().client_limits);
+    if let Err(refusal) = node.admit_read(caller.deadline).await {
+        return Ok(refuse_all(&poll, &refusal));
+    }
+    let (session, number) = match enter(&node, &poll, limits.watches).await {
+        Ok(entered) => entered,
+        Err(answer) => return Ok(answer),
+    };
+    let mut call = Call {
+        shared: &shared,
+        session: &session,
+        continues: false,
+    };
+    let wait = Duration::from_millis(poll.wait_ms.into()).min(MAX_WAIT);
+    let Some(refused) = update(&node, &caller, &session, (number, poll)).await else {
+        return Ok(WatchAnswer::Unsupported);
+    };
+    let until = Instant::now()
+        + if number > 0 && refused.is_empty() {
+            wait
+        } else {
+            Duration::ZERO
+        };
+    // The node is not held during the wait, so that dropping its last handle stops it.
+    let (source, cut_off) = (Arc::clone(&node.source), Arc::clone(&node.cut_off));
+    drop(node);
+    let (mut answer, bytes) = tokio::select! {
+        biased;
+        () = source.until_stopped() => return Err(stopped("it has stopped")),
+        results = results(&shared, &session, number, until) => results,
+        cause = cut_off.suspect() => return Ok(WatchAnswer::Failed(cause)),
+    };
+    if let Some(client) = client {
+        loads.charge(&client.name, bytes, limits.requests_per_second);
+    }
+    answer.results.extend(refused);
+    call.continues = !session.is_empty() || *session.turn.borrow() != number;
+    Ok(WatchAnswer::Results(answer))
+}
+
+/// Call in progress. Its session ends with it, unless the client gets results and has watches left.
+struct Call<'a> {
+    shared: &'a Shared,
+    session: &'a Session,
+    continues: bool,
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        if !self.continues {
+            self.shared.readers.sessions.close(self.session);
+        }
+    }
+}
+
+/// Finds or opens the session of a call, and waits for the call before it. Returns the number of the call.
+async fn enter(node: &Inner, poll: &WatchPoll, most: usize) -> Result<(Arc<Session>, u64), WatchAnswer> {
+    let (sessions, client) = (&node.shared.readers.sessions, Principal::current());
+    let name = client.as_ref().map_or("a member", |client| &client.name);
+    let may_redirect = match poll.turn {
+        Turn::Open {
+            may_redirect,
+            replaces,
+        } => {
+            replaces.inspect(|id| sessions.abandon(*id, name, Instant::now()));
+            may_redirect
+        }
+        Turn::Next { session, number } => {
+            let session = sessions
+                .resume(session, name, Instant::now())
+                .ok_or(WatchAnswer::Closed)?;
+            let mut turn = session.turn.subscribe();
+            let _ = timeout(MAX_WAIT, turn.wait_for(|turn| turn + 1 >= number)).await;
+            let is_next = *turn.borrow() + 1 == number;
+            return is_next.then_some((session, number)).ok_or(WatchAnswer::Closed);
+        }
+    };
+    if let Some(cause) = node.no_quorum() {
+        return Err(WatchAnswer::Failed(cause));
+    }
+    if let Some(other) = (may_redirect && sessions.count() >= SPREAD_FROM)
+        .then(|| pick(node))
+        .flatten()
+    {
+        return Err(WatchAnswer::Elsewhere(other));
+    }
+    let opened = sessions.open(entropy(), name, most, Instant::now());
+    Ok((opened.map_err(|refusal| refuse_all(poll, &refusal))?, 0))
+}
+
+/// Random member that follows this node; `None` for this node itself.
+fn pick(node: &Inner) -> Option<NodeId> {
+    let mut members = node.source.heartbeat_ages();
+    members.retain(|member, age| *member != node.node_id && *age <= MAX_SILENCE);
+    let place = entropy() % (members.len() as u64 + 1);
+    members.into_keys().nth(usize::try_from(place).ok()?)
+}
+
+fn refuse_all(poll: &WatchPoll, refusal: &Refusal) -> WatchAnswer {
+    let refused = poll.wanted.iter().map(|wanted| (wanted.id, Err(refusal.clone())));
+    WatchAnswer::Results(WatchResults {
+        results: refused.collect(),
+        ..WatchResults::default()
+    })
+}
+
+/// Lets the call `number` take effect, and returns its refused watches. `None` if the state offers no store.
+async fn update(
+    node: &Inner,
+    caller: &Caller,
+    session: &Session,
+    (number, poll): (u64, WatchPoll),
+) -> Option<Vec<(u64, Result<KvAnswer, Refusal>)>> {
+    let (client, most) = (Principal::current(), node.shared.numbers().client_limits.watches);
+    let keys = client.as_ref().and_then(|client| client.access.keys());
+    let observer = Observer::of(node.driver.observer.get(), caller.role);
+    let read = node.shared.read_erased(|machine| {
+        let store = machine.queried_store()?;
+        let may_read = |query: &[u8]| {
+            let role = caller.role.ok_or_else(|| not_allowed(None))?;
+            let answer = machine.query(role, keys, query).map(drop);
+            answer.inspect_err(|refusal| {
+                observer
+                    .iter()
+                    .for_each(|observer| observer.refused_query(query, refusal))
+            })
+        };
+        session.advance(number, &poll.ended);
+        let refused = poll.wanted.into_iter().filter_map(|wanted| {
+            let id = wanted.id;
+            let wanted = session.want((&node.shared.readers.feed, store), wanted, most, may_read);
+            Some((id, Err(wanted.err()?)))
+        });
+        Some(refused.collect())
+    });
+    read.await.0
+}
+
+/// Waits for results until `until`, or until a later call takes over.
+async fn results(shared: &Shared, session: &Session, number: u64, until: Instant) -> (WatchResults, usize) {
+    let mut turn = session.turn.subscribe();
+    loop {
+        let raised = session.signal.raised.notified();
+        let collect = shared.read_erased(|machine| Some(session.collect(number, machine.queried_store()?)));
+        let (answer, bytes) = collect.await.0.unwrap_or_default();
+        if !answer.results.is_empty() || Instant::now() >= until || *turn.borrow_and_update() != number {
+            return (answer, bytes);
+        }
+        tokio::select! {
+            biased;
+            _ = turn.changed() => {}
+            () = raised => {}
+            () = sleep_until(until) => {}
+        }
+    }
+}
