@@ -56,6 +56,7 @@ fn cluster<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), Co
     visit.field("endpoints", &mut config.endpoints)?;
     visit.field("profile", &mut config.profile)?;
     visit.field("log", &mut config.log)?;
+    visit.field("max_client_connections", &mut config.max_client_connections)?;
     let (raft, founding) = (&mut config.raft, &mut config.founding);
     visit.section("raft", |visit| {
         visit.field("peers", &mut raft.peers)?;

@@ -95,6 +95,8 @@ pub struct ClusterConfig {
     /// Log filter of `rivven-node`, such as `info,rivven_raft=debug`; its environment variable `RIVVEN_LOG` takes
     /// precedence. Default `info,openraft=error`. Reloaded on SIGHUP. The library alone writes no log.
     pub log: Option<String>,
+    /// Maximum number of connections of clients and operators. One certificate may have three quarters of them.
+    pub max_client_connections: u64,
     /// Raft consensus.
     pub raft: RaftSection,
     /// Founding of the cluster.
@@ -135,6 +137,7 @@ impl ClusterConfig {
             endpoints: BTreeMap::new(),
             profile: Profile::default(),
             log: None,
+            max_client_connections: 8_000,
             raft: RaftSection::default(),
             founding: FoundingSection::default(),
             gossip: GossipSection::default(),

@@ -50,7 +50,7 @@ const DEFAULT_PRIORITY_HOLD_MS: u64 = 30_000;
 const MAX_ELECTION_MS: u64 = 300_000;
 
 /// Range of each number.
-const RANGES: [(&str, RangeInclusive<u64>); 20] = [
+const RANGES: [(&str, RangeInclusive<u64>); 21] = [
     ("weight", 0..=MAX_WEIGHT as u64),
     // The maximum is the lifetime that `cert init` uses.
     ("tls.issuer.certificate_life_days", 1..=365),
@@ -75,6 +75,7 @@ const RANGES: [(&str, RangeInclusive<u64>); 20] = [
     ("backup.interval_minutes", 1..=44_640),
     ("backup.keep", 1..=10_000),
     ("gossip.protocol_period_ms", 20..=60_000),
+    ("max_client_connections", 4..=1_000_000),
     ("gossip.suspect_timeout_ms", 40..=3_600_000),
     ("gossip.key_rotation_hours", 1..=8_760),
     ("partitioning.virtual_nodes", 1..=4_096),
@@ -108,6 +109,8 @@ pub struct CheckedConfig {
     pub renewal: Renewal,
     /// Time after expiry in which certificates are renewed.
     pub renewable_for: Duration,
+    /// See [`ClusterConfig::max_client_connections`].
+    pub max_client_connections: usize,
     /// Settings of a node that issues certificates.
     pub issuer: Option<IssuerConfig>,
     /// Settings of scheduled backups.
@@ -338,6 +341,7 @@ pub(super) fn check(config: &ClusterConfig) -> Result<CheckedConfig, ConfigError
         issuer,
         backup,
         audit,
+        max_client_connections: usize::try_from(full.max_client_connections).unwrap_or(usize::MAX),
         zone: full.zone,
         role: full.role,
         members: MembersConfig {

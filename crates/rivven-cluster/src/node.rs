@@ -315,6 +315,7 @@ async fn connect(
         .router(router.clone())
         .provider(config.provider.clone())
         .renewable_for(config.renewable_for)
+        .max_client_connections(config.max_client_connections)
         .tolerate_silence(Duration::from_millis(config.election_timeout_ms.start))
         .start()?;
     let gossip =

@@ -390,6 +390,10 @@ impl Network for Faulty {
         self.inner.revoke(revoked);
     }
 
+    fn client_limit_reached(&self) -> Option<String> {
+        self.inner.client_limit_reached()
+    }
+
     fn presented(&self) -> Vec<PresentedCertificate> {
         self.inner.presented()
     }

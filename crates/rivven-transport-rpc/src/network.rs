@@ -122,6 +122,11 @@ pub trait Network: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Reason why a client's connection was refused, if a limit has caused that in the last 30 s.
+    fn client_limit_reached(&self) -> Option<String> {
+        None
+    }
+
     /// Server side of TLS over TCP with the certificate of this node; `None` in networks without certificates.
     fn tls_server(&self) -> Option<TlsServer> {
         None

@@ -94,6 +94,7 @@ use buffers::enlarge_buffers;
 use callers_runtime::CallersRuntime;
 use config::Configs;
 use network::QuicNetwork;
+use ping_check::Ticks;
 use runtime::IoRuntime;
 use shared::Shared;
 use standby::Standby;
@@ -124,6 +125,7 @@ pub struct QuicTransportBuilder {
     versions: hello::Versions,
     renewable_for: Duration,
     silence: Duration,
+    max_client_connections: usize,
     runtime: Option<Handle>,
     lookups: Lookups,
 }
@@ -218,6 +220,7 @@ impl QuicTransport {
             versions: hello::VERSIONS,
             renewable_for: RENEWABLE_FOR,
             silence: Duration::ZERO,
+            max_client_connections: limits::MAX_CLIENT_CONNECTIONS,
             runtime: None,
             lookups: Lookups::default(),
         }
@@ -267,11 +270,20 @@ impl QuicTransportBuilder {
 
     /// Keeps a connection while its peer is silent for this long, plus four measured round trips.
     ///
-    /// Default and minimum: 600 ms. Every connection ends after 4 s without a packet. With a longer time calls survive
+    /// Default and minimum: 600 ms. A connection ends in any case after 4 s without a packet, or 20 s if a client
+    /// has dialled it. With a longer time calls survive
     /// short outages, and calls to a dead host fail later.
     #[must_use]
     pub const fn tolerate_silence(mut self, silence: Duration) -> Self {
         self.silence = silence;
+        self
+    }
+
+    /// Sets the maximum number of connections of clients and operators. One certificate may have three quarters of them.
+    /// Default: 8,000.
+    #[must_use]
+    pub const fn max_client_connections(mut self, connections: usize) -> Self {
+        self.max_client_connections = connections;
         self
     }
 
@@ -302,7 +314,7 @@ impl QuicTransportBuilder {
     ///
     /// Unless [`Self::runtime`] is set, the transport starts one thread, `rivven-quic`, for handshakes and
     /// pings. It also takes over the packets while the runtime is blocked or after it has ended. So a handler
-    /// that blocks its thread delays packets by about 20 ms, and the requests behind it in its class, but no
+    /// that blocks its thread delays packets by 20 to 120 ms, and the requests behind it in its class, but no
     /// pings and no other peers. Up to four more threads resolve host names, and exist only while they have
     /// work.
     ///
@@ -326,7 +338,9 @@ impl QuicTransportBuilder {
         }
         let callers = Handle::try_current().map_err(|_| BindError::NoRuntime)?;
         let keys = self.keys.map_or_else(QuicKeys::generate, Ok)?;
-        let served = (&self.router, self.renewable_for);
+        let is_member = identity.name().subject.is_member();
+        let pace = limits::Pace::of(is_member);
+        let (served, ticks) = ((&self.router, self.renewable_for, pace), Ticks(Instant::now()));
         let configs = config::build(self.identity, served, &keys, &self.provider);
         let Configs {
             endpoint,
@@ -334,7 +348,6 @@ impl QuicTransportBuilder {
             client,
             trust,
         } = configs.map_err(|cause| BindError::Tls { cause })?;
-        let is_member = identity.name().subject.is_member();
         let addr = self.bind.unwrap_or_else(|| default_bind(is_member));
         let failed = |source: io::Error| match source.kind() {
             io::ErrorKind::AddrInUse => BindError::PortInUse { addr },
@@ -342,7 +355,8 @@ impl QuicTransportBuilder {
         };
         let socket = bind_udp(addr).map_err(failed)?;
         enlarge_buffers(&socket);
-        let (runtime, io, drivers) = select_runtimes(self.runtime, &callers)?;
+        let (runtime, io, drivers) = select_runtimes(self.runtime, &callers, (ticks, pace.standby))?;
+        let standby = drivers.standby();
         // An operator or client accepts connections only if it was given an address.
         let server = (is_member || self.bind.is_some()).then_some(server);
         let endpoint = Endpoint::new(endpoint, server, socket, Arc::new(drivers));
@@ -364,11 +378,14 @@ impl QuicTransportBuilder {
             inbound: TaskTracker::new(),
             version_probes: Semaphore::new(limits::MAX_VERSION_PROBES),
             silence: self.silence,
+            pace,
+            ticks,
+            standby,
             versions: self.versions,
             refusals: Mutex::default(),
             peers: Mutex::new(BTreeMap::new()),
             observed: Mutex::new(None),
-            connection_limits: connection_limits::ConnectionLimits::default(),
+            connection_limits: connection_limits::ConnectionLimits::new(self.max_client_connections),
             lookups: self.lookups,
             incoming: connection_limits::IncomingLimits::default(),
             trust,
@@ -376,17 +393,22 @@ impl QuicTransportBuilder {
             revoked: guard::Revoked::new(Arc::default()),
             presented: Mutex::default(),
         });
-        let identity = shared.trust.watch().clone();
-        shared.upkeep.spawn(remind(identity.clone()));
-        if identity.has_files() {
-            let following = follow_files(shared.upkeep.clone(), identity);
-            shared.upkeep.spawn(following);
-        }
-        let accepting = accept::accept_loop(Arc::clone(&shared), endpoint);
-        shared.tasks.spawn(accepting);
-        shared.upkeep.spawn(report_refusals(Arc::clone(&shared)));
+        spawn_tasks(&shared, endpoint);
         Ok(QuicNetwork { shared, runtime })
     }
+}
+
+/// Starts the tasks that last as long as the endpoint.
+fn spawn_tasks(shared: &Arc<Shared>, endpoint: Endpoint) {
+    let identity = shared.trust.watch().clone();
+    shared.upkeep.spawn(remind(identity.clone()));
+    if identity.has_files() {
+        shared.upkeep.spawn(follow_files(shared.upkeep.clone(), identity));
+    }
+    shared
+        .tasks
+        .spawn(accept::accept_loop(Arc::clone(shared), endpoint));
+    shared.upkeep.spawn(report_refusals(Arc::clone(shared)));
 }
 
 /// Selects the runtimes for connections and packets: the one that was `given`, or else the transport's own
@@ -394,6 +416,7 @@ impl QuicTransportBuilder {
 fn select_runtimes(
     given: Option<Handle>,
     callers: &Handle,
+    (ticks, quiet_interval): (Ticks, Duration),
 ) -> Result<(IoRuntime, Handle, CallersRuntime), BindError> {
     if let Some(handle) = given {
         let (runtime, io) = IoRuntime::borrowed(handle);
@@ -401,7 +424,7 @@ fn select_runtimes(
     }
     let (runtime, io) = IoRuntime::start().map_err(BindError::Threads)?;
     let standby = Standby::new(io.clone());
-    TaskGroup::new(io.clone()).spawn(standby::watch(Arc::clone(&standby)));
+    TaskGroup::new(io.clone()).spawn(standby::watch(Arc::clone(&standby), ticks, quiet_interval));
     Ok((runtime, io, CallersRuntime::new(callers.clone(), Some(standby))))
 }
 

@@ -134,6 +134,23 @@ impl Judge {
         }
     }
 
+    /// Whether a request to `node` can be left out: it has answered the last one, and had nothing to report.
+    pub(super) fn can_wait(&self, node: NodeId) -> bool {
+        let (age, interval) = (
+            |at| self.now.saturating_duration_since(at),
+            self.limits.interval(),
+        );
+        self.nodes.get(&node).is_some_and(|observed| {
+            let is_calm = |(asked, report): (Instant, Report)| {
+                age(asked) < interval * 3 / 2 && report.slowest < interval
+            };
+            observed.report.is_some_and(is_calm)
+                && observed
+                    .renewed
+                    .is_some_and(|at| age(at) <= self.limits.recent() / 2)
+        })
+    }
+
     /// Conclusions about all processes.
     pub(super) fn verdicts(&self) -> Verdicts {
         let (usual, is_widespread) = (self.usual_latency(), self.is_lapse_widespread());

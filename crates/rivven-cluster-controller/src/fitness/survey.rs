@@ -67,7 +67,9 @@ pub(crate) async fn survey(raft: &LocalRaft, verdicts: &watch::Sender<Verdicts>)
         }
         publish(local, verdicts, found);
         // Requests overlap, so that a lost one hides no later answer. Their time limit bounds their number.
-        let others = starts.iter().filter(|start| turn == 0 && start.node != local);
+        let others = starts
+            .iter()
+            .filter(|start| turn == 0 && start.node != local && !judge.can_wait(start.node));
         answers.extend(others.map(|start| ask(raft, start.node, limits.interval() * 8)));
         let mut next = pin!(sleep_until(now + limits.interval() / CONCLUSIONS));
         loop {

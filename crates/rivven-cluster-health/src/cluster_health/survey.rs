@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use rivven_cluster_runtime::links::learner_pause;
 use rivven_cluster_runtime::links::{Clock, call_repeatedly};
 use rivven_partition::NodeStatus;
 use rivven_raft::RaftNode;
@@ -145,12 +146,21 @@ impl Survey {
         let Some(own) = self.report(self.asked) else {
             return self;
         };
+        // Calls of learners, and calls to them, are further apart.
+        let pause_ms = |node: &NodeId| {
+            let raft = own
+                .raft
+                .as_ref()
+                .filter(|raft| !raft.voters.contains(node) || !raft.voters.contains(&self.asked));
+            let pause = raft.map(|raft| learner_pause(raft.voters.len() + raft.learners.len()));
+            u64::try_from(pause.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+        };
         let is_heard = |node: &NodeId, unheard_ms: u64| {
             let others = self
                 .reports()
                 .filter(|(_, report)| !report.silent.contains_key(node));
             let mut heard = others.filter_map(|(_, report)| report.unheard_ms.get(node));
-            heard.any(|ms| ms.saturating_add(HEARD_LATER_MS) < unheard_ms)
+            heard.any(|ms| ms.saturating_add(HEARD_LATER_MS + pause_ms(node)) < unheard_ms)
         };
         let cut = own.unheard_ms.iter().filter(|(node, ms)| is_heard(node, **ms));
         let cut: Vec<NodeId> = cut.map(|(node, _)| *node).collect();

@@ -341,6 +341,11 @@ catalogue! {
         remedy: "configure the same value and run the same release on every node",
         command: OnNode(CHECK_CONFIG),
     }
+    /// A node has refused a client in the last 30 s, because it has as many connections as it allows.
+    TooManyClients("too-many-clients", Degraded, "it refuses connections of clients") {
+        remedy: "share one client in each program, or raise `max_client_connections`",
+        command: OnNode(CHECK_CONFIG),
+    }
 
     // Certificates and clocks
 

@@ -26,11 +26,27 @@ const SILENT_AFTER: u32 = 3;
 const SILENT_TIME: Duration = Duration::from_millis(3_500);
 
 /// Largest cluster in which all members call each other. In a larger one only the voters do.
-const MAX_CALLING_MEMBERS: usize = 16;
+pub(crate) const MAX_CALLING_MEMBERS: usize = 16;
+
+/// Pause after an answer between two members of which one is a learner, for each member beyond [`FEW_MEMBERS`]. Their
+/// number of calls would otherwise grow with the square of the members.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(700);
+
+/// Number of members up to which each round calls all.
+const FEW_MEMBERS: usize = 4;
+
+/// Longest pause of that kind.
+const MAX_PAUSE: Duration = Duration::from_millis(3_500);
 
 methods! {
     /// Call that returns the receiver's clock, in milliseconds since the Unix epoch.
     pub Clock = 0x0206, "cluster.clock", Control, 16 => 16, () => u64;
+}
+
+/// Pause after an answer between two of `members` of which one is a learner.
+pub fn learner_pause(members: usize) -> Duration {
+    let beyond_few = u32::try_from(members.saturating_sub(FEW_MEMBERS)).unwrap_or(u32::MAX);
+    PAUSE_PER_MEMBER.saturating_mul(beyond_few).min(MAX_PAUSE)
 }
 
 /// Answers the calls of other members for the time.
@@ -115,7 +131,7 @@ impl Contacts {
         *last
     }
 
-    /// Calls each of the other members once. Returns `true` if all have answered.
+    /// Calls each of the other members that is due. Returns `true` if all have answered.
     pub async fn ask(&self, transport: &Transport, raft: &RaftStatus) -> bool {
         let mut members = raft.voters.clone();
         if raft.voters.len() + raft.learners.len() <= MAX_CALLING_MEMBERS {
@@ -125,6 +141,13 @@ impl Contacts {
             members.clear();
         }
         lock(&self.known).retain(|node, _| members.contains(node));
+        let pause = learner_pause(members.len() + 1);
+        for (node, (contact, heard)) in lock(&self.known).iter() {
+            let are_voters = raft.voters.contains(node) && raft.voters.contains(&raft.node_id);
+            if !are_voters && matches!(contact, Contact::Answers { .. }) && heard.elapsed() < pause {
+                members.remove(node);
+            }
+        }
         let asking = members.into_iter().map(|node| async move {
             let answer = ask(transport, node).await;
             let answers = answer.is_ok();

@@ -3,13 +3,17 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use rivven_raft::RaftNode;
 use rivven_swim::{MemberEvent, MemberState};
 use rivven_transport::{LocalIdentity, PeerStatus};
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::ring_meta::RingMeta;
-use crate::{ProblemKind, bootstrap::introduce_to, context::Context, local_raft::LocalRaft};
+use crate::{
+    ProblemKind, bootstrap::introduce_to, context::Context, links::contacts::MAX_CALLING_MEMBERS,
+    local_raft::LocalRaft,
+};
 
 /// Interval at which lost connections trigger gossip probes.
 const TICK: Duration = Duration::from_millis(250);
@@ -89,6 +93,7 @@ pub async fn watch_gossip(raft: Arc<LocalRaft>) {
                 let other = duplicate.filter(|_| !problems.explains(ProblemKind::DuplicateNodeId));
                 problems.note(ProblemKind::DuplicateNodeId, other.map(|(other, _)| duplicate_id(local, other)));
                 problems.note(ProblemKind::RingDiffers, other_ring(&raft.context));
+                problems.note(ProblemKind::TooManyClients, raft.context.transport.network().client_limit_reached());
                 continue;
             }
         };
@@ -141,8 +146,8 @@ fn other_ring(context: &Context) -> Option<String> {
     ))
 }
 
-/// Compares the founding with that of every other node, so that both detect two clusters under one certificate
-/// authority. Never returns.
+/// Compares the founding with that of the other nodes, so that both detect two clusters under one certificate
+/// authority. In a large cluster only the leader calls all, and the others call the voters. Never returns.
 pub async fn compare_foundings(raft: &LocalRaft) {
     let Context {
         local,
@@ -153,10 +158,16 @@ pub async fn compare_foundings(raft: &LocalRaft) {
     let mut tick = ticker(COMPARE_INTERVAL);
     loop {
         tick.tick().await;
-        let nodes: Vec<NodeId> = raft.published.read(|state| {
+        let mut nodes: Vec<NodeId> = raft.published.read(|state| {
             let nodes = state.map().nodes().map(|node| node.registration.node);
             nodes.filter(|node| *node != local.node).collect()
         });
+        if let Some(status) = raft.get().map(RaftNode::status)
+            && nodes.len() >= MAX_CALLING_MEMBERS
+            && status.leader != Some(local.node)
+        {
+            nodes.retain(|node| status.voters.contains(node));
+        }
         let compared = nodes
             .into_iter()
             .map(|node| introduce_to(founders, transport, node));

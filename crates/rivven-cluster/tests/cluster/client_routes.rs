@@ -9,7 +9,7 @@ use rivven_cluster::{
     transport::{CallCtx, identity::Roles, methods},
 };
 
-use crate::common::{Nodes, PATIENCE, eventually, ready};
+use crate::common::{Nodes, PATIENCE, eventually, problem, ready};
 
 methods! {
     /// Returns the id of the node.
@@ -129,4 +129,42 @@ async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
     }
     second.kill().await;
     third.kill().await;
+}
+
+/// Provokes and resolves `too-many-clients`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_beyond_the_limit_is_told_the_setting_and_status_shows_it() {
+    let hosts = Nodes::new(1);
+    let (certs, subject) = (
+        hosts.path().join("certs"),
+        Subject::Client(Label::new("many").unwrap()),
+    );
+    issue_with_access(&certs, &subject, &SanTemplate::default(), AccessChange::default()).unwrap();
+    let client = ClientConfig::new(certs.join("client-many"), [hosts.quic(1).into()]);
+    for (limit, admitted) in [(4, 3), (8, 4)] {
+        let mut config = hosts.config(1);
+        config.max_client_connections = limit;
+        let node = [Cluster::start(config).await.unwrap()];
+        ready(&node).await;
+        let transports: Vec<_> = (0..4).map(|_| client.open_transport().unwrap()).collect();
+        for (number, transport) in transports.iter().enumerate() {
+            transport.set_address(1, hosts.quic(1).into());
+            let error = transport
+                .call::<Who>(1, &(), CallCtx::timeout(PATIENCE))
+                .await
+                .unwrap_err();
+            let is_refused = error.to_string().contains(
+                "3 for one certificate; share one client in each program, or raise `max_client_connections`",
+            );
+            assert_eq!(is_refused, number >= admitted, "{error}");
+        }
+        eventually(&node, "status agrees", || {
+            problem(&node[0], "too-many-clients").is_some() == (admitted < 4)
+        })
+        .await;
+        for transport in transports {
+            transport.shutdown(Duration::ZERO).await;
+        }
+        node[0].shutdown().await;
+    }
 }

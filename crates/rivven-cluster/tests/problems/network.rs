@@ -199,3 +199,22 @@ async fn a_member_that_takes_no_gossip_keys_is_named() {
     lab.restart(3).await;
     lab.healthy().await;
 }
+
+/// Each call is two frames here, and three packets over QUIC.
+#[tokio::test(start_paused = true)]
+async fn an_idle_learner_adds_few_calls() {
+    async fn frames_per_second(lab: &Lab) -> u64 {
+        let before = lab.network.stats().sent;
+        sleep(Duration::from_secs(10)).await;
+        (lab.network.stats().sent - before) / 10
+    }
+    let mut lab = Lab::cluster(3).await;
+    let voters = frames_per_second(&lab).await;
+    lab.start(4).await;
+    lab.healthy().await;
+    let learner = frames_per_second(&lab).await - voters;
+    assert!(
+        voters < 105 && learner < 50,
+        "{voters} frames a second of three voters, {learner} of a learner"
+    );
+}

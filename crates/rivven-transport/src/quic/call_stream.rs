@@ -230,9 +230,9 @@ impl CallStream {
         self.started.load(Ordering::Relaxed)
     }
 
-    /// Whether a call waits for its answer.
-    pub(super) fn has_pending(&self) -> bool {
-        lock(&self.pending).waiting() > 0
+    /// Number of calls that wait for their answers.
+    pub(super) fn waiting(&self) -> usize {
+        lock(&self.pending).waiting()
     }
 
     /// Ends calls at their deadline, until the stream is closed.

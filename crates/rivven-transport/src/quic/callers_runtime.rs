@@ -29,6 +29,11 @@ pub(super) struct CallersRuntime {
 }
 
 impl CallersRuntime {
+    /// Standby of the endpoint; dangling if it has none.
+    pub(super) fn standby(&self) -> std::sync::Weak<Standby> {
+        self.standby.as_ref().map(Arc::downgrade).unwrap_or_default()
+    }
+
     /// Uses the runtime of `handle`. `standby` replaces it while it is blocked, if the transport has its own thread.
     pub(super) const fn new(handle: Handle, standby: Option<Arc<Standby>>) -> Self {
         Self { handle, standby }

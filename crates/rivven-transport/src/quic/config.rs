@@ -6,7 +6,7 @@ use quinn::{Connection, IdleTimeout, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
 use rivven_crypto::Provider;
 use rivven_transport_pki::internal::WallClock;
-use rivven_transport_rpc::{Router, internal::IDLE_TIMEOUT};
+use rivven_transport_rpc::Router;
 use rustls::{
     client::{ResolvesClientCert, Resumption, danger::ServerCertVerifier},
     server::NoServerSessionStorage,
@@ -16,8 +16,8 @@ use super::{
     congestion::ShortQueue,
     keys::QuicKeys,
     limits::{
-        BULK_RATE, CONNECTION_WINDOW, INITIAL_RTT, KEEP_ALIVE, LOSS_AFTER_ROUND_TRIPS, MAX_HANDSHAKES,
-        MAX_STREAMS, MIN_BULK_WINDOW, SEND_WINDOW, STREAM_WINDOW,
+        BULK_RATE, CLIENT_PACE, CONNECTION_WINDOW, INITIAL_RTT, LOSS_AFTER_ROUND_TRIPS, MAX_HANDSHAKES,
+        MAX_STREAMS, MIN_BULK_WINDOW, Pace, SEND_WINDOW, STREAM_WINDOW,
     },
     trust::{JOIN_ALPN, Trust},
 };
@@ -41,7 +41,7 @@ pub(super) struct Configs {
 /// Fails with an explanation if TLS rejects the identity.
 pub(super) fn build(
     identity: IdentityWatch,
-    (router, renewable_for): (&Router, Duration),
+    (router, renewable_for, pace): (&Router, Duration, Pace),
     keys: &QuicKeys,
     provider: &Provider,
 ) -> Result<Configs, String> {
@@ -54,12 +54,13 @@ pub(super) fn build(
     let mut server = provider
         .quic_server(server, &keys.token())
         .map_err(|error| error.to_string())?;
+    // The shorter timeout of both ends applies, so the dialling one chooses. It also keeps the connection alive.
     server
-        .transport_config(Arc::new(transport(MAX_STREAMS)))
+        .transport_config(Arc::new(transport(MAX_STREAMS, CLIENT_PACE.idle_timeout)))
         .migration(false)
         .max_incoming(MAX_HANDSHAKES);
     let certificate: Arc<dyn ResolvesClientCert> = Arc::clone(&trust) as _;
-    let client = client_config(Arc::clone(&trust) as _, Some(certificate), provider, ALPN)?;
+    let client = client_config(Arc::clone(&trust) as _, Some(certificate), provider, (ALPN, pace))?;
     Ok(Configs {
         endpoint,
         server,
@@ -81,12 +82,11 @@ pub(super) fn bound_bulk(connection: &Connection) {
 }
 
 /// Settings of a connection on which the peer may open `streams` streams.
-fn transport(streams: u32) -> TransportConfig {
-    let idle_ms = u32::try_from(IDLE_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+fn transport(streams: u32, idle_timeout: Duration) -> TransportConfig {
+    let idle_ms = u32::try_from(idle_timeout.as_millis()).unwrap_or(u32::MAX);
     let mut config = TransportConfig::default();
     config
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle_ms))))
-        .keep_alive_interval(Some(KEEP_ALIVE))
         .initial_rtt(INITIAL_RTT)
         .congestion_controller_factory(Arc::new(ShortQueue))
         .packet_threshold(u32::MAX)
@@ -118,7 +118,7 @@ pub(super) fn client_config(
     verifier: Arc<dyn ServerCertVerifier>,
     certificate: Option<Arc<dyn ResolvesClientCert>>,
     provider: &Provider,
-    protocol: &[u8],
+    (protocol, pace): (&[u8], Pace),
 ) -> Result<quinn::ClientConfig, String> {
     let builder = rustls::ClientConfig::builder_with_details(Arc::clone(provider.tls()), Arc::new(WallClock))
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -134,6 +134,8 @@ pub(super) fn client_config(
     config.enable_early_data = false;
     config.enable_sni = false;
     let mut client = provider.quic_client(config).map_err(|error| error.to_string())?;
-    client.transport_config(Arc::new(transport(0)));
+    let mut transport = transport(0, pace.idle_timeout);
+    transport.keep_alive_interval(Some(pace.keep_alive));
+    client.transport_config(Arc::new(transport));
     Ok(client)
 }

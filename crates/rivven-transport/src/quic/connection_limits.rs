@@ -1,19 +1,25 @@
 //! Limits of connections that do not belong to peers. Each kind has its own limit, and each caller a share of
 //! it.
 
-use std::sync::Mutex;
+use std::{sync::Mutex, time::Duration};
 
-use rivven_transport_rpc::{FairLimit, internal::KeyedLimits};
-use tokio::sync::OwnedSemaphorePermit;
+use rivven_transport_rpc::{
+    FairLimit,
+    internal::{KeyedLimits, lock},
+};
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::{
     join_attempts::JoinAttempts,
     limits::{
-        HANDSHAKES, JOINS, MAX_CLIENT_CONNECTIONS, MAX_CONNECTIONS_PER_CLIENT, MAX_DISCOVERY_CONNECTIONS,
-        MAX_DISCOVERY_CONNECTIONS_PER_NODE, MAX_RENEWAL_CONNECTIONS, MAX_RENEWAL_CONNECTIONS_PER_NODE,
+        HANDSHAKES, JOINS, MAX_DISCOVERY_CONNECTIONS, MAX_DISCOVERY_CONNECTIONS_PER_NODE,
+        MAX_RENEWAL_CONNECTIONS, MAX_RENEWAL_CONNECTIONS_PER_NODE,
     },
 };
 use crate::identity::Subject;
+
+/// Time for which the refusal of a client is reported.
+const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(30);
 
 /// Limits of connections until both hellos, and of those of joining nodes, which send none.
 pub(super) struct IncomingLimits {
@@ -48,35 +54,64 @@ pub(super) enum Kind {
     Discovery,
 }
 
-impl Kind {
-    /// Maximum number of connections: of this kind, and of one subject.
-    const fn limits(self) -> (usize, usize) {
-        match self {
-            Self::Client => (MAX_CLIENT_CONNECTIONS, MAX_CONNECTIONS_PER_CLIENT),
-            Self::Expired => (MAX_RENEWAL_CONNECTIONS, MAX_RENEWAL_CONNECTIONS_PER_NODE),
-            Self::Discovery => (MAX_DISCOVERY_CONNECTIONS, MAX_DISCOVERY_CONNECTIONS_PER_NODE),
-        }
-    }
-}
-
 /// Permits of a connection: one of its kind, and one of its subject.
 pub(super) type ConnectionPermit = [OwnedSemaphorePermit; 2];
 
 /// Limits of connections that do not belong to peers: in total, and for each subject.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ConnectionLimits {
+    max_clients: usize,
     total: KeyedLimits<Kind>,
     by_subject: KeyedLimits<(Kind, Subject)>,
+    /// Latest refusal of a client.
+    client_refusal: Mutex<Option<(Instant, String)>>,
 }
 
 impl ConnectionLimits {
-    /// Permit for a connection of `subject`; `None` if the limit of the kind or the share of the subject is
-    /// reached.
-    pub(super) fn try_acquire(&self, kind: Kind, subject: &Subject) -> Option<ConnectionPermit> {
-        let (all, one) = kind.limits();
-        let total = self.total.try_acquire(kind, all)?;
-        let share = self.by_subject.try_acquire((kind, subject.clone()), one)?;
-        Some([total, share])
+    pub(super) fn new(max_clients: usize) -> Self {
+        Self {
+            max_clients: max_clients.clamp(1, tokio::sync::Semaphore::MAX_PERMITS),
+            total: KeyedLimits::default(),
+            by_subject: KeyedLimits::default(),
+            client_refusal: Mutex::default(),
+        }
+    }
+
+    /// Maximum number of connections: of a kind, and of one subject. The replicas of a program often share a
+    /// certificate, so one client may have most connections, but cannot exclude the others.
+    const fn limits(&self, kind: Kind) -> (usize, usize) {
+        match kind {
+            Kind::Client => (self.max_clients, self.max_clients - self.max_clients / 4),
+            Kind::Expired => (MAX_RENEWAL_CONNECTIONS, MAX_RENEWAL_CONNECTIONS_PER_NODE),
+            Kind::Discovery => (MAX_DISCOVERY_CONNECTIONS, MAX_DISCOVERY_CONNECTIONS_PER_NODE),
+        }
+    }
+
+    /// Permit for a connection of `subject`.
+    ///
+    /// # Errors
+    /// The limit that is reached, with a remedy.
+    pub(super) fn try_acquire(&self, kind: Kind, subject: &Subject) -> Result<ConnectionPermit, String> {
+        let (all, one) = self.limits(kind);
+        let total = self.total.try_acquire(kind, all);
+        let limit = match (total, self.by_subject.try_acquire((kind, subject.clone()), one)) {
+            (Some(total), Some(share)) => return Ok([total, share]),
+            (None, _) => format!("the limit is {all} in all"),
+            (_, None) => format!("the limit is {one} for one certificate"),
+        };
+        if kind != Kind::Client {
+            return Err(limit);
+        }
+        let limit = format!("{limit}; share one client in each program, or raise `max_client_connections`");
+        let refusal = format!("a connection of {subject} was refused: {limit}");
+        *lock(&self.client_refusal) = Some((Instant::now(), refusal));
+        Err(limit)
+    }
+
+    /// Latest refusal of a client, if it is recent.
+    pub(super) fn client_refusal(&self) -> Option<String> {
+        let (at, refusal) = lock(&self.client_refusal).clone()?;
+        (at.elapsed() < REFUSAL_REPORTED_FOR).then_some(refusal)
     }
 }
 
@@ -90,25 +125,21 @@ mod tests {
 
     #[test]
     fn connections_are_limited_per_kind_and_per_subject() {
-        let limits = ConnectionLimits::default();
-        let mut one: Vec<_> = (0..MAX_CONNECTIONS_PER_CLIENT)
+        let limits = ConnectionLimits::new(40);
+        let mut one: Vec<_> = (0..30)
             .map(|_| limits.try_acquire(Kind::Client, &client(0)).unwrap())
             .collect();
-        assert!(limits.try_acquire(Kind::Client, &client(0)).is_none());
-        let mut others: Vec<_> = (MAX_CONNECTIONS_PER_CLIENT..MAX_CLIENT_CONNECTIONS)
+        assert!(limits.try_acquire(Kind::Client, &client(0)).is_err());
+        let mut others: Vec<_> = (30..40)
             .map(|at| limits.try_acquire(Kind::Client, &client(at)).unwrap())
             .collect();
-        assert!(
-            limits
-                .try_acquire(Kind::Client, &client(MAX_CLIENT_CONNECTIONS))
-                .is_none()
-        );
+        assert!(limits.try_acquire(Kind::Client, &client(40)).is_err());
         // Connections for renewal and discovery are not affected.
         for (kind, all) in [
             (Kind::Expired, MAX_RENEWAL_CONNECTIONS),
             (Kind::Discovery, MAX_DISCOVERY_CONNECTIONS),
         ] {
-            let of_one = kind.limits().1;
+            let of_one = limits.limits(kind).1;
             let permits: Vec<_> = (0..all)
                 .map(|at| {
                     limits
@@ -116,13 +147,13 @@ mod tests {
                         .unwrap()
                 })
                 .collect();
-            assert!(limits.try_acquire(kind, &Subject::Node(u64::MAX)).is_none());
+            assert!(limits.try_acquire(kind, &Subject::Node(u64::MAX)).is_err());
             drop(permits);
-            assert!(limits.try_acquire(kind, &Subject::Node(0)).is_some());
+            assert!(limits.try_acquire(kind, &Subject::Node(0)).is_ok());
         }
         others.pop();
         assert!(
-            limits.try_acquire(Kind::Client, &client(0)).is_none(),
+            limits.try_acquire(Kind::Client, &client(0)).is_err(),
             "it has its share"
         );
         one.pop();

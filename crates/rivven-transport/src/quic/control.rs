@@ -1,15 +1,15 @@
 //! Control stream of a connection: carries both hellos, then pings and requests to leave the connection.
 //!
-//! The dialling node pings while it uses the connection. The accepting node answers, and asks the dialling node to
+//! The dialling node pings a silent peer. The accepting node answers, and asks the dialling node to
 //! leave the connection when its certificate changes or it shuts down.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc};
 
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError};
 use rivven_types::NodeId;
 use tokio::{
     sync::mpsc,
-    time::{Instant, Interval, MissedTickBehavior, interval_at, sleep},
+    time::{Instant, sleep, sleep_until},
 };
 use tracing::{debug, warn};
 
@@ -18,7 +18,8 @@ use super::{
     frame::FrameError,
     limits::{DRAIN_TIME, PING_INTERVAL},
     outbound::{Leave, Outbound},
-    ping_check::{PingCheck, Verdict, tolerated_pings},
+    ping_check::{Counts, PingCheck, Verdict, tolerated_pings},
+    route::{Link, Route},
     shared::Shared,
 };
 use crate::identity::NodeIdentity;
@@ -31,20 +32,20 @@ pub(super) type Streams = (SendStream, RecvStream);
 
 /// Handles the control stream of an outbound connection until the connection ends.
 ///
-/// Closes the connection if the peer answers no ping for `silence` and some round trips, or when it was replaced and
+/// Closes the connection if the peer answers no pings, or when it is unused or replaced and
 /// its last call has ended. Runs on the transport's own thread, so pings do not depend on the caller's runtime.
 pub(super) async fn control_outbound(
-    outbound: &Outbound,
-    (peer, silence): (NodeId, Duration),
+    shared: &Shared,
+    outbound: &Arc<Outbound>,
+    (peer, route): (NodeId, &Route),
     (mut send, recv): Streams,
-    go_away: impl Fn(GoAway),
 ) {
     let connection = &outbound.connection;
     let receive = |message| match message {
         // Any packet of the peer counts as a sign of life.
         Message::Pong(_) => Ok(()),
         Message::GoAway(reason) => {
-            go_away(reason);
+            route.go_away(outbound, reason);
             Ok(())
         }
         Message::Ping(_) | Message::Done => Err(FrameError::Direction),
@@ -62,7 +63,7 @@ pub(super) async fn control_outbound(
         biased;
         _ = connection.closed() => {}
         error = receive_messages(recv, receive) => violated(connection, peer, &error),
-        written = send_pings(outbound, peer, silence, &mut send) => if let Err(error) = written {
+        written = send_pings(shared, outbound, (peer, route), &mut send) => if let Err(error) = written {
             violated(connection, peer, &error.to_string());
         },
         () = replaced_too_long => {
@@ -74,58 +75,75 @@ pub(super) async fn control_outbound(
 
 /// Sends pings until the connection is closed. Closes it when it was replaced and its last call has ended.
 async fn send_pings(
-    outbound: &Outbound,
-    peer: NodeId,
-    silence: Duration,
+    shared: &Shared,
+    outbound: &Arc<Outbound>,
+    (peer, route): (NodeId, &Route),
     send: &mut SendStream,
 ) -> Result<(), WriteError> {
     let connection = &outbound.connection;
-    let mut ticks = ping_ticks();
-    let mut check = PingCheck::default();
-    let mut number = 0;
-    let mut done = false;
+    let mut check = PingCheck::new(shared.pace, Instant::now());
+    let (mut number, mut done, mut rest) = (0, false, None);
     loop {
-        let message = tokio::select! {
+        let tick = async {
+            if let Some(rest) = rest.take()
+                && !outbound
+                    .is_called_before(shared.ticks.after(rest), check.started())
+                    .await
+            {
+                return;
+            }
+            sleep_until(shared.ticks.after(PING_INTERVAL)).await;
+        };
+        tokio::select! {
             biased;
-            why = outbound.drained(), if !done => match why {
-                Leave::Replaced => {
+            why = outbound.drained(), if !done => {
+                if why == Leave::Replaced {
                     connection.close(VarInt::from_u32(super::hello::close::DONE), b"replaced");
                     return Ok(());
                 }
-                Leave::Shutdown => {
-                    done = true;
-                    Message::Done
-                }
-            },
-            _ = ticks.tick() => {
-                let stats = connection.stats();
-                let tolerated = tolerated_pings(silence, stats.path.rtt);
-                // The end of a peer that is shutting down is of interest too.
-                let waiting = done || outbound.is_waiting();
-                match check.tick(stats.udp_rx.datagrams, outbound.started_calls(), waiting, tolerated) {
-                    Verdict::Unused => continue,
-                    Verdict::Ping => {
-                        number += 1;
-                        Message::Ping(number)
-                    }
-                    Verdict::Dead => {
-                        warn!(peer, missed = tolerated, "closing connection: the peer does not answer pings");
-                        outbound.fail("the peer fell silent: it answered no ping");
-                        connection.close(VarInt::from_u32(super::hello::close::SILENT), b"pings were not answered");
-                        return Ok(());
-                    }
+                done = true;
+                send.write_all(&Message::Done.encode()).await?;
+                continue;
+            }
+            () = tick => {}
+        }
+        let stats = connection.stats();
+        let tolerated = tolerated_pings(shared.silence, stats.path.rtt);
+        let counts = Counts {
+            received: stats.udp_rx.datagrams,
+            started: outbound.started_calls(),
+            // The end of a peer that is shutting down is of interest too.
+            waiting: outbound.waiting() + usize::from(done),
+        };
+        match check.tick(Instant::now(), counts, tolerated) {
+            Verdict::Wait => {}
+            Verdict::Rest(time) => rest = Some(time),
+            Verdict::Ping => {
+                number += 1;
+                send.write_all(&Message::Ping(number).encode()).await?;
+                if let Some(standby) = shared.standby.upgrade() {
+                    standby.check_soon();
                 }
             }
-        };
-        send.write_all(&message.encode()).await?;
+            Verdict::Unused => {
+                route.vacate(outbound, Link::Idle);
+                outbound.leave(Leave::Replaced);
+            }
+            Verdict::Dead => {
+                warn!(
+                    peer,
+                    missed = tolerated,
+                    "closing connection: the peer does not answer pings"
+                );
+                outbound.fail("the peer fell silent: it answered no ping");
+                connection.close(
+                    VarInt::from_u32(super::hello::close::SILENT),
+                    b"pings were not answered",
+                );
+                return Ok(());
+            }
+        }
     }
-}
-
-/// Timer for pings. After a pause of this process, the missed ticks count as one.
-fn ping_ticks() -> Interval {
-    let mut ticks = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
 }
 
 /// Handles the control stream of an inbound connection until the connection ends. `own` is the identity that this node

@@ -112,7 +112,7 @@ async fn connect(
     }
     let outbound = Outbound::new(connection, streams, own);
     peer.route(purpose).replace(&outbound);
-    let running = run(outbound, Arc::clone(peer), purpose, dialled, shared.silence);
+    let running = run(outbound, Arc::clone(peer), purpose, dialled, Arc::clone(shared));
     shared.tasks.spawn(running);
     Ok(())
 }
@@ -158,7 +158,7 @@ async fn run(
     peer: Arc<Peer>,
     purpose: Purpose,
     dialled: Dialled,
-    silence: Duration,
+    shared: Arc<Shared>,
 ) {
     let Dialled {
         identity: _,
@@ -170,10 +170,7 @@ async fn run(
     let _counted = Connected::new(Dialler::Us, purpose.label());
     let _failing = FailOnDrop(&outbound);
     let route = peer.route(purpose);
-    control_outbound(&outbound, (peer.node, silence), control, |reason| {
-        route.go_away(&outbound, reason)
-    })
-    .await;
+    control_outbound(&shared, &outbound, (peer.node, route), control).await;
     let error = outbound.connection.closed().await;
     let cause = explain(&error).to_string();
     outbound.fail(&cause);

@@ -79,8 +79,8 @@ pub(super) enum Refusal {
     DuplicateNode(u64),
     #[error("this node knows too many peers")]
     TooManyPeers,
-    #[error("this node has too many connections of such callers, or of {0} alone; close some, or share one")]
-    TooManyConnections(Subject),
+    #[error("this node has too many connections for one more of {0}: {1}")]
+    TooManyConnections(Subject, String),
     #[error("{0} has been removed from the cluster; add it again, or stop it")]
     Removed(Subject),
     #[error("the certificate of {0} is revoked; use a new one with a new key{1}")]
@@ -113,7 +113,7 @@ impl Refusal {
             Self::Nameless | Self::WrongNode { .. } | Self::NotANode(_) => close::WRONG_NODE,
             Self::StaleEpoch { .. } => close::STALE_EPOCH,
             Self::DuplicateNode(_) => close::DUPLICATE_NODE,
-            Self::TooManyPeers | Self::TooManyConnections(_) | Self::TooManyJoins => close::TOO_MANY_PEERS,
+            Self::TooManyPeers | Self::TooManyConnections(..) | Self::TooManyJoins => close::TOO_MANY_PEERS,
             Self::Removed(_) => close::REMOVED,
             Self::Revoked(..) => close::REVOKED,
             Self::Expired(_) => close::EXPIRED,
@@ -135,7 +135,7 @@ impl Refusal {
             Self::StaleEpoch { .. } => "stale-epoch",
             Self::DuplicateNode(_) => "duplicate-node-id",
             Self::TooManyPeers => "too-many-peers",
-            Self::TooManyConnections(_) => "too-many-guests",
+            Self::TooManyConnections(..) => "too-many-guests",
             Self::Removed(_) => "removed",
             Self::Revoked(..) => "revoked",
             Self::Expired(_) => "expired",
@@ -150,7 +150,7 @@ impl Refusal {
     /// Holder of the refused certificate, if it is valid apart from the reason.
     pub(super) const fn subject(&self) -> Option<&Subject> {
         match self {
-            Self::TooManyConnections(subject)
+            Self::TooManyConnections(subject, _)
             | Self::Removed(subject)
             | Self::Revoked(subject, _)
             | Self::Expired(subject)

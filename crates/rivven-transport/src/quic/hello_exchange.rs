@@ -213,6 +213,7 @@ pub(super) fn failed(
     match code {
         Some(super::hello::close::DUPLICATE_NODE) => DialError::Duplicate(text),
         Some(super::hello::close::SHUTDOWN) => DialError::Leaving,
+        Some(super::hello::close::TOO_MANY_PEERS) => DialError::Full(text),
         Some(super::hello::close::REMOVED) => DialError::Removed(text),
         Some(super::hello::close::REVOKED) => DialError::Revoked(text),
         Some(code) if Refusal::is_incompatible(code) => DialError::Incompatible(text),

@@ -126,7 +126,12 @@ fn endpoint(remote: SocketAddr, pinned: &Arc<PinnedAuthority>) -> Result<Endpoin
     let config = pinned.provider.quic_endpoint(&reset);
     let runtime = Arc::new(quinn::TokioRuntime);
     let mut endpoint = Endpoint::new(config, None, socket, runtime).map_err(|error| error.to_string())?;
-    let client = client_config(Arc::clone(pinned) as _, None, &pinned.provider, JOIN_ALPN)?;
+    let client = client_config(
+        Arc::clone(pinned) as _,
+        None,
+        &pinned.provider,
+        (JOIN_ALPN, super::limits::MEMBER_PACE),
+    )?;
     endpoint.set_default_client_config(client);
     Ok(endpoint)
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rivven_transport_rpc::FairShare;
+use rivven_transport_rpc::{FairShare, internal::IDLE_TIMEOUT};
 
 pub(super) use rivven_transport_rpc::internal::MAX_IN_FLIGHT;
 
@@ -94,19 +94,60 @@ pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Connections that end sooner than this count as failed attempts.
 pub(super) const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// Time after which an idle connection sends a keep-alive packet.
-pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(1);
-
-/// Interval between pings on a connection in use.
-pub(super) const PING_INTERVAL: Duration = Duration::from_millis(150);
+/// Interval at which a connection with calls is checked for silence, and pinged while that lasts.
+pub(super) const PING_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Smallest number of pings without any packet from the peer after which a connection is closed. A dead peer nearby is
-/// detected within `(MAX_MISSED_PINGS + 1) * PING_INTERVAL`, which is 600 ms.
-pub(super) const MAX_MISSED_PINGS: u32 = 3;
+/// detected within `(MAX_MISSED_PINGS + 2) * PING_INTERVAL`, which is 600 ms.
+pub(super) const MAX_MISSED_PINGS: u32 = 4;
 
-/// Number of ping intervals without a call, 6 s in total, after which pings stop and only [`IDLE_TIMEOUT`]
-/// applies.
-pub(super) const QUIET_AFTER: u32 = 40;
+/// Timers of an endpoint and of the connections that it dials.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pace {
+    /// Silence after which QUIC sends a keep-alive packet.
+    pub(super) keep_alive: Duration,
+    /// Silence after which a connection is pinged in any case. QUIC's timer fails while the callers' runtime is blocked.
+    pub(super) max_silence: Duration,
+    /// Silence after which both ends drop the connection.
+    pub(super) idle_timeout: Duration,
+    /// Longest pause between two checks of a quiet connection.
+    pub(super) max_rest: Duration,
+    /// Whether a call is pinged less often the longer it waits.
+    pub(super) backs_off: bool,
+    /// Time without a call after which a connection is closed.
+    pub(super) max_unused: Duration,
+    /// Interval of the standby's checks while there are few packets.
+    pub(super) standby: Duration,
+}
+
+impl Pace {
+    pub(super) const fn of(is_member: bool) -> Self {
+        if is_member { MEMBER_PACE } else { CLIENT_PACE }
+    }
+}
+
+/// Timers of a member. It closes unused connections, or one round of calls would leave each pair of members sending
+/// keep-alive packets.
+pub(super) const MEMBER_PACE: Pace = Pace {
+    keep_alive: Duration::from_secs(2),
+    max_silence: Duration::from_millis(2_500),
+    idle_timeout: IDLE_TIMEOUT,
+    max_rest: Duration::from_millis(500),
+    backs_off: false,
+    max_unused: Duration::from_secs(30),
+    standby: PING_INTERVAL,
+};
+
+/// Timers of a client or operator. A node may have thousands of them, whose watches wait for long.
+pub(super) const CLIENT_PACE: Pace = Pace {
+    keep_alive: Duration::from_secs(8),
+    max_silence: Duration::from_secs(9),
+    idle_timeout: Duration::from_secs(20),
+    max_rest: Duration::from_secs(3),
+    backs_off: true,
+    max_unused: Duration::MAX,
+    standby: Duration::from_secs(1),
+};
 
 /// Round-trip time assumed before the first measurement.
 pub(super) const INITIAL_RTT: Duration = Duration::from_millis(20);
@@ -178,15 +219,8 @@ pub(super) const MAX_NAMES: usize = 64;
 /// Longest time for which the answer of a slow resolver is cached.
 pub(super) const MAX_LOOKUP_AGE: Duration = Duration::from_secs(30);
 
-/// Maximum number of connections of operators and clients; further ones are refused.
-///
-/// The calls in flight are limited per connection. Together with [`MAX_CONNECTIONS_PER_CLIENT`], they are limited per
-/// certificate.
-pub(super) const MAX_CLIENT_CONNECTIONS: usize = 1_024;
-
-/// Maximum number of connections of one operator or client, by certificate name: an eighth, so none can
-/// exclude the others.
-pub(super) const MAX_CONNECTIONS_PER_CLIENT: usize = MAX_CLIENT_CONNECTIONS / 8;
+/// Default of the maximum number of connections of operators and clients.
+pub(super) const MAX_CLIENT_CONNECTIONS: usize = 8_000;
 
 /// Maximum number of connections of members with an expired certificate. Each lasts at most [`RENEWAL_TIME`].
 pub(super) const MAX_RENEWAL_CONNECTIONS: usize = 1_024;

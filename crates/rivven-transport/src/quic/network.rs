@@ -79,6 +79,7 @@ impl QuicNetwork {
             };
             // A call must not keep the connection, and with it the socket, alive during a shutdown.
             let tried = Arc::downgrade(&outbound);
+            outbound.note_use();
             drop(outbound);
             match stream.call(method, body, ctx).await {
                 Ok(response) => return Ok(response),
@@ -308,6 +309,10 @@ impl Network for QuicNetwork {
 
     fn presented(&self) -> Vec<PresentedCertificate> {
         lock(&self.shared.presented).list()
+    }
+
+    fn client_limit_reached(&self) -> Option<String> {
+        self.shared.connection_limits.client_refusal()
     }
 
     fn tls_server(&self) -> Option<TlsServer> {

@@ -7,7 +7,10 @@ use std::sync::{
 
 use quinn::Connection;
 use rivven_transport_rpc::Class;
-use tokio::sync::watch;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, timeout_at},
+};
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 use super::call_stream::{CallStream, CallStreams};
@@ -33,6 +36,9 @@ pub(super) struct Outbound {
     left: watch::Sender<Option<Leave>>,
     /// Transfers that this node sends. Closed when the connection is left.
     transfers: TaskTracker,
+    /// Whether the next call must notify `used`, because the connection is not checked at present.
+    rests: AtomicBool,
+    used: Notify,
 }
 
 impl Outbound {
@@ -44,6 +50,8 @@ impl Outbound {
             outdated: AtomicBool::new(false),
             left: watch::Sender::new(None),
             transfers: TaskTracker::new(),
+            rests: AtomicBool::new(false),
+            used: Notify::new(),
         })
     }
 
@@ -114,6 +122,7 @@ impl Outbound {
     pub(super) fn begin_transfer(&self) -> Option<TaskTrackerToken> {
         // Taken first: either `drained` waits for this transfer, or the connection is seen as left here.
         let transfer = self.transfers.token();
+        self.note_use();
         self.left.borrow().is_none().then_some(transfer)
     }
 
@@ -122,9 +131,28 @@ impl Outbound {
         self.streams.iter().map(|(_, stream)| stream.started()).sum()
     }
 
-    /// Whether a call or transfer waits for the peer.
-    pub(super) fn is_waiting(&self) -> bool {
-        !self.transfers.is_empty() || self.streams.iter().any(|(_, stream)| stream.has_pending())
+    /// Number of calls and transfers that wait for the peer.
+    pub(super) fn waiting(&self) -> usize {
+        self.transfers.len()
+            + self
+                .streams
+                .iter()
+                .map(|(_, stream)| stream.waiting())
+                .sum::<usize>()
+    }
+
+    /// Must be called when a call or transfer starts.
+    pub(super) fn note_use(&self) {
+        if self.rests.load(Ordering::SeqCst) && self.rests.swap(false, Ordering::SeqCst) {
+            self.used.notify_waiters();
+        }
+    }
+
+    /// Waits until more than `started` calls have started. Returns `false` at the `deadline`.
+    pub(super) async fn is_called_before(&self, deadline: Instant, started: u64) -> bool {
+        let used = self.used.notified();
+        self.rests.store(true, Ordering::SeqCst);
+        self.started_calls() != started || timeout_at(deadline, used).await.is_ok()
     }
 
     /// Fails the calls in flight. The first cause counts.

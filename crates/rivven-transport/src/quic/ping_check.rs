@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use super::limits::{MAX_MISSED_PINGS, PING_INTERVAL, QUIET_AFTER};
+use tokio::time::Instant;
+
+use super::limits::{MAX_MISSED_PINGS, PING_INTERVAL, Pace};
+
+/// Factor between the time that a call has waited and the pause before the next ping, with [`Pace::backs_off`].
+const BACK_OFF: u32 = 4;
 
 /// Number of unanswered pings after which a peer counts as dead: as many as fit into `silence`, and those that are sent
 /// during four round trips, in which a ping and two retransmissions can be answered.
@@ -13,66 +18,154 @@ pub(super) fn tolerated_pings(silence: Duration, round_trip: Duration) -> u32 {
     configured.saturating_add(pings(round_trip.saturating_mul(4)))
 }
 
-/// Counts pings without any packet from the peer.
+/// Times at which the checks of an endpoint run: multiples of [`PING_INTERVAL`], so that they wake its thread together.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ticks(pub(super) Instant);
+
+impl Ticks {
+    /// Tick that is nearest to `time` from now, and at least half an interval away.
+    pub(super) fn after(self, time: Duration) -> Instant {
+        let latest = Instant::now() + time.max(PING_INTERVAL) + PING_INTERVAL / 2;
+        let beyond = (latest - self.0).as_nanos() % PING_INTERVAL.as_nanos();
+        latest - Duration::from_nanos(u64::try_from(beyond).unwrap_or_default())
+    }
+}
+
+/// Counters of a connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counts {
+    /// Packets received so far.
+    pub(super) received: u64,
+    /// Calls started so far.
+    pub(super) started: u64,
+    /// Calls and transfers that wait for the peer.
+    pub(super) waiting: usize,
+}
+
+/// Pings a peer only while it is silent and something is expected of it.
 ///
 /// Any packet counts, because the pong of a peer that reads slowly may be late, but its acknowledgements are not.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct PingCheck {
-    /// Number of packets received until the last tick.
-    received: u64,
+    pace: Pace,
+    /// Counters at the last tick.
+    counts: Counts,
     /// Number of pings since the last received packet.
     pings: u32,
-    /// Number of calls started until the last tick.
-    calls: u64,
-    /// Number of ticks since the last call.
-    unused: u32,
+    /// Last tick that found a new packet.
+    heard: Instant,
+    /// Last tick that found a call.
+    used: Instant,
+    /// Last tick that found more waiting calls than the one before.
+    waits_since: Instant,
 }
 
 /// Result of a tick.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// No ping: the connection is not used, and QUIC's keep-alive is sufficient.
-    Unused,
+    /// Nothing to do until the next tick.
+    Wait,
+    /// No tick is needed for this long, unless a call starts.
+    Rest(Duration),
     /// Send a ping.
     Ping,
     /// The peer counts as dead.
     Dead,
+    /// The connection is no longer needed.
+    Unused,
 }
 
 impl PingCheck {
-    /// `received` is the number of packets received so far, `calls` that of calls started, and `waiting` tells whether
-    /// one is in flight. `tolerated` comes from [`tolerated_pings`].
-    pub(super) fn tick(&mut self, received: u64, calls: u64, waiting: bool, tolerated: u32) -> Verdict {
-        let alive = received != self.received;
-        let used = waiting || calls != self.calls;
-        (self.received, self.calls) = (received, calls);
-        self.unused = if used { 0 } else { self.unused.saturating_add(1) };
-        if alive {
-            self.pings = 0;
+    pub(super) fn new(pace: Pace, now: Instant) -> Self {
+        Self {
+            pace,
+            counts: Counts::default(),
+            pings: 0,
+            heard: now,
+            used: now,
+            waits_since: now,
+        }
+    }
+
+    /// Number of calls started until the last tick.
+    pub(super) const fn started(&self) -> u64 {
+        self.counts.started
+    }
+
+    /// `tolerated` comes from [`tolerated_pings`].
+    pub(super) fn tick(&mut self, now: Instant, counts: Counts, tolerated: u32) -> Verdict {
+        let before = std::mem::replace(&mut self.counts, counts);
+        let (is_alive, has_started) = (
+            counts.received != before.received,
+            counts.started != before.started,
+        );
+        if counts.waiting > before.waiting {
+            self.waits_since = now;
+        }
+        if has_started || counts.waiting > 0 {
+            self.used = now;
+        }
+        if is_alive {
+            (self.heard, self.pings) = (now, 0);
         } else if self.pings >= tolerated {
             return Verdict::Dead;
         }
-        if self.unused > QUIET_AFTER && self.pings == 0 {
-            return Verdict::Unused;
+        let allowed = match counts.waiting {
+            0 => self.pace.max_silence,
+            _ if self.pace.backs_off => {
+                (self.heard.saturating_duration_since(self.waits_since) * BACK_OFF).min(self.pace.max_silence)
+            }
+            _ => Duration::ZERO,
+        };
+        let left = (self.heard + allowed).saturating_duration_since(now);
+        if !is_alive && (self.pings > 0 || has_started || left.is_zero()) {
+            self.pings += 1;
+            Verdict::Ping
+        } else if now - self.used >= self.pace.max_unused {
+            Verdict::Unused
+        } else if left <= PING_INTERVAL || has_started {
+            Verdict::Wait
+        } else {
+            Verdict::Rest(left.min(self.pace.max_rest))
         }
-        self.pings += 1;
-        Verdict::Ping
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::quic::limits::{CLIENT_PACE, MEMBER_PACE};
+
+    /// Runs a check for a minute, with a peer that answers calls and pings at once until it dies. `calls` gives the
+    /// calls started and waiting by each millisecond. Returns the number of pings, and the last verdict with its time.
+    fn run(pace: Pace, dies_ms: u64, calls: impl Fn(u64) -> (u64, usize)) -> (u64, Verdict, u64) {
+        let (began, mut pings, mut received, mut ms) = (Instant::now(), 0, 1, 0);
+        let mut check = PingCheck::new(pace, began);
+        loop {
+            ms += 100;
+            let (started, waiting) = calls(ms);
+            let counts = Counts {
+                received: received + calls(ms.min(dies_ms)).0,
+                started,
+                waiting,
+            };
+            match check.tick(began + Duration::from_millis(ms), counts, MAX_MISSED_PINGS) {
+                Verdict::Ping => (pings, received) = (pings + 1, received + u64::from(ms < dies_ms)),
+                Verdict::Wait | Verdict::Rest(_) if ms < 60_000 => {}
+                verdict => return (pings, verdict, ms),
+            }
+        }
+    }
 
     #[test]
     fn a_distant_peer_may_be_silent_for_longer() {
         let ms = Duration::from_millis;
         for (silence, round_trip, pings) in [
-            (0, 1, 3),
-            (600, 30, 3),
-            (600, 150, 7),
-            (2_000, 1, 12),
-            (2_000, 300, 20),
+            (0, 1, 4),
+            (500, 20, 4),
+            (500, 150, 10),
+            (2_000, 1, 19),
+            (2_000, 300, 31),
         ] {
             assert_eq!(
                 tolerated_pings(ms(silence), ms(round_trip)),
@@ -83,41 +176,30 @@ mod tests {
     }
 
     #[test]
-    fn three_pings_without_any_packet_end_a_connection() {
-        let mut check = PingCheck::default();
-        let mut received = 5;
-        for _ in 0..10 {
-            assert_eq!(check.tick(received, 1, true, MAX_MISSED_PINGS), Verdict::Ping);
-            received += 1;
+    fn a_peer_that_answers_calls_is_not_pinged_and_a_dead_one_is_found_in_600_ms() {
+        for pace in [MEMBER_PACE, CLIENT_PACE] {
+            assert_eq!(run(pace, 10_001, |ms| (ms / 250, 0)), (4, Verdict::Dead, 10_700));
+            assert_eq!(run(pace, 10_001, |ms| (ms / 50, 0)), (4, Verdict::Dead, 10_500));
         }
-        received -= 1;
-        assert_eq!(check.tick(received, 1, true, MAX_MISSED_PINGS), Verdict::Ping);
-        assert_eq!(check.tick(received, 1, true, MAX_MISSED_PINGS), Verdict::Ping);
-        received += 1;
-        for _ in 0..MAX_MISSED_PINGS {
-            assert_eq!(check.tick(received, 1, true, MAX_MISSED_PINGS), Verdict::Ping);
-        }
-        assert_eq!(check.tick(received, 1, true, MAX_MISSED_PINGS), Verdict::Dead);
+        assert_eq!(run(MEMBER_PACE, 10_001, |_| (1, 1)).2, 10_600);
     }
 
     #[test]
-    fn an_unused_connection_is_not_pinged_after_its_last_ping_was_answered() {
-        let mut check = PingCheck::default();
-        assert_eq!(check.tick(1, 1, false, MAX_MISSED_PINGS), Verdict::Ping);
-        let mut received = 2;
-        for _ in 0..QUIET_AFTER {
-            assert_eq!(check.tick(received, 1, false, MAX_MISSED_PINGS), Verdict::Ping);
-            received += 1;
-        }
-        for _ in 0..10 {
-            assert_eq!(check.tick(received, 1, false, MAX_MISSED_PINGS), Verdict::Unused);
-            received += 1;
-        }
-        // A call resumes the pings. They continue until one is answered, even if the call is dropped.
-        assert_eq!(check.tick(received, 2, true, MAX_MISSED_PINGS), Verdict::Ping);
-        for _ in 1..MAX_MISSED_PINGS {
-            assert_eq!(check.tick(received, 2, false, MAX_MISSED_PINGS), Verdict::Ping);
-        }
-        assert_eq!(check.tick(received, 2, false, MAX_MISSED_PINGS), Verdict::Dead);
+    fn a_client_pings_a_waiting_call_less_and_less() {
+        let (pings, _, ended_ms) = run(CLIENT_PACE, u64::MAX, |_| (1, 1));
+        assert!(pings <= 10 && ended_ms == 60_000, "{pings}");
+        assert!(run(CLIENT_PACE, 20_000, |_| (1, 1)).2 < 30_000);
+        // A further call is watched closely again.
+        let second = |ms| if ms > 20_000 { (2, 2) } else { (1, 1) };
+        assert!(run(CLIENT_PACE, 20_150, second).2 <= 20_600);
+    }
+
+    #[test]
+    fn only_a_member_closes_an_unused_connection() {
+        assert!(matches!(
+            run(MEMBER_PACE, u64::MAX, |_| (1, 0)),
+            (_, Verdict::Unused, 30_000..31_000)
+        ));
+        assert_eq!(run(CLIENT_PACE, u64::MAX, |_| (1, 0)).2, 60_000);
     }
 }

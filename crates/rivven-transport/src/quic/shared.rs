@@ -23,11 +23,14 @@ use super::{
     explain::Explained,
     guard::{Certified, Denied, Refused, Revoked, guard},
     hello::{Hello, Purpose, Refusal, Versions},
+    limits::Pace,
     limits::{HELLO_TIMEOUT, MAX_PEERS},
     lookup::Lookups,
     peer::Peer,
+    ping_check::Ticks,
     presented::Presented,
     refusals::RefusalLog,
+    standby::Standby,
     trust::{Side, Trust},
 };
 use crate::identity::{CertificateName, Subject};
@@ -58,6 +61,10 @@ pub(super) struct Shared {
     pub(super) version_probes: Semaphore,
     /// See [`QuicTransportBuilder::tolerate_silence`](super::QuicTransportBuilder::tolerate_silence).
     pub(super) silence: std::time::Duration,
+    pub(super) pace: Pace,
+    pub(super) ticks: Ticks,
+    /// Dangling if the transport has no thread of its own.
+    pub(super) standby: std::sync::Weak<Standby>,
     pub(super) versions: Versions,
     pub(super) refusals: Mutex<RefusalLog>,
     pub(super) peers: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
@@ -159,7 +166,7 @@ impl Shared {
         subject: &Subject,
     ) -> Result<ConnectionPermit, Refusal> {
         let permit = self.connection_limits.try_acquire(kind, subject);
-        permit.ok_or_else(|| Refusal::TooManyConnections(subject.clone()))
+        permit.map_err(|limit| Refusal::TooManyConnections(subject.clone(), limit))
     }
 
     /// Permit for a discovery connection of `subject`, which is closed after [`HELLO_TIMEOUT`].

@@ -4,7 +4,7 @@
 //! threads, or end its runtime, and peers must not take the node for dead because of that. So a thread of the
 //! transport's own checks at intervals whether drivers with pending work are polled and the socket is read. If not,
 //! it polls them itself until the callers' runtime continues. A blocked runtime thus delays packets, acknowledgements
-//! and pings by one or two [`BUSY_INTERVAL`]s.
+//! and pings by one or two [`BUSY_INTERVAL`]s, and on a quiet endpoint by one longer interval more.
 
 use std::{
     io,
@@ -20,20 +20,22 @@ use quinn::AsyncUdpSocket;
 use rivven_transport_rpc::internal::lock;
 use tokio::{
     runtime::Handle,
-    time::{Instant, sleep, timeout},
+    sync::Notify,
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use tracing::debug;
 
 use super::{
     driver::{Driver, StandbySignal},
+    ping_check::Ticks,
     socket::Socket,
 };
 
-/// Interval of the checks while packets are sent or received.
+/// Interval of the checks while there are many packets, or some wait.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Interval of the checks on an idle endpoint.
-const IDLE_INTERVAL: Duration = Duration::from_millis(50);
+/// Polls of the drivers in each millisecond from which an endpoint counts as busy.
+const BUSY_POLLS: u128 = 2;
 
 /// Polls the drivers of one endpoint on the transport's own runtime while the callers' runtime does not.
 #[derive(Debug)]
@@ -49,6 +51,8 @@ pub(super) struct Standby {
     runtime_ended: AtomicBool,
     /// True once the transport's own runtime has ended.
     ended: AtomicBool,
+    /// Notified when packets must not wait for the next check.
+    urgent: Notify,
 }
 
 impl Standby {
@@ -62,7 +66,13 @@ impl Standby {
             signal: Arc::default(),
             runtime_ended: AtomicBool::new(false),
             ended: AtomicBool::new(false),
+            urgent: Notify::new(),
         })
+    }
+
+    /// Checks the drivers without waiting for the interval of a quiet endpoint.
+    pub(super) fn check_soon(&self) {
+        self.urgent.notify_one();
     }
 
     /// Whether the callers' runtime has ended.
@@ -143,19 +153,22 @@ impl Standby {
     fn check(&self, last: &mut LastCheck, all: bool) -> bool {
         let active = self.signal.active.load(Ordering::Acquire);
         let mut due = Vec::new();
-        let mut polls = 0_u64;
+        let (mut polls, mut is_woken) = (0_u64, false);
         {
             let mut drivers = lock(&self.drivers);
             drivers.retain(|driver| !driver.has_ended());
             for driver in drivers.iter() {
                 polls = polls.wrapping_add(driver.polls());
+                is_woken |= driver.is_woken();
                 let stuck = driver.is_stuck();
                 if stuck || (active && (all || driver.is_woken())) {
                     due.push(Arc::clone(driver));
                 }
             }
         }
-        let idle = polls == std::mem::replace(&mut last.polls, polls);
+        let polled = polls.saturating_sub(std::mem::replace(&mut last.polls, polls));
+        let passed = last.at.replace(Instant::now()).map(|at| at.elapsed());
+        let is_loaded = passed.is_some_and(|passed| u128::from(polled) > BUSY_POLLS * passed.as_millis());
         let is_due = !due.is_empty();
         for driver in due {
             driver.poll_here();
@@ -168,13 +181,14 @@ impl Standby {
             debug!("the callers' runtime is blocked; packets are moved by the transport's own thread");
             self.activate();
         }
-        active || is_due || unread || !idle
+        active || is_due || unread || is_woken || is_loaded
     }
 }
 
 /// State at the last check.
 #[derive(Default)]
 struct LastCheck {
+    at: Option<Instant>,
     /// Number of polls of all drivers.
     polls: u64,
     /// Number of polls of the endpoint's driver.
@@ -184,7 +198,7 @@ struct LastCheck {
 }
 
 /// Checks the drivers of `standby` until the current runtime ends. Then the drivers end too.
-pub(super) async fn watch(standby: Arc<Standby>) {
+pub(super) async fn watch(standby: Arc<Standby>, ticks: Ticks, quiet_interval: Duration) {
     let guard = EndOnDrop(standby);
     let standby = &guard.0;
     let mut last = LastCheck::default();
@@ -198,8 +212,10 @@ pub(super) async fn watch(standby: Arc<Standby>) {
         if standby.signal.active.load(Ordering::Acquire) {
             // Checks again in both cases.
             let _ = timeout(BUSY_INTERVAL, standby.signal.woken.notified()).await;
+        } else if busy {
+            sleep(BUSY_INTERVAL).await;
         } else {
-            sleep(if busy { BUSY_INTERVAL } else { IDLE_INTERVAL }).await;
+            let _ = timeout_at(ticks.after(quiet_interval), standby.urgent.notified()).await;
         }
     }
 }

@@ -82,7 +82,13 @@ async fn dial_from(
     let socket = UdpSocket::bind((source, 0)).unwrap();
     let endpoint = provider.quic_endpoint(&[7; 32]);
     let endpoint = Endpoint::new(endpoint, None, socket, Arc::new(quinn::TokioRuntime)).unwrap();
-    let client = config::client_config(Arc::new(AcceptAny::default()), None, &provider, protocol).unwrap();
+    let client = config::client_config(
+        Arc::new(AcceptAny::default()),
+        None,
+        &provider,
+        (protocol, limits::MEMBER_PACE),
+    )
+    .unwrap();
     let connecting = endpoint.connect_with(client, to.local_addr().unwrap(), config::SERVER_NAME);
     let connection = connecting.unwrap().await;
     (endpoint, connection)

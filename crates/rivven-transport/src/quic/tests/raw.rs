@@ -23,7 +23,7 @@ fn endpoint(identity: &NodeIdentity, streams: u32) -> (Endpoint, quinn::ClientCo
     let watch = IdentityWatch::from(identity.clone());
     let mut configs = config::build(
         watch,
-        (&Router::new(), Duration::ZERO),
+        (&Router::new(), Duration::ZERO, limits::MEMBER_PACE),
         &keys,
         &Provider::default(),
     )

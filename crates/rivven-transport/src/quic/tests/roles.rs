@@ -54,7 +54,7 @@ async fn check_roles(template: &SanTemplate) {
 #[tokio::test]
 async fn the_connections_of_one_client_do_not_count_for_another() {
     let ca = authority();
-    let one = start(identity(&ca, 1));
+    let one = quic(identity(&ca, 1)).max_client_connections(8).start().unwrap();
     let client = |label: &str| {
         let client = quic(identity_of(&ca, &client(label)));
         let client = client.runtime(Handle::current()).start().unwrap();
@@ -64,10 +64,7 @@ async fn the_connections_of_one_client_do_not_count_for_another() {
     let mut greedy = Vec::new();
     // On a slow machine, a connection may be lost and release its permit.
     let (late, error) = loop {
-        assert!(
-            greedy.len() < 2 * limits::MAX_CONNECTIONS_PER_CLIENT,
-            "nothing is refused"
-        );
+        assert!(greedy.len() < 2 * 6, "nothing is refused");
         let client = client("greedy");
         let error = echo(&client, 1, ctx(3_000)).await.unwrap_err();
         if error.code() != "role-not-allowed" {
@@ -75,14 +72,19 @@ async fn the_connections_of_one_client_do_not_count_for_another() {
         }
         greedy.push(client);
     };
-    assert!(greedy.len() >= limits::MAX_CONNECTIONS_PER_CLIENT, "{error}");
+    assert!(greedy.len() >= 6, "{error}");
     assert_eq!(error.code(), "unreachable");
-    assert!(error.to_string().contains("too many connections"), "{error}");
+    let limit = "the limit is 6 for one certificate";
+    assert!(error.to_string().contains(limit), "{error}");
+    assert!(one.network().client_limit_reached().unwrap().contains(limit));
     let answered = async |client: &Transport| echo(client, 1, ctx(30_000)).await.unwrap_err();
     assert_eq!(answered(&client("modest")).await.code(), "role-not-allowed");
     // Closing the connections releases their permits.
     drop(greedy);
-    assert_eq!(answered(&late).await.code(), "role-not-allowed");
+    let began = Instant::now();
+    while answered(&late).await.code() != "role-not-allowed" {
+        assert!(began.elapsed() < Duration::from_secs(30));
+    }
 }
 
 #[tokio::test]
