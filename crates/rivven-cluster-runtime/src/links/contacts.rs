@@ -26,7 +26,7 @@ const SILENT_AFTER: u32 = 3;
 const SILENT_TIME: Duration = Duration::from_millis(3_500);
 
 /// Largest cluster in which all members call each other. In a larger one only the voters do.
-pub(crate) const MAX_CALLING_MEMBERS: usize = 16;
+pub(crate) const MAX_CALLING_MEMBERS: usize = 9;
 
 /// Pause after an answer between two members of which one is a learner, for each member beyond [`FEW_MEMBERS`]. Their
 /// number of calls would otherwise grow with the square of the members.
