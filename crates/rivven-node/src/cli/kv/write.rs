@@ -136,10 +136,10 @@ fn delete_prefix(
     out: &mut Output,
 ) -> Result<(), Failure> {
     let range = KeyRange::prefix(prefix);
+    // Counting fetches the values, and only a user who has not confirmed yet sees the count.
+    let counted = if confirm == Some(prefix) { 1 } else { MAX_COUNTED };
     let found = block_on(with_kv(connection, async |kv| {
-        Ok(kv
-            .range(&range, None, MAX_COUNTED, Consistency::Linearizable)
-            .await?)
+        Ok(kv.range(&range, None, counted, Consistency::Linearizable).await?)
     }))?;
     let Some((first, _)) = found.entries.first() else {
         let message = format!("no key begins with {prefix}; `rivven-node kv list` shows which there are");
