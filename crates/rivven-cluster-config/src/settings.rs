@@ -96,7 +96,8 @@ pub struct ClusterConfig {
     /// precedence. Default `info,openraft=error`. Reloaded on SIGHUP. The library alone writes no log.
     pub log: Option<String>,
     /// Maximum number of connections of clients and operators. One certificate may have three quarters of them.
-    pub max_client_connections: u64,
+    /// Default: 8,000.
+    pub max_client_connections: Option<u64>,
     /// Raft consensus.
     pub raft: RaftSection,
     /// Founding of the cluster.
@@ -137,7 +138,7 @@ impl ClusterConfig {
             endpoints: BTreeMap::new(),
             profile: Profile::default(),
             log: None,
-            max_client_connections: 8_000,
+            max_client_connections: None,
             raft: RaftSection::default(),
             founding: FoundingSection::default(),
             gossip: GossipSection::default(),

@@ -49,6 +49,9 @@ const DEFAULT_PRIORITY_HOLD_MS: u64 = 30_000;
 /// Maximum election timeout in ms: a failover that takes longer is not useful.
 const MAX_ELECTION_MS: u64 = 300_000;
 
+/// Default of [`ClusterConfig::max_client_connections`].
+const MAX_CLIENT_CONNECTIONS: u64 = 8_000;
+
 /// Range of each number.
 const RANGES: [(&str, RangeInclusive<u64>); 21] = [
     ("weight", 0..=MAX_WEIGHT as u64),
@@ -272,6 +275,7 @@ pub(super) fn effective(config: &ClusterConfig) -> ClusterConfig {
         .suspect_timeout_ms
         .unwrap_or(period.saturating_mul(SUSPECT_PERIODS));
     full.gossip.suspect_timeout_ms = Some(suspect);
+    full.max_client_connections.get_or_insert(MAX_CLIENT_CONNECTIONS);
     full.backup = config.backup.effective();
     full.audit = config.audit.effective(full.data_dir.as_ref());
     full
@@ -341,7 +345,8 @@ pub(super) fn check(config: &ClusterConfig) -> Result<CheckedConfig, ConfigError
         issuer,
         backup,
         audit,
-        max_client_connections: usize::try_from(full.max_client_connections).unwrap_or(usize::MAX),
+        max_client_connections: usize::try_from(full.max_client_connections.unwrap_or_default())
+            .unwrap_or(usize::MAX),
         zone: full.zone,
         role: full.role,
         members: MembersConfig {

@@ -143,7 +143,7 @@ async fn a_client_beyond_the_limit_is_told_the_setting_and_status_shows_it() {
     let client = ClientConfig::new(certs.join("client-many"), [hosts.quic(1).into()]);
     for (limit, admitted) in [(4, 3), (8, 4)] {
         let mut config = hosts.config(1);
-        config.max_client_connections = limit;
+        config.max_client_connections = Some(limit);
         let node = [Cluster::start(config).await.unwrap()];
         ready(&node).await;
         let transports: Vec<_> = (0..4).map(|_| client.open_transport().unwrap()).collect();
