@@ -94,7 +94,8 @@ impl Drop for Inner {
     }
 }
 
-/// Error when connecting: no node of the group answered, or one has refused the certificate. Nothing was changed.
+/// Error when connecting: no node of the group answered, one has refused the certificate, or all have too many
+/// clients. Nothing was changed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{}", self.text())]
 #[non_exhaustive]
@@ -105,12 +106,13 @@ pub struct ConnectError {
     pub cause: String,
     /// Whether the certificate is revoked. A retry is useless until there is another one.
     pub is_revoked: bool,
+    is_full: bool,
 }
 
 impl ConnectError {
     fn text(&self) -> String {
         let Self { waited, cause, .. } = self;
-        if self.is_revoked {
+        if self.is_revoked || self.is_full {
             return cause.clone();
         }
         format!(
@@ -123,6 +125,8 @@ impl ConnectError {
     pub const fn code(&self) -> &'static str {
         if self.is_revoked {
             "certificate-revoked"
+        } else if self.is_full {
+            "too-many-clients"
         } else {
             "no-node-answered"
         }
@@ -345,15 +349,17 @@ impl Inner {
         waited: Duration,
     ) -> Result<Self, ConnectError> {
         let inner = Self::new(transport, seeds, BTreeMap::new());
-        let (cause, is_revoked) = match inner.search.contact(Instant::now() + waited).boxed().await {
+        let (cause, is_revoked, is_full) = match inner.search.contact(Instant::now() + waited).boxed().await {
             Ok(()) => return Ok(inner),
-            Err(NoRoute::Revoked(cause)) => (cause, true),
-            Err(NoRoute::Late(cause)) => (cause, false),
+            Err(NoRoute::Revoked(cause)) => (cause, true, false),
+            Err(NoRoute::Full(cause)) => (cause, false, true),
+            Err(NoRoute::Late(cause)) => (cause, false, false),
         };
         Err(ConnectError {
             waited,
             cause,
             is_revoked,
+            is_full,
         })
     }
 

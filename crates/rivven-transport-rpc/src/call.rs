@@ -237,6 +237,12 @@ pub enum CallError {
         /// Description of the mismatch.
         cause: String,
     },
+    /// The peer has as many connections of clients as it allows. Not done; retries fail until one of them has ended.
+    #[error("{cause}")]
+    TooManyClients {
+        /// Message of the peer, which names the limit.
+        cause: String,
+    },
 }
 
 impl CallError {
@@ -268,6 +274,7 @@ impl CallError {
             | Self::DuplicateNode { .. }
             | Self::Removed { .. }
             | Self::Revoked { .. }
+            | Self::TooManyClients { .. }
             | Self::Incompatible { .. } => Outcome::NotDone,
             Self::MaybeExecuted { .. } | Self::Deadline => Outcome::Unknown,
         }
@@ -287,6 +294,7 @@ impl CallError {
             Self::Removed { .. } => "member-removed",
             Self::Revoked { .. } => "certificate-revoked",
             Self::Incompatible { .. } => "incompatible",
+            Self::TooManyClients { .. } => "too-many-clients",
         }
     }
 }

@@ -270,7 +270,7 @@ impl QuicTransportBuilder {
 
     /// Keeps a connection while its peer is silent for this long, plus four measured round trips.
     ///
-    /// Default and minimum: 600 ms. A connection ends in any case after 4 s without a packet, or 20 s if a client
+    /// Default and minimum: 600 ms. A connection ends in any case after 4 s without a packet, or 25 s if a client
     /// has dialled it. With a longer time calls survive
     /// short outages, and calls to a dead host fail later.
     #[must_use]

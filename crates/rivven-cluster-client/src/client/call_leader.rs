@@ -149,7 +149,9 @@ fn may_repeat<M: Method>(error: &CallError, request: &M::Request) -> bool {
         CallError::NotSent { .. } => {
             postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)
         }
-        CallError::Unreachable { .. } | CallError::Overloaded { .. } => true,
+        CallError::Unreachable { .. } | CallError::Overloaded { .. } | CallError::TooManyClients { .. } => {
+            true
+        }
         _ => false,
     }
 }

@@ -158,6 +158,14 @@ async fn a_client_beyond_the_limit_is_told_the_setting_and_status_shows_it() {
             );
             assert_eq!(is_refused, number >= admitted, "{error}");
         }
+        let began = std::time::Instant::now();
+        match rivven_cluster::Client::connect(client.clone()).await {
+            Ok(further) => further.shutdown().await,
+            Err(error) => {
+                assert_eq!((error.code(), admitted), ("too-many-clients", 3), "{error}");
+                assert!(began.elapsed() < client.connect_timeout, "not at once");
+            }
+        }
         eventually(&node, "status agrees", || {
             problem(&node[0], "too-many-clients").is_some() == (admitted < 4)
         })

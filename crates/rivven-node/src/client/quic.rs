@@ -286,11 +286,14 @@ fn unreachable(failures: &[Failure]) -> ClientError {
             causes.join(", ").replace("; ", ", ")
         ),
     };
-    let is_revoked = |(_, error): &Failure| matches!(error, CallError::Revoked { .. });
-    let code = match failures.iter().any(is_revoked) {
-        true => "certificate-revoked",
-        false => "node-unreachable",
-    };
+    let mut errors = failures.iter().map(|(_, error)| error);
+    let refusal = errors.find(|error| {
+        matches!(
+            error,
+            CallError::Revoked { .. } | CallError::TooManyClients { .. }
+        )
+    });
+    let code = refusal.map_or("node-unreachable", CallError::code);
     ClientError::Call {
         code: code.to_owned(),
         message,

@@ -11,6 +11,7 @@ mod tests;
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_raft_proto::wire::WireMembers;
+use rivven_transport_rpc::CallError;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
@@ -203,7 +204,7 @@ impl Routes {
     pub(super) fn seed_answered(
         &mut self,
         addr: &PeerAddr,
-        found: &Result<Vec<NodeId>, String>,
+        found: &Result<Vec<NodeId>, CallError>,
         now: Instant,
     ) {
         self.seeds.answered(addr, &found.clone().map(drop), now);
@@ -321,6 +322,11 @@ impl Routes {
     pub(super) fn has_contact(&self) -> bool {
         let mut members = self.members.values();
         members.any(|member| member.standing != Standing::Unknown)
+    }
+
+    /// Whether every seed has refused the client because of its limit of connections.
+    pub(super) fn seeds_are_full(&self) -> bool {
+        self.seeds.are_full()
     }
 
     /// Reason why `node` receives no changes, or cannot be used.

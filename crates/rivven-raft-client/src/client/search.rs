@@ -42,6 +42,8 @@ pub(super) enum NoRoute {
     Revoked(String),
     /// The deadline has passed.
     Late(String),
+    /// Every seed has reached its limit of connections.
+    Full(String),
 }
 
 impl From<NoRoute> for CallError {
@@ -49,6 +51,7 @@ impl From<NoRoute> for CallError {
         match error {
             NoRoute::Revoked(cause) => Self::Revoked { cause },
             NoRoute::Late(cause) => Self::NotSent { cause },
+            NoRoute::Full(cause) => Self::TooManyClients { cause },
         }
     }
 }
@@ -83,10 +86,15 @@ impl Search {
         search
     }
 
-    /// Waits until any node has answered.
+    /// Waits until any node has answered, or all seeds have too many clients.
     pub(super) async fn contact(self: &Arc<Self>, deadline: Instant) -> Result<(), NoRoute> {
-        let found = |routes: &Routes, _| routes.has_contact().then_some(());
-        self.until(deadline, found).await
+        let found = |routes: &Routes, _| match routes.has_contact() {
+            true => Some(Ok(())),
+            false => routes
+                .seeds_are_full()
+                .then(|| Err(NoRoute::Full(routes.explain()))),
+        };
+        self.until(deadline, found).await?
     }
 
     /// Waits for a node that can take a request. The client is connected to it: otherwise a proposal could wait for a
@@ -302,7 +310,9 @@ impl Search {
             found.map(|peer| vec![peer.node])
         };
         self.routes.send_modify(|routes| {
-            let found = found.map_err(|error| noted(routes, &error).to_string());
+            if let Err(error) = &found {
+                noted(routes, error);
+            }
             routes.seed_answered(&addr, &found, Instant::now());
         });
     }

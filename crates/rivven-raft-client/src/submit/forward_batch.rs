@@ -294,8 +294,19 @@ impl BatchForwarder {
             return;
         }
         let ctx = CallCtx { deadline, trace };
+        let abandoned = async {
+            for answer in &mut answers {
+                answer.closed().await;
+            }
+        };
+        let sent = tokio::select! {
+            biased;
+            sent = self.send(to, proposals, ctx) => sent,
+            // The call would delay later messages, and a shutdown.
+            () = abandoned => return,
+        };
         // Sending an answer fails for callers that no longer wait.
-        match self.send(to, proposals, ctx).await {
+        match sent {
             Ok(outcomes) => {
                 for (answer, outcome) in answers.into_iter().zip(outcomes) {
                     drop(answer.send(Ok(outcome)));

@@ -24,6 +24,7 @@ use super::{
     route::{DialError, Link},
     shared::Shared,
 };
+use crate::identity::NodeIdentity;
 
 /// Starts the task that dials `peer` for `purpose`, unless it runs already.
 pub(super) fn keep_connected(shared: &Arc<Shared>, peer: &Arc<Peer>, purpose: Purpose) {
@@ -104,6 +105,16 @@ async fn connect(
     let connection = reach_peer(shared, peer, (attempt, tried)).await?;
     let until = Instant::now() + ANSWER_TIMEOUT;
     let dialled = greet_until(until, shared, &connection, purpose).await?;
+    adopt(shared, peer, purpose, (connection, dialled, own)).await
+}
+
+/// Uses `connection`, on which this node has shown the identity `own`, for all further calls of `purpose`.
+pub(super) async fn adopt(
+    shared: &Arc<Shared>,
+    peer: &Arc<Peer>,
+    purpose: Purpose,
+    (connection, dialled, own): (Connection, Dialled, NodeIdentity),
+) -> Result<(), DialError> {
     let streams = open_streams(shared, peer.node, &connection, purpose)
         .await
         .map_err(|error| DialError::Unreachable(explain(&error).to_string()))?;

@@ -10,9 +10,11 @@ use tokio::time::Instant;
 
 use super::{
     connect::{first_of, reach_until, resolve},
+    dial::adopt,
     hello::Purpose,
     hello_exchange::greet_until,
     limits::{ANSWER_TIMEOUT, DIAL_TIMEOUT, OWN_NAME_TIMEOUT},
+    peer::Peer,
     port_probe::is_port_closed,
     route::DialError,
     shared::Shared,
@@ -20,6 +22,8 @@ use super::{
 
 /// Returns the identity of the node at `addr`. If a host name has several addresses, the first node that
 /// answers wins.
+///
+/// A client calls the node next, so it keeps the connection. That saves two round trips.
 pub(super) async fn discover(
     shared: &Arc<Shared>,
     addr: &PeerAddr,
@@ -27,7 +31,15 @@ pub(super) async fn discover(
 ) -> Result<PeerIdentity, DialError> {
     let remotes = resolve(shared, addr, deadline).await?;
     let until = deadline.min(Instant::now() + DIAL_TIMEOUT);
-    first_of(remotes, until, |remote| ask(shared, remote, until, deadline)).await
+    let purpose = if shared.is_member() {
+        Purpose::Discover
+    } else {
+        Purpose::Main
+    };
+    first_of(remotes, until, |remote| {
+        ask(shared, remote, purpose, (until, deadline))
+    })
+    .await
 }
 
 /// Returns the identity of the node at every IP address of `addr`. Several addresses are returned
@@ -42,7 +54,10 @@ pub(super) async fn discover_all(
     let is_one = remotes.len() == 1;
     let asked = remotes.into_iter().map(|remote| async move {
         let at = if is_one { addr.clone() } else { remote.into() };
-        (at, ask(shared, remote, until, deadline).await)
+        (
+            at,
+            ask(shared, remote, Purpose::Discover, (until, deadline)).await,
+        )
     });
     Ok(join_all(asked).await)
 }
@@ -51,18 +66,24 @@ pub(super) async fn discover_all(
 async fn ask(
     shared: &Arc<Shared>,
     remote: SocketAddr,
-    until: Instant,
-    deadline: Instant,
+    purpose: Purpose,
+    (until, deadline): (Instant, Instant),
 ) -> Result<PeerIdentity, DialError> {
     if is_own_host_name(shared.local_addr, remote) && is_port_closed(remote, OWN_NAME_TIMEOUT).await {
         return Ok(shared.local.as_peer());
     }
+    let own = shared.trust.watch().current();
     let connection = reach_until(until, shared, remote, None).await?;
     // The node has answered, so the hello has its own time: on a long path the handshake has taken most of `until`.
     let until = deadline.min(Instant::now() + ANSWER_TIMEOUT);
-    let dialled = greet_until(until, shared, &connection, Purpose::Discover).await?;
-    connection.close(VarInt::from_u32(super::hello::close::DONE), b"discovered");
-    Ok(dialled.identity)
+    let dialled = greet_until(until, shared, &connection, purpose).await?;
+    let identity = dialled.identity.clone();
+    let is_needed = |peer: &Arc<Peer>| purpose == Purpose::Main && peer.route(purpose).current().is_none();
+    match shared.peer(identity.node).filter(is_needed) {
+        Some(peer) => adopt(shared, &peer, purpose, (connection, dialled, own)).await?,
+        None => connection.close(VarInt::from_u32(super::hello::close::DONE), b"discovered"),
+    }
+    Ok(identity)
 }
 
 /// Whether `remote` may be this host's own name: some systems resolve it to a loopback address (Debian:

@@ -209,11 +209,12 @@ pub(super) fn failed(
         }
         HelloError::Lost(error) => (None, explain(error)),
     };
-    let text = format!("{remote}: {text}");
+    let (text, is_member) = (format!("{remote}: {text}"), shared.is_member());
     match code {
         Some(super::hello::close::DUPLICATE_NODE) => DialError::Duplicate(text),
         Some(super::hello::close::SHUTDOWN) => DialError::Leaving,
-        Some(super::hello::close::TOO_MANY_PEERS) => DialError::Full(text),
+        Some(super::hello::close::TOO_MANY_PEERS) if is_member => DialError::Full(text),
+        Some(super::hello::close::TOO_MANY_PEERS) => DialError::TooManyClients(text),
         Some(super::hello::close::REMOVED) => DialError::Removed(text),
         Some(super::hello::close::REVOKED) => DialError::Revoked(text),
         Some(code) if Refusal::is_incompatible(code) => DialError::Incompatible(text),

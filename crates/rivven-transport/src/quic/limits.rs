@@ -140,9 +140,9 @@ pub(super) const MEMBER_PACE: Pace = Pace {
 
 /// Timers of a client or operator. A node may have thousands of them, whose watches wait for long.
 pub(super) const CLIENT_PACE: Pace = Pace {
-    keep_alive: Duration::from_secs(8),
-    max_silence: Duration::from_secs(9),
-    idle_timeout: Duration::from_secs(20),
+    keep_alive: Duration::from_secs(10),
+    max_silence: Duration::from_secs(11),
+    idle_timeout: Duration::from_secs(25),
     max_rest: Duration::from_secs(3),
     backs_off: true,
     max_unused: Duration::MAX,

@@ -357,9 +357,11 @@ impl Network for QuicNetwork {
             if let Some(endpoint) = endpoint {
                 endpoint.close(VarInt::from_u32(super::hello::close::SHUTDOWN), b"shutting down");
                 // A peer that misses the close frame detects the end by a timeout.
-                let identity = self.shared.trust.watch().current();
-                let is_member = identity.name().subject.is_member();
-                let time = if is_member { CLOSE_TIME } else { CLIENT_CLOSE_TIME };
+                let time = if self.shared.is_member() {
+                    CLOSE_TIME
+                } else {
+                    CLIENT_CLOSE_TIME
+                };
                 let _ = timeout(time, endpoint.wait_idle()).await;
             }
             self.shared.upkeep.abort();

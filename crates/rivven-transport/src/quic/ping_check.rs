@@ -188,7 +188,7 @@ mod tests {
     fn a_client_pings_a_waiting_call_less_and_less() {
         let (pings, _, ended_ms) = run(CLIENT_PACE, u64::MAX, |_| (1, 1));
         assert!(pings <= 10 && ended_ms == 60_000, "{pings}");
-        assert!(run(CLIENT_PACE, 20_000, |_| (1, 1)).2 < 30_000);
+        assert!(run(CLIENT_PACE, 20_000, |_| (1, 1)).2 < 32_000);
         // A further call is watched closely again.
         let second = |ms| if ms > 20_000 { (2, 2) } else { (1, 1) };
         assert!(run(CLIENT_PACE, 20_150, second).2 <= 20_600);

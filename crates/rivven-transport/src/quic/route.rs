@@ -59,8 +59,10 @@ pub(super) enum DialError {
     Removed(String),
     /// The answering node reports that the certificate of this program is revoked.
     Revoked(String),
-    /// The peer has reached a limit of its connections.
+    /// The peer has reached a limit of its connections with members.
     Full(String),
+    /// The peer has reached a limit of its connections with clients.
+    TooManyClients(String),
     /// The peer is shutting down.
     Leaving,
     /// Too many calls wait for a connection.
@@ -71,6 +73,7 @@ impl DialError {
     pub(super) fn into_call_error(self, node: NodeId) -> CallError {
         match self {
             Self::Unreachable(cause) | Self::Full(cause) => CallError::Unreachable { node, cause },
+            Self::TooManyClients(cause) => CallError::TooManyClients { cause },
             Self::Duplicate(cause) => CallError::DuplicateNode { cause },
             Self::Incompatible(cause) => CallError::Incompatible { cause },
             Self::Removed(cause) => CallError::Removed { node, cause },
@@ -116,9 +119,12 @@ impl Route {
                 Link::Up(up) if up.is_open() && !is_gone(&up) => return Ok(up),
                 Link::Leaving(left) if left.is_open() => return Err(DialError::Leaving),
                 // The peer refused an attempt that was made for this call, and will refuse the next ones.
-                Link::Failed(error @ (DialError::Leaving | DialError::Revoked(_) | DialError::Full(_)))
-                    if waiting.is_some() =>
-                {
+                Link::Failed(
+                    error @ (DialError::Leaving
+                    | DialError::Revoked(_)
+                    | DialError::Full(_)
+                    | DialError::TooManyClients(_)),
+                ) if waiting.is_some() => {
                     return Err(error);
                 }
                 Link::Up(_) | Link::Leaving(_) | Link::Dialing(None) | Link::Idle => {}

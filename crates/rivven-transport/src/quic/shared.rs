@@ -82,6 +82,11 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    /// Whether this endpoint is that of a member, and not of a client or operator.
+    pub(super) fn is_member(&self) -> bool {
+        self.trust.watch().current().name().subject.is_member()
+    }
+
     pub(super) fn is_closing(&self) -> bool {
         self.closing.is_cancelled()
     }

@@ -16,6 +16,9 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Time after which the unused session of a write expires, in addition to the timeout of the write.
 const SESSION_MARGIN: Duration = Duration::from_secs(60);
 
+/// Time for the request that closes a session to leave. Its answer is of no use, and takes two round trips.
+const CLOSE_TIME: Duration = Duration::from_millis(20);
+
 /// Connection to the cluster. A `client` certificate suffices.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ConnectArgs {
@@ -66,7 +69,7 @@ pub(super) async fn with_session<T>(
         let session = kv.open_session(connection.timeout + SESSION_MARGIN).await?;
         let result = write(kv.clone(), session).await;
         // An unclosed session expires by itself.
-        let _ = kv.close_session(session).await;
+        let _ = tokio::time::timeout(CLOSE_TIME, kv.close_session(session)).await;
         result
     })
     .await

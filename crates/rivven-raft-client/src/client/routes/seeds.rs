@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rivven_transport_rpc::CallError;
 use rivven_types::PeerAddr;
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ struct Seed {
     addr: PeerAddr,
     asked: Asked,
     /// Result of the last attempt.
-    result: Option<Result<(), String>>,
+    result: Option<Result<(), CallError>>,
 }
 
 impl Seeds {
@@ -55,23 +56,29 @@ impl Seeds {
             // The first node that answers at a name may be the one that is of no use.
             is_due.then(|| Question::Seed {
                 addr: seed.addr.clone(),
-                all: seed.result == Some(Ok(())),
+                all: matches!(seed.result, Some(Ok(()))),
             })
         });
         due.collect()
     }
 
     /// Records the result of an attempt.
-    pub(super) fn answered(&mut self, addr: &PeerAddr, result: &Result<(), String>, now: Instant) {
+    pub(super) fn answered(&mut self, addr: &PeerAddr, result: &Result<(), CallError>, now: Instant) {
         for seed in self.0.iter_mut().filter(|seed| seed.addr == *addr) {
             (seed.asked, seed.result) = (Asked::Ended(now), Some(result.clone()));
         }
     }
 
+    /// Whether there are seeds, and each has too many clients.
+    pub(super) fn are_full(&self) -> bool {
+        let is_full = |seed: &Seed| matches!(seed.result, Some(Err(CallError::TooManyClients { .. })));
+        !self.0.is_empty() && self.0.iter().all(is_full)
+    }
+
     /// Reasons why seeds have not answered.
     pub(super) fn failures(&self) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(|seed| match &seed.result {
-            Some(result) => result.clone().err(),
+            Some(result) => result.as_ref().err().map(CallError::to_string),
             None => Some(format!("no node has answered at {}", seed.addr)),
         })
     }

@@ -73,7 +73,7 @@ async fn the_connections_of_one_client_do_not_count_for_another() {
         greedy.push(client);
     };
     assert!(greedy.len() >= 6, "{error}");
-    assert_eq!(error.code(), "unreachable");
+    assert_eq!(error.code(), "too-many-clients");
     let limit = "the limit is 6 for one certificate";
     assert!(error.to_string().contains(limit), "{error}");
     assert!(one.network().client_limit_reached().unwrap().contains(limit));
@@ -104,4 +104,17 @@ async fn nodes_with_different_name_templates_refuse_each_other() {
     introduce(&two, &one);
     let error = echo(&two, 1, ctx(1_500)).await.unwrap_err();
     assert!(error.to_string().contains("has no name"), "{error}");
+}
+
+#[tokio::test]
+async fn a_client_calls_on_the_connection_of_its_discovery() {
+    let ca = authority();
+    // A second connection would be refused.
+    let one = quic(identity(&ca, 1)).max_client_connections(1).start().unwrap();
+    let client = quic(identity_of(&ca, &client("fresh"))).start().unwrap();
+    let addr = one.local_addr().unwrap().into();
+    assert_eq!(client.discover(addr, ctx(30_000)).await.unwrap().node, 1);
+    assert_eq!(client.status(1), crate::PeerStatus::Up);
+    let error = echo(&client, 1, ctx(30_000)).await.unwrap_err();
+    assert_eq!(error.code(), "role-not-allowed");
 }
