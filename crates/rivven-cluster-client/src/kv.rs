@@ -11,6 +11,7 @@ mod held;
 mod lock;
 mod lock_error;
 mod node;
+mod renewal;
 mod watch;
 
 use std::{
@@ -271,7 +272,7 @@ impl Kv {
         self.leased(KvCommand::GrantLease { ttl_ms }).await
     }
 
-    /// Renews a lease for its full time to live.
+    /// Renews a lease once, for its full time to live; see also [`Self::keep_alive`].
     /// Refused with `lease-not-found` if the lease has expired.
     pub async fn renew_lease(&self, lease: LeaseId) -> Result<(), WriteError> {
         self.leased(KvCommand::RenewLease { lease }).await.map(|_| ())

@@ -14,7 +14,7 @@ use rivven_raft_proto::{Consistency, KvUpdate, WatchFrom};
 use rivven_transport::{Outcome, TaskGroup, random_bytes};
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -293,7 +293,7 @@ impl Place {
                 biased;
                 reply = &mut released => reply,
                 // The key of a lost lock stays until the holder has stopped, or until the lease ends.
-                () = self.renew(lease, asked, &holder) => released.await,
+                _ = self.kv.renew_for(&holder, (lease, self.ttl), asked) => released.await,
             }
         };
         let reply = awaited.unless_held(given_up).await;
@@ -334,29 +334,6 @@ impl Place {
             return Ok((entry.clone(), lease, entries.len() == 1 && !more));
         }
         Err(WriteError::unexpected(&committed))
-    }
-
-    /// Renews a lease that was requested at `asked`, until it may have ended.
-    async fn renew(&self, lease: LeaseId, asked: Instant, holder: &Holder) {
-        // Three attempts fit into the time to live, even if none is answered.
-        let kv = self.kv.clone().with_timeout(self.ttl / 4);
-        let mut next = asked + self.ttl / 3;
-        while !holder.has_ended() {
-            sleep_until(next).await;
-            let asked = Instant::now();
-            next = match kv.renew_lease(lease).await {
-                Ok(()) => {
-                    holder.extend(asked + validity(self.ttl));
-                    asked + self.ttl / 3
-                }
-                // The key was deleted, or the lease has expired.
-                Err(error) if error.code() == "lease-not-found" => {
-                    holder.end();
-                    return;
-                }
-                Err(_) => Instant::now() + self.ttl / 20,
-            };
-        }
     }
 
     async fn delete(&self) -> Result<(), WriteError> {

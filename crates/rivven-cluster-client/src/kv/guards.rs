@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 /// Time limit for the releases.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -11,8 +14,21 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Places in the queues of locks and elections, of one node or client. Clones share them.
 ///
 /// Each place holds a receiver of the channel, which tells that the shutdown has begun.
-#[derive(Clone, Debug, Default)]
-pub struct Guards(watch::Sender<bool>);
+#[derive(Clone, Debug)]
+pub struct Guards {
+    stops: watch::Sender<bool>,
+    /// Origin of the times at which the places, and other leases, are renewed together.
+    pub(super) created: Instant,
+}
+
+impl Default for Guards {
+    fn default() -> Self {
+        Self {
+            stops: watch::Sender::default(),
+            created: Instant::now(),
+        }
+    }
+}
 
 impl Guards {
     /// Waits until the places whose guards were dropped are released. Returns `false` if that takes too long.
@@ -20,12 +36,12 @@ impl Guards {
     /// A guard that the program still holds keeps its lock until the time to live ends: the protected work may be
     /// running.
     pub async fn release_dropped(&self) -> bool {
-        self.0.send_replace(true);
-        timeout(RELEASE_TIMEOUT, self.0.closed()).await.is_ok()
+        self.stops.send_replace(true);
+        timeout(RELEASE_TIMEOUT, self.stops.closed()).await.is_ok()
     }
 
     pub(super) fn register(&self) -> Awaited {
-        Awaited(Some(self.0.subscribe()))
+        Awaited(Some(self.stops.subscribe()))
     }
 }
 

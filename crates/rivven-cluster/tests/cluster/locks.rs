@@ -40,9 +40,32 @@ async fn a_lock_has_one_holder_at_a_time_among_nodes_and_clients() {
     a_free_lock_is_acquired_without_waiting(&nodes, &client).await;
     a_lock_can_be_taken_away(&nodes, &client).await;
     an_election_tells_who_leads(&nodes, &client).await;
+    a_lease_is_kept_alive_until_it_is_revoked(&client).await;
     bad_input_is_refused(&nodes[0]).await;
     a_holder_that_hangs_is_the_first_to_know(&nodes).await;
     a_holder_whose_node_dies_loses_the_lock(&mut nodes).await;
+}
+
+async fn a_lease_is_kept_alive_until_it_is_revoked(client: &Client) {
+    let kv = client.kv();
+    let unkept = kv.grant_lease(SHORT * 3).await.unwrap();
+    let kept = kv.grant_lease(SHORT * 2).await.unwrap();
+    let outlive = async {
+        while kv
+            .lease(unkept, Consistency::Linearizable)
+            .await
+            .unwrap()
+            .is_some()
+        {
+            sleep(SHORT / 10).await;
+        }
+        kv.revoke_lease(kept).await.unwrap();
+    };
+    let (error, ()) = timeout(PATIENCE, async { join!(kv.keep_alive(kept), outlive) })
+        .await
+        .unwrap();
+    assert_eq!(error.code(), "lease-not-found");
+    assert_eq!(kv.keep_alive(unkept).await.code(), "lease-not-found");
 }
 
 async fn contenders_take_turns(nodes: &[Cluster], client: &Client) {

@@ -20,9 +20,6 @@ use crate::{
     signal::Stop,
 };
 
-/// Renewals of `keep` per time to live.
-const RENEWALS: u32 = 3;
-
 /// Number of keys per request of `list`.
 const PAGE: usize = 1_000;
 
@@ -129,16 +126,14 @@ async fn keep(args: &LeaseArgs, once: bool, out: &mut Output) -> Result<(), Fail
     let mut stop = Stop::listen()?;
     with_kv(&args.connection, async |kv| {
         let ttl = Duration::from_millis(find(&kv, args.id).await?.ttl_ms);
-        loop {
+        if once {
             kv.renew_lease(LeaseId(args.id)).await?;
-            if once {
-                out.line(format_args!("lease {} lives for another {ttl:?}", args.id));
-                return Ok(());
-            }
-            tokio::select! {
-                _ = stop.requested() => return Ok(()),
-                () = tokio::time::sleep(ttl / RENEWALS) => {}
-            }
+            out.line(format_args!("lease {} lives for another {ttl:?}", args.id));
+            return Ok(());
+        }
+        tokio::select! {
+            _ = stop.requested() => Ok(()),
+            error = kv.keep_alive(LeaseId(args.id)) => Err(error.into()),
         }
     })
     .await

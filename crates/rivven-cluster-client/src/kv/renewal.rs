@@ -1,0 +1,98 @@
+//! Renewal of leases in the background, for [`Kv::keep_alive`] and for locks.
+
+use std::time::Duration;
+
+use rivven_kv::{KvCommand, KvResponse, LeaseId};
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    Kv,
+    held::{Holder, validity},
+};
+use crate::WriteError;
+
+impl Kv {
+    /// Renews a lease now, and then three times per time to live, until the future is dropped.
+    ///
+    /// Repeats a renewal that fails. Returns when the lease has ended (`lease-not-found`), or may have ended because no
+    /// renewal was confirmed for nine tenths of its time to live.
+    ///
+    /// The renewals of one node or client share their messages and disk writes, so this costs far less than
+    /// [`Self::renew_lease`] in a loop for each lease.
+    pub async fn keep_alive(&self, lease: LeaseId) -> WriteError {
+        let mut kv = self.clone();
+        // The id belongs to a single write of the caller.
+        kv.id = None;
+        let asked = Instant::now();
+        let ttl = match kv.propose(KvCommand::RenewLease { lease }).await {
+            Ok(KvResponse::Leased { ttl_ms, .. }) => Duration::from_millis(ttl_ms),
+            Ok(other) => return WriteError::unexpected(&other),
+            Err(error) => return error,
+        };
+        let holder = Holder::new(asked + validity(ttl));
+        kv.renew_for(&holder, (lease, ttl), asked).await
+    }
+
+    /// Renews a lease that was requested at `asked`, and extends the time of `holder`, until the lease may have ended.
+    pub(super) async fn renew_for(
+        &self,
+        holder: &Holder,
+        (lease, ttl): (LeaseId, Duration),
+        asked: Instant,
+    ) -> WriteError {
+        // Three attempts fit into the time to live, even if none is answered.
+        let kv = self.clone().with_timeout(ttl / 4);
+        let mut next = next_renewal(self.guards.created, asked, ttl);
+        let mut failure = None;
+        while !holder.has_ended() {
+            sleep_until(next).await;
+            let asked = Instant::now();
+            failure = kv.renew_lease(lease).await.err();
+            next = match failure.take_if(|error| error.code() == "lease-not-found") {
+                // The lease was revoked, or has expired.
+                Some(error) => {
+                    holder.end();
+                    return error;
+                }
+                None if failure.is_some() => Instant::now() + ttl / 20,
+                None => {
+                    holder.extend(asked + validity(ttl));
+                    next_renewal(self.guards.created, asked, ttl)
+                }
+            };
+        }
+        failure.unwrap_or_else(|| WriteError::Unknown {
+            cause: format!("lease {lease} was renewed too late, and may have ended meanwhile"),
+        })
+    }
+}
+
+/// Time of the renewal after the one at `asked`: at most a third of `ttl` later, and a multiple of a sixth after
+/// `origin`, so that leases are renewed together.
+fn next_renewal(origin: Instant, asked: Instant, ttl: Duration) -> Instant {
+    let step = ttl / 6;
+    let beyond = (asked - origin).as_nanos().checked_rem(step.as_nanos());
+    let beyond = beyond.and_then(|nanos| u64::try_from(nanos).ok());
+    asked + 2 * step - Duration::from_nanos(beyond.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn leases_are_renewed_together_and_never_late() {
+        let (origin, ttl) = (Instant::now(), Duration::from_secs(10));
+        let renewals: BTreeSet<Instant> = (0..3_333)
+            .map(|ms| {
+                let asked = origin + Duration::from_millis(ms);
+                let next = next_renewal(origin, asked, ttl);
+                assert!(asked + ttl / 6 < next && next <= asked + ttl / 3, "{ms}");
+                next
+            })
+            .collect();
+        assert_eq!(renewals.len(), 2);
+    }
+}
