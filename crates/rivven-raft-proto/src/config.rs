@@ -167,6 +167,12 @@ impl Timing {
     }
 }
 
+/// Number of heartbeats that are left out after each one that a learner has answered, in a group of `members`. No lease
+/// and no election depends on a learner, and many of them would keep the leader busy.
+pub const fn skipped_heartbeats(members: usize) -> u32 {
+    if members < 10 { 1 } else { 2 }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -4,9 +4,10 @@ mod send_stream;
 pub(crate) mod tls;
 
 use std::{
+    collections::BTreeMap,
     fmt,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -16,10 +17,11 @@ use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
 use crate::{
-    CallCtx, CallError, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
+    CallCtx, CallError, Class, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
     PeerIdentity, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
     identity::{PresentedCertificate, Revocations},
     metrics::{CallMetrics, CallSide},
+    mutex::lock,
     stream::TransferPermits,
 };
 
@@ -164,6 +166,8 @@ pub struct Transport {
     network: Arc<dyn Network>,
     calls: Arc<CallMetrics>,
     transfer_permits: Arc<TransferPermits>,
+    /// Latest answer of each peer to a call of the class `Control`.
+    answers: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 impl fmt::Debug for Transport {
@@ -179,6 +183,7 @@ impl Transport {
             network: Arc::new(network),
             calls: Arc::new(CallMetrics::new(CallSide::Caller)),
             transfer_permits: Arc::default(),
+            answers: Arc::default(),
         }
     }
 
@@ -186,6 +191,13 @@ impl Transport {
     #[doc(hidden)]
     pub fn network(&self) -> &dyn Network {
         &*self.network
+    }
+
+    /// Time at which `node` last answered a call of the class `Control`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_answer(&self, node: NodeId) -> Option<Instant> {
+        lock(&self.answers).get(&node).copied()
     }
 
     /// Limits of concurrent transfers.
@@ -246,6 +258,9 @@ impl Transport {
         match self.network.call(to, spec, body.into(), ctx).await {
             Ok(response) => {
                 begun.answered(response.len());
+                if spec.class == Class::Control {
+                    lock(&self.answers).insert(to, Instant::now());
+                }
                 Ok(response)
             }
             Err(error) => {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_runtime::local_raft::LocalRaft;
 use rivven_partition::NodeStatus;
-use rivven_raft::{Leadership, RaftWatch, Role};
+use rivven_raft::{Leadership, RaftWatch, Role, skipped_heartbeats};
 use rivven_types::NodeId;
 use tokio::{
     sync::watch,
@@ -82,11 +82,12 @@ async fn detect(
     let node = raft.started().await;
     let mut checks = FuturesUnordered::new();
     loop {
-        let (now, voters, mut ages) = (Instant::now(), node.status().voters, node.heartbeat_ages());
-        // A learner gets every other heartbeat.
+        let (now, status, mut ages) = (Instant::now(), node.status(), node.heartbeat_ages());
+        let voters = status.voters;
         let heartbeat = Duration::from_millis(raft.context.config.heartbeat_interval_ms);
+        let skipped = heartbeat * skipped_heartbeats(voters.len() + status.learners.len());
         for (_, age) in ages.iter_mut().filter(|(member, _)| !voters.contains(member)) {
-            *age = age.saturating_sub(heartbeat);
+            *age = age.saturating_sub(skipped);
         }
         detector.observe(now, &heard(raft, &ages, now));
         while let Some(check) = detector.poll_check(now) {

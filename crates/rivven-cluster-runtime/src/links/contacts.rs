@@ -38,6 +38,12 @@ const FEW_MEMBERS: usize = 4;
 /// Longest pause of that kind.
 const MAX_PAUSE: Duration = Duration::from_millis(3_500);
 
+/// Age up to which the answer to any other call replaces a call of a round.
+const RECENT_ANSWER: Duration = Duration::from_millis(400);
+
+/// Longest time for which calls are replaced, since only they compare the clocks.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
+
 methods! {
     /// Call that returns the receiver's clock, in milliseconds since the Unix epoch.
     pub Clock = 0x0206, "cluster.clock", Control, 16 => 16, () => u64;
@@ -87,11 +93,38 @@ impl Contact {
     }
 }
 
+/// State of a member, with its times.
+#[derive(Debug)]
+struct Known {
+    contact: Contact,
+    /// Time of its last answer, or of the first call if it has given none.
+    heard: Instant,
+    /// End of the last call of a round.
+    asked: Instant,
+}
+
+impl Known {
+    /// Records the last answer to any call. Returns whether the member needs no call now: it was heard within `pause`,
+    /// or just now.
+    fn can_wait(&mut self, answered: Option<Instant>, pause: Duration, now: Instant) -> bool {
+        if !matches!(self.contact, Contact::Answers { .. }) {
+            return false;
+        }
+        self.heard = answered.map_or(self.heard, |answered| answered.max(self.heard));
+        // Rounds are quick while another member is silent. They are not to delay the first call to this one.
+        let recent = if self.heard > self.asked {
+            RECENT_ANSWER
+        } else {
+            Duration::ZERO
+        };
+        now < self.heard + pause.max(recent) && now < self.asked + CLOCK_INTERVAL
+    }
+}
+
 /// State of the members that this node calls.
 #[derive(Debug)]
 pub struct Contacts {
-    /// State of each member, and the time of its last answer, or of the first call if it has given none.
-    known: Mutex<BTreeMap<NodeId, (Contact, Instant)>>,
+    known: Mutex<BTreeMap<NodeId, Known>>,
     /// Last known leader.
     leader: Mutex<Option<NodeId>>,
     since: Instant,
@@ -142,9 +175,10 @@ impl Contacts {
         }
         lock(&self.known).retain(|node, _| members.contains(node));
         let pause = learner_pause(members.len() + 1);
-        for (node, (contact, heard)) in lock(&self.known).iter() {
+        for (node, known) in lock(&self.known).iter_mut() {
             let are_voters = raft.voters.contains(node) && raft.voters.contains(&raft.node_id);
-            if !are_voters && matches!(contact, Contact::Answers { .. }) && heard.elapsed() < pause {
+            let pause = if are_voters { Duration::ZERO } else { pause };
+            if known.can_wait(transport.last_answer(*node), pause, Instant::now()) {
                 members.remove(node);
             }
         }
@@ -152,12 +186,17 @@ impl Contacts {
             let answer = ask(transport, node).await;
             let answers = answer.is_ok();
             let mut known = lock(&self.known);
-            let before = known.get(&node);
-            let heard = before
-                .filter(|_| !answers)
-                .map_or_else(Instant::now, |(_, heard)| *heard);
-            let contact = Contact::after(before.map(|(contact, _)| contact), answer);
-            known.insert(node, (contact, heard));
+            let (before, asked) = (known.get(&node), Instant::now());
+            let heard = before.filter(|_| !answers).map_or(asked, |before| before.heard);
+            let contact = Contact::after(before.map(|before| &before.contact), answer);
+            known.insert(
+                node,
+                Known {
+                    contact,
+                    heard,
+                    asked,
+                },
+            );
             answers
         });
         join_all(asking).await.into_iter().all(|answers| answers)
@@ -166,8 +205,8 @@ impl Contacts {
     /// Members that do not answer, with their last errors.
     pub fn silent(&self) -> BTreeMap<NodeId, String> {
         let known = lock(&self.known);
-        let silent = known.iter().filter_map(|(node, (contact, heard))| {
-            Some((*node, contact.silence(heard.elapsed())?.to_owned()))
+        let silent = known.iter().filter_map(|(node, known)| {
+            Some((*node, known.contact.silence(known.heard.elapsed())?.to_owned()))
         });
         silent.collect()
     }
@@ -178,14 +217,14 @@ impl Contacts {
         let known = lock(&self.known);
         known
             .iter()
-            .map(|(node, (_, heard))| (*node, millis(heard)))
+            .map(|(node, known)| (*node, millis(&known.heard)))
             .collect()
     }
 
     /// Difference of this node's clock to that of each member that answers, in milliseconds.
     pub fn ahead_ms(&self) -> BTreeMap<NodeId, i64> {
         let known = lock(&self.known);
-        let ahead = known.iter().filter_map(|(node, (contact, _))| match contact {
+        let ahead = known.iter().filter_map(|(node, known)| match &known.contact {
             Contact::Answers { ahead_ms } => Some((*node, (*ahead_ms)?)),
             Contact::Silent { .. } => None,
         });
@@ -258,6 +297,28 @@ mod tests {
             assert_eq!(after.silence(Duration::ZERO), silent, "{after:?}");
             contact = Some(after);
         }
+    }
+
+    #[test]
+    fn other_answers_replace_the_calls_of_a_round_until_the_clocks_must_be_compared() {
+        let began = Instant::now();
+        let at = |ms| began + Duration::from_millis(ms);
+        let can_wait = |contact, answered_ms, pause_ms, now_ms| {
+            let (heard, asked) = (began, began);
+            let mut known = Known {
+                contact,
+                heard,
+                asked,
+            };
+            known.can_wait(Some(at(answered_ms)), Duration::from_millis(pause_ms), at(now_ms))
+        };
+        let answers = || Contact::Answers { ahead_ms: None };
+        assert!(can_wait(answers(), 700, 0, 750));
+        assert!(!can_wait(answers(), 300, 0, 750), "the link may be cut");
+        assert!(!can_wait(answers(), 0, 0, 250), "only the round was answered");
+        assert!(!can_wait(answers(), 5_200, 0, 5_250));
+        assert!(can_wait(answers(), 0, 3_500, 3_000));
+        assert!(!can_wait(Contact::after(None, Err(String::new())), 700, 0, 750));
     }
 
     #[test]

@@ -214,7 +214,40 @@ async fn an_idle_learner_adds_few_calls() {
     lab.healthy().await;
     let learner = frames_per_second(&lab).await - voters;
     assert!(
-        voters < 105 && learner < 50,
+        voters < 80 && learner < 42,
         "{voters} frames a second of three voters, {learner} of a learner"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn kept_leases_share_their_messages_and_outlive_the_leader() {
+    let mut lab = Lab::cluster(3).await;
+    lab.node(1).transfer_leader(1).await.unwrap();
+    let kv = lab.node(2).kv();
+    let mut leases = Vec::new();
+    for _ in 0..100 {
+        leases.push(kv.grant_lease(Duration::from_secs(6)).await.unwrap());
+    }
+    let keep = |(number, lease)| {
+        let kv = kv.clone();
+        Box::pin(async move {
+            sleep(Duration::from_millis(20) * number).await;
+            kv.keep_alive(lease).await
+        })
+    };
+    let kept = futures_util::future::select_all((0..).zip(leases).map(keep));
+    let faults = async {
+        sleep(Duration::from_secs(4)).await;
+        let before = lab.network.stats().sent;
+        sleep(Duration::from_secs(10)).await;
+        let frames = (lab.network.stats().sent - before) / 10;
+        // Written one by one, 50 renewals a second would take more than 300 frames.
+        assert!(frames < 200, "{frames} frames a second");
+        lab.kill(1).await;
+        sleep(Duration::from_secs(12)).await;
+    };
+    tokio::select! {
+        (error, ..) = kept => panic!("{error}"),
+        () = faults => {}
+    }
 }

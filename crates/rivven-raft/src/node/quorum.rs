@@ -2,7 +2,8 @@
 //!
 //! The answers to heartbeats tell a leader when a quorum last followed it (Raft dissertation, section 6.4.1). A
 //! follower does not see them: a leader that is dead or cut off, or that reaches this follower but no quorum, stays
-//! its last known leader, even across a restart. So every follower asks its leader.
+//! its last known leader, even across a restart. So every follower asks its leader, unless the answers to its
+//! requests for a read index tell it.
 
 use std::{
     sync::{Arc, Weak},
@@ -37,17 +38,20 @@ pub(crate) async fn follow_quorum(node: Weak<Inner>) {
         leader.mark_unchanged();
         let found = ask(&held).await;
         drop(held);
-        let pause = if found.is_ok() {
+        let mut pause = if found.is_ok() {
             ASK_INTERVAL
         } else {
             RETRY_INTERVAL
         };
         source.learn_quorum(found);
-        tokio::select! {
+        while tokio::select! {
             biased;
             // The sender is part of `source`, so this cannot fail.
-            _ = leader.changed() => {}
-            () = sleep(pause) => {}
+            _ = leader.changed() => false,
+            () = source.quorum_reported.notified() => true,
+            () = sleep(pause) => false,
+        } {
+            pause = ASK_INTERVAL;
         }
     }
 }

@@ -17,8 +17,9 @@ use crate::{
 };
 
 methods! {
-    /// Request for the index that a read must wait for.
-    pub(crate) ControlReadIndex = 0x0140, "raft.control-read-index", Control, 16 => 64 << 10, Proof => WireReadIndexResponse;
+    /// Request for the index that a read must wait for. The answer also has that of
+    /// [`QuorumAge`](crate::wire::QuorumAge).
+    pub(crate) ControlReadIndex = 0x0140, "raft.control-read-index", Control, 16 => 64 << 10, Proof => (WireReadIndexResponse, Option<Duration>);
 }
 
 /// Proof of its leadership that the leader needs for an answer.
@@ -69,8 +70,9 @@ pub(crate) async fn answer(
     node: Arc<Inner>,
     caller: Caller,
     proof: Proof,
-) -> Result<WireReadIndexResponse, Rejection> {
-    Ok(node.prove_index(proof, caller.deadline).await.into())
+) -> Result<(WireReadIndexResponse, Option<Duration>), Rejection> {
+    let index = node.prove_index(proof, caller.deadline).await;
+    Ok((index.into(), node.source.quorum_age()))
 }
 
 impl Inner {
@@ -91,7 +93,7 @@ impl Inner {
         proof: Proof,
         deadline: Instant,
     ) -> Result<u64, ReadIndexFailure> {
-        let ctx = CallCtx::until(deadline);
+        let (asked, ctx) = (Instant::now(), CallCtx::until(deadline));
         let call = async {
             match self.transport.call::<ControlReadIndex>(leader, &proof, ctx).await {
                 // The leader runs an earlier release.
@@ -102,7 +104,13 @@ impl Inner {
                     };
                     self.transport.call::<ReadIndex>(leader, &how, ctx).await
                 }
-                answer => answer,
+                answer => answer.map(|(index, quorum_age)| {
+                    if let Some(confirmed) = quorum_age.and_then(|age| asked.checked_sub(age)) {
+                        self.source.learn_quorum(Ok(confirmed));
+                        self.source.quorum_reported.notify_waiters();
+                    }
+                    index
+                }),
             }
         };
         match unless_replaced(call, self.source.superseded(leader)).await {

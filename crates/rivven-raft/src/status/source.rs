@@ -66,6 +66,8 @@ pub(crate) struct StatusSource {
     failover_time: Duration,
     /// Last sign of a quorum; receivers are notified when the quorum is lost or found again.
     pub(super) quorum: tokio::sync::watch::Sender<LastQuorum>,
+    /// Notified when the leader has reported its quorum without being asked for it.
+    pub(crate) quorum_reported: tokio::sync::Notify,
     /// Receivers are notified when a core starts or ends.
     pub(super) life: tokio::sync::watch::Sender<Life>,
     pub(super) snapshots: tokio::sync::watch::Receiver<SnapshotState>,
@@ -96,6 +98,7 @@ impl StatusSource {
             leader: tokio::sync::watch::Sender::new(leading),
             failover_time,
             quorum: tokio::sync::watch::Sender::new(LastQuorum::unknown(tolerance)),
+            quorum_reported: tokio::sync::Notify::new(),
             life: tokio::sync::watch::Sender::default(),
             snapshots,
             committed: AtomicU64::new(0),

@@ -92,6 +92,19 @@ fn a_node_without_renewals_is_doubtful_after_a_lease_and_unfit_after_one_and_a_h
 }
 
 #[test]
+fn only_a_node_without_a_sign_of_trouble_is_asked_less_often() {
+    for (node, ms, can_wait) in [
+        (Well, 1_000, true),
+        (Silent, 300, false),
+        (Lapsed, 700, false),
+        (Hung, 300, false),
+        (Slow(200), 1_000, false),
+    ] {
+        assert_eq!(judge(&[Well, node, Well], ms).can_wait(2), can_wait, "{node:?}");
+    }
+}
+
+#[test]
 fn a_lapse_that_the_controller_or_most_voters_share_counts_against_nobody() {
     check(&[Lapsed, Lapsed, Silent], 9_000, &[Unknown, Unknown, Unknown]);
     check(&[Well, Lapsed, Lapsed], 9_000, &[Fit, Doubtful, Doubtful]);

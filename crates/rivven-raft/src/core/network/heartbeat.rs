@@ -4,6 +4,7 @@ use std::{sync::PoisonError, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{RPCTypes, async_runtime::watch::WatchReceiver as _, errors::NetworkError};
+use rivven_raft_proto::config::skipped_heartbeats;
 use rivven_transport_rpc::CallError;
 use tokio::time::{Instant, sleep_until};
 
@@ -24,8 +25,11 @@ impl Peer {
         let (sent, answered) = (Instant::now(), || {
             self.answered.lock().unwrap_or_else(PoisonError::into_inner)
         });
-        // No lease and no election depends on a learner, so every other heartbeat suffices.
-        if answered().is_some_and(|last| sent < last + self.timing.heartbeat() * 3 / 2) && self.is_learner() {
+        let pause = self.learner_pause();
+        if answered()
+            .zip(pause)
+            .is_some_and(|(last, pause)| sent < last + pause)
+        {
             return Err(NetworkError::from_string("a learner has answered the previous heartbeat").into());
         }
         let timeout = heartbeat_timeout(self.link(), base, self.timing.lease());
@@ -48,14 +52,12 @@ impl Peer {
         }
     }
 
-    fn is_learner(&self) -> bool {
-        self.metrics.get().is_some_and(|metrics| {
-            let metrics = metrics.borrow_watched();
-            !metrics
-                .membership_config
-                .voter_ids()
-                .any(|voter| voter == self.to)
-        })
+    /// Shortest time between two answered heartbeats; `None` for a voter.
+    fn learner_pause(&self) -> Option<Duration> {
+        let metrics = self.metrics.get()?.borrow_watched();
+        let (members, interval) = (&metrics.membership_config, self.timing.heartbeat());
+        let is_learner = !members.voter_ids().any(|voter| voter == self.to);
+        is_learner.then(|| interval * skipped_heartbeats(members.nodes().count()) + interval / 2)
     }
 
     /// Sends one copy. With lease reads, records the lease that the follower grants.
