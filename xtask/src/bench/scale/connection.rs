@@ -52,6 +52,19 @@ impl Connection {
         })
     }
 
+    /// Grants a lease, and has it renewed at `interval` until an error. `number` is unique in a trial.
+    pub(super) async fn keep_lease(self, number: u32, interval: Duration) -> Result<()> {
+        if let Self::Nodes(client) = &self {
+            let kv = client.kv();
+            return Err(kv.keep_alive(kv.grant_lease(interval * 3).await?).await.into());
+        }
+        let (mut lease, mut ticks) = (self.lease(number).await?, tokio::time::interval(interval));
+        loop {
+            ticks.tick().await;
+            lease.renew().await?;
+        }
+    }
+
     /// Starts a watch of each key. The task ends at the first change of any of them, or with the first error.
     pub(super) async fn watch(&self, keys: &[String], tasks: &TaskGroup) -> Result<Task> {
         match self {

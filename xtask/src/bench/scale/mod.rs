@@ -62,6 +62,8 @@ enum Row {
     Clients,
     /// N leases, each renewed once per second.
     Leases,
+    /// N leases of 3 s that `keep_alive` renews, each once per second.
+    KeepAlive,
     /// Hand-overs of a lock among N contenders.
     Locks,
     /// One leader change, to a watcher of N partitions.
@@ -78,10 +80,10 @@ impl Row {
     /// Size of a quick run, sizes of a full run, and what they count.
     const fn sizes(self) -> (u32, &'static [u32], &'static str) {
         match self {
-            Self::Idle => (3, &[3, 30, 60], "members"),
+            Self::Idle => (3, &[3, 30, 60, 128], "members"),
             Self::Watches => (20, &[1_000, 10_000], "watches"),
             Self::Clients => (10, &[500, 5_000], "clients"),
-            Self::Leases => (50, &[500, 5_000], "leases"),
+            Self::Leases | Self::KeepAlive => (50, &[500, 5_000], "leases"),
             Self::Locks => (10, &[10, 100, 1_000], "contenders"),
             Self::LeaderChange => (160, &[1_600, 16_000], "partitions"),
             Self::FailOver => (100, &[100_000, 1_000_000], "partitions"),
@@ -96,7 +98,9 @@ impl Row {
             Self::Puts => true,
             Self::LeaderChange | Self::FailOver => false,
             Self::Idle => system == System::Etcd && size == 3,
-            Self::Watches | Self::Clients | Self::Leases | Self::Locks | Self::Wan => system == System::Etcd,
+            Self::Watches | Self::Clients | Self::Leases | Self::KeepAlive | Self::Locks | Self::Wan => {
+                system == System::Etcd
+            }
         }
     }
 
@@ -106,6 +110,7 @@ impl Row {
             Self::Watches => work::watches(trial).await,
             Self::Clients => idle::clients(trial).await,
             Self::Leases => work::leases(trial).await,
+            Self::KeepAlive => work::keep_alive(trial).await,
             Self::Locks => work::locks(trial).await,
             Self::LeaderChange => partitions::leader_change(trial).await,
             Self::FailOver => partitions::fail_over(trial).await,

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
 use rivven_cluster::{Client, HealthState};
-use rivven_transport::TaskGroup;
+use rivven_transport::{BootEpoch, InstanceId, LocalIdentity, QuicTransport, TaskGroup, random_bytes};
 use tempfile::TempDir;
+use tokio::runtime::Handle;
 
 use super::{
     connection::Connection,
@@ -102,6 +103,25 @@ impl Servers {
             }
             Self::Peer { leader, .. } => Connection::Etcd(etcd::Client::connect(*leader, tasks).await?),
         })
+    }
+
+    /// Like [`Self::connect`], for a client that stands for a program of its own. It has no thread, and so one open
+    /// file instead of six.
+    pub(super) async fn connect_threadless(&self, certificate: u32, tasks: &TaskGroup) -> Result<Connection> {
+        let Self::Nodes(nodes) = self else {
+            return self.connect(certificate, tasks).await;
+        };
+        let config = nodes.client_config(certificate)?;
+        let identity = config.identity()?;
+        let local = LocalIdentity {
+            cluster: identity.cluster(),
+            node: identity.node(),
+            instance: InstanceId::from_random(random_bytes()?),
+            boot_epoch: BootEpoch(1),
+        };
+        let transport = QuicTransport::builder(identity, local).runtime(Handle::current());
+        let client = Client::over(transport.start()?, &config.nodes, config.connect_timeout);
+        Ok(Connection::Nodes(Box::new(client.await?)))
     }
 
     /// Connects `count` clients, each with a certificate of its own.

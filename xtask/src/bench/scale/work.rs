@@ -144,6 +144,32 @@ pub(super) async fn leases(trial: &mut Trial<'_>) -> Result<()> {
     sustained(trial, &servers, renewers, &renewed).await
 }
 
+/// Measures leases that are granted evenly over time, and kept alive.
+pub(super) async fn keep_alive(trial: &mut Trial<'_>) -> Result<()> {
+    let servers = Servers::start(trial, FOUNDERS).await?;
+    let clients = servers.connect_all(CLIENTS, &trial.tasks).await?;
+    let keepers = (0..trial.size)
+        .zip(clients.iter().cycle())
+        .map(|(number, client)| {
+            let begins = sleep(trial.setup.settle / 2 * number / trial.size);
+            let keeping = client.clone().keep_lease(number, RENEWAL_INTERVAL);
+            trial.tasks.spawn(async move {
+                begins.await;
+                keeping.await
+            })
+        });
+    let mut keepers: Vec<_> = keepers.collect();
+    sleep(trial.setup.settle).await;
+    let kept = async {
+        sleep(trial.setup.load * 2).await;
+        Ok(())
+    };
+    let ((), cost) = trial.cost(&servers.pids(), kept).await?;
+    let renewals = f64::from(trial.size) * cost.seconds / RENEWAL_INTERVAL.as_secs_f64();
+    trial.add_each(cost, renewals);
+    check_running(&mut keepers).await
+}
+
 /// Measures contenders that release the lock at once, and queue again.
 pub(super) async fn locks(trial: &mut Trial<'_>) -> Result<()> {
     let servers = Servers::start(trial, FOUNDERS).await?;
