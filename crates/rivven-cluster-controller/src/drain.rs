@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_client::{WriteError, clock, state::ClusterState};
 use rivven_cluster_runtime::{TransferError, local_raft::LocalRaft, members::membership};
-use rivven_partition::{NodeStatus, PartitionCommand, PartitionError};
+use rivven_partition::{NodeStatus, PartitionCommand, PartitionError, PartitionMap};
 use rivven_raft::{MemberInfo, MemberStanding};
 use rivven_types::NodeId;
 use tokio::time::Instant;
@@ -25,6 +25,9 @@ pub use self::status::{DrainBlocker, DrainStatus};
 /// Interval at which a waiting call checks the progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Interval of the checks while sick nodes are waited for: each one asks all members.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Time after which this node requests the transfer of Raft leadership itself. Only nodes of earlier releases do not
 /// hand it over by then.
 const TRANSFER_AFTER: Duration = Duration::from_secs(2);
@@ -32,21 +35,28 @@ const TRANSFER_AFTER: Duration = Duration::from_secs(2);
 /// Number of log entries that a voter may lack without delaying writes.
 const MAX_LAG: u64 = 256;
 
-/// Drains a node before it is stopped.
+/// Drains a node before it is stopped. `survey` asks all members, and returns those that are sick or do not answer.
 ///
 /// # Errors
 /// The node is unknown or removed, or no quorum has answered.
-pub async fn drain(
+pub async fn drain<F: Future<Output = BTreeSet<NodeId>>>(
     raft: &LocalRaft,
     partitions: &PartitionManager,
     node: NodeId,
     wait: Duration,
+    survey: impl Fn() -> F,
 ) -> Result<DrainStatus, WriteError> {
     set_draining(partitions, node, true).await?;
     let started = Instant::now();
     let mut transferred = false;
     loop {
-        let status = drain_status(raft, partitions, node).await?;
+        let mut status = drain_status(raft, partitions, node, &BTreeSet::new()).await?;
+        let mut pause = CHECK_INTERVAL;
+        if status.is_safe_to_stop() {
+            // The leader and the map notice a fault only after a while, and some faults never.
+            status = drain_status(raft, partitions, node, &survey().await).await?;
+            pause = SURVEY_INTERVAL.min(wait.saturating_sub(started.elapsed()));
+        }
         if status.is_safe_to_stop() || started.elapsed() >= wait {
             return Ok(status);
         }
@@ -56,7 +66,7 @@ pub async fn drain(
             // The next check shows whether it has worked.
             let _ = replace_leader(raft).await;
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -91,10 +101,12 @@ async fn set_draining(partitions: &PartitionManager, node: NodeId, drain: bool) 
     partitions.propose(command).await.map(drop)
 }
 
+/// The read is linearizable and follows the mark, so of two nodes that are drained at once, one sees the other.
 async fn drain_status(
     raft: &LocalRaft,
     partitions: &PartitionManager,
     node: NodeId,
+    impaired: &BTreeSet<NodeId>,
 ) -> Result<DrainStatus, WriteError> {
     let members = membership(raft).await;
     let read = |state: &ClusterState| {
@@ -110,11 +122,12 @@ async fn drain_status(
     let (map, jobs) = read.value;
     let unknown = WriteError::Partition(PartitionError::UnknownNode { node });
     let status = map.node(node).ok_or(unknown)?.status;
-    let led = Led::of(&map, node, |other| raft.may_lead(&map, other));
-    let mut blockers = led.blockers();
+    let unreliable = unreliable(&map, impaired);
+    let led = Led::of(&map, node, |other| raft.may_lead(&map, other), &unreliable);
+    let (mut blockers, mut missed) = led.blockers();
     match status {
         // Everything that it had is elsewhere, or is missing already.
-        NodeStatus::Down | NodeStatus::Removed => blockers.clear(),
+        NodeStatus::Down | NodeStatus::Removed => (blockers, missed) = Default::default(),
         NodeStatus::Joining | NodeStatus::Active => blockers.insert(0, DrainBlocker::Resumed),
         NodeStatus::Draining => {}
     }
@@ -127,18 +140,39 @@ async fn drain_status(
                 map.node(other)
                     .is_none_or(|node| node.status == NodeStatus::Active)
             };
-            blockers.extend(raft_blockers(&view.members, node, able));
+            let (of_raft, voters) = raft_blockers(&view.members, node, able, &unreliable);
+            blockers.extend(of_raft);
+            missed.extend(voters);
         }
         Err(error) => blockers.push(DrainBlocker::NoLeader {
             cause: error.to_string(),
         }),
     }
+    blockers.extend(
+        missed
+            .into_iter()
+            .map(|node| match map.node(node).map(|node| node.status) {
+                Some(NodeStatus::Draining) => DrainBlocker::OtherDrained { node },
+                _ => DrainBlocker::OtherImpaired { node },
+            }),
+    );
     Ok(DrainStatus {
         node,
         status,
         leaders: map.leaders_of(node).into(),
         blockers,
     })
+}
+
+/// Nodes that cannot stand in for one that stops. A drained node may have been called safe to stop already.
+fn unreliable(map: &PartitionMap, impaired: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let marked = map
+        .nodes()
+        .filter(|node| matches!(node.status, NodeStatus::Draining | NodeStatus::Down));
+    marked
+        .map(|node| node.id())
+        .chain(impaired.iter().copied())
+        .collect()
 }
 
 /// Transfers Raft leadership to any other voter that is alive and not drained, and returns it.
@@ -168,31 +202,37 @@ pub async fn replace_leader(raft: &LocalRaft) -> Result<NodeId, TransferError> {
     result
 }
 
-/// Reasons why stopping `node` would interrupt Raft. `able` tells which nodes may keep leadership.
-fn raft_blockers(members: &[MemberInfo], node: NodeId, able: impl Fn(NodeId) -> bool) -> Vec<DrainBlocker> {
+/// Reasons why stopping `node` would interrupt Raft, and the `unreliable` voters that the quorum would miss. `able` tells
+/// which nodes may keep leadership.
+fn raft_blockers(
+    members: &[MemberInfo],
+    node: NodeId,
+    able: impl Fn(NodeId) -> bool,
+    unreliable: &BTreeSet<NodeId>,
+) -> (Vec<DrainBlocker>, Vec<NodeId>) {
     let votes =
         |member: &&MemberInfo| matches!(member.standing, MemberStanding::Leader | MemberStanding::Voter);
     let voters: Vec<&MemberInfo> = members.iter().filter(votes).collect();
     let Some(own) = voters.iter().find(|member| member.node == node) else {
-        return Vec::new();
+        return Default::default();
     };
-    let is_current = |member: &&&MemberInfo| {
+    let others = || voters.iter().copied().filter(|member| member.node != node);
+    let is_current = |member: &&MemberInfo| {
         let caught_up = member.lag.is_some_and(|lag| lag <= MAX_LAG);
-        member.node != node && member.lives && (caught_up || member.standing == MemberStanding::Leader)
+        member.lives && !member.leaving && (caught_up || member.standing == MemberStanding::Leader)
     };
-    let others: BTreeSet<NodeId> = voters
-        .iter()
-        .filter(is_current)
-        .map(|member| member.node)
-        .collect();
+    let current = || others().filter(is_current).map(|member| member.node);
     let mut blockers = Vec::new();
     if own.standing == MemberStanding::Leader {
-        let replaceable = others.iter().any(|other| able(*other));
+        let replaceable = current().any(able);
         blockers.push(DrainBlocker::RaftLeader { replaceable });
     }
-    let (left, needed) = (others.len(), voters.len() / 2 + 1);
-    if left < needed {
-        blockers.push(DrainBlocker::Quorum { left, needed });
+    let left = current().filter(|other| !unreliable.contains(other)).count();
+    let needed = voters.len() / 2 + 1;
+    if left >= needed {
+        return (blockers, Vec::new());
     }
-    blockers
+    blockers.push(DrainBlocker::Quorum { left, needed });
+    let missed = others().filter(|member| !member.lives || unreliable.contains(&member.node));
+    (blockers, missed.map(|member| member.node).collect())
 }

@@ -1,5 +1,7 @@
 //! [`Led`]: the partitions that a stop of a node would interrupt. Pure.
 
+use std::collections::BTreeSet;
+
 use rivven_partition::{Partition, PartitionMap};
 use rivven_types::NodeId;
 
@@ -14,6 +16,8 @@ pub(crate) struct Led {
     stuck: Count,
     /// Would have too few in-sync replicas for a write.
     below_minimum: Count,
+    /// Unreliable nodes that these partitions would miss.
+    missed: BTreeSet<NodeId>,
 }
 
 /// Number of partitions, and the name of the first.
@@ -34,7 +38,13 @@ impl Count {
 
 impl Led {
     /// Partitions of `map` that depend on `node`. `may_lead` tells which other nodes can lead partitions.
-    pub(crate) fn of(map: &PartitionMap, node: NodeId, may_lead: impl Fn(NodeId) -> bool) -> Self {
+    /// Replicas on `unreliable` nodes do not count as in sync.
+    pub(crate) fn of(
+        map: &PartitionMap,
+        node: NodeId,
+        may_lead: impl Fn(NodeId) -> bool,
+        unreliable: &BTreeSet<NodeId>,
+    ) -> Self {
         let mut led = Self::default();
         if map.replicas_of(node) == 0 {
             return led;
@@ -49,7 +59,10 @@ impl Led {
                     led.stuck.add(name.as_ref(), number);
                     continue;
                 }
-                if needs(partition, node, minimum) {
+                if needs(partition, node, minimum, unreliable) {
+                    let others = partition.in_sync().filter(|other| *other != node);
+                    led.missed
+                        .extend(others.filter(|other| unreliable.contains(other)));
                     led.below_minimum.add(name.as_ref(), number);
                 }
             }
@@ -57,11 +70,13 @@ impl Led {
         led
     }
 
-    pub(super) fn blockers(self) -> Vec<DrainBlocker> {
+    /// Reasons not to stop the node, and the unreliable nodes that partitions would miss.
+    pub(super) fn blockers(self) -> (Vec<DrainBlocker>, BTreeSet<NodeId>) {
         let Self {
             movable,
             stuck,
             below_minimum,
+            missed,
         } = self;
         let moving = (movable > 0).then_some(DrainBlocker::Leaders { partitions: movable });
         let stuck = (stuck.partitions > 0).then_some(DrainBlocker::NoOtherLeader {
@@ -72,15 +87,16 @@ impl Led {
             partitions: below_minimum.partitions,
             example: below_minimum.example,
         });
-        moving.into_iter().chain(stuck).chain(below).collect()
+        (moving.into_iter().chain(stuck).chain(below).collect(), missed)
     }
 }
 
 /// Whether the partition accepts writes only with the replica on `node`. A partition that needs all of its replicas for
 /// each write is not counted: no time is better than another.
-fn needs(partition: Partition<'_>, node: NodeId, minimum: usize) -> bool {
-    let in_sync = partition.in_sync().count();
-    in_sync == minimum
+fn needs(partition: Partition<'_>, node: NodeId, minimum: usize, unreliable: &BTreeSet<NodeId>) -> bool {
+    let stays = |other: &NodeId| *other != node && !unreliable.contains(other);
+    partition.in_sync().count() >= minimum
+        && partition.in_sync().filter(stays).count() < minimum
         && partition.replicas().len() > minimum
         && partition.in_sync().any(|replica| replica == node)
 }

@@ -1,6 +1,6 @@
 //! This node's part in draining: hands over Raft leadership, and keeps the mark.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_client::state::ClusterState;
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
@@ -99,6 +99,12 @@ impl Mark {
 pub(crate) fn movable(raft: &LocalRaft) -> u64 {
     raft.published.read(|state| {
         let map = state.map();
-        Led::of(map, raft.context.local.node, |node| raft.may_lead(map, node)).movable
+        Led::of(
+            map,
+            raft.context.local.node,
+            |node| raft.may_lead(map, node),
+            &BTreeSet::new(),
+        )
+        .movable
     })
 }

@@ -64,7 +64,7 @@ pub enum DrainBlocker {
     },
     /// Too few voters would be left for a quorum.
     Quorum {
-        /// Voters that would be left, answer the leader, and have nearly the complete log.
+        /// Voters that would be left, are neither drained nor sick, and have nearly the complete log.
         left: usize,
         /// Votes needed for a quorum.
         needed: usize,
@@ -73,6 +73,16 @@ pub enum DrainBlocker {
     NoLeader {
         /// Reason.
         cause: String,
+    },
+    /// Another node that the quorum or a partition would need is drained too.
+    OtherDrained {
+        /// Id of the other node.
+        node: NodeId,
+    },
+    /// Another node that the quorum or a partition would need is sick, or does not answer.
+    OtherImpaired {
+        /// Id of the other node.
+        node: NodeId,
     },
 }
 
@@ -89,6 +99,8 @@ impl DrainBlocker {
             Self::RaftLeader { .. } => "raft-leader",
             Self::Quorum { .. } => "quorum",
             Self::NoLeader { .. } => "no-leader",
+            Self::OtherDrained { .. } => "other-drained",
+            Self::OtherImpaired { .. } => "other-impaired",
         }
     }
 }
@@ -123,6 +135,15 @@ impl fmt::Display for DrainBlocker {
                  until they have caught up"
             ),
             Self::NoLeader { cause } => write!(f, "no Raft leader answers: {cause}"),
+            Self::OtherDrained { node } => write!(
+                f,
+                "node {node} is drained too, so it counts as stopped: restart it first, or run `rivven-node node resume \
+                 {node}`"
+            ),
+            Self::OtherImpaired { node } => write!(
+                f,
+                "node {node} is sick or does not answer: `rivven-node status` names the cause"
+            ),
         }
     }
 }

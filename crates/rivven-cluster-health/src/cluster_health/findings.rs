@@ -54,6 +54,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     let mut findings: Vec<HealthFinding> = quorum::of(survey, group, &causes).into_iter().collect();
     findings.extend(causes);
     findings.extend(partitions::of(survey, group));
+    findings.extend(drained(survey));
     findings.extend(releases::of(survey));
     if findings.iter().all(|found| found.state == HealthState::Healthy) {
         findings.extend(replication::writes_slow(survey, group));
@@ -129,6 +130,21 @@ fn stopping(survey: &Survey) -> Vec<HealthFinding> {
             .finding(ProblemKind::MemberStopping, &[node])
             .title(format!("node {node} is stopping"))
             .message("It hands over what it leads. Start it again when its machine is ready.")
+    });
+    findings.collect()
+}
+
+/// Information about drained nodes.
+fn drained(survey: &Survey) -> Vec<HealthFinding> {
+    let drained = survey.drained.iter().filter(|node| survey.is_drained(**node));
+    let findings = drained.map(|&node| {
+        HealthFinding::of(ProblemKind::NodeDrained, &[node])
+            .title(format!("node {node} is drained"))
+            .message(
+                "It keeps its vote and its replicas, and takes no leaders until it restarts or is resumed. Drains of \
+                 other nodes count it as stopped.",
+            )
+            .command(format!("rivven-node node resume {node}"))
     });
     findings.collect()
 }

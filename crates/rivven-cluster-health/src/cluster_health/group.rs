@@ -50,6 +50,12 @@ impl Survey {
         self.answers.get(&node).is_some_and(Answer::takes_part)
     }
 
+    /// Whether a node is drained and still runs. One that shuts down has the same mark.
+    pub(super) fn is_drained(&self, node: NodeId) -> bool {
+        let stops = self.report(node).is_some_and(NodeReport::is_stopping);
+        self.drained.contains(&node) && self.answers(node) && !stops
+    }
+
     /// Whether a node answers only others.
     pub(super) fn is_cut_off(&self, node: NodeId) -> bool {
         let answer = self.answers.get(&node);

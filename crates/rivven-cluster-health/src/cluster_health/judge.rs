@@ -156,6 +156,7 @@ fn row(survey: &Survey, group: Option<&Group>, node: NodeId, answer: &Answer) ->
         answers: answer.is_alive() && !survey.is_cut_off(node),
         cause: answer.report.as_ref().err().map(NoReport::to_string),
         role: group.filter(|group| group.contains(node)).map(standing),
+        is_drained: survey.is_drained(node),
         gossip: gossip(survey, node),
         round_trip_us: answer
             .round_trip

@@ -46,6 +46,8 @@ pub(super) struct Survey {
     pub(super) answers: BTreeMap<NodeId, Answer>,
     /// Configured addresses at which no node has answered, with the causes.
     pub(super) unanswered: Vec<(String, String)>,
+    /// Nodes that are marked as draining, according to the asked node.
+    pub(super) drained: BTreeSet<NodeId>,
 }
 
 /// Answer of one node.
@@ -105,10 +107,15 @@ pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
         report: Ok(own),
     };
     answers.insert(local.node, own);
+    let mut drained = BTreeSet::new();
     monitor.raft.published.read(|state| {
         for (id, answer) in &mut answers {
             let node = state.map().node(*id);
             answer.address = node.map(|node| node.registration.addrs.quic.to_string());
+            drained.extend(
+                node.filter(|node| node.status == NodeStatus::Draining)
+                    .map(|_| *id),
+            );
         }
     });
     let unanswered = monitor.unanswered().into_iter();
@@ -119,6 +126,7 @@ pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
         unanswered: unanswered
             .map(|(addr, cause)| (addr.to_string(), cause))
             .collect(),
+        drained,
     }
     .with_cut_links()
     .without_strangers()

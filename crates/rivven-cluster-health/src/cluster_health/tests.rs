@@ -90,7 +90,7 @@ fn healthy() -> Survey {
         cluster_id: "c".into(),
         asked: 1,
         answers: (1..=3).map(|node| (node, answer(node))).collect(),
-        unanswered: Vec::new(),
+        ..Survey::default()
     }
 }
 

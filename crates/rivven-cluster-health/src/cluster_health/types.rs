@@ -148,6 +148,8 @@ pub struct NodeHealth {
     /// Raft role: `leader`, `follower`, `candidate`, `learner`, `suspended` or `stopped`. Without a report from the
     /// node `voter` or `learner`.
     pub role: Option<String>,
+    /// Whether the node is drained: it runs, and leads nothing that another node can lead.
+    pub is_drained: bool,
     /// Number of committed log entries that the node has not applied.
     pub lag: Option<u64>,
     /// State according to gossip: `alive`, `suspect`, `dead` or `left`; `None` if gossip does not know the node.

@@ -167,6 +167,11 @@ catalogue! {
         command: OnNode(START),
         impairs: Voting,
     }
+    /// A node is drained: it takes no leaders, and drains of other nodes count it as stopped.
+    NodeDrained("node-drained", Healthy, "it is drained") {
+        remedy: "restart the node, or resume it",
+        command: Anywhere("rivven-node node list"),
+    }
 
     // Network
 
@@ -280,7 +285,7 @@ catalogue! {
     }
     /// The last scheduled backup failed: its directory is missing, not writable or full, or no quorum answered.
     BackupFailed("backup-failed", Degraded, "its scheduled backup failed") {
-        remedy: "make the directory writable, or free some space; the node tries again every minute",
+        remedy: "create the directory, make it writable, or free some space; the node tries again every minute",
         command: OnNode("ls -ld {backup_dir} && df -h {backup_dir}"),
     }
     /// The audit log cannot be written, so entries are lost.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rivven_cluster_client::WriteError;
 use rivven_cluster_controller::{DrainStatus, drain};
+use rivven_cluster_health::cluster_health;
 use rivven_cluster_runtime::{MembershipError, TransferError, members};
 use rivven_raft::{MemberChange, MemberChanged, MemberOptions, MembershipPlan, MembershipView};
 use rivven_types::NodeId;
@@ -56,12 +57,16 @@ impl Cluster {
     /// node can be stopped, and after `wait` in any case; [`DrainStatus::blockers`] says what is left. Draining
     /// continues meanwhile and can be repeated. [`Self::shutdown`] drains the node by itself.
     ///
+    /// Other nodes that are drained, sick or absent count as stopped. To find them, all members are asked before the
+    /// node is called safe to stop, which takes up to 2 s beyond `wait` if one does not answer.
+    ///
     /// Cancel safety: the node may be drained even if the future is dropped.
     ///
     /// # Errors
     /// [`WriteError`]: the node does not exist, or no quorum answered.
     pub async fn drain(&self, node: NodeId, wait: Duration) -> Result<DrainStatus, WriteError> {
-        drain::drain(self.raft(), &self.partitions(), node, wait).await
+        let survey = || cluster_health::impaired(&self.0.monitor, &self.0.reporter);
+        drain::drain(self.raft(), &self.partitions(), node, wait, survey).await
     }
 
     /// Lets a drained node lead again. The controller moves leaders back over time. Works on any node; does nothing if

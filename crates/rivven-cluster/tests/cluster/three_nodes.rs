@@ -86,11 +86,24 @@ async fn every_node_is_drained_until_none_can_lead(nodes: &[Cluster]) {
     let others: Vec<NodeId> = (1..=3).filter(|node| *node != drained).collect();
     let status = asked.drain(others[0], PATIENCE).await.unwrap();
     assert!(status.is_safe_to_stop(), "{status:?}");
-    let status = asked.drain(others[1], PATIENCE).await.unwrap();
-    assert!(status.is_safe_to_stop(), "{status:?}");
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let unsafe_only_for_the_quorum = [
+        DrainBlocker::Quorum { left: 1, needed: 2 },
+        DrainBlocker::OtherDrained { node: others[0] },
+    ];
+    loop {
+        let status = asked.drain(others[1], Duration::from_millis(100)).await.unwrap();
+        if status.blockers == unsafe_only_for_the_quorum {
+            break;
+        }
+        assert!(tokio::time::Instant::now() < deadline, "{status:?}");
+    }
     let status = asked.drain(drained, Duration::ZERO).await.unwrap();
     let names: Vec<&str> = status.blockers.iter().map(DrainBlocker::name).collect();
-    assert_eq!(names, ["no-other-leader", "raft-leader"], "{status:?}");
+    assert!(
+        names.starts_with(&["no-other-leader", "raft-leader", "quorum"]),
+        "{status:?}"
+    );
     assert!(
         status
             .blockers

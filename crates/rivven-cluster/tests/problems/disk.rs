@@ -191,7 +191,8 @@ async fn a_backup_is_repeated_once_its_directory_exists() {
     lab.config(1).backup.dir = Some(dir.clone());
     lab.start(1).await;
     let found = lab.finds(1, ProblemKind::BackupFailed).await;
-    assert_eq!(found.command, format!("ls -ld {0} && df -h {0}", dir.display()));
+    let create = format!("mkdir -p {} && chown ", dir.display());
+    assert!(found.command.starts_with(&create), "{found:?}");
     fs::create_dir(&dir).unwrap();
     lab.healthy().await;
 }

@@ -10,6 +10,7 @@
 )]
 
 mod disk;
+mod drains;
 mod founding;
 mod lab;
 mod members;

@@ -5,7 +5,7 @@ use rivven_node::{
     harness::{Harness, Load, LoadOptions, Outcome, STOP_GRACE},
 };
 
-use crate::support::{LIMIT, cluster, fails, prints, program, until};
+use crate::support::{LIMIT, cluster, fails, prints, program, said, until};
 
 /// Command of the program that asks node `asked`.
 fn ask(harness: &Harness, asked: u64, words: &str) -> std::process::Command {
@@ -56,9 +56,22 @@ async fn nodes_are_drained_and_restarted_one_after_the_other_without_a_failed_wr
     // Only one node is left that can lead, and it says so.
     let text = prints(&mut ask(&harness, 1, "leader transfer --to 3"));
     assert_eq!(text, "node 3 leads Raft\n");
-    for node in [1, 2] {
-        prints(&mut ask(&harness, 3, &format!("node drain {node} --wait")));
-    }
+    prints(&mut ask(&harness, 3, "node drain 1 --wait"));
+    let (text, _) = said(ask(&harness, 3, "status").output().unwrap());
+    assert!(
+        text.contains("node 1 is drained") && text.contains("follower, drained"),
+        "{text}"
+    );
+    until("node 2 leads nothing", async || {
+        let second = "node drain 2 --wait --timeout 1s";
+        let text = fails(&mut ask(&harness, 3, second), 1, "not-safe-to-stop");
+        anyhow::ensure!(
+            text.contains("node 1 is drained too") && !text.contains("moving"),
+            text
+        );
+        Ok(())
+    })
+    .await;
     let last = "node drain 3 --wait --timeout 1s";
     let text = fails(&mut ask(&harness, 1, last), 1, "not-safe-to-stop");
     assert!(

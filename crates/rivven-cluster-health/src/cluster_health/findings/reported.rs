@@ -3,7 +3,10 @@
 use rivven_cluster_runtime::{HealthState, ProblemKind};
 use rivven_types::NodeId;
 
-use crate::cluster_health::{HealthFinding, HealthProblem, survey::Survey};
+use crate::{
+    cluster_health::{HealthFinding, HealthProblem, survey::Survey},
+    node_health::shell_quoted,
+};
 
 /// Problems that the survey finds by itself, from the views of all nodes.
 const SURVEYED: [ProblemKind; 4] = [
@@ -59,6 +62,13 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
         Some(kind @ ProblemKind::ReplicasDiffer) if survey.takes_part(node) => {
             show_node(survey.finding(kind, &[node])).title("another replica differs from it")
         }
+        Some(kind @ ProblemKind::BackupFailed) if problem.message.contains("create the directory") => {
+            let finding = survey.finding(kind, &[node]);
+            match create_backup_dir(survey, node) {
+                Some(command) => HealthFinding { command, ..finding },
+                None => finding,
+            }
+        }
         Some(kind) => survey.finding(kind, &[node]),
         // An error, or a problem of a later release. Messages begin with the cause.
         None => {
@@ -73,4 +83,14 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
     };
     let title = format!("node {node}: {}", finding.title);
     finding.title(title).message(&problem.message)
+}
+
+/// Command that creates the backup directory of `node`, for the owner of its data.
+fn create_backup_dir(survey: &Survey, node: NodeId) -> Option<String> {
+    let report = survey.report(node)?;
+    let (dir, data_dir) = (
+        shell_quoted(report.paths.backup_dir.as_ref()?),
+        shell_quoted(&report.data_dir),
+    );
+    Some(format!("mkdir -p {dir} && chown --reference={data_dir} {dir}"))
 }

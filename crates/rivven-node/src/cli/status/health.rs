@@ -87,9 +87,14 @@ fn row(node: &NodeHealth, asked: u64, now_s: u64) -> Vec<String> {
         (true, None) if node.node_id == Some(asked) => "asked".to_owned(),
         (true, None) => dash(),
     };
+    let role = node.role.clone().unwrap_or_else(dash);
     vec![
         node.node_id.map_or_else(|| "?".to_owned(), |id| id.to_string()),
-        node.role.clone().unwrap_or_else(dash),
+        if node.is_drained {
+            format!("{role}, drained")
+        } else {
+            role
+        },
         node.lag.map_or_else(dash, |lag| lag.to_string()),
         node.gossip.clone().unwrap_or_else(dash),
         round_trip,

@@ -1,0 +1,65 @@
+//! Drains beside nodes that are drained, sick or absent.
+
+use std::time::Duration;
+
+use rivven_cluster::{DrainBlocker, HealthState, NodeId, ProblemKind};
+
+use crate::lab::Lab;
+
+/// Reasons not to stop `node` that are left once its leaders have had time to move.
+async fn blockers(lab: &Lab, node: NodeId) -> Vec<DrainBlocker> {
+    let drained = lab.node(1).drain(node, Duration::from_secs(8)).await;
+    drained.unwrap().blockers
+}
+
+const NO_QUORUM: DrainBlocker = DrainBlocker::Quorum { left: 1, needed: 2 };
+
+/// Provokes and resolves `node-drained`.
+#[tokio::test(start_paused = true)]
+async fn only_one_of_three_voters_is_safe_to_stop() {
+    let mut lab = Lab::cluster(3).await;
+    assert_eq!(blockers(&lab, 2).await, []);
+    let found = lab.finds(3, ProblemKind::NodeDrained).await;
+    assert_eq!(found.command, "rivven-node node resume 2");
+    let health = lab.node(1).health().await;
+    let drained: Vec<bool> = health.nodes.iter().map(|row| row.is_drained).collect();
+    assert_eq!(
+        (health.state, drained),
+        (HealthState::Healthy, vec![false, true, false])
+    );
+
+    let other = DrainBlocker::OtherDrained { node: 2 };
+    assert_eq!(blockers(&lab, 3).await, [NO_QUORUM, other]);
+    lab.restart(2).await;
+    assert_eq!(blockers(&lab, 3).await, []);
+    lab.node(1).resume(3).await.unwrap();
+    lab.healthy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_is_sick_or_has_just_died_counts_as_stopped() {
+    let mut lab = Lab::cluster(3).await;
+    let expected = [NO_QUORUM, DrainBlocker::OtherImpaired { node: 3 }];
+    lab.disks[&3].log.fill_after(0);
+    assert_eq!(blockers(&lab, 2).await, expected);
+    lab.disks[&3].log.make_room();
+    lab.until(1, |health| health.state == HealthState::Healthy).await;
+    assert_eq!(blockers(&lab, 2).await, []);
+
+    if lab.node(1).status().controller != Some(1) {
+        lab.node(1).transfer_leader(1).await.unwrap();
+    }
+    lab.kill(3).await;
+    let at_once = lab.node(1).drain(2, Duration::ZERO).await.unwrap();
+    assert_eq!(at_once.blockers, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drained_replica_does_not_count_towards_the_minimum() {
+    let lab = Lab::cluster(5).await;
+    lab.topic(5, 4).await;
+    lab.healthy().await;
+    assert_eq!(blockers(&lab, 2).await, []);
+    let names: Vec<&str> = blockers(&lab, 3).await.iter().map(DrainBlocker::name).collect();
+    assert_eq!(names, ["below-minimum", "other-drained"]);
+}
