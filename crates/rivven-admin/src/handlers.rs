@@ -126,14 +126,10 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        serde_json::from_slice(&self.body).map_err(|error| {
-            ApiError::bad_request(
-                "bad-json",
-                format!("the request body is not valid for this path: {error}"),
-                r#"send JSON such as {"name":"orders","partitions":12,"replication_factor":3}"#,
-            )
-        })
+    fn json<T: DeserializeOwned + 'static>(&self) -> Result<T, ApiError> {
+        // A parser may ignore a byte-order mark (RFC 8259, section 8.1).
+        let body = self.body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.body);
+        serde_json::from_slice(body).map_err(|error| errors::bad_json::<T>(&error))
     }
 }
 

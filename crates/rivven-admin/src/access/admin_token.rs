@@ -145,7 +145,9 @@ fn read_private(path: &Path) -> io::Result<String> {
     if file.size()? > MAX_TOKEN_FILE {
         return Ok(String::new());
     }
-    Ok(std::fs::read_to_string(path)?.trim().to_owned())
+    // Editors and shells of Windows write a byte-order mark, and UTF-16.
+    let bytes = std::fs::read(path)?;
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.trim().to_owned())
 }
 
 #[cfg(test)]

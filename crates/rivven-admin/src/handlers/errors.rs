@@ -1,5 +1,7 @@
 //! Status, code and remedy of each error of the cluster.
 
+use std::any::TypeId;
+
 use hyper::StatusCode;
 use rivven_cluster::{
     BackupError, FeatureError, FinalizeError, JoinTokenError, KvReadError, MemberError, MemberRefusal,
@@ -7,7 +9,10 @@ use rivven_cluster::{
     raft,
 };
 
-use crate::error::ApiError;
+use crate::{
+    api::{ChangeTopicBody, ConfigureBody, CreateTokenBody, CreateTopicBody, MakeJoinTokenBody, RevokeBody},
+    error::ApiError,
+};
 
 /// Remedies for errors whose message has none.
 const WAIT: &str = "wait until /readyz passes and repeat, or ask another node";
@@ -27,6 +32,54 @@ const CONFLICTS: [&str; 11] = [
     "too-many-sessions",
     "session-number-reused",
 ];
+
+/// Error with the form "cause; remedy". A message without a remedy gets `transient` only if waiting can help.
+fn explained(status: StatusCode, code: &str, message: &str, transient: &str) -> ApiError {
+    let remedy = match (code, status) {
+        ("invalid-setting", _) => {
+            "choose one of these values; `rivven-node settings list` and GET /v1/settings explain them"
+        }
+        (_, StatusCode::CONFLICT) => "read the current state, and change it or the request",
+        _ if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
+            "correct the request, and repeat it"
+        }
+        _ => transient,
+    };
+    ApiError::explained(status, code, message, remedy)
+}
+
+/// Error for a request body that is no `T`, with an example of one.
+pub(super) fn bad_json<T: 'static>(error: &serde_json::Error) -> ApiError {
+    let examples = [
+        (
+            TypeId::of::<CreateTopicBody>(),
+            r#"{"name":"orders","partitions":12,"replication_factor":3}"#,
+        ),
+        (
+            TypeId::of::<ChangeTopicBody>(),
+            r#"{"partitions":24,"settings":{"min-in-sync-replicas":"2"}}"#,
+        ),
+        (
+            TypeId::of::<ConfigureBody>(),
+            r#"{"settings":{"moves-in-flight":"32"}}"#,
+        ),
+        (
+            TypeId::of::<CreateTokenBody>(),
+            r#"{"name":"dashboard","role":"viewer","life_s":86400}"#,
+        ),
+        (TypeId::of::<MakeJoinTokenBody>(), r#"{"node":4,"life_s":3600}"#),
+        (
+            TypeId::of::<RevokeBody>(),
+            r#"{"holder":"client/billing","reason":"stolen"}"#,
+        ),
+    ];
+    let remedy = match examples.iter().find(|(body, _)| *body == TypeId::of::<T>()) {
+        Some((_, example)) => format!("send JSON such as {example}"),
+        None => "send the JSON that docs/operating/admin-api.md shows for this path".to_owned(),
+    };
+    let message = format!("the request body is not valid for this path: {error}");
+    ApiError::bad_request("bad-json", message, remedy)
+}
 
 /// Status of a change that failed, unless the request itself is at fault.
 const fn by_outcome(outcome: Outcome) -> StatusCode {
@@ -72,7 +125,13 @@ impl From<WriteError> for ApiError {
             WriteError::Refused(refusal) => refusal.message.clone(),
             error => error.to_string(),
         };
-        Self::explained(status, error.code(), &message, remedy)
+        match &error {
+            // The valid values are part of the cause, whatever their punctuation.
+            error if error.code() == "invalid-setting" => {
+                explained(status, error.code(), &message.replace("; ", ", "), remedy)
+            }
+            error => explained(status, error.code(), &message, remedy),
+        }
     }
 }
 
@@ -100,7 +159,7 @@ impl From<ReadError> for ApiError {
             }
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self::explained(status, error.code(), &error.to_string(), WAIT)
+        explained(status, error.code(), &error.to_string(), WAIT)
     }
 }
 
@@ -112,7 +171,7 @@ impl From<TransferError> for ApiError {
             "transfer-timeout" => StatusCode::GATEWAY_TIMEOUT,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self::explained(status, error.code(), &error.to_string(), SEE_STATUS)
+        explained(status, error.code(), &error.to_string(), SEE_STATUS)
     }
 }
 
@@ -120,7 +179,7 @@ impl From<TransferError> for ApiError {
 impl From<RotateError> for ApiError {
     fn from(error: RotateError) -> Self {
         let status = StatusCode::SERVICE_UNAVAILABLE;
-        Self::explained(status, error.code(), &error.to_string(), SEE_STATUS)
+        explained(status, error.code(), &error.to_string(), SEE_STATUS)
     }
 }
 
@@ -138,7 +197,7 @@ impl From<MembershipError> for ApiError {
             Outcome::NotDone => WAIT,
             Outcome::Unknown => "look at /v1/membership before asking again",
         };
-        Self::explained(status, error.code(), &error.to_string(), remedy)
+        explained(status, error.code(), &error.to_string(), remedy)
     }
 }
 
@@ -149,7 +208,7 @@ impl From<JoinTokenError> for ApiError {
             JoinTokenError::Life { .. } | JoinTokenError::Make(_) => StatusCode::BAD_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self::explained(status, error.code(), &error.to_string(), WAIT)
+        explained(status, error.code(), &error.to_string(), WAIT)
     }
 }
 
@@ -185,6 +244,6 @@ impl From<RingError> for ApiError {
 impl From<BackupError> for ApiError {
     fn from(error: BackupError) -> Self {
         let status = StatusCode::SERVICE_UNAVAILABLE;
-        Self::explained(status, error.code(), &error.to_string(), WAIT)
+        explained(status, error.code(), &error.to_string(), WAIT)
     }
 }

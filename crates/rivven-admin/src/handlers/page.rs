@@ -15,8 +15,8 @@ const PAGE: &str = include_str!("page/page.html");
 
 /// Allows only the script and the style of [`PAGE`], by their SHA-256. A test prints the hashes after a change.
 const POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-AWCphKKy6KFeQoq6xHH0bsQ1oBGEc0p9ZCTGVxo+9jo='; \
-    style-src 'sha256-LYFomPpRN64sWTcQC7s6IYKdeWIxe1oWvEa3yuTXcyA='; \
+    script-src 'sha256-uEYRVymAcQ/ZC9kmu5JFszKp1Wljdaqg+KgcG+91FUM='; \
+    style-src 'sha256-smPjrDpfS94KbWP+oYptSfYB/Stwtl+aicfsmKyLdvw='; \
     connect-src 'self'; img-src blob: data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Answers with the page.

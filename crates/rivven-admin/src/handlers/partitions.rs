@@ -1,11 +1,17 @@
 //! Topics, partition assignments, unclean elections and rebalances.
 
-use std::{cmp::Reverse, collections::BinaryHeap, iter, str::FromStr};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+    iter,
+    str::FromStr,
+};
 
 use rivven_cluster::{
     Cluster, NodeId, PartitionMap, Plan, PlanOptions, RebalanceAction, TopicChange, TopicRef, TopicSpec,
     ZoneRule,
 };
+use serde::Serialize;
 use tokio::task::yield_now;
 
 use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
@@ -28,16 +34,36 @@ pub(super) const fn changed(revision: u64) -> ChangedBody {
     ChangedBody { revision, lease }
 }
 
+/// Entry of the list of topics.
+#[derive(Serialize)]
+struct ListedTopic {
+    #[serde(flatten)]
+    topic: TopicBody,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    settings: BTreeMap<String, String>,
+}
+
+/// Settings that are set for the topic itself.
+fn settings_of(topic: TopicRef<'_>) -> BTreeMap<String, String> {
+    let settings = topic.settings.iter();
+    settings
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
+}
+
 pub(crate) fn topics(params: &mut Params<'_>) -> Prepared<TopicsBody> {
     let page = PageQuery::<String>::take(&mut params.query, "a name")?;
     params.rules.shows_partition_map = true;
     listing(async move |api, out| {
         let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
         let topics = topics_after(&map, page.start_after.as_deref().unwrap_or_default()).await;
-        let topics = topics.map(|topic| TopicBody {
-            name: topic.name.to_string(),
-            partitions: topic.partition_count(),
-            replication_factor: topic.replication_factor,
+        let topics = topics.map(|topic| ListedTopic {
+            topic: TopicBody {
+                name: topic.name.to_string(),
+                partitions: topic.partition_count(),
+                replication_factor: topic.replication_factor,
+            },
+            settings: settings_of(topic),
         });
         out.list("topics", topics).await;
         Ok(out.finish())
@@ -69,6 +95,10 @@ pub(crate) fn topic(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
         let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
         let topic = map.topic(&name).ok_or_else(|| unknown_topic(&name))?;
         out.field("generation", &map.generation());
+        let settings = settings_of(topic);
+        if !settings.is_empty() {
+            out.field("settings", &settings);
+        }
         out.list("partitions", partitions_after(topic, page.start_after))
             .await;
         Ok(out.finish())
