@@ -318,6 +318,13 @@ impl NodeIdentity {
         record_of(&self.0.name.subject, self.0.chain.first()?)
     }
 
+    /// Role and keys that the certificate gives its holder; `None` for a member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn access(&self) -> Option<Access> {
+        holder::access_of(&self.0.name.subject, self.0.chain.first()?)
+    }
+
     /// Whether the certificate has expired.
     #[must_use]
     pub fn is_expired(&self) -> bool {

@@ -15,7 +15,7 @@ use rivven_transport::identity::{CertificateRecord, NodeIdentity};
 
 use self::{
     admin_address::AdminAddress,
-    server::{ServerArgs, Target},
+    server::{ServerArgs, Target, UsedContext},
 };
 use super::{
     failure::{Failure, unusable_certificate},
@@ -66,6 +66,12 @@ impl AskArgs {
             (Target::Https(address, tls), _) => Ok(AdminClient::https(address, tls)),
             (Target::Quic(config), _) => AdminClient::remote(&config).map_err(unusable_certificate),
         }
+    }
+
+    /// Saved context that supplies the addresses of the cluster, if one does.
+    pub(crate) fn context(&self) -> Option<UsedContext> {
+        let is_chosen = self.admin.is_none() && self.admin_token.is_none();
+        self.server.used_context().filter(|_| is_chosen)
     }
 
     fn target(&self) -> Result<Target, Failure> {
@@ -148,6 +154,9 @@ impl ChangeArgs {
     /// Returns a client that may change the cluster: with an operator certificate, or with the admin token. Without
     /// `--admin-token`, it reads the token file that the node names.
     pub(crate) async fn client(&self) -> Result<AdminClient, Failure> {
+        if let Some(context) = self.asked.context() {
+            context.announce();
+        }
         let address = match self.asked.target()? {
             Target::Http(address) => address,
             Target::Https(address, tls) => return Ok(AdminClient::https(address, tls)),

@@ -27,6 +27,7 @@ use super::{
     args::{AskArgs, ChangeArgs},
     failure::Failure,
     output::Output,
+    typed::trimmed,
 };
 
 #[derive(Debug, Subcommand)]
@@ -34,7 +35,7 @@ pub(crate) enum CertCommand {
     /// Create a new cluster: its certificate authority, and a certificate and keys for each node.
     Init {
         /// Ids of the nodes, separated by commas.
-        #[arg(long, value_delimiter = ',', required = true, value_name = "ID,…")]
+        #[arg(long, value_delimiter = ',', required = true, value_name = "ID,…", value_parser = trimmed::<NodeId>)]
         nodes: Vec<NodeId>,
         /// Output directory. Existing files are not overwritten.
         #[arg(long, value_name = "DIR")]
@@ -154,6 +155,15 @@ fn init(
     out: &mut Output,
 ) -> Result<(), Failure> {
     let cluster = write_cluster_with(dir, nodes, template, kind)?;
+    let tls_dir = |node: &NodeId| dir.join(node_dir_name(*node)).display().to_string();
+    let listed = nodes
+        .iter()
+        .map(|node| serde_json::json!({ "node_id": node, "tls_dir": tls_dir(node) }));
+    out.fields(serde_json::json!({
+        "cluster_id": cluster.to_string(),
+        "nodes": listed.collect::<Vec<_>>(),
+        "ca_key": dir.join(CA_KEY_FILE).to_string_lossy(),
+    }));
     out.line(format_args!("cluster {cluster}"));
     for node in nodes {
         let path = dir.join(node_dir_name(*node));
@@ -211,7 +221,13 @@ fn issue(
         )
     })?;
     let dir = ca.join(subject_dir_name(&holder));
-    match issue_with_access(ca, &holder, template, access)? {
+    let issued = issue_with_access(ca, &holder, template, access)?;
+    out.fields(serde_json::json!({
+        "holder": format!("{}/{}", holder.role(), holder.id()),
+        "tls_dir": dir.to_string_lossy(),
+        "is_renewed": matches!(issued, Issued::Renewed),
+    }));
+    match issued {
         Issued::Renewed => out.line(format_args!(
             "{holder}: replace its {CERT_FILE} with {}; a running process reads the new file by itself",
             dir.join(CERT_FILE).display()

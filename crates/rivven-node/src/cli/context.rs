@@ -6,14 +6,15 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, Subcommand};
 use rivven_cluster::{ClientConfig, PeerAddr};
-use rivven_transport::identity::{NodeIdentity, SanTemplate};
+use rivven_transport::identity::{Access, KeyGrant, NodeIdentity, SanTemplate};
 use serde::Serialize;
 
 pub(crate) use self::file::{Context, Contexts};
 use super::{
     failure::{Failure, unusable_certificate},
-    output::{Output, joined, table},
+    output::{Output, joined, printable, table},
     runtime::block_on,
+    typed::trimmed,
 };
 
 #[derive(Debug, Subcommand)]
@@ -32,7 +33,7 @@ pub(crate) enum ContextCommand {
         /// Name of the context.
         name: String,
     },
-    /// Show a saved cluster, and who its certificate names.
+    /// Show a saved cluster, who its certificate names, and what it allows.
     Show {
         /// Name of the context. Default: the current one.
         name: Option<String>,
@@ -44,7 +45,7 @@ pub(crate) struct SetArgs {
     /// Name of the context, of your choice.
     name: String,
     /// QUIC addresses of one or more nodes, separated by commas. Default: unchanged.
-    #[arg(long, value_name = "ADDR,…", value_delimiter = ',')]
+    #[arg(long, value_name = "ADDR,…", value_delimiter = ',', value_parser = trimmed::<PeerAddr>)]
     server: Vec<PeerAddr>,
     /// Directory with ca.pem, node.pem and node.key, as `cert issue --operator` writes it. Default: unchanged.
     #[arg(long, value_name = "DIR")]
@@ -60,6 +61,7 @@ struct ContextBody<'a> {
     name: &'a str,
     servers: Vec<String>,
     tls_dir: String,
+    name_template: Option<String>,
     is_current: bool,
 }
 
@@ -71,6 +73,9 @@ struct ShownBody<'a> {
     /// Holder and cluster that the certificate names; `null` if it cannot be used.
     holder: Option<String>,
     cluster: Option<String>,
+    /// Role of the holder, and the keys that it is restricted to; `null` for all keys.
+    role: Option<String>,
+    keys: Option<&'a [KeyGrant]>,
     /// Reason why the certificate cannot be used.
     problem: Option<String>,
 }
@@ -81,6 +86,7 @@ impl<'a> ContextBody<'a> {
             name,
             servers: context.servers.iter().map(ToString::to_string).collect(),
             tls_dir: context.tls_dir.display().to_string(),
+            name_template: context.name_template.as_ref().map(ToString::to_string),
             is_current: contexts.current.as_deref() == Some(name),
         }
     }
@@ -112,6 +118,7 @@ pub(crate) fn run(command: ContextCommand, out: &mut Output) -> Result<(), Failu
             contexts.find(&name)?;
             contexts.current = Some(name.clone());
             contexts.save()?;
+            out.fields(serde_json::json!({ "name": name, "is_current": true }));
             out.line(format_args!("commands use {name} from now on"));
         }
         ContextCommand::Set(args) => set(contexts, args, out)?,
@@ -120,6 +127,7 @@ pub(crate) fn run(command: ContextCommand, out: &mut Output) -> Result<(), Failu
             contexts.contexts.remove(&name);
             contexts.current = contexts.current.filter(|current| *current != name);
             contexts.save()?;
+            out.fields(serde_json::json!({ "name": name }));
             out.line(format_args!("removed {name}"));
         }
         ContextCommand::Show { name } => show(&contexts, name, out)?,
@@ -157,6 +165,7 @@ fn set(mut contexts: Contexts, args: SetArgs, out: &mut Output) -> Result<(), Fa
     contexts.contexts.insert(name.clone(), context);
     let is_current = *contexts.current.get_or_insert_with(|| name.clone()) == name;
     let path = contexts.save()?;
+    out.fields(serde_json::json!({ "name": name, "is_current": is_current, "file": path.to_string_lossy() }));
     out.line(format_args!("saved {name} in {}", path.display()));
     if !is_current {
         out.line(format_args!(
@@ -194,10 +203,13 @@ fn show(contexts: &Contexts, name: Option<String>, out: &mut Output) -> Result<(
     let template = context.name_template.clone().unwrap_or_default();
     let identity = NodeIdentity::load_with(&context.tls_dir, &template);
     let names = identity.as_ref().ok().map(NodeIdentity::name);
+    let access = identity.as_ref().ok().and_then(NodeIdentity::access);
     let shown = ShownBody {
         context: ContextBody::new(contexts, &name, &context),
         holder: names.map(|names| names.subject.to_string()),
         cluster: names.map(|names| names.cluster.to_string()),
+        role: access.as_ref().map(|access| access.role().to_string()),
+        keys: access.as_ref().and_then(Access::keys).map(|keys| keys.list()),
         problem: identity.as_ref().err().map(ToString::to_string),
     };
     if out.json(&shown) {
@@ -208,7 +220,10 @@ fn show(contexts: &Contexts, name: Option<String>, out: &mut Output) -> Result<(
     table.add_row(["servers", &joined(&context.servers, ",")]);
     table.add_row(["certificate", &shown.context.tls_dir]);
     let rest = [
+        ("template", shown.context.name_template),
         ("holder", shown.holder),
+        ("role", shown.role),
+        ("keys", shown.keys.map(grants)),
         ("cluster", shown.cluster),
         ("problem", shown.problem),
     ];
@@ -219,4 +234,20 @@ fn show(contexts: &Contexts, name: Option<String>, out: &mut Output) -> Result<(
     }
     out.table(table);
     Ok(())
+}
+
+/// Keys that a holder may use, such as `read a/, write b/`.
+fn grants(grants: &[KeyGrant]) -> String {
+    let grant = |KeyGrant { prefix, may_write }: &KeyGrant| {
+        let prefix = if prefix.is_empty() { "*" } else { prefix };
+        format!(
+            "{} {}",
+            if *may_write { "write" } else { "read" },
+            printable(prefix)
+        )
+    };
+    match grants {
+        [] => "none".to_owned(),
+        grants => joined(grants.iter().map(grant), ", "),
+    }
 }

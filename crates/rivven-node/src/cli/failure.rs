@@ -92,6 +92,12 @@ impl Failure {
         &self.code
     }
 
+    /// Failure in the form of the HTTP API, unless it is silent.
+    pub(crate) fn body(&self) -> Option<serde_json::Value> {
+        let body = serde_json::json!({ "code": self.code, "message": self.cause, "remedy": self.help });
+        (!self.is_silent()).then_some(body)
+    }
+
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self.kind {
             FailureKind::Usage => ExitCode::from(2),

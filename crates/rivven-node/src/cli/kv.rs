@@ -47,7 +47,7 @@ pub(crate) fn run(command: KvCommand, out: &mut Output) -> Result<(), Failure> {
         KvCommand::Delete(args) => write::delete(args, out),
         KvCommand::List(args) => read::list(args, out),
         KvCommand::Watch(args) => block_on(read::watch(args, out)),
-        KvCommand::Txn(args) => txn::run(args, out),
+        KvCommand::Txn(args) => txn::run(&args, out),
         KvCommand::Lease(command) => lease::run(command, out),
     }
 }

@@ -15,6 +15,7 @@ mod runtime;
 mod snapshot;
 mod status;
 mod token;
+mod typed;
 
 use std::{
     io::{self, Write as _},
@@ -179,11 +180,14 @@ const OUTPUT_CLOSED: u8 = 141;
 /// Runs the command line of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    let parsed = help::explained(Cli::command()).try_get_matches();
+    let parsed = typed::with_negative_numbers(help::explained(Cli::command())).try_get_matches();
     match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => {
             let mut out = Output::stdout(cli.output);
             let result = run_command(cli.command, &mut out);
+            if let Some(error) = result.as_ref().err().and_then(Failure::body) {
+                out.fields(serde_json::json!({ "error": error }));
+            }
             end(result, out.finish())
         }
         Err(error) if error.use_stderr() => error.exit(),

@@ -10,13 +10,17 @@ use std::{
 };
 
 use clap::ValueEnum;
-use comfy_table::{ContentArrangement, Table, presets::NOTHING};
+use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets::NOTHING};
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use self::style::Style;
 
 /// Version of the JSON of all commands. Fields may be added without changing it.
 const FORMAT_VERSION: u32 = 1;
+
+/// Longest word that a narrow table keeps in one line, in characters.
+const MAX_WHOLE_WORD: usize = 40;
 
 /// Format of the results of commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -62,13 +66,16 @@ pub(crate) fn printable(text: &str) -> String {
 ///
 /// Keeps the first write error until the end of the command, and writes nothing after it.
 ///
-/// With `-o json`, a command writes one object: its result, or the lines of its text as `messages`.
+/// With `-o json`, a command writes one object: its result, or its [fields](Self::fields) with the lines of its
+/// text as `messages`.
 #[derive(Debug)]
 pub(crate) struct Output {
     format: Format,
     terminal: bool,
     /// Lines for `-o json`, of a command without a result of its own.
     messages: Vec<String>,
+    /// Fields for `-o json`, beside the lines.
+    fields: Map<String, Value>,
     /// True once a result was written as JSON.
     is_answered: bool,
     lost: Option<io::Error>,
@@ -80,12 +87,8 @@ struct Versioned<'a, T> {
     format_version: u32,
     #[serde(flatten)]
     result: &'a T,
-}
-
-/// Text of a command that has no other result.
-#[derive(Serialize)]
-struct Messages {
-    messages: Vec<String>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    messages: &'a [String],
 }
 
 impl Output {
@@ -94,6 +97,7 @@ impl Output {
             format,
             terminal: io::stdout().is_terminal(),
             messages: Vec::new(),
+            fields: Map::new(),
             is_answered: false,
             lost: None,
         }
@@ -133,6 +137,18 @@ impl Output {
         }
     }
 
+    /// With `-o json`, keeps the fields of the object `fields` for the end: the facts that the lines tell in words.
+    pub(crate) fn fields(&mut self, fields: Value) {
+        if let (true, Value::Object(fields)) = (self.is_json(), fields) {
+            self.fields.extend(fields);
+        }
+    }
+
+    /// Leaves standard output to another program: no JSON follows at the end.
+    pub(crate) const fn leave_to_command(&mut self) {
+        self.is_answered = true;
+    }
+
     /// Writes one of many results as a line of JSON, without a version, whatever the format.
     pub(crate) fn json_line(&mut self, result: &impl Serialize) {
         self.is_answered = true;
@@ -155,6 +171,7 @@ impl Output {
             table
                 .set_width(width)
                 .set_content_arrangement(ContentArrangement::Dynamic);
+            keep_words_whole(&mut table);
         }
         table
     }
@@ -165,7 +182,8 @@ impl Output {
     pub(crate) fn json(&mut self, result: &impl Serialize) -> bool {
         if self.is_json() {
             self.is_answered = true;
-            let text = as_json(result, self.terminal).map_err(io::Error::from);
+            let text =
+                as_json(result, &std::mem::take(&mut self.messages), self.terminal).map_err(io::Error::from);
             self.write(|stdout| writeln!(stdout, "{}", text?));
         }
         self.is_json()
@@ -199,19 +217,35 @@ impl Output {
 
     /// First write error, if any.
     pub(crate) fn finish(mut self) -> io::Result<()> {
-        let messages = std::mem::take(&mut self.messages);
-        if !messages.is_empty() && !self.is_answered {
-            self.json(&Messages { messages });
+        let fields = std::mem::take(&mut self.fields);
+        if !(self.is_answered || self.messages.is_empty() && fields.is_empty()) {
+            self.json(&fields);
         }
         self.lost.map_or(Ok(()), Err)
     }
 }
 
+/// Makes each column as wide as its longest word, even if the table is then wider than the terminal.
+fn keep_words_whole(table: &mut Table) {
+    let mut longest = vec![0; table.column_count()];
+    for row in table.header().into_iter().chain(table.row_iter()) {
+        for (longest, cell) in longest.iter_mut().zip(row.cell_iter()) {
+            let word = cell.content().split(' ').map(|word| word.chars().count()).max();
+            *longest = word.unwrap_or(0).min(MAX_WHOLE_WORD).max(*longest);
+        }
+    }
+    for (column, longest) in table.column_iter_mut().zip(longest) {
+        let width = u16::try_from(longest).unwrap_or(0) + column.padding_width();
+        column.set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(width)));
+    }
+}
+
 /// JSON with the version of its format: on one line for programs, on several for people.
-fn as_json(result: &impl Serialize, for_people: bool) -> serde_json::Result<String> {
+fn as_json(result: &impl Serialize, messages: &[String], for_people: bool) -> serde_json::Result<String> {
     let versioned = Versioned {
         format_version: FORMAT_VERSION,
         result,
+        messages,
     };
     if for_people {
         serde_json::to_string_pretty(&versioned)
@@ -235,10 +269,10 @@ mod tests {
             name: "orders",
             version: 7,
         };
-        let text = as_json(&topic, false).unwrap();
+        let text = as_json(&topic, &[], false).unwrap();
         assert_eq!(text, r#"{"format_version":1,"name":"orders","version":7}"#);
         assert!(
-            as_json(&[1], false).is_err(),
+            as_json(&[1], &[], false).is_err(),
             "a list could get no further fields"
         );
     }

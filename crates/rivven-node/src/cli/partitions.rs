@@ -15,6 +15,7 @@ use super::{
     args::{AskArgs, ChangeArgs},
     failure::{Failure, not_written},
     output::{Output, joined, table},
+    typed::trimmed,
 };
 use crate::client::percent_encoded;
 
@@ -22,13 +23,13 @@ use crate::client::percent_encoded;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GoalArgs {
     /// Ids of nodes that are to hold no partitions, separated by commas.
-    #[arg(long, value_delimiter = ',', value_name = "ID,…")]
+    #[arg(long, value_delimiter = ',', value_name = "ID,…", value_parser = trimmed::<NodeId>)]
     exclude: Vec<NodeId>,
     /// Also move partitions away from nodes that are down.
     #[arg(long)]
     replace_down: bool,
     /// Topics, or partitions such as `orders/3`, that are not moved, separated by commas.
-    #[arg(long, value_delimiter = ',', value_name = "TOPIC[/N],…")]
+    #[arg(long, value_delimiter = ',', value_name = "TOPIC[/N],…", value_parser = trimmed::<String>)]
     pin: Vec<String>,
 }
 
@@ -81,7 +82,8 @@ pub(crate) enum NodeCommand {
     ///
     /// Partition leaders, singleton jobs and Raft leadership move to other nodes, and stay away until the node restarts
     /// or is resumed. The node keeps its replicas; weight 0 moves those too. A node that is stopped with SIGTERM drains
-    /// itself, so this command shows in advance whether that is safe.
+    /// itself, so this command shows in advance whether that is safe. Other nodes that are drained, sick or absent count as
+    /// stopped.
     Drain(DrainArgs),
     /// Let a drained node lead again.
     Resume(ResumeArgs),

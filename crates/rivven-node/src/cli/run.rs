@@ -37,7 +37,7 @@ pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
         let hangup = Hangup::listen()?;
         let loaded = config::load(args)?;
         if args.print_config {
-            out.line(loaded.effective().to_yaml().trim_end());
+            config::show(&loaded, out);
             return Ok(());
         }
         let replace_filter = log::start_with(args.log_format, loaded.log.as_deref())?;

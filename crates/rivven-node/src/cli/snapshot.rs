@@ -203,6 +203,13 @@ fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     let Refounding {
         cluster, last_index, ..
     } = &restored.refounding;
+    out.fields(serde_json::json!({
+        "cluster_id": restored.cluster.to_string(),
+        "earlier_cluster_id": cluster.to_string(),
+        "last_index": last_index,
+        "node_id": restored.node,
+        "data_dir": restored.data_dir.to_string_lossy(),
+    }));
     out.line(format_args!(
         "restored everything up to entry {last_index} of cluster {cluster} to {}",
         restored.data_dir.display()

@@ -66,6 +66,7 @@ pub(crate) fn run(command: TokenCommand, out: &mut Output) -> Result<(), Failure
         TokenCommand::List(ask) => list(&ask, out),
         TokenCommand::Revoke { name, ask } => {
             ask.ask(async |client| client.revoke_token(name.as_str()).await)?;
+            out.fields(serde_json::json!({ "name": name.as_str() }));
             out.line(format_args!("the token {name} is revoked"));
             Ok(())
         }

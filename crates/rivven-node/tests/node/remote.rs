@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
-use rivven_cluster::{ClientConfig, PeerAddr};
-use rivven_node::client::AdminClient;
+use rivven_cluster::{ClientConfig, ClusterConfig, PeerAddr};
+use rivven_node::{client::AdminClient, harness::Harness};
 use rivven_transport::identity::{
     CertificateAuthority, CertificateName, Label, Subject, Validity, subject_dir_name, write_cluster,
 };
@@ -34,8 +34,24 @@ impl Laptop {
         }
     }
 
+    /// Laptop for the nodes of `harness`.
+    pub(crate) fn of(harness: &Harness) -> Self {
+        let address = |id| {
+            let config = ClusterConfig::from_yaml_file(&harness.node(id).unwrap().spec().config);
+            PeerAddr::from(config.unwrap().bind_address)
+        };
+        let servers: Vec<PeerAddr> = harness.ids().into_iter().map(address).collect();
+        Self::new(&harness.dir().join("tls"), &servers)
+    }
+
+    /// Saves the context `name` with the certificate `holder`.
+    pub(crate) fn save_context(&self, name: &str, holder: &str) -> String {
+        let mut set = self.command(&format!("context set {name} -o json --server {}", self.servers));
+        prints(set.arg("--tls-dir").arg(self.home.path().join(holder)))
+    }
+
     /// Command without any setting of a connection, and with the contexts of this laptop.
-    fn command(&self, words: &str) -> Command {
+    pub(crate) fn command(&self, words: &str) -> Command {
         let mut command = program(words.split(' '));
         command.env("RIVVEN_CONTEXTS", self.home.path().join("rivven/contexts.yaml"));
         command

@@ -1,14 +1,22 @@
 //! Choice of the cluster that a command asks: flags, environment, or a saved context.
 
-use std::{env, net::SocketAddr, path::PathBuf};
+use std::{
+    env, fmt,
+    io::{self, Write as _},
+    net::SocketAddr,
+    path::PathBuf,
+    sync::Once,
+};
 
 use clap::Args;
 use rivven_cluster::{ClientConfig, PeerAddr};
 use rivven_transport::{TlsClient, identity::SanTemplate};
 
 use crate::cli::{
-    context::{Context, Contexts},
+    context::Contexts,
     failure::Failure,
+    output::{joined, printable},
+    typed::trimmed,
 };
 
 /// QUIC address of a node on this machine, with the default port.
@@ -26,7 +34,7 @@ const CONTEXT_VARIABLE: &str = "RIVVEN_CONTEXT";
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ServerArgs {
     /// QUIC addresses of nodes, separated by commas. The first one that is ready is asked. [env: RIVVEN_SERVER]
-    #[arg(long, help_heading = HEADING, value_name = "ADDR,…", value_delimiter = ',')]
+    #[arg(long, help_heading = HEADING, value_name = "ADDR,…", value_delimiter = ',', value_parser = trimmed::<PeerAddr>)]
     pub(crate) server: Vec<PeerAddr>,
     /// Directory with ca.pem, node.pem and node.key, as `cert issue --operator` writes it. [env: RIVVEN_TLS_DIR]
     #[arg(long, help_heading = HEADING, value_name = "DIR")]
@@ -53,10 +61,38 @@ pub(crate) enum Target {
     Quic(ClientConfig),
 }
 
+/// Saved context whose addresses a command uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UsedContext {
+    pub(crate) name: String,
+    servers: Vec<PeerAddr>,
+}
+
+impl UsedContext {
+    /// Names the context on standard error, once, before a command changes its cluster.
+    pub(crate) fn announce(&self) {
+        static ANNOUNCED: Once = Once::new();
+        ANNOUNCED.call_once(|| drop(writeln!(io::stderr(), "using {self}")));
+    }
+}
+
+impl fmt::Display for UsedContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "context {} ({})",
+            printable(&self.name),
+            joined(&self.servers, ",")
+        )
+    }
+}
+
 /// Settings of a connection, as far as one source states them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Stated {
     servers: Vec<PeerAddr>,
+    /// Context that states the servers.
+    context: Option<String>,
     tls_dir: Option<PathBuf>,
     name_template: Option<SanTemplate>,
 }
@@ -64,25 +100,27 @@ struct Stated {
 impl Stated {
     /// Adds what `self` does not state.
     fn or(self, other: Self) -> Self {
+        let (servers, context) = match self.servers.is_empty() {
+            true => (other.servers, other.context),
+            false => (self.servers, self.context),
+        };
         Self {
-            servers: if self.servers.is_empty() {
-                other.servers
-            } else {
-                self.servers
-            },
+            servers,
+            context,
             tls_dir: self.tls_dir.or(other.tls_dir),
             name_template: self.name_template.or(other.name_template),
         }
     }
-}
 
-impl From<Context> for Stated {
-    fn from(context: Context) -> Self {
-        Self {
+    /// Settings of the context `name`.
+    fn saved(contexts: &Contexts, name: &str) -> Result<Self, Failure> {
+        let context = contexts.find(name)?;
+        Ok(Self {
             servers: context.servers,
+            context: Some(name.to_owned()),
             tls_dir: Some(context.tls_dir),
             name_template: context.name_template,
-        }
+        })
     }
 }
 
@@ -94,6 +132,11 @@ struct Environment {
 }
 
 impl Environment {
+    /// A value that is not UTF-8 becomes a wrong one. If it were skipped, another cluster would be chosen.
+    fn of_process() -> Result<Self, Failure> {
+        Self::read(|name| Some(env::var_os(name)?.to_string_lossy().into_owned()))
+    }
+
     fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Self, Failure> {
         let set = |name| variable(name).filter(|value: &String| !value.is_empty());
         let servers = set(SERVER_VARIABLE).unwrap_or_default();
@@ -109,6 +152,7 @@ impl Environment {
         Ok(Self {
             stated: Stated {
                 servers: servers.collect::<Result<_, _>>()?,
+                context: None,
                 tls_dir: set(TLS_DIR_VARIABLE).map(PathBuf::from),
                 name_template: None,
             },
@@ -120,8 +164,7 @@ impl Environment {
 impl ServerArgs {
     /// Connection to the cluster; `None` if nothing names one.
     pub(crate) fn config(&self) -> Result<Option<ClientConfig>, Failure> {
-        let environment = Environment::read(|name| env::var(name).ok())?;
-        let stated = self.choose(environment, Contexts::load)?;
+        let stated = self.choose(Environment::of_process()?, Contexts::load)?;
         let Some(stated) = stated else {
             return Ok(None);
         };
@@ -142,6 +185,17 @@ impl ServerArgs {
         Ok(Some(config))
     }
 
+    /// Saved context that supplies the servers, if one does. [`Self::config`] reports errors.
+    pub(crate) fn used_context(&self) -> Option<UsedContext> {
+        let stated = self
+            .choose(Environment::of_process().ok()?, Contexts::load)
+            .ok()??;
+        Some(UsedContext {
+            name: stated.context?,
+            servers: stated.servers,
+        })
+    }
+
     /// Merges the sources: flags, then the environment, then the context. A context that a flag names precedes the
     /// environment.
     fn choose(
@@ -151,21 +205,25 @@ impl ServerArgs {
     ) -> Result<Option<Stated>, Failure> {
         let flags = Stated {
             servers: self.server.clone(),
+            context: None,
             tls_dir: self.tls_dir.clone(),
             name_template: self.name_template.clone(),
         };
         let stated = if let Some(name) = &self.context {
-            flags.or(load()?.find(name)?.into()).or(environment.stated)
+            flags.or(Stated::saved(&load()?, name)?).or(environment.stated)
         } else {
             let stated = flags.or(environment.stated);
             match &environment.context {
-                Some(name) => stated.or(load()?.find(name)?.into()),
+                Some(name) => stated.or(Stated::saved(&load()?, name)?),
                 // The file is not needed, and may be unreadable.
                 None if !stated.servers.is_empty() && stated.tls_dir.is_some() => stated,
-                None => match load()?.current()? {
-                    Some(context) => stated.or(context.into()),
-                    None => stated,
-                },
+                None => {
+                    let contexts = load()?;
+                    match &contexts.current {
+                        Some(name) => stated.or(Stated::saved(&contexts, name)?),
+                        None => stated,
+                    }
+                }
             }
         };
         Ok(Some(stated).filter(|stated| !stated.servers.is_empty() || stated.tls_dir.is_some()))

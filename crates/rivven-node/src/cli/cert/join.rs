@@ -1,7 +1,7 @@
 //! `rivven-node cert join-token` and `cert join`: obtain a node's certificate without copying keys between machines.
 
 use std::{
-    io::{self, Read as _, Write as _},
+    io::{self, Write as _},
     path::Path,
     time::Duration,
 };
@@ -17,6 +17,7 @@ use crate::cli::{
     failure::Failure,
     output::Output,
     runtime::block_on,
+    typed::read_text,
 };
 
 /// Longest time to try to reach an issuing node.
@@ -53,14 +54,18 @@ pub(crate) fn token(args: &JoinTokenArgs, out: &mut Output) -> Result<(), Failur
 
 pub(crate) fn run(text: &str, dir: &Path, out: &mut Output) -> Result<(), Failure> {
     let token = if text == "-" {
-        let mut read = String::new();
-        let longest = MAX_TOKEN_TEXT as u64 + 2;
-        io::stdin().take(longest).read_to_string(&mut read)?;
-        JoinToken::parse(&read)?
+        // Room for UTF-16, and for empty lines.
+        match read_text(io::stdin(), MAX_TOKEN_TEXT as u64 * 4) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                return Err(ParseTokenError::NotAToken.into());
+            }
+            read => JoinToken::parse(&read?)?,
+        }
     } else {
         JoinToken::parse(text)?
     };
     block_on(async { Ok(join(&token, dir, JOIN_TIMEOUT).await?) })?;
+    out.fields(serde_json::json!({ "node_id": token.node(), "cluster_id": token.cluster().to_string(), "tls_dir": dir.to_string_lossy() }));
     out.line(format_args!(
         "node {} of cluster {}: give it {} as --tls-dir, or copy it to <data_dir>/tls",
         token.node(),

@@ -61,6 +61,7 @@ pub(crate) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> 
         Err(error) => Err(error),
     })?;
     let Some((done, list)) = revoked else {
+        out.fields(serde_json::json!({ "holder": body.holder, "serial": body.serial, "is_own": true }));
         out.line(
             "your own certificate is revoked, with its key; only another administrator can take this back",
         );
@@ -144,6 +145,7 @@ fn revoke_join_token(id: &str, ask: &ChangeArgs, out: &mut Output) -> Result<(),
         client.revoke_join_token(id).await?;
         Ok(tokens.into_iter().find(|token| token.id == id && token.is_used))
     })?;
+    out.fields(serde_json::json!({ "id": id, "used_by": used.as_ref().map(|token| token.node) }));
     out.line(format_args!("the join token {id} is revoked"));
     if let Some(IssuedTokenBody { node, .. }) = used {
         out.line(format_args!(

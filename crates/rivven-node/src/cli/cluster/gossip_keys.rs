@@ -40,6 +40,7 @@ pub(crate) fn run(
     block_on(async {
         let mut client = args.ask.client().await?;
         let epoch = client.rotate_gossip_keys().await?.epoch;
+        out.fields(serde_json::json!({ "epoch": epoch, "is_in_use": false }));
         if args.wait.is_zero() {
             out.line(format_args!(
                 "key {epoch} is being distributed; it is used once every live member has it"
@@ -50,6 +51,7 @@ pub(crate) fn run(
         loop {
             let status = client.status().await?;
             if status.gossip_key_epoch >= Some(epoch) {
+                out.fields(serde_json::json!({ "is_in_use": true }));
                 out.line(format_args!(
                     "key {epoch} encrypts gossip; the previous key is rejected in a minute"
                 ));

@@ -72,12 +72,14 @@ pub(crate) fn run(command: SettingsCommand, out: &mut Output) -> Result<(), Fail
         }
         SettingsCommand::Set { name, value, change } => {
             configure(&change, &name, Some(value.clone()))?;
+            out.fields(serde_json::json!({ "name": name, "value": value }));
             out.line(format_args!("{name} is {value}"));
         }
         SettingsCommand::Unset { name, change } => {
             let settings = change.ask(async |client| client.settings().await)?;
             find(&settings, &name)?;
             configure(&change, &name, None)?;
+            out.fields(serde_json::json!({ "name": name, "value": known_default(&name) }));
             match known_default(&name) {
                 Some(value) => out.line(format_args!("{name} has its default: {value}")),
                 None => out.line(format_args!("{name} is removed")),

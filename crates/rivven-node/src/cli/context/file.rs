@@ -10,7 +10,10 @@ use rivven_cluster::{PeerAddr, disk};
 use rivven_transport::identity::SanTemplate;
 use serde::Deserialize;
 
-use crate::cli::failure::{Failure, not_written};
+use crate::cli::{
+    failure::{Failure, not_written},
+    typed::read_text,
+};
 
 /// Environment variable with the path of the file.
 const FILE_VARIABLE: &str = "RIVVEN_CONTEXTS";
@@ -18,10 +21,13 @@ const FILE_VARIABLE: &str = "RIVVEN_CONTEXTS";
 /// Path of the file in the user's configuration directory.
 const FILE_NAME: &str = "rivven/contexts.yaml";
 
+/// Maximum size of the file, in bytes.
+const MAX_BYTES: u64 = 4 << 20;
+
 /// Saved clusters, and the one that commands use by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Contexts {
-    pub(super) current: Option<String>,
+    pub(crate) current: Option<String>,
     pub(super) contexts: BTreeMap<String, Context>,
 }
 
@@ -77,7 +83,7 @@ impl Contexts {
         let Ok(path) = Self::path() else {
             return Ok(Self::default());
         };
-        match fs::read_to_string(&path) {
+        match fs::File::open(&path).and_then(|file| read_text(file, MAX_BYTES)) {
             Ok(text) => Self::parse(&text, &path),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(unusable(&path, &error)),
@@ -125,11 +131,6 @@ impl Contexts {
             );
             Failure::usage("unknown-context", message)
         })
-    }
-
-    /// Context that commands use by default.
-    pub(crate) fn current(&self) -> Result<Option<Context>, Failure> {
-        self.current.as_deref().map(|name| self.find(name)).transpose()
     }
 
     /// Writes the file, and creates its directory.

@@ -8,6 +8,7 @@ use rivven_cluster::{Client, Kv, PeerAddr, ReadError, SessionId, WriteError, raf
 use crate::cli::{
     args::{duration, server::ServerArgs},
     failure::{Failure, unusable_certificate},
+    typed::trimmed,
 };
 
 /// Upper limit of `--timeout`.
@@ -29,6 +30,7 @@ pub(crate) struct ConnectArgs {
         long,
         value_name = "ADDR,…",
         value_delimiter = ',',
+        value_parser = trimmed::<PeerAddr>,
         conflicts_with = "server",
         hide_short_help = true
     )]
@@ -36,6 +38,15 @@ pub(crate) struct ConnectArgs {
     /// Time limit for connecting and for each request: 1s to 1h.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = timeout)]
     pub(crate) timeout: Duration,
+}
+
+impl ConnectArgs {
+    /// Names the saved context, if the cluster is chosen by one. For commands that change something.
+    pub(super) fn announce(&self) {
+        if let Some(context) = self.server.used_context().filter(|_| self.node.is_empty()) {
+            context.announce();
+        }
+    }
 }
 
 /// Connects a client, runs `ask` with its key-value store, and disconnects.
@@ -65,6 +76,7 @@ pub(super) async fn with_session<T>(
     connection: &ConnectArgs,
     write: impl AsyncFnOnce(Kv, SessionId) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    connection.announce();
     with_kv(connection, async |kv| {
         let session = kv.open_session(connection.timeout + SESSION_MARGIN).await?;
         let result = write(kv.clone(), session).await;

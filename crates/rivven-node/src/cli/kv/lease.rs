@@ -8,6 +8,7 @@ use std::{
 use clap::{Args, Subcommand};
 use rivven_cluster::{Consistency, KeyRange, Kv, KvLease, LeaseId};
 use serde::Serialize;
+use serde_json::json;
 
 use super::connection::{ConnectArgs, with_kv, write_once};
 use crate::{
@@ -95,6 +96,7 @@ pub(super) fn run(command: LeaseCommand, out: &mut Output) -> Result<(), Failure
             block_on(write_once(&connection, async |kv| {
                 Ok(kv.revoke_lease(LeaseId(id)).await?)
             }))?;
+            out.fields(json!({ "lease": id }));
             out.line(format_args!("lease {id} has ended"));
             Ok(())
         }
@@ -124,10 +126,13 @@ async fn find(kv: &Kv, id: u64) -> Result<KvLease, Failure> {
 /// Renews a lease several times per time to live.
 async fn keep(args: &LeaseArgs, once: bool, out: &mut Output) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
+    args.connection.announce();
     with_kv(&args.connection, async |kv| {
-        let ttl = Duration::from_millis(find(&kv, args.id).await?.ttl_ms);
+        let ttl_ms = find(&kv, args.id).await?.ttl_ms;
+        let ttl = Duration::from_millis(ttl_ms);
         if once {
             kv.renew_lease(LeaseId(args.id)).await?;
+            out.fields(json!({ "lease": args.id, "ttl_ms": ttl_ms }));
             out.line(format_args!("lease {} lives for another {ttl:?}", args.id));
             return Ok(());
         }

@@ -2,7 +2,7 @@
 
 mod child;
 
-use std::{collections::BTreeMap, io::Write as _, time::Duration};
+use std::{collections::BTreeMap, io::Write as _, process::Command, time::Duration};
 
 use clap::Args;
 use rivven_cluster::{ElectionGuard, Kv, LockError, LockGuard, WriteError};
@@ -21,6 +21,9 @@ const TOKEN_VARIABLE: &str = "RIVVEN_FENCING_TOKEN";
 /// Time to give up one's place among the waiting contenders. Otherwise it is kept for the time to live.
 const RELEASE_TIME: Duration = Duration::from_millis(500);
 
+/// Pause before a contender that has lost its place queues again.
+const REQUEUE_PAUSE: Duration = Duration::from_millis(200);
+
 /// Command to run, and its time limits.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct HoldArgs {
@@ -30,6 +33,9 @@ pub(crate) struct HoldArgs {
     /// Longest time to wait for one's turn; 0s only tries. Default: no limit.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     wait: Option<Duration>,
+    /// If the command ends by itself, let the processes that it has started run on, without the lock.
+    #[arg(long, requires = "command")]
+    keep_background: bool,
     #[command(flatten)]
     connection: ConnectArgs,
     /// Command to run, with its arguments. Its environment has RIVVEN_FENCING_TOKEN. Default: hold until Ctrl-C.
@@ -103,10 +109,11 @@ pub(crate) fn lock(args: &LockArgs, out: &mut Output) -> Result<(), Failure> {
     let LockArgs { name, hold } = args;
     run(name, hold, out, async |kv| {
         let lock = kv.lock(name).with_ttl(hold.ttl);
-        Ok(Held::Lock(match hold.wait {
-            Some(Duration::ZERO) => lock.try_lock().await?.ok_or_else(|| busy(name))?,
-            _ => lock.lock().await?,
-        }))
+        let guard = match hold.wait {
+            Some(Duration::ZERO) => lock.try_lock().await?,
+            _ => Some(lock.lock().await?),
+        };
+        Ok(guard.map(Held::Lock))
     })
 }
 
@@ -124,19 +131,20 @@ pub(crate) fn election(args: &ElectionArgs, out: &mut Output) -> Result<(), Fail
     run(name, hold, out, async |kv| {
         let election = kv.election(name).with_ttl(hold.ttl);
         if hold.wait == Some(Duration::ZERO) && election.leader().await?.is_some() {
-            return Err(busy(name));
+            return Ok(None);
         }
-        Ok(Held::Election(election.campaign(value).await?))
+        Ok(Some(Held::Election(election.campaign(value.clone()).await?)))
     })
 }
 
-/// Acquires with `acquire`, runs the command, and releases.
+/// Acquires with `acquire`, which returns `None` if it does not wait for another holder. Then runs the command, and releases.
 fn run(
     name: &str,
     args: &HoldArgs,
     out: &mut Output,
-    acquire: impl AsyncFnOnce(Kv) -> Result<Held, Failure>,
+    acquire: impl AsyncFn(Kv) -> Result<Option<Held>, LockError>,
 ) -> Result<(), Failure> {
+    args.connection.announce();
     block_on(async {
         let mut stop = Stop::listen()?;
         stop.watch_terminal()?;
@@ -151,7 +159,7 @@ fn run(
             };
             let held = tokio::select! {
                 biased;
-                held = acquire(kv) => Ok(held?),
+                held = queue(&kv, acquire) => held?.ok_or_else(|| busy(name)),
                 cause = stop.requested() => Err(interrupted(cause)),
                 () = limit => Err(busy(name)),
             };
@@ -174,6 +182,25 @@ fn run(
     })
 }
 
+/// Calls `acquire` again whenever the place among the waiting contenders has expired, as after Ctrl-Z.
+async fn queue(
+    kv: &Kv,
+    acquire: impl AsyncFn(Kv) -> Result<Option<Held>, LockError>,
+) -> Result<Option<Held>, LockError> {
+    loop {
+        match acquire(kv.clone()).await {
+            Err(LockError::Lost(_)) => {
+                let _ = writeln!(
+                    std::io::stderr(),
+                    "the place in the queue has expired; waiting again, at its end"
+                );
+                tokio::time::sleep(REQUEUE_PAUSE).await;
+            }
+            acquired => return acquired,
+        }
+    }
+}
+
 /// Runs the command, or waits for a signal, as long as the lock is held.
 async fn hold(args: &HoldArgs, held: &Held, stop: &mut Stop, out: &mut Output) -> Result<(), Failure> {
     let Some((program, words)) = args.command.split_first() else {
@@ -184,24 +211,50 @@ async fn hold(args: &HoldArgs, held: &Held, stop: &mut Stop, out: &mut Output) -
             _ = stop.requested() => Ok(()),
         };
     };
-    let mut child = Child::start(program, words, (TOKEN_VARIABLE, held.token()))?;
-    loop {
-        tokio::select! {
-            biased;
-            () = held.lost() => {
-                // Nine tenths of the time to live have passed; the command must end before the rest has.
-                child.end(args.ttl / 20).await;
-                return Err(lost());
-            }
-            ended = child.wait() => {
-                return match ended? {
-                    0 => Ok(()),
-                    code => Err(Failure::of_command(code)),
-                };
-            }
-            signal = stop.requested() => child.pass_on(signal),
+    let mut command = Command::new(program);
+    command.args(words).env(TOKEN_VARIABLE, held.token().to_string());
+    let mut child = Child::start(command).map_err(|error| {
+        let message = format!(
+            "cannot run {}: {error}; check the name of the command",
+            program.display()
+        );
+        Failure::usage("command-not-run", message)
+    })?;
+    out.leave_to_command();
+    let ended = tokio::select! {
+        biased;
+        () = held.lost() => None,
+        ended = supervise(&mut child, args.keep_background, stop) => Some(ended),
+    };
+    match ended {
+        Some(Ok(0)) => Ok(()),
+        Some(Ok(code)) => Err(Failure::of_command(code)),
+        Some(Err(error)) => Err(error.into()),
+        None => {
+            // Nine tenths of the time to live have passed; the command must end before the rest has.
+            child.end(args.ttl / 20).await;
+            Err(lost())
         }
     }
+}
+
+/// Passes requests to stop on until the command has ended, then ends its other processes. Returns its exit code.
+async fn supervise(child: &mut Child, mut keeps_background: bool, stop: &mut Stop) -> std::io::Result<u8> {
+    let ended = loop {
+        tokio::select! {
+            biased;
+            signal = stop.requested() => {
+                keeps_background = false;
+                child.pass_on(signal);
+            }
+            ended = child.wait() => break ended,
+        }
+    };
+    // Shells and this program report the end by a signal with codes above 128.
+    if !(keeps_background && ended.as_ref().is_ok_and(|code| *code <= 128)) {
+        child.end_leftovers().await;
+    }
+    ended
 }
 
 async fn leaders(args: &ElectionArgs, out: &mut Output) -> Result<(), Failure> {

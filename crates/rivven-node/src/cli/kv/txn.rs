@@ -1,20 +1,18 @@
 //! `rivven-node kv txn`: several operations that take effect together, or not at all.
 
-use std::io::Read as _;
+mod syntax;
 
 use clap::Args;
 use rivven_admin::KeyBody;
-use rivven_cluster::{CompareTarget, Comparison, KeyRange, KvCommitted, KvCompare, KvOp, KvOpResult, KvTxn};
+use rivven_cluster::{KvCommitted, KvOpResult, KvTxn};
 use serde::Serialize;
 
+use self::syntax::Syntax;
 use super::{
     connection::{ConnectArgs, write_once},
     read::entry_table,
 };
-use crate::cli::{failure::Failure, output::Output, runtime::block_on};
-
-/// Maximum number of keys that an operation `list` returns.
-const LIST_LIMIT: u32 = 1_000;
+use crate::cli::{failure::Failure, output::Output, runtime::block_on, typed::read_text};
 
 /// Longest text of operations from standard input, in bytes.
 const MAX_INPUT: u64 = 8 << 20;
@@ -22,16 +20,19 @@ const MAX_INPUT: u64 = 8 << 20;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TxnArgs {
     /// Operations, each in quotes: "put KEY VALUE", "delete KEY", "delete-prefix PREFIX", "get KEY" or "list PREFIX".
-    /// With `-`, one per line of standard input.
+    /// With `-`, one per line of standard input. For a key with spaces, put key and value in quotes: 'put "my key" "a b"'.
     #[arg(required = true, value_name = "OPERATION")]
     operations: Vec<String>,
     /// Condition: "KEY exists", "KEY absent", "KEY = VALUE", "KEY != VALUE" or "KEY at REVISION". May be repeated; all
     /// must hold.
-    #[arg(long = "if", value_name = "CONDITION", value_parser = condition)]
-    conditions: Vec<KvCompare>,
+    #[arg(long = "if", value_name = "CONDITION")]
+    conditions: Vec<String>,
     /// Operation to execute if a condition does not hold. May be repeated. Default: none, and the command fails.
-    #[arg(long = "else", value_name = "OPERATION", value_parser = operation)]
-    otherwise: Vec<KvOp>,
+    #[arg(long = "else", value_name = "OPERATION")]
+    otherwise: Vec<String>,
+    /// Take keys and values as they are, with their quotes and spaces. A key ends at the first space.
+    #[arg(long)]
+    literal: bool,
     #[command(flatten)]
     connection: ConnectArgs,
 }
@@ -53,25 +54,40 @@ enum ResultBody {
     Entries(Vec<KeyBody>),
 }
 
-pub(super) fn run(args: TxnArgs, out: &mut Output) -> Result<(), Failure> {
-    let operations = match args.operations.as_slice() {
-        [only] if only == "-" => {
-            let mut text = String::new();
-            std::io::stdin().take(MAX_INPUT).read_to_string(&mut text)?;
-            text.lines()
-                .filter(|line| !line.trim().is_empty())
-                .map(operation)
-                .collect()
-        }
-        words => words
-            .iter()
-            .map(|word| operation(word))
-            .collect::<Result<Vec<_>, _>>(),
-    };
-    let mut txn = KvTxn::new();
-    txn.then = operations.map_err(|message| Failure::usage("bad-operation", message))?;
-    txn.compare = args.conditions;
-    txn.otherwise = args.otherwise;
+impl TxnArgs {
+    fn transaction(&self) -> Result<KvTxn, String> {
+        let syntax = if self.literal {
+            Syntax::Literal
+        } else {
+            Syntax::Quoted
+        };
+        let operations = |texts: &[String]| {
+            texts
+                .iter()
+                .map(|text| syntax.operation(text))
+                .collect::<Result<_, _>>()
+        };
+        let conditions = self.conditions.iter().map(|text| syntax.condition(text));
+        let mut txn = KvTxn::new();
+        txn.compare = conditions.collect::<Result<_, _>>()?;
+        txn.otherwise = operations(&self.otherwise)?;
+        txn.then = match self.operations.as_slice() {
+            [only] if only == "-" => {
+                let text = read_text(std::io::stdin(), MAX_INPUT).map_err(|error| {
+                    format!("cannot read standard input: {error}; send one operation per line, in UTF-8")
+                })?;
+                syntax.lines(&text)?
+            }
+            texts => operations(texts)?,
+        };
+        Ok(txn)
+    }
+}
+
+pub(super) fn run(args: &TxnArgs, out: &mut Output) -> Result<(), Failure> {
+    let txn = args
+        .transaction()
+        .map_err(|message| Failure::usage("bad-operation", message))?;
     let has_alternative = !txn.otherwise.is_empty();
     let done = block_on(write_once(&args.connection, async |kv| Ok(kv.txn(txn).await?)))?;
     if !done.succeeded && !has_alternative {
@@ -114,96 +130,4 @@ fn show(done: &KvCommitted, out: &mut Output) {
         "a condition does not hold, so the operations of --else were executed,"
     };
     out.line(format_args!("{which} at revision {}", done.revision));
-}
-
-/// Parses an operation, such as `put KEY VALUE`. The value is the rest of the text, with its spaces.
-fn operation(text: &str) -> Result<KvOp, String> {
-    let wrong = || {
-        format!(
-            "`{text}` is not an operation; write \"put KEY VALUE\", \"delete KEY\", \"delete-prefix PREFIX\", \"get KEY\" \
-             or \"list PREFIX\""
-        )
-    };
-    let (verb, rest) = text.trim_start().split_once(' ').ok_or_else(wrong)?;
-    let key = || {
-        Some(rest.trim())
-            .filter(|key| !key.is_empty() && !key.contains(' '))
-            .ok_or_else(wrong)
-    };
-    Ok(match verb {
-        "put" => {
-            let (key, value) = rest.split_once(' ').ok_or_else(wrong)?;
-            KvOp::put(key, value.to_owned())
-        }
-        "delete" => KvOp::delete(key()?),
-        "get" => KvOp::get(key()?),
-        "delete-prefix" => KvOp::DeleteRange {
-            range: KeyRange::prefix(key()?),
-        },
-        "list" => KvOp::Range {
-            range: KeyRange::prefix(key()?),
-            limit: LIST_LIMIT,
-        },
-        _ => return Err(wrong()),
-    })
-}
-
-/// Parses a condition, such as `KEY = VALUE`.
-fn condition(text: &str) -> Result<KvCompare, String> {
-    let wrong = || {
-        format!(
-            "`{text}` is not a condition; write \"KEY exists\", \"KEY absent\", \"KEY = VALUE\", \"KEY != VALUE\" or \
-             \"KEY at REVISION\""
-        )
-    };
-    let (key, rest) = text.trim_start().split_once(' ').ok_or_else(wrong)?;
-    let (verb, value) = rest.split_once(' ').unwrap_or((rest, ""));
-    Ok(match verb {
-        "exists" if value.is_empty() => KvCompare::exists(key),
-        "absent" if value.is_empty() => KvCompare::absent(key),
-        "=" => KvCompare::value(key, value.to_owned()),
-        "!=" => {
-            let target = CompareTarget::Value(Comparison::NotEqual, value.to_owned().into());
-            KvCompare::new(key, target)
-        }
-        "at" => KvCompare::mod_revision(key, value.parse().map_err(|_| wrong())?),
-        _ => return Err(wrong()),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn operations_are_words_and_a_value_as_it_is() {
-        for (text, expected) in [
-            ("put a b c ", Some(KvOp::put("a", "b c "))),
-            ("put a ", Some(KvOp::put("a", ""))),
-            ("delete a", Some(KvOp::delete("a"))),
-            ("get a", Some(KvOp::get("a"))),
-            ("put a", None),
-            ("delete a b", None),
-            ("delete ", None),
-            ("rename a b", None),
-            ("", None),
-        ] {
-            assert_eq!(operation(text).ok(), expected, "{text}");
-        }
-    }
-
-    #[test]
-    fn conditions_name_a_key_and_what_holds() {
-        for (text, expected) in [
-            ("a exists", Some(KvCompare::exists("a"))),
-            ("a absent", Some(KvCompare::absent("a"))),
-            ("a = b c", Some(KvCompare::value("a", "b c"))),
-            ("a at 7", Some(KvCompare::mod_revision("a", 7))),
-            ("a at x", None),
-            ("a exists now", None),
-            ("a", None),
-        ] {
-            assert_eq!(condition(text).ok(), expected, "{text}");
-        }
-    }
 }

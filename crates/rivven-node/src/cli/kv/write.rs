@@ -135,6 +135,7 @@ fn delete_prefix(
     connection: &ConnectArgs,
     out: &mut Output,
 ) -> Result<(), Failure> {
+    connection.announce();
     let range = KeyRange::prefix(prefix);
     // Counting fetches the values, and only a user who has not confirmed yet sees the count.
     let counted = if confirm == Some(prefix) { 1 } else { MAX_COUNTED };

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Display};
 
 use clap::{Args, Subcommand};
 use rivven_admin::{
-    ChangeTopicBody, CreateTopicBody,
+    AssignmentsBody, ChangeTopicBody, CreateTopicBody, TopicBody,
     internal::{Endpoint, endpoints},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -13,14 +13,14 @@ use crate::{
     cli::{
         args::{AskArgs, ChangeArgs},
         failure::Failure,
-        output::{Output, joined, table},
+        output::{Output, joined, printable, table},
     },
     client::percent_encoded,
 };
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
-    /// List topics, or show the partitions of one.
+    /// List topics, or show the partitions and settings of one.
     List {
         /// Name of a topic. Default: list all topics.
         name: Option<String>,
@@ -89,8 +89,26 @@ struct Page<T> {
     more: Option<bool>,
 }
 
+/// Answer about a topic, with the settings that are set for the topic itself.
+#[derive(Serialize, Deserialize)]
+struct WithSettings<T> {
+    #[serde(flatten)]
+    topic: T,
+    #[serde(default)]
+    settings: BTreeMap<String, String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Topics {
+    topics: Vec<WithSettings<TopicBody>>,
+}
+
 impl PageArgs {
-    fn get<T: DeserializeOwned>(&self, mut endpoint: Endpoint<T>, ask: &AskArgs) -> Result<Page<T>, Failure> {
+    fn get<A, T: DeserializeOwned>(
+        &self,
+        mut endpoint: Endpoint<A>,
+        ask: &AskArgs,
+    ) -> Result<Page<T>, Failure> {
         if let Some(limit) = self.limit {
             endpoint = endpoint.query(format!("limit={limit}"));
         }
@@ -157,32 +175,41 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
 }
 
 fn list(page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let topics = page.get(endpoints::TOPICS, ask)?;
+    let topics: Page<Topics> = page.get(endpoints::TOPICS, ask)?;
     if out.json(&topics) {
         return Ok(());
     }
     let mut table = table(["TOPIC", "PARTITIONS", "REPLICAS"]);
-    for topic in &topics.body.topics {
+    if out.is_wide() {
+        table.set_header(["TOPIC", "PARTITIONS", "REPLICAS", "SETTINGS"]);
+    }
+    for WithSettings { topic, settings } in &topics.body.topics {
         let (partitions, factor) = (topic.partitions, topic.replication_factor);
-        table.add_row([topic.name.clone(), partitions.to_string(), factor.to_string()]);
+        let mut row = vec![topic.name.clone(), partitions.to_string(), factor.to_string()];
+        let settings = settings
+            .iter()
+            .map(|(key, value)| format!("{key}={}", printable(value)));
+        row.extend(out.is_wide().then(|| joined(settings, " ")));
+        table.add_row(row);
     }
     out.table(table);
     continuation(
         topics.more,
-        topics.body.topics.last().map(|topic| &topic.name),
+        topics.body.topics.last().map(|last| &last.topic.name),
         out,
     );
     Ok(())
 }
 
-/// Shows the partitions of a topic.
+/// Shows the partitions of a topic, and its settings.
 fn show(name: &str, page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<(), Failure> {
-    let shown = page.get(endpoints::TOPIC.at(percent_encoded(name)), ask)?;
+    let shown: Page<WithSettings<AssignmentsBody>> =
+        page.get(endpoints::TOPIC.at(percent_encoded(name)), ask)?;
     if out.json(&shown) {
         return Ok(());
     }
     let mut table = table(["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "ELIGIBLE"]);
-    for partition in &shown.body.partitions {
+    for partition in &shown.body.topic.partitions {
         let leader = partition
             .leader
             .map_or("none".into(), |leader| leader.to_string());
@@ -196,9 +223,21 @@ fn show(name: &str, page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<
         ]);
     }
     out.table(table);
-    let last = shown.body.partitions.last();
+    if !shown.body.settings.is_empty() {
+        out.line("");
+        out.table(settings_table(&shown.body.settings));
+    }
+    let last = shown.body.topic.partitions.last();
     continuation(shown.more, last.map(|last| last.partition), out);
     Ok(())
+}
+
+fn settings_table(settings: &BTreeMap<String, String>) -> comfy_table::Table {
+    let mut table = table(["SETTING", "VALUE"]);
+    for (key, value) in settings {
+        table.add_row([printable(key), printable(value)]);
+    }
+    table
 }
 
 /// Created topic, for `-o json`.
@@ -237,13 +276,14 @@ fn create(
     result
 }
 
-/// Parses `KEY=VALUE`, or `KEY=` to remove a setting.
+/// Parses `KEY=VALUE`, or `KEY=` to remove a setting. In `KEY = VALUE`, the spaces belong to neither.
 fn setting(text: &str) -> Result<(String, Option<String>), String> {
     let (key, value) = text
         .split_once('=')
         .ok_or_else(|| format!("`{text}` is not a setting; write KEY=VALUE, or KEY= to unset it"))?;
+    let value = if key.ends_with(' ') { value.trim() } else { value };
     let value = Some(value.to_owned()).filter(|value| !value.is_empty());
-    Ok((key.to_owned(), value))
+    Ok((key.trim().to_owned(), value))
 }
 
 #[cfg(test)]
@@ -256,6 +296,7 @@ mod tests {
         assert_eq!(setting("zones=hard"), pair("zones", Some("hard")));
         assert_eq!(setting("x-a=b=c"), pair("x-a", Some("b=c")));
         assert_eq!(setting("zones="), pair("zones", None));
+        assert_eq!(setting("zones = hard"), pair("zones", Some("hard")));
         assert!(setting("zones").is_err());
     }
 }

@@ -46,8 +46,19 @@ pub(crate) fn check(file: &Path, out: &mut Output) -> Result<(), Failure> {
         "{} is valid; the effective configuration is:",
         file.display()
     ));
-    out.line(config.effective().to_yaml().trim_end());
+    out.fields(serde_json::json!({ "file": file.to_string_lossy() }));
+    show(&config, out);
     Ok(())
+}
+
+/// Prints the effective configuration.
+pub(super) fn show(config: &ClusterConfig, out: &mut Output) {
+    let yaml = config.effective().to_yaml();
+    if out.is_json() {
+        let settings: Option<serde_json::Value> = serde_saphyr::from_str(&yaml).ok();
+        out.fields(serde_json::json!({ "config": settings }));
+    }
+    out.line(yaml.trim_end());
 }
 
 /// Environment variables that are UTF-8. A setting that is not UTF-8 is an error; other such variables are skipped.

@@ -14,6 +14,16 @@ pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
         is_refilling,
         ..
     } = offline::check(data_dir)?;
+    out.fields(serde_json::json!({
+        "log": {
+            "bytes": log.bytes, "entries": log.entries, "term": log.term,
+            "first": log.first, "last": log.last, "committed": log.committed,
+        },
+        "snapshot": snapshot.as_ref().map(|snapshot| serde_json::json!({
+            "bytes": snapshot.bytes, "crc32c": format!("{:08x}", snapshot.crc32c), "last": snapshot.last,
+        })),
+        "is_refilling": is_refilling,
+    }));
     out.line(format_args!(
         "log       {} bytes, {} entries, all checked; term {}",
         log.bytes, log.entries, log.term

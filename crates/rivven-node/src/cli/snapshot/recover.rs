@@ -63,6 +63,7 @@ pub(crate) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
             None => offline::recover(&data_dir).await?,
         })
     })?;
+    out.fields(serde_json::json!({ "is_done": true, "founding": recovered.founding.to_string() }));
     out.line(format_args!(
         "done: node {} is the only voter, under founding {}; start it, then let others join it",
         plan.node, recovered.founding
@@ -72,6 +73,17 @@ pub(crate) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
 
 fn show(plan: &RecoveryPlan, out: &mut Output) {
     let RecoveryPlan { node, cluster, .. } = plan;
+    out.fields(serde_json::json!({
+        "node_id": node,
+        "cluster_id": cluster.to_string(),
+        "last": plan.last,
+        "committed": plan.committed,
+        "uncertain_entries": plan.uncertain(),
+        "is_incomplete": plan.is_incomplete,
+        "members": plan.members,
+        "lost": plan.lost().map(|lost| lost.node).collect::<Vec<_>>(),
+        "is_done": false,
+    }));
     out.line(format_args!("survivor  node {node} of cluster {cluster}"));
     out.line(format_args!("log       ends with {}", plan.last));
     match plan.committed {

@@ -1,0 +1,127 @@
+//! [`Tree`]: the processes that a command has started.
+//!
+//! On Linux this process adopts the orphans among them, so it finds those that have left their process group or
+//! session too. Other systems lose a process whose parent has ended, unless it is in the group of the command.
+
+use std::{collections::BTreeSet, fs, process};
+
+use nix::unistd::{Pid, getpid};
+
+/// Entry of the process table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Process {
+    pid: Pid,
+    parent: Pid,
+    group: Pid,
+}
+
+/// Descendants of this process, from the start of the command on.
+pub(super) struct Tree {
+    /// Children from before: a shell that executes this program leaves it its own.
+    foreign: BTreeSet<Pid>,
+}
+
+impl Tree {
+    /// Call it before the command starts.
+    pub(super) fn watch() -> Self {
+        // Without it, as under an emulator, the tree is that of other systems.
+        #[cfg(target_os = "linux")]
+        let _ = nix::sys::prctl::set_child_subreaper(true);
+        let own = getpid();
+        let children = processes().into_iter().filter(|process| process.parent == own);
+        Self {
+            foreign: children.map(|process| process.pid).collect(),
+        }
+    }
+
+    /// Processes of `command` now. Those that have ended count until they are reaped: they may have started another one
+    /// while the table was read.
+    pub(super) fn members(&self, command: Pid) -> BTreeSet<Pid> {
+        self.members_in(&processes(), getpid(), command)
+    }
+
+    /// Forgets a child that was reaped, because its id may be used again.
+    pub(super) fn reaped(&mut self, pid: Pid) {
+        self.foreign.remove(&pid);
+    }
+
+    fn members_in(&self, table: &[Process], own: Pid, command: Pid) -> BTreeSet<Pid> {
+        let mut members = BTreeSet::new();
+        loop {
+            let before = members.len();
+            for Process { pid, parent, group } in table {
+                let is_child = *parent == own && !self.foreign.contains(pid);
+                if is_child || *group == command || members.contains(parent) {
+                    members.insert(*pid);
+                }
+            }
+            if members.len() == before {
+                return members;
+            }
+        }
+    }
+}
+
+/// Process table; empty if it cannot be read.
+fn processes() -> Vec<Process> {
+    if !cfg!(target_os = "linux") {
+        return listed_by_ps().unwrap_or_default();
+    }
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let read = |entry: fs::DirEntry| {
+        let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
+        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+        parse_stat(&String::from_utf8_lossy(&stat))
+    };
+    entries.filter_map(read).collect()
+}
+
+fn listed_by_ps() -> Option<Vec<Process>> {
+    let mut ps = process::Command::new("/bin/ps");
+    ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid="]);
+    let ps = ps.stdout(process::Stdio::piped()).spawn().ok()?;
+    let itself = Pid::from_raw(ps.id().cast_signed());
+    let text = String::from_utf8(ps.wait_with_output().ok()?.stdout).ok()?;
+    let table = text.lines().filter_map(|line| parse(line.split_whitespace()));
+    Some(table.filter(|process| process.pid != itself).collect())
+}
+
+/// Parses `PID (NAME) STATE PARENT GROUP …`, in which the name may contain any character.
+fn parse_stat(stat: &str) -> Option<Process> {
+    let (pid, _) = stat.split_once(' ')?;
+    let (_, rest) = stat.rsplit_once(") ")?;
+    parse([pid].into_iter().chain(rest.split(' ').skip(1)))
+}
+
+fn parse<'a>(mut numbers: impl Iterator<Item = &'a str>) -> Option<Process> {
+    let mut next = || Some(Pid::from_raw(numbers.next()?.parse().ok()?));
+    Some(Process {
+        pid: next()?,
+        parent: next()?,
+        group: next()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descendants_belong_to_the_tree_and_earlier_children_do_not() {
+        let table = [
+            "3 (grandchild, with a lower id) S 11 3",
+            "10 (rivven-node) S 1 10",
+            "11 (a) S 1 1 (b) S 10 11",
+            "12 (adopted) S 10 12",
+            "13 (orphan in the group) S 1 11",
+            "14 (earlier child) S 10 10",
+            "15 (its child) S 14 10",
+        ];
+        let table = table.map(|stat| parse_stat(stat).unwrap());
+        let tree = Tree {
+            foreign: [Pid::from_raw(14)].into(),
+        };
+        let members = tree.members_in(&table, Pid::from_raw(10), Pid::from_raw(11));
+        assert_eq!(members, [3, 11, 12, 13].map(Pid::from_raw).into());
+    }
+}

@@ -1,0 +1,212 @@
+//! Command on Unix: passes signals on, and ends all its processes.
+
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io::{self, IsTerminal as _, Write as _},
+    os::unix::process::CommandExt as _,
+    process::Command,
+    time::Duration,
+};
+
+use nix::{
+    sys::signal::{Signal, kill, killpg},
+    unistd::Pid,
+};
+use rustix::process::{WaitOptions, wait};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+use super::{
+    signals::{self, Caught},
+    tree::Tree,
+};
+
+/// Interval at which the process table is read while processes end.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time for processes to follow the command by themselves, as the readers of its output do.
+const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+/// Time from SIGTERM to SIGKILL for processes that outlive the command.
+const LEFTOVER_GRACE: Duration = Duration::from_secs(5);
+
+/// Time after SIGKILL at which the processes that are left are reported.
+const KILL_TIME: Duration = Duration::from_secs(2);
+
+/// Time after which suspended processes are continued. They may handle the signal before they stop.
+const CONTINUE_AFTER: Duration = Duration::from_millis(250);
+
+/// Running command.
+pub(crate) struct Child {
+    pid: Pid,
+    /// Exit code as a shell would report it, once the command is reaped.
+    exit_code: Option<u8>,
+    /// True if the command is in the process group of this process, so that it can read from the terminal. Otherwise
+    /// it leads a group.
+    shares_terminal: bool,
+    tree: Tree,
+    signals: mpsc::Receiver<Caught>,
+    /// Processes that have got SIGTERM. Many programs take a second one as a request to skip their cleanup.
+    terminated: BTreeSet<Pid>,
+    continue_at: Option<Instant>,
+}
+
+impl Child {
+    /// Starts `command`. From then on, no signal that can be caught ends or suspends this process.
+    pub(crate) fn start(mut command: Command) -> io::Result<Self> {
+        // A command may ask for a password although its input is a pipe. Only Linux finds its processes without a group.
+        let has_terminal = || cfg!(target_os = "linux") && File::open("/dev/tty").is_ok();
+        let shares_terminal = io::stdin().is_terminal() || has_terminal();
+        if !shares_terminal {
+            command.process_group(0);
+        }
+        let (tree, signals) = (Tree::watch(), signals::catch()?);
+        Ok(Self {
+            pid: Pid::from_raw(command.spawn()?.id().cast_signed()),
+            exit_code: None,
+            shares_terminal,
+            tree,
+            signals,
+            terminated: BTreeSet::new(),
+            continue_at: None,
+        })
+    }
+
+    /// Handles signals until the command itself has ended, and returns its exit code. Cancel safe.
+    pub(crate) async fn wait(&mut self) -> io::Result<u8> {
+        loop {
+            self.reap();
+            if let Some(code) = self.exit_code {
+                return Ok(code);
+            }
+            tokio::select! {
+                biased;
+                caught = self.signals.recv() => {
+                    self.handle(caught.ok_or_else(|| io::Error::other("the thread for signals has ended"))?);
+                }
+                () = sleep_until(self.continue_at.unwrap_or_else(Instant::now)), if self.continue_at.is_some() => {
+                    self.continue_at = None;
+                    self.send(Signal::SIGCONT);
+                }
+            }
+        }
+    }
+
+    /// Passes a request to stop on to all processes.
+    pub(crate) fn pass_on(&mut self, name: &str) {
+        // SIGINT also arrives in `handle`, with its sender.
+        if name != "SIGINT" {
+            self.terminated.clear();
+            self.terminate();
+        }
+    }
+
+    /// Ends all processes, with force after `grace`. Returns once none is left.
+    pub(crate) async fn end(&mut self, grace: Duration) {
+        self.terminate();
+        if timeout(grace, self.ended(None)).await.is_ok()
+            || timeout(KILL_TIME, self.ended(Some(Signal::SIGKILL)))
+                .await
+                .is_ok()
+        {
+            return;
+        }
+        let left: Vec<String> = self.members().iter().map(Pid::to_string).collect();
+        let _ = writeln!(
+            io::stderr(),
+            "waiting for processes of the command that SIGKILL has not ended: {}; end them as their user",
+            left.join(", ")
+        );
+        self.ended(Some(Signal::SIGKILL)).await;
+    }
+
+    /// Ends the processes that have outlived the command.
+    pub(crate) async fn end_leftovers(&mut self) {
+        if timeout(SETTLE_TIME, self.ended(None)).await.is_err() {
+            let _ = writeln!(
+                io::stderr(),
+                "ending the processes that the command has left running; --keep-background keeps them"
+            );
+            self.end(LEFTOVER_GRACE).await;
+        }
+    }
+
+    fn handle(&mut self, Caught { signal, may_be_typed }: Caught) {
+        match signal {
+            Some(Signal::SIGCHLD) => {}
+            // The terminal has sent it to the command too.
+            Some(Signal::SIGINT | Signal::SIGQUIT) if self.shares_terminal && may_be_typed => {}
+            Some(signal @ (Signal::SIGINT | Signal::SIGQUIT)) => self.send(signal),
+            // These mean something to the command, and would end its workers.
+            Some(signal @ (Signal::SIGUSR1 | Signal::SIGUSR2)) => drop(kill(self.pid, signal)),
+            // A suspended command would lose the lock, and run beside the next holder once it is continued. One that
+            // waits for the terminal tries again, until it is in the foreground.
+            Some(signal @ (Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU)) => {
+                if signal == Signal::SIGTSTP {
+                    let _ = writeln!(
+                        io::stderr(),
+                        "a command cannot be suspended while it holds a lock; Ctrl-C ends it"
+                    );
+                }
+                self.continue_at
+                    .get_or_insert_with(|| Instant::now() + CONTINUE_AFTER);
+            }
+            _ => self.pass_on("another signal"),
+        }
+    }
+
+    /// Sends SIGTERM to the processes that have not got it yet. Suspended ones are continued, so that they can act.
+    fn terminate(&mut self) {
+        for pid in self.members() {
+            if self.terminated.insert(pid) {
+                let _ = kill(pid, Signal::SIGTERM);
+            }
+            let _ = kill(pid, Signal::SIGCONT);
+        }
+    }
+
+    /// Waits until no process is left, and keeps sending them `signal`.
+    async fn ended(&mut self, signal: Option<Signal>) {
+        while !self.members().is_empty() {
+            if let Some(signal) = signal {
+                // Reaches a whole group at once, also if the process table cannot be read.
+                if !self.shares_terminal {
+                    let _ = killpg(self.pid, signal);
+                }
+                self.send(signal);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn send(&mut self, signal: Signal) {
+        for pid in self.members() {
+            // The process may have ended already.
+            let _ = kill(pid, signal);
+        }
+    }
+
+    fn members(&mut self) -> BTreeSet<Pid> {
+        self.reap();
+        let mut members = self.tree.members(self.pid);
+        members.extend(self.exit_code.is_none().then_some(self.pid));
+        members
+    }
+
+    /// Collects the command and adopted processes that have ended.
+    fn reap(&mut self) {
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            let pid = Pid::from_raw(pid.as_raw_nonzero().get());
+            self.tree.reaped(pid);
+            if pid == self.pid {
+                let code = status
+                    .exit_status()
+                    .or_else(|| Some(128 + status.terminating_signal()?));
+                self.exit_code = Some(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX));
+            }
+        }
+    }
+}

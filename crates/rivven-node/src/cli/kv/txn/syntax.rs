@@ -1,0 +1,274 @@
+//! Syntax of the operations and conditions of `kv txn`.
+//!
+//! A key is a word, or in quotes. A value is the rest of the text, with its spaces. Quotes around it are removed only if
+//! the key has quotes too: after a bare key they may belong to the value, as in JSON, so such a text is refused.
+
+use rivven_cluster::{CompareTarget, Comparison, KeyRange, KvCompare, KvOp};
+
+use crate::cli::output::printable;
+
+/// Maximum number of keys that an operation `list` returns.
+const LIST_LIMIT: u32 = 1_000;
+
+/// Number of characters of a wrong text that its error repeats.
+const MAX_REPEATED: usize = 80;
+
+const OPERATIONS: &str = "is not an operation; write \"put KEY VALUE\", \"delete KEY\", \"delete-prefix PREFIX\", \
+                          \"get KEY\" or \"list PREFIX\", with quotes around a key that has spaces";
+const CONDITIONS: &str = "is not a condition; write \"KEY exists\", \"KEY absent\", \"KEY = VALUE\", \"KEY != VALUE\" \
+                          or \"KEY at REVISION\", with quotes around a key that has spaces";
+const UNCLEAR_QUOTES: &str = "does not say whether the quotes belong to the value; to leave them out, put the key in \
+                              quotes too, as in \"KEY\" \"VALUE\", and to keep them, add --literal";
+const UNCLEAR_SPACES: &str = "does not say whether the spaces around the value belong to it; remove them, or put key and \
+                              value in quotes, as in \"KEY\" \"VALUE\", or add --literal to keep them";
+const BAD_QUOTES: &str = "has a quote that is not closed, or text right after it; write \\\" for a quote within quotes, or \
+                          add --literal if the quotes belong to the key or value";
+const BAD_ESCAPE: &str = "has an unknown escape; write \\\\, \\\", \\n, \\r or \\t, or use single quotes, within which a \
+                          backslash has no meaning";
+const LOOKALIKE: &str = "has a typographic quote, or an unusual space in its key; type a plain one, or add --literal if it \
+                         is meant";
+
+/// Cause and remedy, which follow the text in a message.
+type Wrong = &'static str;
+
+/// Meaning of quotes and spaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Syntax {
+    /// Quotes enclose keys and values.
+    Quoted,
+    /// A single space ends a key, and quotes are characters like others.
+    Literal,
+}
+
+/// Key at the start of a text.
+struct Key<'a> {
+    name: String,
+    is_quoted: bool,
+    /// Text after the space that follows the key; `None` without that space.
+    rest: Option<&'a str>,
+}
+
+impl Syntax {
+    /// Parses one operation per line. Skips empty lines, and comments that begin with `#`.
+    pub(super) fn lines(self, text: &str) -> Result<Vec<KvOp>, String> {
+        // Files that were concatenated have a byte-order mark each.
+        let lines = text
+            .lines()
+            .map(|line| line.trim_start_matches('\u{feff}').trim_start());
+        (1..)
+            .zip(lines)
+            .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+            .map(|(number, line)| {
+                let parsed = self.parse_operation(line, true);
+                parsed.map_err(|wrong| format!("line {number}: {}", message(line, wrong)))
+            })
+            .collect()
+    }
+
+    /// Parses an operation, such as `put KEY VALUE`.
+    pub(super) fn operation(self, text: &str) -> Result<KvOp, String> {
+        self.parse_operation(text, false)
+            .map_err(|wrong| message(text, wrong))
+    }
+
+    /// Parses a condition, such as `KEY = VALUE`.
+    pub(super) fn condition(self, text: &str) -> Result<KvCompare, String> {
+        self.parse_condition(text).map_err(|wrong| message(text, wrong))
+    }
+
+    fn parse_operation(self, text: &str, is_line: bool) -> Result<KvOp, Wrong> {
+        let (verb, rest) = self.word(text.trim_start());
+        let key = self.key(rest.ok_or(OPERATIONS)?, OPERATIONS)?;
+        let is_alone = key.rest.is_none_or(|rest| rest.trim().is_empty());
+        Ok(match verb.to_ascii_lowercase().as_str() {
+            "put" => {
+                let value = key.rest.ok_or(OPERATIONS)?;
+                // Nobody sees the spaces at the end of a line.
+                if is_line && self == Self::Quoted && !key.is_quoted && value.trim_end() != value {
+                    return Err(UNCLEAR_SPACES);
+                }
+                let value = self.value(value, key.is_quoted)?;
+                KvOp::put(key.name, value)
+            }
+            "delete" if is_alone => KvOp::delete(key.name),
+            "get" if is_alone => KvOp::get(key.name),
+            "delete-prefix" if is_alone => KvOp::DeleteRange {
+                range: KeyRange::prefix(key.name),
+            },
+            "list" if is_alone => KvOp::Range {
+                range: KeyRange::prefix(key.name),
+                limit: LIST_LIMIT,
+            },
+            _ => return Err(OPERATIONS),
+        })
+    }
+
+    fn parse_condition(self, text: &str) -> Result<KvCompare, Wrong> {
+        let Key {
+            name,
+            is_quoted,
+            rest,
+        } = self.key(text, CONDITIONS)?;
+        let (verb, value) = self.word(rest.ok_or(CONDITIONS)?.trim_start());
+        let value = value.unwrap_or_default();
+        Ok(match verb.to_ascii_lowercase().as_str() {
+            "exists" if value.trim().is_empty() => KvCompare::exists(name),
+            "absent" if value.trim().is_empty() => KvCompare::absent(name),
+            "=" => KvCompare::value(name, self.value(value, is_quoted)?),
+            "!=" => {
+                let value = self.value(value, is_quoted)?.into();
+                KvCompare::new(name, CompareTarget::Value(Comparison::NotEqual, value))
+            }
+            "at" => KvCompare::mod_revision(name, value.trim().parse().map_err(|_| CONDITIONS)?),
+            _ => return Err(CONDITIONS),
+        })
+    }
+
+    /// Splits `text` at its first space.
+    fn word(self, text: &str) -> (&str, Option<&str>) {
+        let split = text.split_once(|char| char == ' ' || (char == '\t' && self == Self::Quoted));
+        split.map_or((text, None), |(word, rest)| (word, Some(rest)))
+    }
+
+    /// Parses the key at the start of `text`. An empty one is `missing`: as a prefix it would stand for all keys.
+    fn key(self, text: &str, missing: Wrong) -> Result<Key<'_>, Wrong> {
+        let text = text.trim_start();
+        let is_quoted = self == Self::Quoted && text.starts_with(['"', '\'']);
+        let (name, rest) = if is_quoted {
+            let (name, rest) = unquote(text)?;
+            match self.word(rest) {
+                ("", rest) => (name, rest),
+                _ => return Err(BAD_QUOTES),
+            }
+        } else {
+            let (name, rest) = self.word(text);
+            if self == Self::Quoted && (is_typographic(name) || name.contains(char::is_whitespace)) {
+                return Err(LOOKALIKE);
+            }
+            (name.to_owned(), rest)
+        };
+        match name.is_empty() {
+            true => Err(missing),
+            false => Ok(Key {
+                name,
+                is_quoted,
+                rest,
+            }),
+        }
+    }
+
+    fn value(self, text: &str, has_quoted_key: bool) -> Result<String, Wrong> {
+        let trimmed = text.trim();
+        let quoted = trimmed.starts_with(['"', '\'']).then(|| unquote(trimmed));
+        match (self, has_quoted_key, quoted) {
+            (Self::Literal, ..) => Ok(text.to_owned()),
+            (_, true, Some(Ok((value, "")))) => Ok(value),
+            (_, true, Some(Ok(_))) => Err(BAD_QUOTES),
+            (_, true, Some(Err(wrong))) => Err(wrong),
+            (_, true, None) => Ok(trimmed.to_owned()),
+            (_, false, Some(_)) if trimmed.len() > 1 && trimmed.chars().next() == trimmed.chars().last() => {
+                Err(UNCLEAR_QUOTES)
+            }
+            _ if text.starts_with(char::is_whitespace) => Err(UNCLEAR_SPACES),
+            _ => Ok(text.to_owned()),
+        }
+    }
+}
+
+/// Whether `text` begins with a quote that word processors put in place of a plain one.
+fn is_typographic(text: &str) -> bool {
+    text.starts_with(['“', '”', '„', '‘', '’', '«'])
+}
+
+/// Content of the quotes with which `text` begins, and the text after them. Only double quotes have escapes.
+fn unquote(text: &str) -> Result<(String, &str), Wrong> {
+    let mut chars = text.chars();
+    let (quote, mut content) = (chars.next(), String::new());
+    loop {
+        content.push(match chars.next().ok_or(BAD_QUOTES)? {
+            char if Some(char) == quote => return Ok((content, chars.as_str())),
+            '\\' if quote == Some('"') => match chars.next().ok_or(BAD_QUOTES)? {
+                char @ ('\\' | '"') => char,
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                _ => return Err(BAD_ESCAPE),
+            },
+            char => char,
+        });
+    }
+}
+
+fn message(text: &str, wrong: Wrong) -> String {
+    let begin: String = text.chars().take(MAX_REPEATED).collect();
+    let rest = if begin.len() < text.len() { "…" } else { "" };
+    // The first "; " of a message ends its cause.
+    format!("`{}{rest}` {wrong}", printable(&begin).replace("; ", ";\u{a0}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_are_read_as_they_are_meant_or_refused() {
+        let put = |key, value: &str| Ok(KvOp::put(key, value.to_owned()));
+        for (text, expected) in [
+            ("put a b c ", put("a", "b c ")),
+            ("put a ", put("a", "")),
+            ("PUT\ta\t-5", put("a", "-5")),
+            (r#"put a {"b": "c"}"#, put("a", r#"{"b": "c"}"#)),
+            (r#"put  "my key"  "a \"b\"\n" "#, put("my key", "a \"b\"\n")),
+            (r"put 'my key' 'C:\new'", put("my key", r"C:\new")),
+            ("put 'my key' two words", put("my key", "two words")),
+            ("put it's 'tis", put("it's", "'tis")),
+            ("delete 'a b'", Ok(KvOp::delete("a b"))),
+            ("get a ", Ok(KvOp::get("a"))),
+            (r#"put a "b""#, Err(UNCLEAR_QUOTES)),
+            ("put a  b", Err(UNCLEAR_SPACES)),
+            (r#"put "a b"#, Err(BAD_QUOTES)),
+            (r#"put "a"b c"#, Err(BAD_QUOTES)),
+            (r#"put "a" "b" "c""#, Err(BAD_QUOTES)),
+            (r#"put "a" "C:\dir""#, Err(BAD_ESCAPE)),
+            ("put “my key” b", Err(LOOKALIKE)),
+            ("put a\u{a0}b c", Err(LOOKALIKE)),
+            ("delete-prefix ''", Err(OPERATIONS)),
+            ("put a", Err(OPERATIONS)),
+            ("delete a b", Err(OPERATIONS)),
+            ("delete ", Err(OPERATIONS)),
+            ("rename a b", Err(OPERATIONS)),
+            ("", Err(OPERATIONS)),
+        ] {
+            assert_eq!(Syntax::Quoted.parse_operation(text, false), expected, "{text}");
+        }
+        assert_eq!(
+            Syntax::Literal.parse_operation(r#"put "a  "b" "#, true),
+            put("\"a", " \"b\" ")
+        );
+    }
+
+    #[test]
+    fn a_wrong_line_is_named_by_its_number() {
+        let lines = Syntax::Quoted.lines("# two keys\n\n put a 1\n\u{feff}get b\n");
+        assert_eq!(lines, Ok(vec![KvOp::put("a", "1"), KvOp::get("b")]));
+        let wrong = Syntax::Quoted.lines("get a\n\nput a 1 \n").unwrap_err();
+        assert!(wrong.starts_with("line 3: `put a 1 ` does not say"), "{wrong}");
+    }
+
+    #[test]
+    fn conditions_name_a_key_and_what_holds() {
+        for (text, expected) in [
+            ("a exists", Some(KvCompare::exists("a"))),
+            ("'a b' absent", Some(KvCompare::absent("a b"))),
+            ("a = b c", Some(KvCompare::value("a", "b c"))),
+            (r#""a" = "b c""#, Some(KvCompare::value("a", "b c"))),
+            ("a at 7", Some(KvCompare::mod_revision("a", 7))),
+            (r#"a != "b""#, None),
+            ("a at x", None),
+            ("a exists now", None),
+            ("a", None),
+        ] {
+            assert_eq!(Syntax::Quoted.condition(text).ok(), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Input as people type it, and as their editors and shells save it.
+
+use std::{
+    fmt::Display,
+    io::{self, Read},
+    str::FromStr,
+};
+
+use clap::Command;
+use encoding_rs::{Encoding, UTF_8};
+
+/// Lets every argument of `command` and its subcommands take a negative number, which would otherwise be a flag.
+pub(crate) fn with_negative_numbers(command: Command) -> Command {
+    command
+        .mut_args(|arg| match arg.get_action().takes_values() {
+            true => arg.allow_negative_numbers(true),
+            false => arg,
+        })
+        .mut_subcommands(with_negative_numbers)
+}
+
+/// Parses an item of a list without the spaces around it, as in `1, 2, 3`.
+pub(crate) fn trimmed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+    text.trim().parse().map_err(|error: T::Err| error.to_string())
+}
+
+/// Reads text in UTF-8, or in UTF-16 after a byte-order mark. Every line ending becomes `\n`.
+///
+/// Fails if there are more than `limit` bytes, and never replaces a character.
+pub(crate) fn read_text(input: impl Read, limit: u64) -> io::Result<String> {
+    let invalid = |cause: String| io::Error::new(io::ErrorKind::InvalidData, cause);
+    let mut bytes = Vec::new();
+    if input.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
+        return Err(invalid(format!("it is longer than {limit} bytes")));
+    }
+    let (encoding, mark) = Encoding::for_bom(&bytes).unwrap_or((UTF_8, 0));
+    let text =
+        encoding.decode_without_bom_handling_and_without_replacement(bytes.get(mark..).unwrap_or_default());
+    // UTF-16 without a byte-order mark is often valid UTF-8, with a zero in every other byte.
+    let text = text.filter(|text| !text.contains('\0'));
+    let text =
+        text.ok_or_else(|| invalid("it is not text in UTF-8, or in UTF-16 with a byte-order mark".into()))?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_read_whole_and_unchanged_or_not_at_all() {
+        let read = |bytes: &[u8]| read_text(bytes, 12).ok();
+        for bytes in [
+            &b"\xc3\xa9\nb\n"[..],
+            b"\xef\xbb\xbf\xc3\xa9\r\nb\r\n",
+            b"\xc3\xa9\rb\r",
+            b"\xff\xfe\xe9\0\r\0\n\0b\0\n\0",
+            b"\xfe\xff\0\xe9\0\n\0b\0\n",
+        ] {
+            assert_eq!(read(bytes).as_deref(), Some("é\nb\n"), "{bytes:?}");
+        }
+        for bytes in [&b"\xe9\nb\n"[..], b"a\0b\0", b"\xff\xfea", b"1234567890123"] {
+            assert_eq!(read(bytes), None, "{bytes:?}");
+        }
+    }
+}
