@@ -19,6 +19,9 @@ const ENTRY_OVERHEAD_BYTES: u64 = 64;
 /// Smallest loss of size, in bytes, for which the snapshots are replaced.
 const MIN_SHRINK_BYTES: u64 = 16 << 20;
 
+/// Smallest log file that is replaced by snapshots after a start, in bytes. The store compacts no smaller one.
+const MIN_RECLAIMED_LOG_BYTES: u64 = 32 << 20;
+
 /// Delay of each snapshot after the state has shrunk. A delete in several commands can end before the first, and
 /// followers can fetch the entries that the second lets the node purge.
 const RECLAIM_DELAY: Duration = Duration::from_secs(10);
@@ -103,10 +106,15 @@ impl Counts {
     /// Returns whether the state has shrunk enough to replace the snapshots.
     fn resized(&mut self, size: u64) -> bool {
         self.peak = self.peak.max(size);
-        if self.peak - size < MIN_SHRINK_BYTES.max(self.peak / 4) {
+        if !has_shrunk(self.peak, size) {
             return false;
         }
         self.peak = size;
+        self.start_reclaim();
+        true
+    }
+
+    fn start_reclaim(&mut self) {
         // Tells later snapshots from those that are being written.
         self.applied.0 = self.applied.0.saturating_add(1);
         self.reclaim = Some(Reclaim {
@@ -117,7 +125,6 @@ impl Counts {
                 .reclaim
                 .map_or_else(|| Instant::now() + RECLAIM_DELAY, |known| known.at),
         });
-        true
     }
 }
 
@@ -146,6 +153,21 @@ impl LogGrowth {
     pub fn resized(&self, size: u64) {
         if matches!(self.rule, SnapshotRule::Growth { .. }) {
             self.counts.send_if_modified(|counts| counts.resized(size));
+        }
+    }
+
+    /// Records the sizes of the files at a start: of the log, and of the snapshots, newest first. Replaces them if they
+    /// are of a much larger state, because the node may have stopped before it did.
+    pub fn opened(&self, log: u64, snapshots: &[u64]) {
+        let [newest, older] = match *snapshots {
+            [] => return,
+            [only] => [only, only],
+            [newest, older, ..] => [newest, older],
+        };
+        // The snapshots then cost less than the log that they free.
+        let is_log_large = log >= MIN_RECLAIMED_LOG_BYTES && log / u64::from(RECLAIM_SNAPSHOTS) > newest;
+        if matches!(self.rule, SnapshotRule::Growth { .. }) && (has_shrunk(older, newest) || is_log_large) {
+            self.counts.send_modify(Counts::start_reclaim);
         }
     }
 
@@ -193,6 +215,11 @@ impl LogGrowth {
             }
         }
     }
+}
+
+/// Whether a state has lost enough for its snapshots to be replaced.
+fn has_shrunk(before: u64, after: u64) -> bool {
+    before.saturating_sub(after) >= MIN_SHRINK_BYTES.max(before / 4)
 }
 
 /// Growth of the log after which the next snapshot is due.
@@ -301,6 +328,22 @@ mod tests {
             growth.kept(growth.reach(), 1);
         }
         assert!(!growth.is_reclaiming() && !is_due(&growth));
+    }
+
+    #[test]
+    fn files_of_a_much_larger_state_are_replaced_after_a_start() {
+        for (log, newest, older, is_replaced) in [
+            (0, 300, 400, true),
+            (0, 301, 400, false),
+            (0, 400, 100, false),
+            (32, 15, 15, true),
+            (31, 1, 1, false),
+            (200, 100, 100, false),
+        ] {
+            let growth = by_growth();
+            growth.opened(log << 20, &[newest << 20, older << 20]);
+            assert_eq!(growth.is_reclaiming(), is_replaced, "{log}, {newest}, {older}");
+        }
     }
 
     #[test]

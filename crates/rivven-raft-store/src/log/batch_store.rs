@@ -77,8 +77,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
         if self.journal.is_none() || log_bytes.is_none_or(|bytes| bytes > MAX_COMPACTED_LOG_BYTES) {
             return Ok(());
         }
-        let file_bytes = rivven_disk::File::open(&self.shared.path).and_then(|file| file.size());
-        if !file_bytes.is_ok_and(|bytes| bytes >= MIN_COMPACTED_FILE_BYTES) {
+        if self.shared.file_bytes() < MIN_COMPACTED_FILE_BYTES {
             return Ok(());
         }
         let _write = self.shared.activity.write();

@@ -27,6 +27,13 @@ impl<C: RaftTypeConfig> LogMonitor<C> {
         self.shared.activity.clone()
     }
 
+    /// Size of the file without the journal; 0 if it cannot be measured. Blocks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn file_bytes(&self) -> u64 {
+        self.shared.file_bytes()
+    }
+
     /// Error that has stopped the store, if any.
     #[must_use]
     pub fn failure(&self) -> Option<Arc<StoreError>> {

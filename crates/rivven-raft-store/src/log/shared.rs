@@ -194,6 +194,12 @@ impl<C: RaftTypeConfig> Shared<C> {
         self.is_closed.load(Ordering::SeqCst)
     }
 
+    /// Size of the file; 0 if it cannot be measured.
+    pub(super) fn file_bytes(&self) -> u64 {
+        let file = rivven_disk::File::open(&self.path);
+        file.and_then(|file| file.size()).unwrap_or(0)
+    }
+
     /// Returns the free pages of the file to the file system. Reads of the file and transactions wait meanwhile.
     pub(super) fn compact(&self) -> Result<(), StoreError> {
         let mut guard = self.db.write().unwrap_or_else(PoisonError::into_inner);

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use openraft::{EntryPayload, entry::RaftEntry, storage::RaftLogStorage};
-use rivven_raft_store::LogOptions;
+use openraft::{EntryPayload, RaftLogReader as _, entry::RaftEntry, storage::RaftLogStorage};
+use rivven_disk::SimulatedFiles;
+use rivven_raft_store::{LogOptions, WriterMode};
 
-use crate::support::{Command, Entry, Store, append, copy_log, entries, log_id, read_all};
+use crate::support::{Command, Entry, Store, append, copy_log, entries, log_id, read_all, vote};
 
 #[tokio::test]
 async fn a_purged_log_returns_its_space_beside_appends_and_reads() {
@@ -34,4 +35,57 @@ async fn a_purged_log_returns_its_space_beside_appends_and_reads() {
     copy_log(&path, &copy);
     let mut store = Store::open(&copy, LogOptions::default()).unwrap();
     assert_eq!(read_all(&mut store).await.unwrap(), entries(1, 48..next));
+}
+
+/// Cuts the power after `steps` of a purge that compacts the file. Returns `false` if the purge needs fewer.
+async fn cut_while_compacting(steps: u64) -> bool {
+    let disk = SimulatedFiles::mount(steps);
+    let options = LogOptions {
+        writer: WriterMode::Inline,
+        ..LogOptions::default()
+    };
+    let open = || Store::open(disk.path().join("log.redb"), options.clone()).unwrap();
+    let mut store = open();
+    store.save_vote(&vote(1)).await.unwrap();
+    for index in 0..5 {
+        let payload = EntryPayload::Normal(Command(vec![7; 7_000_000]));
+        let entry = Entry::new(log_id(1, index), payload);
+        append(&mut store, vec![entry]).await.unwrap();
+    }
+    // The pages of these lie at the end of the file, so the compaction moves them.
+    let kept = entries(1, 5..200);
+    append(&mut store, kept.clone()).await.unwrap();
+    assert!(store.monitor().file_bytes() >= 32 << 20);
+    disk.cut_power_after(steps);
+    let purged = store.purge(log_id(1, 4)).await;
+    let was_cut = disk.counts().cuts > 0;
+    if !was_cut {
+        purged.unwrap();
+        assert!(store.monitor().file_bytes() < 8 << 20);
+        disk.cut_power();
+    }
+    drop(store);
+
+    let mut store = open();
+    assert_eq!(
+        store.reader().read_vote().await.unwrap(),
+        Some(vote(1)),
+        "after {steps} steps"
+    );
+    let found = read_all(&mut store).await.unwrap();
+    let is_whole = found.len() == kept.len() || (was_cut && found.len() == 200);
+    assert!(is_whole && found.ends_with(&kept), "after {steps} steps");
+    append(&mut store, entries(1, 200..201)).await.unwrap();
+    was_cut
+}
+
+#[tokio::test]
+#[ignore = "`cargo xtask ci --long` runs it"]
+async fn a_power_cut_during_a_compaction_loses_nothing() {
+    // A compaction has about 100 writes and syncs.
+    let mut steps = 1;
+    while cut_while_compacting(steps).await {
+        steps += 7;
+    }
+    assert!(steps > 20, "the compaction has fewer than {steps} steps");
 }

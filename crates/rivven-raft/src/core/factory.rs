@@ -198,9 +198,14 @@ impl CoreFactory {
             }
             Disk::Dir { log, snapshots } => {
                 let (disk, group) = (log.clone(), scope.group().clone());
-                let opened = self.scope.group().blocking(move || disk.open_log(&group)).await;
-                let mut log = opened.map_err(ended)?.map_err(of_store)?;
+                let opened = self.scope.group().blocking(move || {
+                    let log = disk.open_log(&group)?;
+                    Ok((log.monitor().file_bytes(), log))
+                });
+                let (log_bytes, mut log) = opened.await.map_err(ended)?.map_err(of_store)?;
                 let at = self.restore_state(&mut log, snapshots).await?;
+                let kept: Vec<u64> = self.snapshots.kept().iter().map(|(_, data)| data.len()).collect();
+                self.shared.growth().opened(log_bytes, &kept);
                 let monitor = log.monitor();
                 *self.write_metrics.log() = monitor.activity();
                 self.start_from(Store::File(Box::new(log)), Some(monitor), at, scope)

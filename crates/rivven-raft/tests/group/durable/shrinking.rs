@@ -4,14 +4,9 @@ use rivven_raft::{DiskUsage, KeyRange};
 
 use super::*;
 
-#[tokio::test(start_paused = true)]
-async fn the_disk_is_freed_after_a_delete_that_no_write_follows() {
-    let (root, fabric) = (TempDir::new().unwrap(), Fabric::new());
-    let used = || {
-        let usage = DiskUsage::of(&root.path().join("1")).unwrap();
-        (usage.log >> 20, usage.snapshots >> 20)
-    };
-    let node = start_durable(&fabric, root.path(), 1, 1).await;
+/// Starts a node, and deletes 60 MB of values on it.
+async fn after_a_large_delete(fabric: &Fabric, root: &Path) -> Node {
+    let node = start_durable(fabric, root, 1, 1).await;
     put(&node, "kept", "1").await;
     let value = bytes::Bytes::from(vec![7; 1_000_000]);
     for key in 0..60 {
@@ -20,11 +15,38 @@ async fn the_disk_is_freed_after_a_delete_that_no_write_follows() {
     }
     let range = KeyRange::prefix("large/");
     node.propose(KvCommand::DeleteRange { range }).await.unwrap();
+    node
+}
+
+async fn expect_freed_disk(root: &Path) {
+    let used = || {
+        let usage = DiskUsage::of(&root.join("1")).unwrap();
+        (usage.log >> 20, usage.snapshots >> 20)
+    };
     let before = used();
     tokio::time::sleep(Duration::from_secs(30)).await;
     // The journal has up to 8 MiB, and each snapshot up to 16 MiB of history.
     let after = used();
     assert!(after.0 < 12 && after.1 < 36, "{before:?}, then {after:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_disk_is_freed_after_a_restart_between_the_two_snapshots() {
+    let (root, fabric) = (TempDir::new().unwrap(), Fabric::new());
+    let node = after_a_large_delete(&fabric, root.path()).await;
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    node.shutdown().await;
+    drop(node);
+    let node = start_durable(&fabric, root.path(), 1, 1).await;
+    expect_freed_disk(root.path()).await;
+    assert_eq!(get(&node, "kept").await.as_deref(), Some("1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_disk_is_freed_after_a_delete_that_no_write_follows() {
+    let (root, fabric) = (TempDir::new().unwrap(), Fabric::new());
+    let node = after_a_large_delete(&fabric, root.path()).await;
+    expect_freed_disk(root.path()).await;
 
     put(&node, "later", "2").await;
     node.shutdown().await;
