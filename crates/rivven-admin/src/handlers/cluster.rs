@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{Cluster, ClusterStatus, FeatureLevels};
+use rivven_cluster::{ClusterStatus, FeatureLevels, Member};
 
-use super::{Params, Prepared, answer, answer_to};
+use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
 use crate::api::{
     DiagnosisBody, FeatureBody, FeaturesBody, FinalizedBody, GossipKeysBody, HealthBody, JoinTokenBody,
     MakeJoinTokenBody, MemberBody, MemberLevelBody, MembersBody, ProblemBody, StatusBody,
@@ -47,17 +47,24 @@ pub(crate) fn doctor(_: &mut Params<'_>) -> Prepared<DiagnosisBody> {
 }
 
 /// Members according to gossip.
-pub(crate) fn members(cluster: &Cluster) -> MembersBody {
-    let members = cluster.members().list().into_iter().map(|member| MemberBody {
+pub(crate) fn members(params: &mut Params<'_>) -> Prepared<MembersBody> {
+    let page = PageQuery::take(&mut params.query, "the id of a node")?;
+    listing(async move |api, out| {
+        let (mut members, mut out) = (api.cluster.members().list(), page.begin(out));
+        members.retain(|member| page.admits(&member.node_id));
+        out.list("members", members.into_iter().map(member_body)).await;
+        Ok(out.finish())
+    })
+}
+
+fn member_body(member: Member) -> MemberBody {
+    MemberBody {
         node_id: member.node_id,
         state: member.state.to_owned(),
         address: member.address,
         instance_id: member.instance_id,
         boot_epoch: member.boot_epoch,
         incarnation: member.incarnation,
-    });
-    MembersBody {
-        members: members.collect(),
     }
 }
 

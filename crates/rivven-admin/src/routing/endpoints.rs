@@ -92,7 +92,7 @@ endpoints! {
     REVOKE_TOKEN: DELETE "/v1/tokens/{*name}", Administer, () => Value, tokens::revoke, "token.revoke";
 
     // Members. With `plan=true`, a change needs only `View` and answers with a `MemberPlanBody`.
-    MEMBERS: GET "/v1/members", View, () => MembersBody, |_| view(cluster::members);
+    MEMBERS: GET "/v1/members", View, () => MembersBody, cluster::members;
     MEMBERSHIP: GET "/v1/membership", View, () => MembershipBody, members::list;
     ADD_MEMBER: POST "/v1/members/{id}", Manage, () => MemberChangedBody, members::add, "member.add";
     // With `revoke=true`, it needs `Administer`.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Method, Request, body::Bytes, header};
 use rivven_admin::{
-    AssignmentsBody, CertificatesBody, ChangesBody, JoinTokensBody, ListingBody, MAX_BODY_BYTES, NodesBody,
-    QuotasBody, TokensBody, TopicsBody,
+    AssignmentsBody, CertificatesBody, ChangesBody, JoinTokensBody, ListingBody, MAX_BODY_BYTES, MembersBody,
+    NodesBody, QuotasBody, TokensBody, TopicsBody,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -81,6 +81,7 @@ async fn listings_have_the_bytes_of_their_bodies_and_pages_add_up() {
     );
     get_exact::<AssignmentsBody>(&api, "/v1/topics/orders").await;
     get_exact::<TopicsBody>(&api, "/v1/topics").await;
+    get_exact::<MembersBody>(&api, "/v1/members").await;
     get_exact::<NodesBody>(&api, "/v1/nodes").await;
     get_exact::<TokensBody>(&api, "/v1/tokens").await;
     get_exact::<JoinTokensBody>(&api, "/v1/join-tokens").await;
@@ -90,6 +91,7 @@ async fn listings_have_the_bytes_of_their_bodies_and_pages_add_up() {
     for (path, list, fields, limit) in [
         ("/v1/topics", "topics", &["name"][..], 1),
         ("/v1/topics/orders", "partitions", &["partition"], 500),
+        ("/v1/members", "members", &["node_id"], 1),
         ("/v1/nodes", "nodes", &["node_id"], 1),
         ("/v1/tokens", "tokens", &["name"], 2),
         ("/v1/join-tokens", "tokens", &["id"], 2),
