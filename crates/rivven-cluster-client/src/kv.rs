@@ -379,6 +379,32 @@ impl Kv {
         limit: usize,
         consistency: Consistency,
     ) -> Result<KvListing, ReadError> {
+        let mut listing = self.page(range, revision, limit, consistency).await?;
+        // Further pages are read at the same revision.
+        while let Some((last, _)) = listing.entries.last()
+            && listing.more
+            && listing.entries.len() < limit
+        {
+            let (rest, left) = (range.clone().after(last), limit - listing.entries.len());
+            let page = self
+                .page(&rest, Some(listing.revision), left, consistency)
+                .await?;
+            listing.entries.extend(page.entries);
+            listing.more = page.more;
+        }
+        Ok(listing)
+    }
+
+    /// Like [`Self::range`], but a client makes one request, whose answer has about 2 MiB at most. So `more` may be
+    /// true with fewer than `limit` keys.
+    #[doc(hidden)]
+    pub async fn page(
+        &self,
+        range: &KeyRange,
+        revision: Option<u64>,
+        limit: usize,
+        consistency: Consistency,
+    ) -> Result<KvListing, ReadError> {
         let client = match &self.backend {
             Backend::Node(raft) => {
                 // The state is locked only while the map is cloned, which shares its contents.
@@ -395,25 +421,14 @@ impl Kv {
             }
             Backend::Client(client) => self.within(client),
         };
-        let (mut range, mut entries, mut revision) = (range.clone(), Vec::new(), revision);
-        // Responses are limited in size; further pages are read at the same revision.
-        loop {
-            let left = u64::try_from(limit - entries.len()).unwrap_or(u64::MAX);
-            let page = client.range(range.clone(), left, revision, consistency);
-            let page = page.boxed().await?.value;
-            entries.extend(page.entries);
-            match entries.last() {
-                Some((last, _)) if page.more && entries.len() < limit => range = range.after(last),
-                _ => {
-                    return Ok(KvListing {
-                        revision: page.revision,
-                        entries,
-                        more: page.more,
-                    });
-                }
-            }
-            revision = Some(page.revision);
-        }
+        let limit = u64::try_from(limit).unwrap_or(u64::MAX);
+        let page = client.range(range.clone(), limit, revision, consistency);
+        let page = page.boxed().await?.value;
+        Ok(KvListing {
+            revision: page.revision,
+            entries: page.entries,
+            more: page.more,
+        })
     }
 
     /// Watches the keys of `range`: delivers changes as this node applies them. A client watches through one of the

@@ -2,6 +2,7 @@
 
 mod connection;
 mod lease;
+mod list;
 pub(crate) mod lock;
 mod read;
 mod txn;
@@ -15,7 +16,8 @@ pub(crate) use self::{
 };
 use self::{
     lease::LeaseCommand,
-    read::{GetArgs, ListArgs, WatchArgs},
+    list::ListArgs,
+    read::{GetArgs, WatchArgs},
     txn::TxnArgs,
     write::{DeleteArgs, PutArgs},
 };
@@ -45,7 +47,7 @@ pub(crate) fn run(command: KvCommand, out: &mut Output) -> Result<(), Failure> {
         KvCommand::Get(args) => read::get(&args, out),
         KvCommand::Put(args) => write::put(args, out),
         KvCommand::Delete(args) => write::delete(args, out),
-        KvCommand::List(args) => read::list(args, out),
+        KvCommand::List(args) => list::list(&args, out),
         KvCommand::Watch(args) => block_on(read::watch(args, out)),
         KvCommand::Txn(args) => txn::run(&args, out),
         KvCommand::Lease(command) => lease::run(command, out),

@@ -1,6 +1,7 @@
 //! Standard output: tables or JSON, to a terminal, a file on a disk that may be full, or a pipe that its reader may
 //! have closed.
 
+mod list;
 pub(crate) mod progress;
 mod style;
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{Client, ClientConfig, ClusterConfig, Consistency, NodeId, PeerAddr};
+use rivven_cluster::{Client, ClientConfig, ClusterConfig, Consistency, KvOp, KvTxn, NodeId, PeerAddr};
 use rivven_node::harness::Harness;
 
 use crate::{
@@ -25,7 +25,10 @@ struct Fixture {
 
 impl Fixture {
     async fn start() -> Self {
-        let harness = cluster(3).await;
+        Self::of(cluster(3).await)
+    }
+
+    fn of(harness: Harness) -> Self {
         let ca = harness.dir().join("tls");
         let text = prints(program(["cert", "issue", "--client", "app", "--ca"]).arg(&ca));
         assert!(text.starts_with("client app: give it "), "{text}");
@@ -169,6 +172,40 @@ async fn keys_are_set_read_watched_and_removed_from_outside() {
     locks::keys_are_changed_together_and_end_with_their_lease(&laptop);
     locks::a_command_runs_while_its_lock_is_held(&laptop);
     fixture.harness.stop_all().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_list_of_several_pages_is_one_answer() {
+    let fixture = Fixture::of(cluster(1).await);
+    let config = ClientConfig::new(fixture.tls_dir.clone(), fixture.nodes.clone());
+    let client = Client::connect(config).await.unwrap();
+    // More than a page of the client, and more than a part of the table.
+    for first in (0..1_200).step_by(100) {
+        let puts = (first..first + 100).map(|key| KvOp::put(format!("{key:04}"), vec![b'v'; 2_200]));
+        let txn = puts.fold(KvTxn::new(), KvTxn::then);
+        support::until("keys are put", async || Ok(client.kv().txn(txn.clone()).await?)).await;
+    }
+    let keys = Vec::from_iter((0..1_100).map(|key| format!("{key:04}")));
+    let all = client
+        .kv()
+        .list("", 1_100, Consistency::Linearizable)
+        .await
+        .unwrap();
+    assert!(all.iter().map(|(key, _)| key).eq(&keys));
+
+    let json = fixture.prints(&["list", "--limit", "1100", "-o", "json"]);
+    let listing: rivven_admin::ListingBody = serde_json::from_str(&json).unwrap();
+    assert!(listing.more && listing.entries.iter().map(|entry| &entry.key).eq(&keys));
+    let table = fixture.prints(&["list", "--limit", "1100"]);
+    let rows = table
+        .lines()
+        .skip(1)
+        .map_while(|row| row.split_whitespace().next());
+    assert!(rows.eq(&keys), "{table}");
+    assert!(
+        table.contains("\n1100 keys at") && table.contains("--after 1099 "),
+        "{table}"
+    );
 }
 
 #[tokio::test]

@@ -1,10 +1,10 @@
-//! `rivven-node kv get`, `list` and `watch`.
+//! `rivven-node kv get` and `watch`.
 
 use std::io::Write as _;
 
 use clap::Args;
 use comfy_table::Table;
-use rivven_admin::{ChangesBody, KeyBody, ListingBody};
+use rivven_admin::{ChangesBody, KeyBody};
 use rivven_cluster::{Consistency, KeyRange, KvEntry, KvEvent, KvUpdate, KvWatchError, WatchFrom};
 
 use super::connection::{ConnectArgs, connect, no_such_key, with_kv};
@@ -17,9 +17,6 @@ use crate::{
     signal::Stop,
 };
 
-/// Default limit of `kv list`, in keys.
-const DEFAULT_LIMIT: usize = 1_000;
-
 /// Longest value that a table shows in full, in characters.
 const MAX_SHOWN_CHARS: usize = 60;
 
@@ -31,27 +28,6 @@ pub(crate) struct GetArgs {
     #[arg(long)]
     stale: bool,
     /// Print JSON with revisions and lease, and the value in base64.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    connection: ConnectArgs,
-}
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct ListArgs {
-    /// Prefix of the keys. Default: all keys.
-    #[arg(default_value = "")]
-    prefix: String,
-    /// Maximum number of keys.
-    #[arg(long, value_name = "N", default_value_t = DEFAULT_LIMIT)]
-    limit: usize,
-    /// List the keys after this one, to continue a list.
-    #[arg(long, value_name = "KEY")]
-    after: Option<String>,
-    /// List the keys as they were at this revision. Default: the current revision.
-    #[arg(long, value_name = "REVISION")]
-    revision: Option<u64>,
-    /// Print one JSON object per key and line, with the value in base64.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -92,52 +68,16 @@ pub(super) fn get(args: &GetArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) fn list(args: ListArgs, out: &mut Output) -> Result<(), Failure> {
-    let mut range = KeyRange::prefix(&*args.prefix);
-    if let Some(after) = &args.after {
-        range = range.after(after);
-    }
-    let listing = block_on(with_kv(&args.connection, async |kv| {
-        let listing = kv.range(&range, args.revision, args.limit, Consistency::Linearizable);
-        Ok(listing.await?)
-    }))?;
-    let bodies = || {
-        listing
-            .entries
-            .iter()
-            .map(|(key, entry)| KeyBody::new(key, entry))
-    };
-    if args.json {
-        bodies().for_each(|body| out.json_line(&body));
-        return Ok(());
-    }
-    let (revision, more) = (listing.revision, listing.more);
-    if out.is_json() {
-        let entries = bodies().collect();
-        out.json(&ListingBody {
-            revision,
-            entries,
-            more,
-        });
-        return Ok(());
-    }
-    out.table(entry_table(&listing.entries, out.is_wide()));
-    out.line("");
-    let count = listing.entries.len();
-    let keys = if count == 1 { "key" } else { "keys" };
-    let rest = if more { "; there are more" } else { "" };
-    out.line(format_args!("{count} {keys} at revision {revision}{rest}"));
-    if let Some((last, _)) = listing.entries.last().filter(|_| more) {
-        let last = printable(last);
-        out.line(format_args!("continue with --after {last} --revision {revision}"));
-    }
-    Ok(())
-}
-
 /// Table of keys with their values, which are whole if `is_wide`.
 pub(super) fn entry_table(entries: &[(String, KvEntry)], is_wide: bool) -> Table {
-    let longest = if is_wide { usize::MAX } else { MAX_SHOWN_CHARS };
     let mut table = table(["KEY", "VALUE", "REVISION", "VERSION"]);
+    add_entries(&mut table, entries, is_wide);
+    table
+}
+
+/// Adds rows to a table like [`entry_table`].
+pub(super) fn add_entries(table: &mut Table, entries: &[(String, KvEntry)], is_wide: bool) {
+    let longest = if is_wide { usize::MAX } else { MAX_SHOWN_CHARS };
     for (key, entry) in entries {
         table.add_row([
             printable(key),
@@ -146,7 +86,6 @@ pub(super) fn entry_table(entries: &[(String, KvEntry)], is_wide: bool) -> Table
             entry.version.to_string(),
         ]);
     }
-    table
 }
 
 pub(super) async fn watch(args: WatchArgs, out: &mut Output) -> Result<(), Failure> {

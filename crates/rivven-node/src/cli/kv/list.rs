@@ -1,0 +1,127 @@
+//! `rivven-node kv list`: prints the keys of one revision page by page, so that its memory does not grow with them.
+
+use clap::Args;
+use comfy_table::Table;
+use rivven_admin::{KeyBody, ListingBody};
+use rivven_cluster::{Consistency, KeyRange, KvListing};
+
+use super::{
+    connection::{ConnectArgs, with_kv},
+    read::{add_entries, entry_table},
+};
+use crate::cli::{
+    failure::Failure,
+    output::{Output, printable, table},
+    runtime::block_on,
+};
+
+/// Default limit, in keys.
+const DEFAULT_LIMIT: usize = 1_000;
+
+/// Rows from which on a part of the table is printed. The columns of each part have widths of their own.
+const TABLE_ROWS: usize = DEFAULT_LIMIT;
+
+/// Bytes of whole values from which on a part of the table is printed.
+const TABLE_BYTES: usize = 4 << 20;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ListArgs {
+    /// Prefix of the keys. Default: all keys.
+    #[arg(default_value = "")]
+    prefix: String,
+    /// Maximum number of keys.
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_LIMIT)]
+    limit: usize,
+    /// List the keys after this one, to continue a list.
+    #[arg(long, value_name = "KEY")]
+    after: Option<String>,
+    /// List the keys as they were at this revision. Default: the current revision.
+    #[arg(long, value_name = "REVISION")]
+    revision: Option<u64>,
+    /// Print one JSON object per key and line, with the value in base64.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: ConnectArgs,
+}
+
+pub(super) fn list(args: &ListArgs, out: &mut Output) -> Result<(), Failure> {
+    let mut range = KeyRange::prefix(&*args.prefix);
+    if let Some(after) = &args.after {
+        range = range.after(after);
+    }
+    block_on(with_kv(&args.connection, async |kv| {
+        let (mut revision, mut count, mut rows) = (args.revision, 0, Rows::new());
+        loop {
+            let left = args.limit - count;
+            let page = kv.page(&range, revision, left, Consistency::Linearizable).await?;
+            let next = page
+                .entries
+                .last()
+                .filter(|_| page.more && page.entries.len() < left);
+            let bodies = page.entries.iter().map(|(key, entry)| KeyBody::new(key, entry));
+            if args.json {
+                bodies.for_each(|body| out.json_line(&body));
+            } else if out.is_json() {
+                out.json_page(&without_entries(&page), (count, bodies), next.is_none());
+            } else {
+                rows.add(&page, out);
+            }
+            count += page.entries.len();
+            let Some((last, _)) = next.filter(|_| !out.is_lost()) else {
+                if !args.json && !out.is_json() {
+                    rows.finish(&page, count, out);
+                }
+                return Ok(());
+            };
+            (range, revision) = (range.after(last), Some(page.revision));
+        }
+    }))
+}
+
+const fn without_entries(page: &KvListing) -> ListingBody {
+    ListingBody {
+        revision: page.revision,
+        entries: Vec::new(),
+        more: page.more,
+    }
+}
+
+/// Part of the table that is not printed yet.
+struct Rows {
+    table: Table,
+    bytes: usize,
+}
+
+impl Rows {
+    fn new() -> Self {
+        Self {
+            table: entry_table(&[], false),
+            bytes: 0,
+        }
+    }
+
+    fn add(&mut self, page: &KvListing, out: &mut Output) {
+        for entry in &page.entries {
+            if self.table.row_count() >= TABLE_ROWS || self.bytes >= TABLE_BYTES {
+                out.table(std::mem::replace(&mut self.table, table([])));
+                self.bytes = 0;
+            }
+            add_entries(&mut self.table, std::slice::from_ref(entry), out.is_wide());
+            self.bytes += if out.is_wide() { entry.1.value.len() } else { 0 };
+        }
+    }
+
+    /// Prints the rest of a table of `count` keys, whose last page is `page`.
+    fn finish(self, page: &KvListing, count: usize, out: &mut Output) {
+        out.table(self.table);
+        out.line("");
+        let (revision, keys) = (page.revision, if count == 1 { "key" } else { "keys" });
+        let rest = if page.more { "; there are more" } else { "" };
+        out.line(format_args!("{count} {keys} at revision {revision}{rest}"));
+        if let Some((last, _)) = page.entries.last().filter(|_| page.more) {
+            let last = printable(last);
+            out.line(format_args!("continue with --after {last} --revision {revision}"));
+        }
+    }
+}
