@@ -101,7 +101,7 @@ impl ApiError {
         Self::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             "body-too-large",
-            format!("the request body is longer than {limit} bytes"),
+            format!("the request body is longer than {limit} bytes, a fixed limit"),
             "send less, or split the value over several keys",
         )
     }

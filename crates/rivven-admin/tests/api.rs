@@ -119,6 +119,7 @@ fn revision(answer: &Answer) -> u64 {
     body["revision"].as_u64().unwrap()
 }
 
+/// Reaches the limit "body of an HTTP request".
 #[tokio::test]
 async fn keys_topics_and_views_work_and_mistakes_are_named() {
     let api = Api::start(Some(MetricsRecorder::install().unwrap())).await;
@@ -277,6 +278,7 @@ async fn frame(body: &mut (impl hyper::body::Body<Data = Bytes, Error = Infallib
     String::from_utf8(data.to_vec()).unwrap()
 }
 
+/// Reaches the limit "watches of one node over HTTP".
 #[tokio::test]
 async fn a_watch_sends_the_state_then_changes_and_says_how_it_ends() {
     let api = Api::start(None).await;

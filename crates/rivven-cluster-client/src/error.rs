@@ -3,6 +3,7 @@
 use rivven_kv::{KvReadError, Refusal};
 use rivven_partition::PartitionError;
 use rivven_raft_proto::ProposeError;
+use rivven_raft_proto::clients::load::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
 use rivven_transport::Outcome;
 
 /// Failure of a write. [`WriteError::outcome`] tells whether it may have taken effect.
@@ -22,7 +23,10 @@ pub enum WriteError {
     #[error(transparent)]
     Partition(PartitionError),
     /// Too many writes are in flight. Not done; back off and repeat.
-    #[error("too many writes are in flight; back off and repeat")]
+    #[error(
+        "too many writes are in flight (the fixed limit is {MAX_PROPOSALS} or {} MiB); back off and repeat",
+        MAX_PROPOSAL_BYTES >> 20
+    )]
     Overloaded,
     /// No Raft leader was reached in time, or this node has stopped. Not done; repeat on another node.
     #[error("no leader accepted the write: {cause}")]

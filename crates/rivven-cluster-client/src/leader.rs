@@ -49,7 +49,7 @@ pub enum LeaderError {
     },
     /// The client holds watches of as many topics as it can follow. Drop some, or use another client.
     #[error(
-        "this client already watches {limit} topics, which is its limit; drop some watches, or use another client"
+        "this client already watches {limit} topics, a fixed limit; drop some watches, or use another client"
     )]
     TooManyWatchedTopics {
         /// Maximum number of topics.

@@ -129,6 +129,7 @@ impl ClusterState {
         self.published.publish_certificates(&self.certificates);
         self.published.publish_kv_use(self.kv.used());
         self.published.publish_api_tokens(&self.api_tokens);
+        self.published.publish_join_tokens(&self.tokens);
         self.published.publish_memory(&self.memory);
     }
 

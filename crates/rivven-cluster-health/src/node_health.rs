@@ -4,6 +4,7 @@
 //! metrics show their results.
 
 mod facts;
+pub(super) mod limits;
 pub(super) mod problems;
 
 use rivven_cluster_runtime::{Check, status::Stage};

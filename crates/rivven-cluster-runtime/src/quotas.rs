@@ -58,19 +58,6 @@ pub struct TotalUse {
     pub limit: Resources,
 }
 
-impl TotalUse {
-    /// Resources of which at least [`NEARLY_FULL_PERCENT`] are in use, with use and limit.
-    #[doc(hidden)]
-    pub fn nearly_full(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
-        let pairs = self.used.named().into_iter().zip(self.limit.named());
-        pairs
-            .map(|((name, used), (_, limit))| (name, used, limit))
-            .filter(|(_, used, limit)| {
-                u128::from(*used) * 100 >= u128::from(*limit) * u128::from(NEARLY_FULL_PERCENT) && *used > 0
-            })
-    }
-}
-
 /// Quotas of clients, as this node has applied them.
 pub(crate) fn quotas(raft: &LocalRaft) -> Quotas {
     raft.published.read(|state| state.map().effective().quotas())

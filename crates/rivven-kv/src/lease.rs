@@ -154,11 +154,12 @@ pub(super) fn not_found(id: LeaseId) -> Refusal {
 }
 
 pub(super) fn too_many() -> Refusal {
-    let message = format!("there are {MAX_LEASES} leases; share leases between keys, or revoke some");
+    let message =
+        format!("there are {MAX_LEASES} leases, a fixed limit; share leases between keys, or revoke some");
     Refusal::new("too-many-leases", message)
 }
 
 pub(super) fn full(id: LeaseId) -> Refusal {
-    let message = format!("lease {id} has {MAX_LEASE_KEYS} keys; grant another one");
+    let message = format!("lease {id} has {MAX_LEASE_KEYS} keys, a fixed limit; grant another one");
     Refusal::new("lease-full", message)
 }

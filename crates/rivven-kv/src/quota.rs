@@ -74,7 +74,10 @@ const RESOURCES: [Resource; 3] = [
             "lease-quota",
             "revoke some, or ask an operator to raise `client-leases`",
         ),
-        total: ("too-many-leases", "share leases between keys, or revoke some"),
+        total: (
+            "too-many-leases",
+            "this is a fixed limit: share leases between keys, or revoke some",
+        ),
     },
 ];
 

@@ -258,6 +258,7 @@ fn reads_of_a_transaction_answer_within_their_limit() {
     assert_eq!(read, [(3, true), (0, true)]);
 }
 
+/// Reaches the limit "history of keys".
 #[test]
 fn history_is_bounded_in_changes_and_in_bytes() {
     let mut store = KvStore::new();

@@ -31,7 +31,9 @@ pub enum PartitionError {
     #[error("there is no topic of that name; create it or check the name")]
     UnknownTopic,
     /// The number of partitions is zero or too large.
-    #[error("{partitions} partitions are not from 1 to {MAX_PARTITIONS_PER_TOPIC}; choose another number")]
+    #[error(
+        "{partitions} partitions are not from 1 to {MAX_PARTITIONS_PER_TOPIC}, a fixed limit; choose another number"
+    )]
     InvalidPartitionCount {
         /// Requested number.
         partitions: usize,
@@ -43,15 +45,15 @@ pub enum PartitionError {
         replication_factor: u16,
     },
     /// The cluster has reached the maximum number of topics. Delete one first.
-    #[error("the cluster has {MAX_TOPICS} topics, the most it takes; delete some first")]
+    #[error("the cluster has {MAX_TOPICS} topics, a fixed limit; delete some first")]
     TooManyTopics,
     /// The cluster would exceed the maximum number of partitions. Request fewer, or delete a topic first.
     #[error(
-        "the cluster would have more than {MAX_PARTITIONS} partitions; ask for fewer or delete some first"
+        "the cluster would have more than {MAX_PARTITIONS} partitions, a fixed limit; ask for fewer or delete some first"
     )]
     TooManyPartitions,
     /// The cluster has reached the maximum number of nodes.
-    #[error("the cluster has {MAX_NODES} nodes, the most it takes")]
+    #[error("the cluster has {MAX_NODES} nodes, a fixed limit")]
     TooManyNodes,
     /// Too few nodes can take replicas for the replication factor.
     ///

@@ -9,6 +9,7 @@ use rivven_transport_rpc::Outcome;
 use rivven_types::NodeId;
 
 use crate::SessionId;
+use crate::clients::load::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
 
 /// Reason why `node` did not answer as the leader, with the leader that it follows.
 pub fn not_leader(node: NodeId, leader: Option<NodeId>) -> String {
@@ -28,7 +29,7 @@ pub fn leader_replaced(leader: NodeId) -> String {
 #[non_exhaustive]
 pub enum ProposeError {
     /// The encoded command exceeds the limit. Not applied; split it.
-    #[error("the command has {size} bytes, the limit is {limit}; split it")]
+    #[error("the command has {size} bytes, the fixed limit is {limit}; split it")]
     TooLarge {
         /// Encoded size.
         size: usize,
@@ -39,7 +40,10 @@ pub enum ProposeError {
     #[error("the command was refused: {0}")]
     Refused(Refusal),
     /// Too many proposals are in flight on this node or on the leader. Not applied; back off and repeat.
-    #[error("too many proposals in flight; back off and repeat")]
+    #[error(
+        "too many proposals in flight (the fixed limit is {MAX_PROPOSALS} or {} MiB); back off and repeat",
+        MAX_PROPOSAL_BYTES >> 20
+    )]
     Overloaded,
     /// No leader could be reached before the deadline. Not applied; repeat once there is a leader.
     #[error("no leader accepted the proposal within {waited:?}: {cause}")]

@@ -4,6 +4,7 @@ mod codes;
 mod crypto;
 mod docs;
 mod edges;
+mod limits;
 mod methods;
 mod metrics;
 mod modules;
@@ -67,6 +68,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
     findings.extend(docs::check(root, &files));
     findings.extend(codes::check(root, &files)?);
     findings.extend(problems::check(root, &files)?);
+    findings.extend(limits::check(root, &files)?);
     findings.extend(metrics::check(root, &files)?);
     Ok(findings)
 }

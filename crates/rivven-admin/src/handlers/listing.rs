@@ -115,8 +115,8 @@ fn too_many() -> ApiError {
         StatusCode::SERVICE_UNAVAILABLE,
         "too-many-listings",
         format!(
-            "this node sends at most {MAX_LISTINGS} long listings at once, {} to one caller, and none ended within \
-             {PERMIT_TIMEOUT:?}",
+            "this node sends at most {MAX_LISTINGS} long listings at once, {} to one caller (fixed limits), and none \
+             ended within {PERMIT_TIMEOUT:?}",
             SHARE.per_source
         ),
         "repeat the request, ask another node, or request a short page with ?limit=",
@@ -177,6 +177,7 @@ mod tests {
         assert_eq!(Arc::strong_count(&snapshot), 1);
     }
 
+    /// Reaches the limit "long listings of one caller on one node".
     #[tokio::test(start_paused = true)]
     async fn a_newcomer_replaces_a_stalled_reader_and_no_active_one() {
         let (limit, snapshot) = (limit(), Snapshot::default());

@@ -49,7 +49,7 @@ async fn serve(api: &Api) -> Answer {
         ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "too-many-backups",
-            format!("this node serves {MAX_BACKUPS} backups already"),
+            format!("this node serves {MAX_BACKUPS} backups already, a fixed limit"),
             "wait until a backup is done, or ask another node",
         )
     })?;

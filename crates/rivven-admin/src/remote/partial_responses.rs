@@ -181,7 +181,7 @@ async fn too_many() -> RemoteAnswer {
         "too-many-answers",
         format!(
             "the rest of {MAX_PER_CALLER} answers to this program, or of {MAX_UNFINISHED_ANSWERS} in all, has not been \
-             requested yet"
+             requested yet (fixed limits)"
         ),
         "end a watch or a backup, or ask another node",
     );
@@ -286,6 +286,7 @@ mod tests {
         assert!(answers.table().answers.is_empty(), "an idle answer is dropped");
     }
 
+    /// Reaches the limit "unfinished admin answers of one caller over QUIC".
     #[tokio::test(start_paused = true)]
     async fn a_caller_keeps_few_answers_and_ends_one_by_giving_up() {
         let answers = Arc::new(PartialResponses::default());

@@ -63,7 +63,8 @@ impl ApiToken {
 pub enum ApiTokenRefusal {
     /// The list is full. Revoke tokens that nobody needs.
     #[error(
-        "the cluster has {MAX_API_TOKENS} API tokens; revoke those that nobody needs with `rivven-node token revoke`"
+        "the cluster has {MAX_API_TOKENS} API tokens, a fixed limit; revoke those that nobody needs with \
+         `rivven-node token revoke`"
     )]
     Full,
     /// A token has this name and has not expired. Revoke it first, or choose another name.

@@ -63,8 +63,8 @@ pub struct Revocation {
 pub enum RevokeRefusal {
     /// The list is full. Delete revocations whose certificates are no longer valid.
     #[error(
-        "{MAX_REVOCATIONS} revocations are in force; delete those that no certificate needs any more with \
-         `rivven-node cert unrevoke --ended`; if there are none, `rivven-node cert rotate-ca` ends all earlier ones"
+        "{MAX_REVOCATIONS} revocations are in force, a fixed limit; delete those that no certificate needs any more \
+         with `rivven-node cert unrevoke --ended`; if there are none, `rivven-node cert rotate-ca` ends all earlier ones"
     )]
     Full,
     /// There is no such revocation.

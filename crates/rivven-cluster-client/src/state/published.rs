@@ -8,7 +8,7 @@ use std::{
 use arc_swap::ArcSwap;
 use rivven_kv::KvUse;
 use rivven_partition::PartitionState;
-use rivven_transport::identity::ApiSecretHash;
+use rivven_transport::{identity::ApiSecretHash, join::TokenBook};
 use tokio::sync::watch;
 
 use super::{api_tokens::ApiTokenRegistry, certificates::CertificateRegistry, memory::MemoryLimits};
@@ -23,6 +23,7 @@ pub struct Published {
     /// Size of the key-value store.
     kv_use: Mutex<KvUse>,
     api_tokens: watch::Sender<Arc<ApiTokenRegistry>>,
+    join_tokens: watch::Sender<Arc<TokenBook>>,
     memory: watch::Sender<Arc<MemoryLimits>>,
     /// Names of the tokens that were revoked or replaced while this process ran, the latest last.
     former_tokens: Mutex<VecDeque<(ApiSecretHash, String)>>,
@@ -43,6 +44,7 @@ impl Published {
             certificates: watch::Sender::default(),
             kv_use: Mutex::default(),
             api_tokens: watch::Sender::default(),
+            join_tokens: watch::Sender::default(),
             memory: watch::Sender::default(),
             former_tokens: Mutex::default(),
         }
@@ -69,6 +71,15 @@ impl Published {
     /// Resources that the keys use.
     pub fn kv_use(&self) -> KvUse {
         *lock(&self.kv_use)
+    }
+
+    pub(crate) fn publish_join_tokens(&self, tokens: &Arc<TokenBook>) {
+        publish(&self.join_tokens, tokens);
+    }
+
+    /// Join tokens, also expired ones.
+    pub fn join_tokens(&self) -> Arc<TokenBook> {
+        Arc::clone(&self.join_tokens.borrow())
     }
 
     pub(crate) fn publish_memory(&self, limits: &Arc<MemoryLimits>) {

@@ -2,9 +2,11 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-use rivven_cluster_runtime::{TotalUse, status::Stage};
+use rivven_cluster_runtime::status::Stage;
 use rivven_raft::RaftStatus;
 use rivven_types::{NodeId, PeerAddr};
+
+use super::limits::LimitUse;
 
 /// Time for gossip to discover the nodes that this one is connected to. The node is not ready earlier, so that a
 /// program that waits for readiness finds the members. After this time gossip counts as blocked, which does not affect
@@ -35,10 +37,8 @@ pub struct Facts {
     pub(crate) ahead_ms: BTreeMap<NodeId, i64>,
     /// Time since the start of the node.
     pub(crate) age: Duration,
-    /// Sessions, leases, keys and bytes in use, and the limit for clients.
-    pub(crate) state: TotalUse,
-    /// Number of revocations of certificates.
-    pub(crate) revocations: usize,
+    /// Use of the limits of the cluster.
+    pub(crate) limits: Vec<LimitUse>,
     pub(crate) node: NodeId,
     pub(crate) data_dir: PathBuf,
     /// Message about the disk, if it hangs.
@@ -115,8 +115,7 @@ impl Facts {
             silent: BTreeMap::new(),
             ahead_ms: BTreeMap::from([(2, 1), (3, -1)]),
             age: Duration::from_secs(3_600),
-            state: TotalUse::default(),
-            revocations: 0,
+            limits: Vec::new(),
             node: 1,
             data_dir: "/data/1".into(),
             hung_disk: None,

@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use rivven_cluster_client::state::MAX_REVOCATIONS;
 use rivven_cluster_runtime::{Problem, ProblemKind};
 use rivven_types::NodeId;
 
-use super::facts::Facts;
+use super::{facts::Facts, limits};
 
 /// Maximum clock difference without a warning. Certificates and join tokens are checked against the clock, to the
 /// second.
@@ -47,47 +46,19 @@ pub(crate) fn of(facts: &Facts) -> Vec<Problem> {
                        `gossip.bind_port` in both directions";
         Problem::new(ProblemKind::GossipBlocked, message)
     });
+    // Only the leader reports limits, because the state is the same on all nodes.
+    let leads = facts
+        .raft
+        .as_ref()
+        .is_some_and(|raft| raft.leader == Some(facts.node));
     no_quorum(facts)
         .into_iter()
         .chain(clock_problem(facts.node, &facts.ahead_ms))
         .chain(unanswered)
         .chain(silent)
         .chain(missed.or(blocked))
-        .chain(nearly_full(facts))
-        .chain(revocations_nearly_full(facts))
+        .chain(limits::problems(&facts.limits).filter(|_| leads))
         .collect()
-}
-
-/// Problem to report if clients can soon add nothing more to the cluster. Only the leader reports it, because the state
-/// is the same on all nodes.
-fn nearly_full(facts: &Facts) -> Option<Problem> {
-    let leads = facts.raft.as_ref()?.leader == Some(facts.node);
-    let (name, used, limit) = facts.state.nearly_full().next().filter(|_| leads)?;
-    let remedy = match name {
-        "keys" | "bytes" => {
-            format!("delete keys, or raise the setting `total-{name}` if the nodes have the memory")
-        }
-        name => format!("close {name} that are not needed, and lower the setting `client-{name}`"),
-    };
-    let message = format!(
-        "the cluster has {used} {name}, and clients can add none from {limit} on; {remedy}. `rivven-node quota list` \
-         shows who uses them"
-    );
-    Some(Problem::new(ProblemKind::StateNearlyFull, message))
-}
-
-/// Problem to report if soon no certificate can be revoked. Only the leader reports it.
-fn revocations_nearly_full(facts: &Facts) -> Option<Problem> {
-    let leads = facts.raft.as_ref()?.leader == Some(facts.node);
-    let count = facts.revocations;
-    (leads && count >= MAX_REVOCATIONS / 10 * 9).then(|| {
-        let message = format!(
-            "{count} revocations of certificates are in force, and none can be added from {MAX_REVOCATIONS} on; delete \
-             those that no certificate needs any more with `rivven-node cert unrevoke --ended`. If there are none, \
-             `rivven-node cert rotate-ca` ends all earlier ones"
-        );
-        Problem::new(ProblemKind::RevocationsNearlyFull, message)
-    })
 }
 
 /// Problem to report if there is no quorum, with the remedy.

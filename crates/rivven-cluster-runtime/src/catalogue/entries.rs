@@ -390,6 +390,11 @@ catalogue! {
         remedy: "delete keys, or give the node more memory",
         command: Anywhere("rivven-node quota list"),
     }
+    /// The cluster has reached 80 % of a fixed limit: of members, topics, partitions, API tokens or join tokens.
+    LimitNearlyReached("limit-nearly-reached", Healthy, "the cluster is near a fixed limit") {
+        remedy: "remove what is not needed, or put further load on another cluster",
+        command: Anywhere("rivven-node status"),
+    }
     /// 9,000 revocations of certificates are in force, and 10,000 are the limit.
     RevocationsNearlyFull("revocations-nearly-full", Degraded, "soon no certificate can be revoked") {
         remedy: "delete the revocations that no certificate needs any more",

@@ -132,6 +132,7 @@ async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
 }
 
 /// Provokes and resolves `too-many-clients`.
+/// Reaches the limit "connections of clients to one node".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_beyond_the_limit_is_told_the_setting_and_status_shows_it() {
     let hosts = Nodes::new(1);

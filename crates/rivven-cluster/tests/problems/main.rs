@@ -13,6 +13,7 @@ mod disk;
 mod drains;
 mod founding;
 mod lab;
+mod limits;
 mod members;
 mod memory;
 mod network;

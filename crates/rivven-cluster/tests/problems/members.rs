@@ -105,9 +105,11 @@ async fn a_full_cluster_admits_a_node_after_another_was_removed() {
         lab.change_members(MemberChange::Add { node, role: None }).await;
     }
     lab.start(2).await;
-    lab.finds(2, ProblemKind::TooManyMembers).await;
+    lab.until(2, |health| mentions(health, ProblemKind::TooManyMembers))
+        .await;
     lab.change_members(MemberChange::Remove { node: 3 }).await;
-    lab.healthy().await;
+    lab.node(2).wait_ready(Duration::from_secs(90)).await.unwrap();
+    lab.finds(2, ProblemKind::LimitNearlyReached).await;
 }
 
 /// Provokes and resolves `not-let-in`.

@@ -34,6 +34,7 @@ async fn put(lab: &Lab, key: usize) -> Result<(), Refusal> {
 }
 
 /// Provokes and resolves `memory-nearly-full`.
+/// Reaches the limit "state that the smallest voter can hold".
 #[tokio::test(start_paused = true)]
 async fn a_small_voter_warns_and_then_limits_the_state_until_it_gets_more_memory() {
     let mut lab = with_small_node().await;

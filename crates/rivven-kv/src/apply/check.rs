@@ -43,7 +43,8 @@ impl KvCommand {
 fn check_txn(txn: &KvTxn) -> Result<(), Refusal> {
     let most = txn.compare.len().max(txn.then.len()).max(txn.otherwise.len());
     if most > MAX_TXN_OPS {
-        let message = format!("{most} comparisons or operations, the limit is {MAX_TXN_OPS}; split them");
+        let message =
+            format!("{most} comparisons or operations, the fixed limit is {MAX_TXN_OPS}; split them");
         return Err(Refusal::new("operations-out-of-range", message));
     }
     txn.compare
@@ -75,7 +76,7 @@ fn check_key(key: &str) -> Result<(), Refusal> {
 fn check_key_len(key: &str) -> Result<(), Refusal> {
     if key.len() > MAX_KEY_BYTES {
         let message = format!(
-            "the key has {} bytes, the limit is {MAX_KEY_BYTES}; shorten it",
+            "the key has {} bytes, the fixed limit is {MAX_KEY_BYTES}; shorten it",
             key.len()
         );
         return Err(Refusal::new("key-too-long", message));
@@ -93,7 +94,7 @@ fn check_range(range: &KeyRange) -> Result<(), Refusal> {
 fn check_value(value: &Bytes) -> Result<(), Refusal> {
     if value.len() > MAX_VALUE_BYTES {
         let message = format!(
-            "the value has {} bytes, the limit is {MAX_VALUE_BYTES}; split it or store a reference",
+            "the value has {} bytes, the fixed limit is {MAX_VALUE_BYTES}; split it or store a reference",
             value.len()
         );
         return Err(Refusal::new("value-too-large", message));

@@ -125,6 +125,7 @@ fn memory(node: &NodeProcess) -> [u64; 2] {
 
 /// Two downloads that read nothing occupy both download slots. A third one is refused with an error, everything else
 /// works, and the node buffers only a few chunks of 1 MiB for them.
+/// Reaches the limit "backups that one node serves at once".
 #[tokio::test]
 async fn stalled_downloads_use_little_memory_and_block_only_further_backups() {
     let harness = cluster(1).await;

@@ -146,7 +146,7 @@ impl ClientLoads {
         });
         let mut in_flight = in_flight.ok_or_else(|| {
             let message = format!(
-                "{client} has {} proposals or {} MiB in flight on this node; wait for some of them",
+                "{client} has {} proposals or {} MiB in flight on this node, a fixed limit; wait for some of them",
                 MAX_PROPOSALS / SHARES,
                 (MAX_PROPOSAL_BYTES / SHARES) >> 20
             );
@@ -310,6 +310,7 @@ mod tests {
         );
     }
 
+    /// Reaches the limit "waiting proposals of one client on one node".
     #[tokio::test(start_paused = true)]
     async fn a_client_with_its_share_in_flight_leaves_room_for_others() {
         let loads = ClientLoads::default();

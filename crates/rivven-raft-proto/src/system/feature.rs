@@ -98,7 +98,7 @@ impl Features {
         checked: bool,
     ) -> Result<Result<u32, Refusal>, String> {
         if !self.finalized.contains_key(feature) && self.finalized.len() >= MAX_FEATURES {
-            let message = format!("{MAX_FEATURES} features are finalised; use one of them");
+            let message = format!("{MAX_FEATURES} features are finalised, a fixed limit; use one of them");
             return Ok(Err(Refusal::new("too-many-features", message)));
         }
         if !checked && !self.survived_first_release(feature, level) {

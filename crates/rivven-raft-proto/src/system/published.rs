@@ -12,6 +12,8 @@ pub struct Numbers {
     pub rivven_level: u32,
     /// Number of open sessions.
     pub sessions: usize,
+    /// Number of members, including those that were added and have not joined.
+    pub members: usize,
     /// Limits of each client.
     pub client_limits: ClientLimits,
 }
@@ -26,6 +28,7 @@ impl Published {
         *self.lock() = Numbers {
             rivven_level: system.features.rivven_level(),
             sessions: system.sessions.lens().0,
+            members: system.members.len(),
             client_limits,
         };
     }

@@ -159,7 +159,8 @@ impl Sessions {
             most -= RESERVED_SESSIONS;
         }
         if self.windows.len() >= most {
-            let message = format!("{most} sessions are open; close some, or wait until some end");
+            let message =
+                format!("{most} sessions are open, a fixed limit; close some, or wait until some end");
             return Err(Refusal::new("too-many-sessions", message));
         }
         self.windows.insert(index, AppliedWindow::default());

@@ -79,6 +79,13 @@ impl<S: StateMachine> RaftNode<S> {
         self.inner().shared.numbers().sessions
     }
 
+    /// Number of members that count towards their limit, as of the last batch of entries that this node has applied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn member_count(&self) -> usize {
+        self.inner().shared.numbers().members
+    }
+
     /// Number of open sessions of each client that has any.
     pub async fn client_sessions(&self) -> BTreeMap<String, usize> {
         let shared = &self.inner().shared;

@@ -28,6 +28,7 @@ async fn what_is_too_large_is_refused_before_it_is_proposed() {
     assert_eq!(read(&nodes[1], KvStore::len).await, 1);
 }
 
+/// Reaches the limit "waiting proposals of a node or `Client`".
 #[tokio::test(start_paused = true)]
 async fn too_many_proposals_in_flight_are_refused_and_not_done() {
     let fabric = Fabric::new();
@@ -48,6 +49,7 @@ async fn too_many_proposals_in_flight_are_refused_and_not_done() {
     assert_eq!(refused, 70 - 63, "{errors:?}");
 }
 
+/// Reaches the limit "waiting proposals of a node or `Client`".
 #[tokio::test(start_paused = true)]
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn more_than_65_536_proposals_at_a_time_are_refused_and_not_done() {

@@ -45,7 +45,7 @@ pub enum TokenRefusal {
     #[error("a join token lives for 7 days at most; ask for a shorter life")]
     TooLong,
     /// Too many tokens are outstanding. Wait until some have expired.
-    #[error("{MAX_TOKENS} join tokens are outstanding; wait until some have ended")]
+    #[error("{MAX_TOKENS} join tokens are outstanding, a fixed limit; wait until some have ended")]
     Full,
     /// The ledger cannot be reached. The token may have been spent on this key; a retry is safe.
     #[error("the join token cannot be checked at the moment: {cause}; try again")]

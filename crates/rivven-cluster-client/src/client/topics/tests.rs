@@ -330,6 +330,7 @@ fn topics_from_a_node_of_an_earlier_release_get_their_ids_or_end() {
     assert_eq!(watcher.follow(&node).1, ["a", "b"]);
 }
 
+/// Reaches the limit "topics that one `Client` follows".
 #[test]
 fn at_the_limit_a_topic_without_a_watch_makes_room() {
     let (mut node, mut topics) = (Node::new(), Followed::default());

@@ -155,6 +155,7 @@ fn a_serial_number_is_accepted_as_tools_print_it() {
     }
 }
 
+/// Reaches the limit "revocations".
 #[test]
 fn a_full_list_of_revocations_forgets_none() {
     let mut book = CertificateRegistry::default();

@@ -123,12 +123,12 @@ fn gossip_is_blocked_only_where_a_member_answers_otherwise() {
 /// Provokes and resolves `revocations-nearly-full`.
 #[test]
 fn the_leader_warns_of_many_revocations_until_one_is_deleted() {
-    let many = MAX_REVOCATIONS / 10 * 9;
+    let many = rivven_cluster_client::state::MAX_REVOCATIONS / 10 * 9;
     let warning = [("revocations-nearly-full", "`rivven-node cert unrevoke --ended`")];
     for (revocations, expected) in [(many, &warning[..]), (many - 1, &[])] {
         let on_leader = |facts: &mut Facts| {
             facts.raft.as_mut().unwrap().leader = Some(facts.node);
-            facts.revocations = revocations;
+            facts.limits = vec![limits::LimitUse::of_revocations(revocations)];
         };
         check("soon nothing can be revoked", on_leader, expected);
     }

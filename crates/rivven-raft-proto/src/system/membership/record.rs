@@ -374,7 +374,7 @@ impl Records {
 
     fn entry(&mut self, node: NodeId) -> Result<&mut MemberRecord, Refusal> {
         if !self.members.contains_key(&node) && self.members.len() >= MAX_MEMBERS {
-            let message = format!("the group has {MAX_MEMBERS} members; remove one first");
+            let message = format!("the group has {MAX_MEMBERS} members, a fixed limit; remove one first");
             return Err(Refusal::new("too-many-members", message));
         }
         Ok(self.members.entry(node).or_default())

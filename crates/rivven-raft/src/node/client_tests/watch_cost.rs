@@ -33,6 +33,7 @@ fn only_key(update: Result<KvUpdate, KvWatchError>) -> String {
     }
 }
 
+/// Reaches the limit "watches of one client on one node".
 #[tokio::test(start_paused = true)]
 async fn a_full_quota_of_watches_costs_other_writes_neither_frames_nor_time() {
     let network = MemoryNetwork::new();

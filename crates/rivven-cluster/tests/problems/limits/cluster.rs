@@ -1,0 +1,126 @@
+//! Limits of members, topics, partitions and tokens.
+
+use std::collections::BTreeMap;
+
+use rivven_cluster::{
+    HealthState, MemberChange, MemberOptions, NodeId, ProblemKind, TopicSpec,
+    identity::Access,
+    partition::{PartitionCommand, PartitionState},
+};
+
+use super::{HOUR, Limit, shows};
+use crate::lab::Lab;
+
+const NEAR: ProblemKind = ProblemKind::LimitNearlyReached;
+
+/// Reaches the limit "members".
+/// Provokes and resolves `limit-nearly-reached`.
+#[tokio::test(start_paused = true)]
+async fn a_cluster_at_its_limit_of_members_says_so_and_is_healthy() {
+    let (lab, limit) = (Lab::cluster(1).await, Limit::of("members"));
+    let add = |node| MemberChange::Add { node, role: None };
+    let last = limit.value as NodeId;
+    for node in 2..=last {
+        lab.change_members(add(node)).await;
+    }
+    let refused = lab
+        .node(1)
+        .change_membership(add(last + 1), MemberOptions::default());
+    let error = refused.await.unwrap_err();
+    limit.is_named(error.code(), &error);
+    shows(&lab, NEAR, limit.value, "members").await;
+    assert_eq!(lab.node(1).health().await.state, HealthState::Healthy);
+    for node in last * 8 / 10 + 1..=last {
+        assert!(
+            !lab.node(1).status().problems.is_empty(),
+            "before removing {node}"
+        );
+        lab.change_members(MemberChange::Remove { node }).await;
+    }
+    lab.healthy().await;
+}
+
+/// Reaches the limit "partitions of one topic".
+/// Reaches the limit "partitions".
+#[tokio::test(start_paused = true)]
+#[ignore = "`cargo xtask ci --long` runs it"]
+async fn all_partitions_are_created() {
+    let lab = Lab::cluster(1).await;
+    let (of_topic, all) = (Limit::of("partitions of one topic"), Limit::of("partitions"));
+    let create = async |name: &str, partitions: usize| {
+        let spec = TopicSpec::new(partitions.try_into().unwrap()).replication_factor(1);
+        lab.node(1).partitions().create_topic(name, spec).await
+    };
+    of_topic.refuses(create("wide", of_topic.value + 1).await);
+    for used in (0..all.value).step_by(of_topic.value) {
+        let partitions = of_topic.value.min(all.value - used);
+        create(&used.to_string(), partitions).await.unwrap();
+    }
+    all.refuses(create("more", 1).await);
+    shows(&lab, NEAR, all.value, "partitions").await;
+}
+
+/// Reaches the limit "topics".
+#[tokio::test(start_paused = true)]
+#[ignore = "`cargo xtask ci --long` runs it"]
+async fn all_topics_are_created() {
+    let (lab, limit) = (Lab::cluster(1).await, Limit::of("topics"));
+    let registration = lab
+        .node(1)
+        .partitions()
+        .assignments()
+        .node(1)
+        .unwrap()
+        .registration
+        .clone();
+    let mut state = PartitionState::default();
+    state
+        .apply(1, PartitionCommand::RegisterNode(registration))
+        .unwrap();
+    let mut create = |number: usize| {
+        let command = PartitionCommand::CreateTopic {
+            name: number.to_string(),
+            replication_factor: 1,
+            allow_fewer_replicas: false,
+            settings: BTreeMap::new(),
+            assignment: vec![vec![1]],
+        };
+        state.apply(number as u64 + 2, command)
+    };
+    for number in 0..limit.value {
+        create(number).unwrap();
+    }
+    let error = create(limit.value).unwrap_err();
+    limit.is_named(error.code(), &error);
+}
+
+/// Reaches the limit "API tokens".
+/// Reaches the limit "join tokens".
+#[tokio::test(start_paused = true)]
+#[ignore = "`cargo xtask ci --long` runs it"]
+async fn all_tokens_are_created_and_count_until_they_expire() {
+    let mut lab = Lab::new(1);
+    lab.config(1).tls.issuer.ca_key = Some(lab.dir.path().join("certs/ca.key"));
+    lab.start(1).await;
+    lab.healthy().await;
+    let (node, api, join) = (lab.node(1), Limit::of("API tokens"), Limit::of("join tokens"));
+    for number in 0..api.value {
+        node.create_api_token(format!("t{number}"), Access::ADMIN, HOUR)
+            .await
+            .unwrap();
+    }
+    let error = node
+        .create_api_token("more", Access::ADMIN, HOUR)
+        .await
+        .unwrap_err();
+    api.is_named(error.code(), &error);
+    for _ in 0..join.value {
+        node.join_token(2, HOUR).await.unwrap();
+    }
+    let error = node.join_token(2, HOUR).await.unwrap_err();
+    join.is_named(error.code(), &error);
+    shows(&lab, NEAR, api.value, "API tokens").await;
+    shows(&lab, NEAR, join.value, "join tokens").await;
+    tokio::time::advance(HOUR).await;
+    lab.healthy().await;
+}

@@ -1,0 +1,151 @@
+//! Default quotas of clients, and the limits of sessions and leases.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use rivven_cluster::{
+    Consistency, KvCommand, KvResponse, KvStore, Lifetime, ProblemKind, ReadError, WriteError,
+    identity::{Access, Principal},
+    raft::{self, KvQuotas},
+};
+
+use super::{
+    HOUR, Limit,
+    keys::{all_puts, puts},
+    shows,
+};
+use crate::lab::Lab;
+
+/// Makes `request` one of the client with this number.
+fn of_client<F: Future>(number: usize, request: F) -> impl Future<Output = F::Output> {
+    let principal = Principal {
+        name: format!("client/{number}"),
+        address: None,
+        access: Access::ADMIN,
+    };
+    Arc::new(principal).scope(request)
+}
+
+/// Fills the quota of one client, then the share of all clients, then the rest as a member. `add` adds up to 100 of
+/// the `things`.
+async fn fill(lab: &Lab, things: &str, add: impl AsyncFn(usize, usize) -> Result<(), WriteError>) {
+    let [one, clients, all] =
+        [" of one client", " of all clients", ""].map(|of| Limit::of(&format!("{things}{of}")));
+    for used in (0..all.value).step_by(100) {
+        let client = used / one.value;
+        if used == one.value {
+            one.refuses(of_client(0, add(used, 1)).await);
+        } else if used == clients.value {
+            clients.refuses(of_client(client + 1, add(used, 1)).await);
+        }
+        if used < clients.value {
+            of_client(client, add(used, 100)).await.unwrap();
+        } else {
+            add(used, 100).await.unwrap();
+        }
+    }
+    all.refuses(add(all.value, 1).await);
+    shows(lab, ProblemKind::StateNearlyFull, all.value, things).await;
+}
+
+/// Reaches the limit "sessions of one client".
+/// Reaches the limit "sessions of all clients".
+/// Reaches the limit "sessions".
+#[tokio::test(start_paused = true)]
+#[ignore = "`cargo xtask ci --long` runs it"]
+async fn all_sessions_are_opened() {
+    let lab = Lab::cluster(1).await;
+    let kv = lab.node(1).kv();
+    let open = async |_, count| {
+        try_join_all((0..count).map(|_| kv.open_session(HOUR)))
+            .await
+            .map(drop)
+    };
+    fill(&lab, "sessions", open).await;
+}
+
+/// Reaches the limit "leases of one client".
+/// Reaches the limit "leases of all clients".
+/// Reaches the limit "leases".
+#[tokio::test(start_paused = true)]
+#[ignore = "`cargo xtask ci --long` runs it"]
+async fn all_leases_are_granted() {
+    let lab = Lab::cluster(1).await;
+    let kv = lab.node(1).kv();
+    // A key with a time to live has a lease of its own.
+    let grant = async |used, count| {
+        kv.txn(puts(used..used + count, Lifetime::Ttl(3_600_000)))
+            .await
+            .map(drop)
+    };
+    fill(&lab, "leases", grant).await;
+}
+
+/// Reaches the limit "requests per second of one client to one node".
+#[tokio::test(start_paused = true)]
+#[ignore = "`cargo xtask ci --long` runs it"]
+async fn a_request_beyond_the_rate_fails_if_it_cannot_wait() {
+    let lab = Lab::cluster(1).await;
+    let limit = Limit::of("requests per second of one client to one node");
+    let kv = lab.node(1).kv().with_timeout(Duration::ZERO);
+    // The simulated clock stands still meanwhile.
+    for _ in 0..limit.value {
+        of_client(0, kv.get("k", Consistency::Stale)).await.unwrap();
+    }
+    match of_client(0, kv.get("k", Consistency::Stale)).await {
+        Err(ReadError::Raft(raft::ReadError::Refused(refusal))) => limit.is_named(&refusal.code, &refusal),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Executes the commands as a client with the default quotas, or as a member. The last one is a client's in any case,
+/// and that client is refused one more key.
+fn fill_store(limit: &Limit, commands: impl Iterator<Item = KvCommand>, as_member: bool) {
+    let (mut store, quotas, mut commands) = (KvStore::new(), KvQuotas::default(), commands.peekable());
+    while let Some(command) = commands.next() {
+        let response = if as_member && commands.peek().is_some() {
+            store.execute(command)
+        } else {
+            store.execute_for("client/0", &quotas, command)
+        };
+        assert!(!response.is_refusal(), "{response:?}");
+    }
+    match store.execute_for("client/0", &quotas, KvCommand::put("more", "")) {
+        KvResponse::Refused(refusal) => limit.is_named(&refusal.code, &refusal),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Reaches the limit "bytes of one client".
+/// Reaches the limit "bytes of all".
+#[test]
+fn the_store_is_filled_with_bytes() {
+    // With its key, each counts as 1 MiB. All share their memory.
+    let value = Bytes::from(vec![7; (1 << 20) - 160 - 8]);
+    for (name, as_member) in [("bytes of one client", false), ("bytes of all", true)] {
+        let limit = Limit::of(name);
+        let commands = (0..limit.value >> 20).map(|key| KvCommand::put(format!("{key:08}"), value.clone()));
+        fill_store(&limit, commands, as_member);
+    }
+}
+
+fn fill_with_keys(name: &str, as_member: bool) {
+    let limit = Limit::of(name);
+    let commands = all_puts(limit.value, Lifetime::Unlimited).map(KvCommand::Txn);
+    fill_store(&limit, commands, as_member);
+}
+
+/// Reaches the limit "keys of one client".
+#[test]
+#[ignore = "`cargo xtask ci --long` runs it"]
+fn a_client_fills_its_quota_of_keys() {
+    fill_with_keys("keys of one client", false);
+}
+
+/// Reaches the limit "keys of all".
+#[test]
+#[ignore = "needs 3 GiB of memory; `cargo xtask ci --long` runs it"]
+fn the_store_is_filled_with_keys() {
+    fill_with_keys("keys of all", true);
+}
