@@ -9,7 +9,12 @@ use rivven_transport_rpc::Outcome;
 use rivven_types::NodeId;
 
 use crate::SessionId;
-use crate::clients::load::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
+
+/// Maximum number of proposals that wait for their outcome at one time. More are refused as overloaded.
+pub const MAX_PROPOSALS: usize = 65_536;
+
+/// Size limit in bytes of proposals that wait for their outcome at one time.
+pub const MAX_PROPOSAL_BYTES: usize = 64 << 20;
 
 /// Reason why `node` did not answer as the leader, with the leader that it follows.
 pub fn not_leader(node: NodeId, leader: Option<NodeId>) -> String {

@@ -12,13 +12,8 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
+pub use crate::error::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
 use crate::{ClientLimits, watch::session::over_quota};
-
-/// Maximum number of proposals that wait for their outcome at one time. More are refused as overloaded.
-pub const MAX_PROPOSALS: usize = 65_536;
-
-/// Size limit in bytes of proposals that wait for their outcome at one time.
-pub const MAX_PROPOSAL_BYTES: usize = 64 << 20;
 
 /// Bytes of a request or an answer that count as one further request.
 const BYTES_PER_REQUEST: usize = 4 << 10;
