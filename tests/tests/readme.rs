@@ -50,6 +50,8 @@ fn the_programs_shown_are_the_compiled_ones() {
         (
             "docs/embedding.md",
             &[
+                "crates/rivven-admin/tests/embedded/serve.rs",
+                "crates/rivven-admin/tests/embedded/calls.rs",
                 "tests/promises/raft.rs",
                 "tests/promises/swim.rs",
                 "tests/promises/hashring.rs",

@@ -9,10 +9,12 @@ mod drain;
 mod features;
 mod health;
 mod keys;
+mod locks;
 mod membership;
 mod quotas;
 mod snapshot;
 mod tokens;
+mod transactions;
 
 use std::{collections::BTreeMap, fmt};
 
@@ -23,6 +25,7 @@ pub use self::{
     authorities::*, backup::*, certificates::*, drain::*, features::*, health::*, keys::*, membership::*,
     quotas::*, snapshot::*, tokens::*,
 };
+pub use self::{locks::*, transactions::*};
 
 /// Header with the log index that the answering node had applied when it answered.
 pub const APPLIED_INDEX_HEADER: &str = "x-rivven-applied-index";
@@ -354,6 +357,20 @@ pub struct AssignmentsBody {
     pub generation: u64,
     /// All partitions, sorted by topic and number.
     pub partitions: Vec<PartitionBody>,
+}
+
+/// Part of the events `snapshot` and `changes` of `GET /v1/assignments` and `GET /v1/topics/{name}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AssignmentEventBody {
+    /// Log index of the last change of the assignments.
+    pub generation: u64,
+    /// Names of deleted topics. Forget them first: `partitions` may have a new topic of the same name.
+    pub deleted: Vec<String>,
+    /// All partitions in a snapshot; otherwise the new and the changed ones.
+    pub partitions: Vec<PartitionBody>,
+    /// True if another part follows.
+    pub more: bool,
 }
 
 /// Assignment of one partition.

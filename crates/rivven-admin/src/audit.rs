@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::{
     access::permission::Permission,
     error::{Answer, ApiError},
+    handlers::Record,
     query::decode_text,
     routing::{endpoints::ROUTES, route::Route},
 };
@@ -24,6 +25,8 @@ pub(crate) struct Audited {
     entry: Option<AuditEntry>,
     /// Whether the request changes nothing, so that it is of interest only if it is denied.
     only_reads: bool,
+    /// Changes that the handler names, each of which gets an entry.
+    pub(crate) record: Option<Record>,
 }
 
 impl Audited {
@@ -42,12 +45,14 @@ impl Audited {
             log,
             entry: Some(entry),
             only_reads: is_plan(query) || is_read(request.method(), action),
+            record: None,
         })
     }
 
-    /// Adds the body of the request, unless it is the value of a key, or certificates. No other body contains a secret.
+    /// Adds the body of the request, unless it has values of keys, or certificates. No other body contains a secret.
     pub(crate) fn take_body(&mut self, body: &[u8], cluster: &Cluster) {
-        let is_shown = |entry: &&mut AuditEntry| !["key.put", "authority.change"].contains(&entry.action);
+        let is_shown =
+            |entry: &&mut AuditEntry| !["key.put", "key.txn", "authority.change"].contains(&entry.action);
         let Some(entry) = self.entry.as_mut().filter(is_shown) else {
             return;
         };
@@ -78,7 +83,17 @@ impl Audited {
 impl Drop for Audited {
     fn drop(&mut self) {
         let entry = self.entry.take();
-        if let Some(entry) = entry.filter(|entry| !self.only_reads || is_offence(&entry.outcome)) {
+        // Clients renew leases all the time.
+        let is_routine = |entry: &AuditEntry| self.only_reads || entry.action == "lease.renew";
+        let Some(entry) = entry.filter(|entry| !is_routine(entry) || is_offence(&entry.outcome)) else {
+            return;
+        };
+        let Some(changes) = self.record.as_ref().and_then(Record::take) else {
+            return self.log.record(entry);
+        };
+        for (action, object) in changes {
+            let mut entry = entry.clone();
+            (entry.action, entry.object) = (action, object);
             self.log.record(entry);
         }
     }
@@ -211,6 +226,7 @@ mod tests {
             (Method::PUT, "/v1/kv/a%2Fb/%0A", "key.put", "a/b/\n"),
             (Method::PUT, "/v1/kv/%zz", "key.put", "%zz"),
             (Method::PUT, "/v1/kv", "key.put", ""),
+            (Method::DELETE, "/v1/kv", "key.delete-range", ""),
             (Method::HEAD, "/v1/kv/a", "key.read", "a"),
             (Method::POST, "/v1/members/four/demote", "member.demote", "four"),
             (Method::HEAD, "/v1/snapshot", OTHER, "HEAD /v1/snapshot"),

@@ -19,6 +19,12 @@ pub(crate) const JSON: &str = "application/json";
 /// Media type of server-sent events.
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 
+/// Media type of values and backups.
+pub(crate) const BYTES: &str = "application/octet-stream";
+
+/// Media type of health checks.
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
+
 /// Result of a request.
 pub(crate) type Answer = Result<Response<Body>, ApiError>;
 

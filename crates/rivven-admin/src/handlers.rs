@@ -1,5 +1,6 @@
 //! Handlers of the admin API, by topic. Each function reads the parameters of one endpoint, and returns what to run.
 
+pub(crate) mod assignment_watch;
 pub(crate) mod authorities;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
@@ -7,7 +8,9 @@ pub(crate) mod drain;
 mod errors;
 mod key_json;
 pub(crate) mod keys;
+pub(crate) mod leases;
 pub(crate) mod listing;
+pub(crate) mod locks;
 pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod page;
@@ -16,13 +19,19 @@ pub(crate) mod partitions;
 pub(crate) mod quotas;
 pub(crate) mod snapshot;
 pub(crate) mod tokens;
+pub(crate) mod txn;
 pub(crate) mod watch;
 
-use std::{any::TypeId, future::Future, marker::PhantomData, sync::Arc};
+use std::{
+    any::TypeId,
+    future::Future,
+    marker::PhantomData,
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
+};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
-use hyper::HeaderMap;
+use hyper::{HeaderMap, StatusCode};
 use rivven_cluster::{Cluster, identity::Principal, transport::FairLimit};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::Semaphore;
@@ -31,7 +40,7 @@ use crate::{
     MetricsRecorder,
     access::{check::AccessCheck, permission::Permission},
     conditions::Revisions,
-    error::{Answer, ApiError, ok},
+    error::{Answer, ApiError, JSON, ok, plain},
     query::{Query, decode_text},
 };
 
@@ -52,6 +61,10 @@ pub(crate) struct Api {
     pub(crate) listings: FairLimit<String>,
     /// Permits for concurrent backups.
     pub(crate) backups: Arc<Semaphore>,
+    /// True once the feature level is known to keep clients with few keys to their own leases.
+    pub(crate) checks_lease_owners: AtomicBool,
+    /// Returns the OpenAPI document.
+    pub(crate) openapi: fn() -> Result<Bytes, String>,
 }
 
 /// Name of the caller of the current request. All callers without a credential count as one.
@@ -79,6 +92,11 @@ impl Params<'_> {
         Ok(handler(self)?.run)
     }
 
+    /// Entries of the audit log, for a request whose path does not name what it changes.
+    fn record(&mut self) -> Record {
+        self.rules.record.get_or_insert_default().clone()
+    }
+
     /// Number in the path.
     fn id(&self) -> Result<u64, ApiError> {
         self.argument.parse().map_err(|_| ApiError::unknown_path())
@@ -103,6 +121,27 @@ pub(crate) struct Rules {
     /// True if the answer depends only on the partition map of nodes, topics and settings, whose generation is then its
     /// version.
     pub(crate) shows_partition_map: bool,
+    /// True if the request may wait for other clients, so that it counts as a watch.
+    pub(crate) waits: bool,
+    /// Entries of the audit log that replace the one of the endpoint.
+    pub(crate) record: Option<Record>,
+}
+
+/// Action and object of each change of a request, as far as its handler knows them.
+type Changes = Vec<(&'static str, String)>;
+
+/// [`Changes`] that a handler sets, and that the audit log reads when the request ends.
+#[derive(Clone, Default)]
+pub(crate) struct Record(Arc<Mutex<Option<Changes>>>);
+
+impl Record {
+    fn set(&self, changes: Changes) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(changes);
+    }
+
+    pub(crate) fn take(&self) -> Option<Changes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
 }
 
 impl Rules {
@@ -113,6 +152,8 @@ impl Rules {
             takes_body: false,
             changes_key: false,
             shows_partition_map: false,
+            waits: false,
+            record: None,
         }
     }
 }
@@ -195,4 +236,16 @@ pub(crate) fn map_view<A: Serialize + 'static>(
 ) -> Prepared<A> {
     params.rules.shows_partition_map = true;
     view(show)
+}
+
+pub(crate) fn openapi(_: &mut Params<'_>) -> Prepared<Raw> {
+    respond(async |api, _| match (api.openapi)() {
+        Ok(document) => Ok(plain(StatusCode::OK, JSON, document)),
+        Err(cause) => Err(ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "internal",
+            cause,
+            "report this",
+        )),
+    })
 }

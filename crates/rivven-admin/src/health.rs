@@ -5,6 +5,7 @@ use std::{
     fmt::Write as _,
     future::{Future, Ready, ready},
     sync::Arc,
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -16,13 +17,12 @@ use tokio::{net::TcpListener, time::timeout};
 use crate::{
     MetricsRecorder,
     access::permission::Permission,
-    error::{ApiError, Body, plain, without_body},
+    error::{ApiError, Body, TEXT, plain, without_body},
     handlers::{Api, Params, Prepared, Raw, respond},
     metrics,
     server::{self, Accepted, Connect, ConnectionPolicy},
 };
 
-const TEXT: &str = "text/plain; charset=utf-8";
 /// Media type of the Prometheus text format.
 pub(crate) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -145,6 +145,20 @@ impl<B: HttpBody> Service<Request<B>> for HealthService {
     }
 }
 
+impl<B> tower_service::Service<Request<B>> for HealthService {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Ready<Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        ready(Ok(self.handle(&request)))
+    }
+}
+
 pub(crate) fn livez(params: &mut Params<'_>) -> Prepared<Raw> {
     serve(HealthRoute::Livez(check_name(params)))
 }
@@ -175,7 +189,9 @@ fn answer(cluster: &Cluster, recorder: Option<&MetricsRecorder>, route: &HealthR
         HealthRoute::Livez(name) => checks("livez", &cluster.liveness(), name.as_deref()),
         HealthRoute::Readyz(name) => checks("readyz", &cluster.readiness(), name.as_deref()),
         HealthRoute::Metrics => {
-            let counted = recorder.map(MetricsRecorder::render).unwrap_or_default();
+            let counted = recorder
+                .map(MetricsRecorder::render_without_node)
+                .unwrap_or_default();
             plain(
                 StatusCode::OK,
                 PROMETHEUS,

@@ -1,4 +1,4 @@
-//! HTTP API of a cluster node, as [`hyper`] services.
+//! HTTP API of a cluster node, as services of [`hyper`] and of tower.
 //!
 //! [`AdminService`] serves operators and programs; [`HealthService`] serves health probes and metrics scrapers. Run
 //! them with their `serve` methods, or mount them in an existing server. Bodies are JSON, such as [`StatusBody`];
@@ -26,7 +26,11 @@ pub use api::*;
 pub use error::ErrorBody;
 pub use handlers::snapshot::MAX_BACKUPS;
 pub use health::HealthService;
-pub use metrics::{MAX_SERIES, MetricsRecorder, RecorderInUse, names::reported_metrics};
+pub use metrics::{
+    MAX_SERIES, MetricsRecorder, RecorderInUse,
+    facade::{PrefixedRecorder, report_metrics},
+    names::reported_metrics,
+};
 pub use remote::{
     AdminRequest, AnswerPart, ContinueAnswer, MAX_PART_BYTES, MAX_UNFINISHED_ANSWERS, RemoteAnswer,
     RemoteRequest,

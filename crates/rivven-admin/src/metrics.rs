@@ -3,6 +3,7 @@
 //! Series are created once and never removed, and counting uses only atomics. Histograms have fixed buckets, so they
 //! need no memory between scrapes.
 
+pub(crate) mod facade;
 pub(crate) mod names;
 pub(crate) mod node;
 mod series;
@@ -75,9 +76,20 @@ impl MetricsRecorder {
     /// were the only ones in earlier releases.
     #[must_use]
     pub fn render(&self) -> String {
+        self.render_if(|_| true)
+    }
+
+    /// Like [`Self::render`], without the state of the node, which a scrape computes itself. The recorder has it too if
+    /// the program runs [`report_metrics`](crate::report_metrics), and Prometheus refuses a series that appears twice.
+    pub(crate) fn render_without_node(&self) -> String {
+        let is_of_node = |name: &str| names::METRICS.iter().any(|metric| metric.name == name);
+        self.render_if(|name| name == names::HTTP_REFUSED || !is_of_node(name))
+    }
+
+    fn render_if(&self, is_shown: impl Fn(&str) -> bool) -> String {
         let mut text = String::new();
         let state = self.state();
-        for (name, series) in &state.series {
+        for (name, series) in state.series.iter().filter(|(name, _)| is_shown(name)) {
             if let Some(metric) = names::of_library(name) {
                 let prefixed = names::prefixed(name);
                 family(&prefixed, Some(metric.help), series, &mut text);
@@ -89,7 +101,7 @@ impl MetricsRecorder {
             }
         }
         let refused = self.0.refused.load(Ordering::Relaxed);
-        text + &samples_text(&[(names::REFUSED, String::new(), refused)])
+        text + &samples_text(&[(names::REFUSED, None, refused)])
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

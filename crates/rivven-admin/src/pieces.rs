@@ -2,7 +2,7 @@
 
 use std::{
     fmt::Display,
-    io::Write as _,
+    io::{self, Write as _},
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
@@ -10,9 +10,14 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, Stream, future::BoxFuture};
-use hyper::{HeaderMap, body::Frame};
+use hyper::{
+    HeaderMap,
+    body::{Body as HttpBody, Frame, SizeHint},
+};
 use serde::Serialize;
 use tokio::task::yield_now;
+
+use crate::error::Body;
 
 /// Size from which the written bytes leave as a piece: 32 KiB. Another piece follows each such piece without a wait.
 pub(crate) const PIECE_BYTES: usize = 32 << 10;
@@ -20,6 +25,31 @@ pub(crate) const PIECE_BYTES: usize = 32 << 10;
 /// Last frame of an answer that was cut off. Bodies have no errors, and the API sends trailers for nothing else.
 pub(crate) fn cut_off() -> Frame<Bytes> {
     Frame::trailers(HeaderMap::new())
+}
+
+/// Body that fails if the answer is [cut off](cut_off), so that the connection ends without the last chunk and the
+/// client sees an error.
+pub(crate) struct FailIfCutOff(pub(crate) Body);
+
+impl HttpBody for FailIfCutOff {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let frame = std::task::ready!(Pin::new(&mut self.0).poll_frame(cx));
+        Poll::Ready(frame.map(|Ok(frame)| match frame.is_data() {
+            true => Ok(frame),
+            false => Err(io::Error::other("the answer was cut off")),
+        }))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
+    }
 }
 
 /// Item of [`Pieces`].

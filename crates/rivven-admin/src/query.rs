@@ -12,9 +12,44 @@ const MAX_TIME: Duration = Duration::from_secs(60);
 
 /// Query parameters of a request. A handler takes those that it knows, and [`Query::finish`] refuses the rest.
 #[derive(Debug, Default)]
-pub(crate) struct Query(BTreeMap<String, String>);
+pub(crate) struct Query {
+    values: BTreeMap<String, String>,
+    /// Parameters that the handler has asked for, if they are recorded.
+    asked: Option<Vec<Asked>>,
+}
+
+/// Parameter that a handler has asked for.
+#[derive(Clone, Debug)]
+pub(crate) struct Asked {
+    pub(crate) name: String,
+    pub(crate) kind: Kind,
+}
+
+/// Values of a parameter.
+#[derive(Clone, Debug)]
+pub(crate) enum Kind {
+    Text,
+    Number { maximum: u64 },
+    Choice(Vec<String>),
+}
 
 impl Query {
+    /// Query with a valid value for each of `given`, which records what a handler asks for.
+    pub(crate) fn recording(given: &[Asked]) -> Self {
+        let values = given.iter().map(|Asked { name, kind }| match kind {
+            Kind::Text | Kind::Number { .. } => (name.clone(), "1".to_owned()),
+            Kind::Choice(names) => (name.clone(), names.first().cloned().unwrap_or_default()),
+        });
+        Self {
+            values: values.collect(),
+            asked: Some(Vec::new()),
+        }
+    }
+
+    pub(crate) fn into_asked(self) -> Vec<Asked> {
+        self.asked.unwrap_or_default()
+    }
+
     pub(crate) fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let mut parameters = BTreeMap::new();
         for pair in query.unwrap_or("").split('&').filter(|pair| !pair.is_empty()) {
@@ -28,17 +63,46 @@ impl Query {
             }
             parameters.insert(name, decode_form(value)?);
         }
-        Ok(Self(parameters))
+        Ok(Self {
+            values: parameters,
+            asked: None,
+        })
     }
 
     pub(crate) fn take(&mut self, name: &str) -> Option<String> {
-        self.0.remove(name)
+        self.take_as(name, || Kind::Text)
+    }
+
+    /// Removes the parameter `name`, which the request must have.
+    pub(crate) fn require(&mut self, name: &str) -> Result<String, ApiError> {
+        self.take(name)
+            .ok_or_else(|| bad_parameter(format!("`{name}` is missing")))
+    }
+
+    fn take_as(&mut self, name: &str, kind: impl FnOnce() -> Kind) -> Option<String> {
+        if let Some(asked) = &mut self.asked {
+            let (name, kind) = (name.to_owned(), kind());
+            asked.push(Asked { name, kind });
+        }
+        self.values.remove(name)
     }
 
     /// Removes the parameter `name`, and returns its value as a number.
     pub(crate) fn take_number<T: FromStr>(&mut self, name: &str) -> Result<Option<T>, ApiError> {
-        let number = self.take(name).map(|text| text.parse()).transpose();
-        number.map_err(|_| bad_parameter(format!("`{name}` is not a number in range")))
+        self.take_parsed(name, "a number in range")
+    }
+
+    /// Removes the parameter `name`, and parses it. `form` describes a valid value.
+    pub(crate) fn take_parsed<T: FromStr>(&mut self, name: &str, form: &str) -> Result<Option<T>, ApiError> {
+        let kind = || {
+            let mut maxima = [u64::MAX, u32::MAX.into(), u16::MAX.into()].into_iter();
+            match maxima.find(|maximum| maximum.to_string().parse::<T>().is_ok()) {
+                Some(maximum) if "a".parse::<T>().is_err() => Kind::Number { maximum },
+                _ => Kind::Text,
+            }
+        };
+        let value = self.take_as(name, kind).map(|text| text.parse()).transpose();
+        value.map_err(|_| bad_parameter(format!("`{name}` is not {form}")))
     }
 
     /// Removes the parameter `name`, which the request must have, and returns its value as a number.
@@ -59,7 +123,8 @@ impl Query {
         name: &str,
         choices: &[(&str, T)],
     ) -> Result<Option<T>, ApiError> {
-        let Some(text) = self.take(name) else {
+        let kind = || Kind::Choice(choices.iter().map(|(choice, _)| (*choice).to_owned()).collect());
+        let Some(text) = self.take_as(name, kind) else {
             return Ok(None);
         };
         if let Some((_, value)) = choices.iter().find(|(choice, _)| *choice == text) {
@@ -80,7 +145,7 @@ impl Query {
 
     /// Refuses parameters that were not taken, so that a misspelled one is not ignored.
     pub(crate) fn finish(self) -> Result<(), ApiError> {
-        match self.0.into_keys().next() {
+        match self.values.into_keys().next() {
             None => Ok(()),
             Some(name) => Err(bad_parameter(format!(
                 "`{}` is not a parameter of this path",

@@ -2,7 +2,9 @@
 
 pub(crate) mod endpoint;
 pub mod endpoints;
+pub(crate) mod openapi;
 pub(crate) mod route;
+mod schema;
 
 use std::borrow::Cow;
 

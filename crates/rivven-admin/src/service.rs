@@ -1,10 +1,20 @@
 //! Admin API as a service over [`Cluster`].
 
-use std::{convert::Infallible, future::Future, path::PathBuf, pin::Pin, sync::Arc};
+use std::{
+    convert::Infallible,
+    future::Future,
+    io,
+    path::PathBuf,
+    pin::Pin,
+    sync::{Arc, atomic::AtomicBool},
+    task::{Context, Poll},
+};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::BoxFuture};
-use http_body_util::{BodyExt as _, BodyStream, LengthLimitError, Limited, StreamBody};
+use http_body_util::{
+    BodyExt as _, BodyStream, LengthLimitError, Limited, StreamBody, combinators::UnsyncBoxBody,
+};
 use hyper::{
     Method, Request, Response, StatusCode,
     body::Body as HttpBody,
@@ -27,7 +37,8 @@ use crate::{
     error::{Answer, ApiError, Body, EVENT_STREAM, JSON, has_type, without_body},
     handlers::{Api, Input, Rules, Run, listing, snapshot::MAX_BACKUPS, watch},
     health::HealthService,
-    routing,
+    pieces::FailIfCutOff,
+    routing::{self, openapi},
     server::{self, Accepted, BODY_TIMEOUT, Connect, Connection, ConnectionPolicy, FileBudget},
 };
 
@@ -51,7 +62,7 @@ pub struct AdminOptions {
     pub metrics: Option<MetricsRecorder>,
 }
 
-/// Admin API of a node: a [`hyper`] service to run on its own or to mount in an existing server.
+/// Admin API of a node: a service of [`hyper`] and of tower, to run on its own or to mount in an existing server.
 ///
 /// Any node answers any request. Success means that a change is durable on a quorum. Status 503 means that nothing
 /// changed; status 504 with code `unknown-outcome` means that the change may have taken effect.
@@ -78,6 +89,8 @@ impl AdminService {
             status_watches: watch::limit(watch::MAX_STATUS_WATCHES),
             listings: listing::limit(),
             backups: Arc::new(Semaphore::new(MAX_BACKUPS)),
+            checks_lease_owners: AtomicBool::new(false),
+            openapi: openapi::document,
         }))
     }
 
@@ -173,6 +186,30 @@ where
     }
 }
 
+/// Always ready: requests wait for their permits themselves. The body of a listing that is cut off ends with an error.
+impl<B> tower_service::Service<Request<B>> for AdminService
+where
+    B: HttpBody + Send + 'static,
+    B::Data: Send,
+    B::Error: Into<BoxError>,
+{
+    type Response = Response<UnsyncBoxBody<Bytes, io::Error>>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let service = self.clone();
+        Box::pin(async move {
+            let response = service.handle(request).await;
+            Ok(response.map(|body| FailIfCutOff(body).boxed_unsync()))
+        })
+    }
+}
+
 /// Answers a request, and records it if it changes something or is denied.
 async fn answer<B>(api: &Arc<Api>, request: Request<B>) -> Answer
 where
@@ -192,7 +229,7 @@ where
 async fn answer_unrecorded<B>(
     api: &Arc<Api>,
     (request, sender): (Request<B>, Result<Sender, Invalid>),
-    audited: Option<&mut Audited>,
+    mut audited: Option<&mut Audited>,
 ) -> Answer
 where
     B: HttpBody,
@@ -201,6 +238,9 @@ where
     check_host(&request, &api.host_names)?;
     let (uri, headers) = (request.uri(), request.headers());
     let (rules, run) = routing::find(request.method(), uri.path(), uri.query(), headers)?;
+    if let Some(audited) = &mut audited {
+        audited.record = rules.record.clone();
+    }
     let needed = (rules.needs, rules.keys.as_str());
     let sender = api.access.check(&request, sender, needed)?;
     let connection = request.extensions().get::<Connection>().cloned();
@@ -212,16 +252,26 @@ where
             connection.authenticated(&principal.name);
         }
     }
-    let answering = respond(api, request, (rules, run), audited);
     let caller = sender.principal.as_ref().map(|caller| caller.name.clone());
-    let mut response = match sender.principal {
-        Some(principal) => principal.scope(answering).await?,
-        None => answering.await?,
+    let (caller, waits) = (caller.unwrap_or_default(), rules.waits);
+    // Contenders must not use up the connections with which a holder renews or releases its lock.
+    let waiting = connection.as_ref().filter(|_| waits);
+    let waiting = waiting.inspect(|connection| connection.watches(caller.clone()));
+    let answering = respond(api, request, (rules, run), audited);
+    let answer = match sender.principal {
+        Some(principal) => principal.scope(answering).await,
+        None => answering.await,
     };
-    if let Some(connection) = connection.filter(|_| has_type(&response, EVENT_STREAM)) {
-        connection.watches(caller.unwrap_or_default());
-        // Further requests would escape the limits of other connections.
-        let close = HeaderValue::from_static("close");
+    // Further requests on the connection of a watch would escape the limits of other connections.
+    let close = HeaderValue::from_static("close");
+    let mut response = answer.map_err(|error| match waiting {
+        Some(_) => error.with(CONNECTION, close.clone()),
+        None => error,
+    })?;
+    if let Some(connection) = connection.filter(|_| waits || has_type(&response, EVENT_STREAM)) {
+        if !waits {
+            connection.watches(caller);
+        }
         response.headers_mut().insert(CONNECTION, close);
     }
     Ok(match sender.token {

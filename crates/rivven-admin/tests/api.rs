@@ -22,6 +22,8 @@ use rivven_cluster::{Cluster, ClusterConfig, identity};
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
+#[path = "api/coordination.rs"]
+mod coordination;
 #[path = "api/listings.rs"]
 mod listings;
 #[path = "api/partitions.rs"]
@@ -37,7 +39,7 @@ struct Api {
     service: AdminService,
     cluster: Cluster,
     token: AdminToken,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 struct Answer {
@@ -49,10 +51,15 @@ struct Answer {
 impl Api {
     /// Starts a cluster and its API. Only one test may pass a recorder, because a process has only one.
     async fn start(metrics: Option<MetricsRecorder>) -> Self {
+        Self::start_with(metrics, |_| {}).await
+    }
+
+    async fn start_with(metrics: Option<MetricsRecorder>, configure: fn(&mut ClusterConfig)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         identity::write_cluster(&dir.path().join("certs"), &[1]).unwrap();
         let mut config = ClusterConfig::dev(dir.path().join("data"));
         config.tls_dir = Some(dir.path().join("certs/node-1"));
+        configure(&mut config);
         let cluster = Cluster::start(config).await.unwrap();
         cluster.wait_ready(Duration::from_secs(60)).await.unwrap();
         let token = AdminToken::from_random([3; TOKEN_BYTES]);
@@ -65,7 +72,7 @@ impl Api {
             service: AdminService::new(cluster.clone(), options),
             cluster,
             token,
-            _dir: dir,
+            dir,
         }
     }
 

@@ -214,6 +214,20 @@ impl AccessCheck {
     }
 }
 
+/// Checks that the current caller may read the keys that begin with `prefix`, or change them if `is_write`. For keys
+/// that are known only from the body of a request.
+pub(crate) fn check_keys(prefix: &str, is_write: bool) -> Result<(), ApiError> {
+    let needed = if is_write {
+        Permission::ChangeKeys
+    } else {
+        Permission::ReadKeys
+    };
+    match Principal::current() {
+        Some(caller) if !needed.is_in(&caller.access, prefix) => Err(forbidden(needed, &caller)),
+        _ => Ok(()),
+    }
+}
+
 /// Refusal of a request whose sender lacks a permission.
 fn forbidden(needed: Permission, sender: &Principal) -> ApiError {
     let Principal { name, access, .. } = sender;

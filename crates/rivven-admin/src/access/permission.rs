@@ -15,7 +15,7 @@ pub(crate) enum Permission {
     ReadKeys,
     /// Change keys.
     ChangeKeys,
-    /// Use a session, which numbers the writes of a client.
+    /// Change any key at all: use sessions, leases and transactions. The keys of a transaction are checked one by one.
     Sessions,
     /// Change the cluster: members, nodes, topics and settings.
     Manage,

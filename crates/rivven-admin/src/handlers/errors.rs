@@ -89,6 +89,16 @@ const fn by_outcome(outcome: Outcome) -> StatusCode {
     }
 }
 
+/// Remedy for a change that was not done, if its message has none. Waiting does not make an invalid request valid.
+fn not_done(status: StatusCode) -> &'static str {
+    match status {
+        StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::PAYLOAD_TOO_LARGE => {
+            "correct the request"
+        }
+        _ => WAIT,
+    }
+}
+
 impl From<WriteError> for ApiError {
     fn from(error: WriteError) -> Self {
         use PartitionError as P;
@@ -98,6 +108,7 @@ impl From<WriteError> for ApiError {
             }
             WriteError::Refused(refusal) if refusal.code == "request-quota" => StatusCode::TOO_MANY_REQUESTS,
             WriteError::Refused(refusal) if refusal.code == "lease-not-found" => StatusCode::NOT_FOUND,
+            WriteError::Refused(refusal) if refusal.code == "lease-not-owned" => StatusCode::FORBIDDEN,
             WriteError::Refused(refusal) if CONFLICTS.contains(&refusal.code.as_str()) => {
                 StatusCode::CONFLICT
             }
@@ -118,7 +129,7 @@ impl From<WriteError> for ApiError {
             error => by_outcome(error.outcome()),
         };
         let remedy = match error.outcome() {
-            Outcome::NotDone => WAIT,
+            Outcome::NotDone => not_done(status),
             Outcome::Unknown => "read the current state before repeating the change",
         };
         let message = match &error {
@@ -194,7 +205,7 @@ impl From<MembershipError> for ApiError {
             error => by_outcome(error.outcome()),
         };
         let remedy = match error.outcome() {
-            Outcome::NotDone => WAIT,
+            Outcome::NotDone => not_done(status),
             Outcome::Unknown => "look at /v1/membership before asking again",
         };
         explained(status, error.code(), &error.to_string(), remedy)
@@ -217,6 +228,11 @@ impl From<FeatureError> for ApiError {
     fn from(error: FeatureError) -> Self {
         let status = match &error {
             FeatureError::Finalize(FinalizeError::Unsupported { .. }) => StatusCode::CONFLICT,
+            FeatureError::Finalize(FinalizeError::Propose(raft::ProposeError::Refused(refusal)))
+                if refusal.code == "invalid-feature" =>
+            {
+                StatusCode::BAD_REQUEST
+            }
             FeatureError::Finalize(FinalizeError::Propose(error)) => by_outcome(error.outcome()),
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };

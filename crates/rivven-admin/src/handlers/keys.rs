@@ -8,25 +8,23 @@ use hyper::{
     header::{HeaderName, HeaderValue},
 };
 use rivven_cluster::{
-    CompareTarget, Comparison, Consistency, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn, LeaseId,
-    Lifetime, SessionId, Swap,
+    Cluster, CompareTarget, Comparison, Consistency, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn,
+    LeaseId, Lifetime, SessionId, Swap,
 };
 
 use super::{Params, Prepared, Raw, answer, errors, key_json, listing, respond};
 use crate::{
     api::{APPLIED_INDEX_HEADER, ChangedBody, ListingBody, REVISION_HEADER, SessionBody},
     conditions::{Revisions, not_met, tag},
-    error::{Answer, ApiError, json, plain},
+    error::{Answer, ApiError, BYTES, json, plain},
     pieces::Writer,
-    query::Query,
+    query::{Query, bad_parameter},
 };
 
-/// Media type of values, whose format the cluster does not know.
-const VALUE: &str = "application/octet-stream";
 /// Default number of keys in a listing.
-const DEFAULT_LIST: usize = 100;
+pub(super) const DEFAULT_LIST: u16 = 100;
 /// Maximum number of keys in a listing.
-const MAX_LIST: usize = 1_000;
+pub(super) const MAX_LIST: u16 = 1_000;
 /// Maximum size of the keys and values in one listing: 4 MiB. A listing always has at least one entry.
 const MAX_LIST_BYTES: usize = 4 << 20;
 /// Default time limit of a write.
@@ -70,7 +68,7 @@ pub(crate) fn get(params: &mut Params<'_>) -> Prepared<Raw> {
                 "write it first, or check its spelling and percent-encoding",
             ));
         };
-        let mut response = plain(StatusCode::OK, VALUE, entry.value);
+        let mut response = plain(StatusCode::OK, BYTES, entry.value);
         tag(&mut response, entry.mod_revision, false);
         let numbers = [
             (REVISION_HEADER, Some(entry.mod_revision)),
@@ -89,7 +87,8 @@ pub(crate) fn get(params: &mut Params<'_>) -> Prepared<Raw> {
 /// Lists keys with a prefix, up to the requested limit and [`MAX_LIST_BYTES`].
 pub(crate) fn list(params: &mut Params<'_>) -> Prepared<ListingBody> {
     let query = &mut params.query;
-    let limit = query.take_number("limit")?.unwrap_or(DEFAULT_LIST).min(MAX_LIST);
+    let limit = query.take_number("limit")?.unwrap_or(usize::from(DEFAULT_LIST));
+    let limit = limit.min(MAX_LIST.into());
     let prefix = query.take("prefix").unwrap_or_default();
     params.rules.keys = prefix.clone();
     let range = match query.take("start_after") {
@@ -133,8 +132,17 @@ fn range_after(prefix: &str, key: String) -> KeyRange {
 
 pub(crate) fn put(params: &mut Params<'_>) -> Prepared<ChangedBody, Raw> {
     let ttl_ms = params.query.take_number("ttl_ms")?;
-    let lifetime = ttl_ms.map_or(Lifetime::Unlimited, Lifetime::Ttl);
+    let lifetime = lifetime(params.query.take_number("lease")?, ttl_ms).map_err(bad_parameter)?;
     write(params, Some(lifetime))
+}
+
+pub(super) const fn lifetime(lease: Option<u64>, ttl_ms: Option<u64>) -> Result<Lifetime, &'static str> {
+    match (lease, ttl_ms) {
+        (None, None) => Ok(Lifetime::Unlimited),
+        (Some(lease), None) => Ok(Lifetime::Lease(LeaseId(lease))),
+        (None, Some(ttl_ms)) => Ok(Lifetime::Ttl(ttl_ms)),
+        (Some(_), Some(_)) => Err("give only one of `lease` and `ttl_ms`"),
+    }
 }
 
 pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<ChangedBody> {
@@ -145,27 +153,12 @@ pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<ChangedBody> {
 fn write<Q: 'static>(params: &mut Params<'_>, lifetime: Option<Lifetime>) -> Prepared<ChangedBody, Q> {
     let (key, query) = (params.name()?, &mut params.query);
     let if_revision: Option<u64> = query.take_number("if_revision")?;
-    let timeout = query.take_time("timeout_ms", DEFAULT_TIMEOUT)?;
-    let session = match (query.take_number("session")?, query.take_number("seq")?) {
-        (Some(session), Some(seq)) => Some((SessionId(session), seq)),
-        (None, None) => None,
-        _ => {
-            return Err(ApiError::bad_request(
-                "bad-parameter",
-                "`session` and `seq` must be given together",
-                "give both, with a new `seq` for each write, or neither",
-            ));
-        }
-    };
+    let options = WriteOptions::take(query)?;
     params.rules.keys = key.clone();
     params.rules.changes_key = true;
     respond(async move |api, input| {
-        let kv = api.cluster.kv().with_timeout(timeout);
         let write = KeyWrite {
-            kv: match session {
-                Some((session, seq)) => kv.with_id(session, seq),
-                None => kv,
-            },
+            kv: options.kv(&api.cluster),
             key,
             value: lifetime.map(|_| input.body),
             lifetime: lifetime.unwrap_or(Lifetime::Unlimited),
@@ -177,7 +170,7 @@ fn write<Q: 'static>(params: &mut Params<'_>, lifetime: Option<Lifetime>) -> Pre
         match revisions {
             Revisions::NoneOf(others) if others.is_empty() => write.always().await,
             Revisions::NoneOf(others) => write.unless_at(others).await,
-            Revisions::OneOf(candidates) if session.is_some() && candidates.len() > 1 => {
+            Revisions::OneOf(candidates) if options.session.is_some() && candidates.len() > 1 => {
                 Err(ApiError::bad_request(
                     "bad-parameter",
                     "a write with `session` is one command, which compares with one tag",
@@ -187,6 +180,40 @@ fn write<Q: 'static>(params: &mut Params<'_>, lifetime: Option<Lifetime>) -> Pre
             Revisions::OneOf(candidates) => write.if_at(candidates).await,
         }
     })
+}
+
+/// Parameters `timeout_ms`, `session` and `seq` of a write.
+#[derive(Clone, Copy)]
+pub(super) struct WriteOptions {
+    timeout: Duration,
+    session: Option<(SessionId, u64)>,
+}
+
+impl WriteOptions {
+    pub(super) fn take(query: &mut Query) -> Result<Self, ApiError> {
+        let timeout = query.take_time("timeout_ms", DEFAULT_TIMEOUT)?;
+        let session = match (query.take_number("session")?, query.take_number("seq")?) {
+            (Some(session), Some(seq)) => Some((SessionId(session), seq)),
+            (None, None) => None,
+            _ => {
+                return Err(ApiError::bad_request(
+                    "bad-parameter",
+                    "`session` and `seq` must be given together",
+                    "give both, with a new `seq` for each write, or neither",
+                ));
+            }
+        };
+        Ok(Self { timeout, session })
+    }
+
+    /// Handle for one write with these options.
+    pub(super) fn kv(self, cluster: &Cluster) -> Kv {
+        let kv = cluster.kv().with_timeout(self.timeout);
+        match self.session {
+            Some((session, seq)) => kv.with_id(session, seq),
+            None => kv,
+        }
+    }
 }
 
 struct KeyWrite {

@@ -5,11 +5,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::{
-    error::ApiError,
-    pieces::Writer,
-    query::{Query, bad_parameter},
-};
+use crate::{error::ApiError, pieces::Writer, query::Query};
 
 /// Requested part of a listing whose entries are sorted by `K`. Without parameters, it is the whole listing.
 #[derive(Clone, Debug)]
@@ -21,10 +17,9 @@ pub(super) struct PageQuery<K> {
 impl<K: FromStr> PageQuery<K> {
     /// Reads the parameters. `form` describes a valid `start_after`.
     pub(super) fn take(query: &mut Query, form: &str) -> Result<Self, ApiError> {
-        let start_after = query.take("start_after").map(|text| text.parse()).transpose();
         Ok(Self {
             limit: query.take_number("limit")?,
-            start_after: start_after.map_err(|_| bad_parameter(format!("`start_after` is not {form}")))?,
+            start_after: query.take_parsed("start_after", form)?,
         })
     }
 }

@@ -173,7 +173,10 @@ pub(crate) fn assignments(params: &mut Params<'_>) -> Prepared<AssignmentsBody> 
     })
 }
 
-fn partitions_after(topic: TopicRef<'_>, after: Option<u32>) -> impl Iterator<Item = PartitionBody> + Send {
+pub(super) fn partitions_after(
+    topic: TopicRef<'_>,
+    after: Option<u32>,
+) -> impl Iterator<Item = PartitionBody> + Send {
     let first = after.map_or(0, |after| after.saturating_add(1));
     (first..topic.partition_count()).filter_map(move |number| {
         let partition = topic.partition(number)?;

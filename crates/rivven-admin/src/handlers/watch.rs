@@ -30,7 +30,7 @@ use crate::{
 pub(crate) const MAX_STATUS_WATCHES: usize = 64;
 
 /// Interval of keep-alive comments on an idle watch, which reveal a dead connection.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Minimum interval between two status events.
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
@@ -78,16 +78,30 @@ pub(crate) fn keys(params: &mut Params<'_>) -> Prepared<Raw> {
             }
         };
         let watch = api.cluster.kv().watch(KeyRange::prefix(prefix), from)?;
-        // Nothing is read ahead: a piece is written once the connection has taken the previous one.
-        let pieces = stream::unfold(Some(next_pieces(watch)), |pieces| async {
-            let mut pieces = pieces?;
-            Some(match pieces.next().await? {
-                Step::Piece(piece) => (piece, Some(pieces)),
-                Step::Done((last, watch)) => (last, watch.map(next_pieces)),
-            })
-        });
-        Ok(events(permit, pieces))
+        Ok(events(permit, in_pieces(watch, next_pieces)))
     })
+}
+
+/// Pieces of the next text of a watch, and the watch unless it has ended.
+pub(super) type NextText<W> = Pieces<(Bytes, Option<W>)>;
+
+/// Texts of a watch, each of which `next` writes.
+///
+/// Nothing is read ahead: a piece is written once the connection has taken the previous one.
+pub(super) fn in_pieces<W>(watch: W, next: fn(W) -> NextText<W>) -> impl Stream<Item = Bytes> {
+    stream::unfold(Some(next(watch)), move |pieces| async move {
+        let mut pieces = pieces?;
+        Some(match pieces.next().await? {
+            Step::Piece(piece) => (piece, Some(pieces)),
+            Step::Done((last, watch)) => (last, watch.map(next)),
+        })
+    })
+}
+
+/// Whether the client requests server-sent events.
+pub(super) fn is_requested(params: &Params<'_>) -> bool {
+    let accepted = params.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    accepted.is_some_and(|accepted| accepted.contains(EVENT_STREAM))
 }
 
 /// Returns the current revision if this cluster has never reached the revision before `from`. The client has then
@@ -117,8 +131,7 @@ fn future_revision(current: u64) -> ErrorBody {
 
 /// Shows the status, or follows it for a client that requests server-sent events.
 pub(crate) fn status(params: &mut Params<'_>) -> Prepared<StatusBody> {
-    let accepted = params.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    if accepted.is_some_and(|accepted| accepted.contains(EVENT_STREAM)) {
+    if is_requested(params) {
         return respond(async |api, _| serve_status(&api));
     }
     view(|cluster| status_body(cluster.status()))
@@ -147,7 +160,7 @@ fn serve_status(api: &Api) -> Answer {
     Ok(events(permit, texts.map(|text: String| text.into())))
 }
 
-fn acquire_permit(api: &Api) -> Result<FairPermit, ApiError> {
+pub(super) fn acquire_permit(api: &Api) -> Result<FairPermit, ApiError> {
     acquire(&api.watches).ok_or_else(|| {
         let full = format!("this node serves {} watches already", api.max_watches);
         if api.max_watches == MAX_WATCHES {
@@ -177,7 +190,10 @@ fn too_many(message: String, remedy: &str) -> ApiError {
 }
 
 /// Response that streams `pieces` until another caller takes the permit.
-fn events(permit: FairPermit, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response<Body> {
+pub(super) fn events(
+    permit: FairPermit,
+    pieces: impl Stream<Item = Bytes> + Send + 'static,
+) -> Response<Body> {
     let pieces = pieces.take_until(async move { permit.revoked().await });
     let frames = pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
@@ -187,8 +203,7 @@ fn events(permit: FairPermit, pieces: impl Stream<Item = Bytes> + Send + 'static
     response
 }
 
-/// Pieces of the next text of a watch, and the watch unless it has ended.
-fn next_pieces(mut watch: KvWatch) -> Pieces<(Bytes, Option<KvWatch>)> {
+fn next_pieces(mut watch: KvWatch) -> NextText<KvWatch> {
     Pieces::new(async move |mut out: Writer| {
         let continues = write_next(&mut out, &mut watch).await;
         // The last piece is never full, because a long wait may follow it.
@@ -268,8 +283,21 @@ fn ended(error: &KvWatchError) -> ErrorBody {
     }
 }
 
+/// Last event of a watch that begins with the current state, and so needs no position to continue.
+pub(super) fn end_without_position(error: &KvWatchError) -> String {
+    let remedy = "begin a new watch at another node".to_owned();
+    event(
+        "end",
+        None::<u64>,
+        &ErrorBody {
+            remedy,
+            ..ended(error)
+        },
+    )
+}
+
 /// Formats an event. JSON contains no line breaks, so one data line is enough.
-fn event<T: Serialize>(name: &str, id: Option<impl Display>, body: &T) -> String {
+pub(super) fn event<T: Serialize>(name: &str, id: Option<impl Display>, body: &T) -> String {
     // Serialization fails only for maps whose keys are not text, and no body has one.
     let data = serde_json::to_string(body).unwrap_or_default();
     format!("{}{data}\n\n", event_head(name, id))

@@ -17,13 +17,18 @@ use super::{
 
 /// State of the node in the Prometheus text format.
 pub(crate) fn render(cluster: &Cluster) -> String {
-    let measured = cluster.measure();
-    let mut samples = samples(cluster, &measured);
-    samples.extend(measured.disk.into_iter().flat_map(disk));
-    samples_text(&samples)
+    samples_text(&samples(cluster))
 }
 
-fn samples(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
+/// State of the node.
+pub(super) fn samples(cluster: &Cluster) -> Vec<Sample> {
+    let measured = cluster.measure();
+    let mut samples = state(cluster, &measured);
+    samples.extend(measured.disk.into_iter().flat_map(disk));
+    samples
+}
+
+fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
     let status = cluster.status();
     let codes: BTreeSet<_> = status.problems.iter().map(|problem| problem.code).collect();
     let has = |code: &str| u64::from(codes.contains(code));
@@ -50,25 +55,21 @@ fn samples(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
         (AUDIT_LOST, cluster.audit().lost()),
         (AUDIT_OMITTED, cluster.audit().omitted()),
     ];
-    let version = format!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION"));
+    let version = Some(("version", env!("CARGO_PKG_VERSION")));
     let mut samples = vec![(BUILD_INFO, version, 1)];
-    samples.extend(plain.map(|(name, value)| (name, String::new(), value)));
+    samples.extend(plain.map(|(name, value)| (name, None, value)));
     samples.extend(status.backup.as_ref().map(|backup| {
         let last_s = backup.last.as_ref().map_or(0, |last| last.taken_s);
-        (BACKUP_LAST_SUCCESS, String::new(), last_s)
+        (BACKUP_LAST_SUCCESS, None, last_s)
     }));
     for (metric, resources) in [
         (STATE_USED, measured.state.used),
         (STATE_LIMIT, measured.state.limit),
     ] {
         let named = resources.named().into_iter();
-        samples.extend(named.map(|(name, value)| (metric, format!("{{resource=\"{name}\"}}"), value)));
+        samples.extend(named.map(|(name, value)| (metric, Some(("resource", name)), value)));
     }
-    samples.extend(
-        codes
-            .iter()
-            .map(|code| (NODE_PROBLEM, format!("{{code=\"{code}\"}}"), 1)),
-    );
+    samples.extend(codes.iter().map(|code| (NODE_PROBLEM, Some(("code", *code)), 1)));
     samples
 }
 
@@ -79,5 +80,5 @@ fn disk(usage: DiskUsage) -> [Sample; 4] {
         (LOG_SIZE, usage.log),
         (SNAPSHOTS_SIZE, usage.snapshots),
     ]
-    .map(|(name, value)| (name, String::new(), value))
+    .map(|(name, value)| (name, None, value))
 }

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use super::names::METRICS;
 
-/// Name, labels in braces, and value.
-pub(super) type Sample = (&'static str, String, u64);
+/// Name, label with its value, and value.
+pub(super) type Sample = (&'static str, Option<(&'static str, &'static str)>, u64);
 
 /// Writes the lines before the samples of a metric.
 pub(super) fn header(name: &str, help: Option<&str>, kind: &str, text: &mut String) {
@@ -29,7 +29,8 @@ pub(super) fn samples_text(samples: &[Sample]) -> String {
         if own.peek().is_some() {
             header(metric.name, Some(metric.help), metric.kind.as_str(), &mut text);
         }
-        for (name, labels, value) in own {
+        for (name, label, value) in own {
+            let labels = label.map_or_else(String::new, |(key, value)| format!("{{{key}=\"{value}\"}}"));
             // Writing to a String cannot fail.
             let _ = writeln!(text, "{name}{labels} {value}");
         }

@@ -1,19 +1,25 @@
-//! Declaration of every endpoint. Routing, permissions, the audit log and the client all read this table.
+//! Declaration of every endpoint. Routing, permissions, the audit log, the OpenAPI document and the client all read
+//! this table.
 
 use hyper::Method;
 use rivven_cluster::{RebalanceAction, TrustChange};
 use serde_json::Value;
 
-use super::{endpoint::Endpoint, route::Route};
+use super::{endpoint::Endpoint, route::Route, schema::Described as _};
 use crate::{
     access::permission::Permission,
     api::*,
+    error::{BYTES, EVENT_STREAM, ErrorBody, JSON, TEXT},
     handlers::{
         Raw, authorities, certificates, cluster, drain, keys, map_view, members, nodes, page, partitions,
         quotas, snapshot, tokens, view, watch,
     },
-    health,
+    handlers::{assignment_watch, leases, locks, openapi, txn},
+    health::{self, PROMETHEUS},
 };
+
+const HTML: &str = "text/html";
+const SVG: &str = "image/svg+xml";
 
 /// Makes an [`Endpoint`] for clients and a [`Route`] for the server from each row:
 ///
@@ -22,13 +28,14 @@ use crate::{
 /// ```
 ///
 /// `()` stands for no body. The types of the handler must be those of its row. Only reads may omit the action.
-/// [`Route::path`] explains the parameter of a path.
+/// [`Route::path`] explains the parameter of a path. The answer may be followed by other possible ones (`| Body`), and
+/// by a media type other than JSON (`as BYTES`), with the data of its events (`as EVENT_STREAM[Body]`).
 macro_rules! endpoints {
-    (@action) => { None };
-    (@action $action:literal) => { Some($action) };
+    (@option) => { None };
+    (@option $value:expr) => { Some($value) };
     ($(
-        $name:ident: $method:ident $path:literal, $permission:ident, $request:ty => $answer:ty, $handler:expr
-        $(, $action:literal)?;
+        $name:ident: $method:ident $path:literal, $permission:ident, $request:ty => $answer:ty $(| $other:ty)*
+        $(as $media:ident $([$($event:ty),*])?)?, $handler:expr $(, $action:literal)?;
     )*) => {
         $(
             #[doc = concat!("`", stringify!($method), " ", $path, "`")]
@@ -36,10 +43,15 @@ macro_rules! endpoints {
         )*
 
         pub(crate) static ROUTES: &[Route] = &[$(Route {
+            name: stringify!($name),
             method: stringify!($method),
             path: $path,
             permission: Permission::$permission,
-            action: endpoints!(@action $($action)?),
+            action: endpoints!(@option $($action)?),
+            request: <$request>::describe,
+            answers: &[<$answer>::describe $(, <$other>::describe)*],
+            media: endpoints!(@option $($media)?),
+            events: &[$($($(<$event>::describe),*)?)?],
             prepare: |params| params.prepare::<$answer, $request>($handler),
         }),*];
     };
@@ -47,13 +59,14 @@ macro_rules! endpoints {
 
 endpoints! {
     // Node and cluster.
-    PAGE: GET "/", Open, () => Raw, page::show;
-    LIVEZ: GET "/livez", Open, () => Raw, health::livez;
-    LIVEZ_CHECK: GET "/livez/{*check}", Open, () => Raw, health::livez;
-    READYZ: GET "/readyz", Open, () => Raw, health::readyz;
-    READYZ_CHECK: GET "/readyz/{*check}", Open, () => Raw, health::readyz;
-    METRICS: GET "/metrics", Metrics, () => Raw, health::scrape;
-    STATUS: GET "/v1/status", View, () => StatusBody, watch::status;
+    PAGE: GET "/", Open, () => Raw as HTML, page::show;
+    LIVEZ: GET "/livez", Open, () => Raw as TEXT, health::livez;
+    LIVEZ_CHECK: GET "/livez/{*check}", Open, () => Raw as TEXT, health::livez;
+    READYZ: GET "/readyz", Open, () => Raw as TEXT, health::readyz;
+    READYZ_CHECK: GET "/readyz/{*check}", Open, () => Raw as TEXT, health::readyz;
+    METRICS: GET "/metrics", Metrics, () => Raw as PROMETHEUS, health::scrape;
+    OPENAPI: GET "/v1/openapi.json", Open, () => Raw as JSON, openapi;
+    STATUS: GET "/v1/status", View, () => StatusBody as EVENT_STREAM[StatusBody], watch::status;
     HEALTH: GET "/v1/health", View, () => HealthBody, cluster::health;
     // Every node writes to its disk for it.
     DOCTOR: GET "/v1/doctor", Manage, () => DiagnosisBody, cluster::doctor;
@@ -65,7 +78,7 @@ endpoints! {
     SETTINGS: GET "/v1/settings", View, () => SettingsBody, |params| map_view(params, nodes::settings);
     CONFIGURE: PATCH "/v1/settings", Manage, ConfigureBody => ChangedBody, nodes::configure, "setting.change";
     QUOTAS: GET "/v1/quotas", View, () => QuotasBody, quotas::list;
-    SNAPSHOT: GET "/v1/snapshot", Administer, () => Raw, snapshot::save, "backup.read";
+    SNAPSHOT: GET "/v1/snapshot", Administer, () => Raw as BYTES, snapshot::save, "backup.read";
     REFOUNDINGS: GET "/v1/refoundings", View, () => RefoundingsBody, snapshot::refoundings;
 
     // Credentials.
@@ -94,27 +107,30 @@ endpoints! {
     // Members. With `plan=true`, a change needs only `View` and answers with a `MemberPlanBody`.
     MEMBERS: GET "/v1/members", View, () => MembersBody, cluster::members;
     MEMBERSHIP: GET "/v1/membership", View, () => MembershipBody, members::list;
-    ADD_MEMBER: POST "/v1/members/{id}", Manage, () => MemberChangedBody, members::add, "member.add";
+    ADD_MEMBER: POST "/v1/members/{id}", Manage, () => MemberChangedBody | MemberPlanBody,
+        members::add, "member.add";
     // With `revoke=true`, it needs `Administer`.
-    REMOVE_MEMBER: DELETE "/v1/members/{id}", Manage, () => MemberChangedBody,
+    REMOVE_MEMBER: DELETE "/v1/members/{id}", Manage, () => MemberChangedBody | MemberPlanBody,
         members::remove, "member.remove";
-    REPLACE_MEMBER: POST "/v1/members/{id}/replace", Manage, () => MemberChangedBody,
+    REPLACE_MEMBER: POST "/v1/members/{id}/replace", Manage, () => MemberChangedBody | MemberPlanBody,
         members::replace, "member.replace";
-    PROMOTE_MEMBER: POST "/v1/members/{id}/promote", Manage, () => MemberChangedBody,
+    PROMOTE_MEMBER: POST "/v1/members/{id}/promote", Manage, () => MemberChangedBody | MemberPlanBody,
         members::promote, "member.promote";
-    DEMOTE_MEMBER: POST "/v1/members/{id}/demote", Manage, () => MemberChangedBody,
+    DEMOTE_MEMBER: POST "/v1/members/{id}/demote", Manage, () => MemberChangedBody | MemberPlanBody,
         members::demote, "member.demote";
 
     // Topics and partitions.
     TOPICS: GET "/v1/topics", View, () => TopicsBody, partitions::topics;
-    TOPIC: GET "/v1/topics/{*name}", View, () => AssignmentsBody, partitions::topic;
+    TOPIC: GET "/v1/topics/{*name}", View, () => AssignmentsBody as EVENT_STREAM[AssignmentEventBody, ErrorBody],
+        assignment_watch::of_topic;
     CREATE_TOPIC: POST "/v1/topics", Manage, CreateTopicBody => CreatedTopicBody,
         partitions::create_topic, "topic.create";
     CHANGE_TOPIC: PATCH "/v1/topics/{*name}", Manage, ChangeTopicBody => ChangedBody,
         partitions::change_topic, "topic.change";
     DELETE_TOPIC: DELETE "/v1/topics/{*name}", Manage, () => ChangedBody,
         partitions::delete_topic, "topic.delete";
-    ASSIGNMENTS: GET "/v1/assignments", View, () => AssignmentsBody, partitions::assignments;
+    ASSIGNMENTS: GET "/v1/assignments", View, () => AssignmentsBody as EVENT_STREAM[AssignmentEventBody, ErrorBody],
+        assignment_watch::all;
     UNCLEAN_ELECTIONS: GET "/v1/unclean-elections", View, () => UncleanElectionsBody,
         |params| map_view(params, partitions::unclean_elections);
     ELECT_UNCLEAN: POST "/v1/unclean-elections", Manage, () => ChangedBody,
@@ -138,17 +154,33 @@ endpoints! {
     DRAIN: POST "/v1/nodes/{id}/drain", Manage, () => DrainBody, drain::drain, "node.drain";
     RESUME: POST "/v1/nodes/{id}/resume", Manage, () => ResumedBody, drain::resume, "node.resume";
     RING: GET "/v1/ring", View, () => RingBody, nodes::ring;
-    RING_SVG: GET "/v1/ring.svg", View, () => Raw, nodes::ring_svg;
+    RING_SVG: GET "/v1/ring.svg", View, () => Raw as SVG, nodes::ring_svg;
 
     // Keys.
     KEYS: GET "/v1/kv", ReadKeys, () => ListingBody, keys::list, "key.read";
-    GET_KEY: GET "/v1/kv/{*key}", ReadKeys, () => Raw, keys::get, "key.read";
+    GET_KEY: GET "/v1/kv/{*key}", ReadKeys, () => Raw as BYTES, keys::get, "key.read";
     PUT_KEY: PUT "/v1/kv/{*key}", ChangeKeys, Raw => ChangedBody, keys::put, "key.put";
+    DELETE_KEYS: DELETE "/v1/kv", ChangeKeys, () => DeletedKeysBody, txn::delete_prefix, "key.delete-range";
     DELETE_KEY: DELETE "/v1/kv/{*key}", ChangeKeys, () => ChangedBody, keys::delete, "key.delete";
-    WATCH: GET "/v1/watch", ReadKeys, () => Raw, watch::keys, "key.read";
+    WATCH: GET "/v1/watch", ReadKeys, () => Raw as EVENT_STREAM[ListingBody, ChangesBody, ErrorBody],
+        watch::keys, "key.read";
     OPEN_SESSION: POST "/v1/sessions", Sessions, () => SessionBody, keys::open_session, "session.open";
     RENEW_SESSION: POST "/v1/sessions/{id}", Sessions, () => SessionBody,
         keys::renew_session, "session.renew";
     CLOSE_SESSION: DELETE "/v1/sessions/{id}", Sessions, () => SessionBody,
         keys::close_session, "session.close";
+    TXN: POST "/v1/txn", Sessions, TxnBody => TxnDoneBody, txn::run, "key.txn";
+
+    // Leases, locks and elections.
+    GRANT_LEASE: POST "/v1/leases", Sessions, () => LeaseIdBody, leases::grant, "lease.grant";
+    LEASE: GET "/v1/leases/{id}", Sessions, () => LeaseStateBody, leases::show;
+    RENEW_LEASE: POST "/v1/leases/{id}", Sessions, () => LeaseIdBody, leases::renew, "lease.renew";
+    REVOKE_LEASE: DELETE "/v1/leases/{id}", Sessions, () => LeaseIdBody, leases::revoke, "lease.revoke";
+    LOCK: POST "/v1/locks/{*name}", ChangeKeys, () => ContenderBody, locks::lock, "key.put";
+    LOCK_HOLDER: GET "/v1/locks/{*name}", ReadKeys, () => LockHolderBody, locks::holder, "key.read";
+    UNLOCK: DELETE "/v1/locks/{*name}", ChangeKeys, () => ChangedBody, locks::unlock, "key.delete";
+    CAMPAIGN: POST "/v1/elections/{*name}", ChangeKeys, Raw => ContenderBody, locks::campaign, "key.put";
+    ELECTION_LEADER: GET "/v1/elections/{*name}", ReadKeys,
+        () => LockHolderBody as EVENT_STREAM[LockHolderBody, ErrorBody], locks::leader, "key.read";
+    RESIGN: DELETE "/v1/elections/{*name}", ChangeKeys, () => ChangedBody, locks::resign, "key.delete";
 }

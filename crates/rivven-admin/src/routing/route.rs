@@ -1,5 +1,6 @@
 //! Endpoint as the server sees it, and the paths that match it.
 
+use super::schema::Describe;
 use crate::{
     access::permission::Permission,
     error::ApiError,
@@ -8,6 +9,8 @@ use crate::{
 
 /// Row of the table of endpoints.
 pub(crate) struct Route {
+    /// Name of the row.
+    pub(crate) name: &'static str,
     pub(crate) method: &'static str,
     /// Path with at most one parameter: `{id}` is a number, `{*name}` is the rest of the path, which is not empty and
     /// may contain slashes, and any other `{name}` is one segment.
@@ -15,6 +18,14 @@ pub(crate) struct Route {
     pub(crate) permission: Permission,
     /// Action in the audit log.
     pub(crate) action: Option<&'static str>,
+    /// Body of the request.
+    pub(crate) request: Describe,
+    /// Possible bodies of the answer.
+    pub(crate) answers: &'static [Describe],
+    /// Media type of an answer that is not JSON.
+    pub(crate) media: Option<&'static str>,
+    /// Possible data of server-sent events.
+    pub(crate) events: &'static [Describe],
     /// Checks the parameters of a request, and returns what to run.
     pub(crate) prepare: fn(&mut Params<'_>) -> Result<Run, ApiError>,
 }

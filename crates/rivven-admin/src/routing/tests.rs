@@ -115,6 +115,8 @@ fn every_endpoint_is_served_by_its_own_row_with_its_permission() {
             ("POST", "/v1/features/7") => "level=3",
             ("PUT", "/v1/nodes/7/weight") => "percent=50",
             ("POST", "/v1/unclean-elections") => "topic=a&partition=0&node=1&reason=fire",
+            ("DELETE", "/v1/kv") => "prefix=a",
+            ("POST" | "DELETE", "/v1/locks/7" | "/v1/elections/7") => "lease=1",
             _ => "",
         };
         let needs = found(&format!("{method} {path}?{query}")).map(|rules| rules.needs);
@@ -142,4 +144,63 @@ fn the_guide_lists_exactly_the_declared_endpoints() {
         different.is_empty(),
         "only in admin-api.md, or only declared: {different:?}"
     );
+}
+
+#[test]
+fn the_openapi_document_has_what_handlers_and_bodies_ask_for() {
+    use serde_json::{Value, json};
+    // A failure names an endpoint whose body has a form that `schema.rs` cannot describe.
+    let document: Value = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
+    let parameters = |path: &str, method: &str| {
+        let list = document["paths"][path][method]["parameters"].as_array().unwrap();
+        let named = list.iter().map(|one| {
+            let mark = if one["required"] == true { "!" } else { "" };
+            format!("{}{mark}", one["name"].as_str().unwrap())
+        });
+        named.collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(
+        parameters("/v1/locks/{name}", "post"),
+        "name! lease! wait_ms stay"
+    );
+    assert_eq!(parameters("/v1/kv", "delete"), "prefix! timeout_ms session seq");
+    assert_eq!(
+        parameters("/v1/unclean-elections", "post"),
+        "reason! partition! node! topic!"
+    );
+    let (topic, finding) = (
+        "/components/schemas/CreateTopicBody",
+        "/components/schemas/HealthFinding",
+    );
+    for (parent, pointer, expected) in [
+        (
+            "/paths/~1v1~1nodes~1{id}~1weight/put",
+            "/parameters/1/schema/maximum",
+            json!(65_535),
+        ),
+        (topic, "/required", json!(["name", "partitions"])),
+        (topic, "/additionalProperties", json!(false)),
+        (
+            topic,
+            "/properties/replication_factor/anyOf/1/type",
+            json!("null"),
+        ),
+        (finding, "/additionalProperties", json!(true)),
+        (
+            finding,
+            "/properties/effects/items/$ref",
+            json!(format!("#{finding}")),
+        ),
+        (
+            finding,
+            "/properties/state/enum",
+            json!(["healthy", "degraded", "unhealthy"]),
+        ),
+    ] {
+        assert_eq!(
+            document.pointer(&format!("{parent}{pointer}")),
+            Some(&expected),
+            "{pointer}"
+        );
+    }
 }

@@ -37,7 +37,10 @@ use super::{
     policy::{ConnectionPolicy, Encryption, MAX_HEADER_BYTES, MAX_HEADERS},
     stream::WriteTimeout,
 };
-use crate::error::{ApiError, Body};
+use crate::{
+    error::{ApiError, Body},
+    pieces::FailIfCutOff,
+};
 
 /// First byte of a TLS connection: a record with a handshake message (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;
@@ -338,7 +341,13 @@ where
                 Some(principal) => principal.scope(answering).await?,
                 None => answering.await?,
             };
-            let response = response.map(|body| BusyBody { body, _busy: busy }.boxed_unsync());
+            let response = response.map(|body| {
+                BusyBody {
+                    body: FailIfCutOff(body),
+                    _busy: busy,
+                }
+                .boxed_unsync()
+            });
             Ok::<_, Infallible>(response)
         }
     });
@@ -375,10 +384,9 @@ impl Drop for Busy {
     }
 }
 
-/// Body of an answer, during which the connection is busy. Fails if the answer is [cut off](crate::pieces::cut_off), so
-/// that the connection ends without the last chunk and the client sees an error.
+/// Body of an answer, during which the connection is busy.
 struct BusyBody {
-    body: Body,
+    body: FailIfCutOff,
     _busy: Busy,
 }
 
@@ -390,11 +398,7 @@ impl HttpBody for BusyBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
-        let frame = std::task::ready!(Pin::new(&mut self.body).poll_frame(cx));
-        Poll::Ready(frame.map(|Ok(frame)| match frame.is_data() {
-            true => Ok(frame),
-            false => Err(io::Error::other("the answer was cut off")),
-        }))
+        Pin::new(&mut self.body).poll_frame(cx)
     }
 
     fn is_end_stream(&self) -> bool {

@@ -1,0 +1,192 @@
+//! Watch of partition assignments, as server-sent events.
+
+use rivven_cluster::{
+    AssignmentWatch, KeyRange, KvWatch, KvWatchError, PartitionMap, TopicId, TopicRef, WatchFrom,
+};
+use tokio::time::sleep;
+
+use super::{
+    Params, Prepared,
+    partitions::{self, partitions_after},
+    respond,
+    watch::{self, KEEP_ALIVE, NextText},
+};
+use crate::{
+    api::{AssignmentEventBody, AssignmentsBody, PartitionBody},
+    pieces::{Pieces, Writer},
+};
+
+/// Maximum number of partitions in one event, which then has about the size of a piece.
+const PART: usize = 256;
+
+/// Maximum number of changed topics and partitions that a watch keeps while it sends them. Beyond it, the watch sends a
+/// snapshot, which needs no list.
+const MAX_CHANGES: usize = 4_096;
+
+/// Lists all assignments, or follows them for a client that requests server-sent events.
+pub(crate) fn all(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
+    match watch::is_requested(params) {
+        true => follow(None),
+        false => partitions::assignments(params),
+    }
+}
+
+/// Like [`all`], for one topic. A watch does not need it to exist.
+pub(crate) fn of_topic(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
+    match watch::is_requested(params) {
+        true => follow(Some(params.name()?)),
+        false => partitions::topic(params),
+    }
+}
+
+fn follow(topic: Option<String>) -> Prepared<AssignmentsBody> {
+    respond(async move |api, _| {
+        let permit = watch::acquire_permit(&api)?;
+        let follower = Follower {
+            // No key is empty.
+            quorum: api.cluster.kv().watch(KeyRange::key(""), WatchFrom::Current)?,
+            assignments: api.cluster.partitions().watch(),
+            topic,
+            sent: None,
+        };
+        Ok(watch::events(permit, watch::in_pieces(follower, next_pieces)))
+    })
+}
+
+/// State of one watch.
+struct Follower {
+    assignments: AssignmentWatch,
+    /// Watch of no key, which fails when the node is cut off or stops.
+    quorum: KvWatch,
+    /// Name of the only topic of interest.
+    topic: Option<String>,
+    /// Assignments that the client has.
+    sent: Option<PartitionMap>,
+}
+
+fn next_pieces(mut follower: Follower) -> NextText<Follower> {
+    Pieces::new(async move |mut out: Writer| {
+        let ended = follower.write_next(&mut out).await.err();
+        if let Some(error) = &ended {
+            out.text(watch::end_without_position(error));
+        }
+        out.send_if_full().await;
+        (out.finish(), ended.is_none().then_some(follower))
+    })
+}
+
+impl Follower {
+    /// Waits for the next events, or for the time of a keep-alive comment, and writes them.
+    async fn write_next(&mut self, out: &mut Writer) -> Result<(), KvWatchError> {
+        let mut idle = std::pin::pin!(sleep(KEEP_ALIVE));
+        while let Some(sent) = &self.sent {
+            let map = tokio::select! {
+                biased;
+                () = &mut idle => {
+                    out.text(":\n\n");
+                    return Ok(());
+                }
+                update = self.quorum.next() => {
+                    update?;
+                    continue;
+                }
+                map = self.assignments.changed() => map,
+            };
+            let Some(difference) = Difference::between(sent, &map, self.topic.as_deref()) else {
+                break;
+            };
+            self.sent = Some(map.clone());
+            if difference.len() > 0 {
+                difference.write(out, &map).await;
+                return Ok(());
+            }
+        }
+        let map = self.sent.insert(self.assignments.current());
+        let topics: Box<dyn Iterator<Item = TopicRef<'_>> + Send> = match &self.topic {
+            Some(name) => Box::new(map.topic(name).into_iter()),
+            None => Box::new(map.topics()),
+        };
+        let partitions: Partitions<'_> = Box::new(topics.flat_map(|topic| partitions_after(topic, None)));
+        write_parts(out, ("snapshot", map.generation()), Vec::new(), partitions).await;
+        Ok(())
+    }
+}
+
+type Partitions<'a> = Box<dyn Iterator<Item = PartitionBody> + Send + 'a>;
+
+/// Changes that lead from one map to a later one.
+#[derive(Default)]
+struct Difference {
+    deleted: Vec<String>,
+    /// New or extended topics, each with the last partition that it had before.
+    grown: Vec<(TopicId, Option<u32>)>,
+    /// Changed partitions that existed before.
+    changed: Vec<(TopicId, u32)>,
+}
+
+impl Difference {
+    /// Changes of the topic `only`, or of all. `None` if they are too many, or no longer known.
+    fn between(old: &PartitionMap, new: &PartitionMap, only: Option<&str>) -> Option<Self> {
+        let changes = new.changes_since(old.generation()).ok()?;
+        let is_watched = |topic: &TopicRef<'_>| only.is_none_or(|name| topic.name.as_str() == name);
+        let topic = |map, id| PartitionMap::topic_of(map, id).filter(is_watched);
+        let mut difference = Self::default();
+        for id in changes.topics {
+            match (topic(old, id), topic(new, id)) {
+                (Some(old), None) => difference.deleted.push(old.name.to_string()),
+                (None, Some(_)) => difference.grown.push((id, None)),
+                (Some(old), Some(new)) if old.partition_count() < new.partition_count() => {
+                    difference.grown.push((id, old.partition_count().checked_sub(1)));
+                }
+                _ => {}
+            }
+        }
+        let existed = |(id, number): &(TopicId, u32)| {
+            topic(old, *id).is_some_and(|old| *number < old.partition_count()) && topic(new, *id).is_some()
+        };
+        difference
+            .changed
+            .extend(changes.partitions.iter().copied().filter(existed));
+        (difference.len() <= MAX_CHANGES).then_some(difference)
+    }
+
+    const fn len(&self) -> usize {
+        self.deleted.len() + self.grown.len() + self.changed.len()
+    }
+
+    async fn write(self, out: &mut Writer, map: &PartitionMap) {
+        let changed = self
+            .changed
+            .into_iter()
+            .map(|(id, number)| (id, number.checked_sub(1), 1));
+        let grown = self.grown.into_iter().map(|(id, after)| (id, after, usize::MAX));
+        let runs = changed.chain(grown);
+        let runs = runs
+            .filter_map(|(id, after, count)| Some(partitions_after(map.topic_of(id)?, after).take(count)));
+        let partitions: Partitions<'_> = Box::new(runs.flatten());
+        write_parts(out, ("changes", map.generation()), self.deleted, partitions).await;
+    }
+}
+
+/// Writes one event for each [`PART`] of `partitions`, and at least one.
+async fn write_parts(
+    out: &mut Writer,
+    (name, generation): (&str, u64),
+    mut deleted: Vec<String>,
+    partitions: Partitions<'_>,
+) {
+    let (mut partitions, mut more) = (partitions.peekable(), true);
+    while more {
+        let part = partitions.by_ref().take(PART).collect();
+        more = partitions.peek().is_some();
+        let body = AssignmentEventBody {
+            generation,
+            deleted: std::mem::take(&mut deleted),
+            partitions: part,
+            more,
+        };
+        out.text(watch::event(name, None::<u64>, &body));
+        drop(body);
+        out.send_if_full().await;
+    }
+}

@@ -1,0 +1,300 @@
+//! Locks and elections, in the same queues as those of [`Lock`](rivven_cluster::Lock) and
+//! [`Election`](rivven_cluster::Election).
+//!
+//! The key of a contender is named after its lease, which the caller renews. A node therefore keeps nothing between
+//! requests, and each of them can be repeated on any node.
+
+use std::{future::pending, time::Duration};
+
+use bytes::Bytes;
+use data_encoding::BASE64;
+use futures_util::stream;
+use hyper::StatusCode;
+use rivven_cluster::{
+    CompareTarget, Comparison, Consistency, ElectionWatch, KeyRange, Kv, KvCompare, KvListing, KvOp,
+    KvOpResult, KvTxn, KvUpdate, LeaseId, Lifetime, LockError, WatchFrom, WriteError, transport::FairPermit,
+};
+use rivven_cluster_client::kv::check_name;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{
+    Params, Prepared, Raw, answer,
+    partitions::changed,
+    respond,
+    watch::{self, KEEP_ALIVE},
+};
+use crate::{
+    api::{ChangedBody, ContenderBody, LockHolderBody},
+    error::{ApiError, ok},
+};
+
+/// Prefix of the keys of all locks.
+const LOCKS: &str = "rivven/locks/";
+/// Prefix of the keys of all elections.
+const ELECTIONS: &str = "rivven/elections/";
+
+/// Pause after a failed watch, before the queue is read again.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+pub(crate) fn lock(params: &mut Params<'_>) -> Prepared<ContenderBody> {
+    acquire(params, LOCKS)
+}
+
+pub(crate) fn unlock(params: &mut Params<'_>) -> Prepared<ChangedBody> {
+    release(params, LOCKS)
+}
+
+pub(crate) fn holder(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
+    first(params, LOCKS)
+}
+
+pub(crate) fn campaign(params: &mut Params<'_>) -> Prepared<ContenderBody, Raw> {
+    acquire(params, ELECTIONS)
+}
+
+pub(crate) fn resign(params: &mut Params<'_>) -> Prepared<ChangedBody> {
+    release(params, ELECTIONS)
+}
+
+/// Shows the leader, or follows it for a client that requests server-sent events.
+pub(crate) fn leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
+    if !watch::is_requested(params) {
+        return first(params, ELECTIONS);
+    }
+    queue(params, ELECTIONS)?;
+    let name = params.name()?;
+    respond(async move |api, _| {
+        let permit = watch::acquire_permit(&api)?;
+        let leaders = api.cluster.election(name).watch()?;
+        Ok(watch::events(permit, stream::unfold(Some(leaders), next_leader)))
+    })
+}
+
+/// Waits for the next text of a watch of the leader.
+async fn next_leader(leaders: Option<ElectionWatch>) -> Option<(Bytes, Option<ElectionWatch>)> {
+    let mut leaders = leaders?;
+    let text = match timeout(KEEP_ALIVE, leaders.next()).await {
+        Err(_) => ":\n\n".to_owned(),
+        Ok(Err(error)) => return Some((watch::end_without_position(&error).into(), None)),
+        Ok(Ok(leader)) => {
+            let leader = leader.as_ref().map(|leader| (leader.token, &leader.value));
+            watch::event("leader", None::<u64>, &holder_body(leader))
+        }
+    };
+    Some((text.into(), Some(leaders)))
+}
+
+/// Prefix of the keys of the queue that the path names. The request needs the permission for them.
+fn queue(params: &mut Params<'_>, root: &str) -> Result<String, ApiError> {
+    let name = params.name()?;
+    check_name(&name)?;
+    params.rules.keys = format!("{root}{name}@");
+    Ok(params.rules.keys.clone())
+}
+
+fn key_of(queue: &str, lease: u64) -> String {
+    format!("{queue}{lease:032x}")
+}
+
+fn first(params: &mut Params<'_>, root: &str) -> Prepared<LockHolderBody> {
+    let range = KeyRange::prefix(queue(params, root)?);
+    answer(async move |api| {
+        let kv = api.cluster.kv();
+        let queue = kv
+            .range(&range, None, usize::MAX, Consistency::Linearizable)
+            .await?;
+        let contenders = queue.entries.iter();
+        let contenders = contenders.map(|(_, entry)| (entry.create_revision, &entry.value));
+        Ok(holder_body(contenders.min()))
+    })
+}
+
+fn holder_body(holder: Option<(u64, &Bytes)>) -> LockHolderBody {
+    LockHolderBody {
+        token: holder.map(|(token, _)| token),
+        value_base64: holder.map(|(_, value)| BASE64.encode(value)),
+    }
+}
+
+fn release(params: &mut Params<'_>, root: &str) -> Prepared<ChangedBody> {
+    let key = key_of(&queue(params, root)?, params.query.require_number("lease")?);
+    params.record().set(vec![("key.delete", key.clone())]);
+    answer(async move |api| Ok(changed(api.cluster.kv().delete(key).await?)))
+}
+
+fn acquire<Q: 'static>(params: &mut Params<'_>, root: &str) -> Prepared<ContenderBody, Q> {
+    let (queue, lease) = (queue(params, root)?, params.query.require_number("lease")?);
+    let wait = params.query.take_time("wait_ms", Duration::ZERO)?;
+    let (stays, key) = (params.query.take_flag("stay")?, key_of(&queue, lease));
+    params.rules.waits = !wait.is_zero();
+    params.record().set(vec![("key.put", key.clone())]);
+    respond(async move |api, input| {
+        let permit = (!wait.is_zero()).then(|| watch::acquire_permit(&api));
+        let contender = Contender {
+            kv: api.cluster.kv(),
+            queue: KeyRange::prefix(queue),
+            key,
+            permit: permit.transpose()?,
+            deadline: Instant::now() + wait,
+            stays,
+        };
+        let token = contender.join(LeaseId(lease), input.body).await?;
+        let token = match contender.wait(token).await.map_err(may_be_queued)? {
+            Turn::First => Some(token),
+            Turn::Waiting => None,
+            Turn::Left => return Err(held()),
+            Turn::Lost => return Err(lost()),
+        };
+        let key = contender.key;
+        ok(&ContenderBody { key, token })
+    })
+}
+
+/// Place of a caller in a queue, during one request.
+struct Contender {
+    kv: Kv,
+    queue: KeyRange,
+    key: String,
+    /// Permit of a request that waits. The wait ends early if another caller takes it.
+    permit: Option<FairPermit>,
+    deadline: Instant,
+    /// Whether the key stays in the queue after the deadline.
+    stays: bool,
+}
+
+/// Result of waiting.
+enum Turn {
+    First,
+    /// The contender stays behind another one.
+    Waiting,
+    /// The contender has left the queue, in which another one is first.
+    Left,
+    /// The key was deleted.
+    Lost,
+}
+
+impl Contender {
+    /// Creates the key unless an earlier request has. Returns its creation revision.
+    async fn join(&self, lease: LeaseId, value: Bytes) -> Result<u64, WriteError> {
+        let (key, lifetime) = (self.key.clone(), Lifetime::Lease(lease));
+        let txn = KvTxn::new()
+            .when(KvCompare::absent(&self.key))
+            .then(KvOp::Put { key, value, lifetime })
+            .otherwise(KvOp::get(&self.key));
+        let done = self.kv.txn(txn).await?;
+        let earlier = done.results.iter().find_map(|result| match result {
+            KvOpResult::Range { entries, .. } => entries.first(),
+            _ => None,
+        });
+        Ok(earlier.map_or(done.revision, |(_, entry)| entry.create_revision))
+    }
+
+    /// Waits until the key with the creation revision `token` is first, or until the deadline.
+    async fn wait(&self, token: u64) -> Result<Turn, ApiError> {
+        let mut may_wait = self.permit.is_some();
+        loop {
+            let queue = self
+                .kv
+                .range(&self.queue, None, usize::MAX, Consistency::Linearizable);
+            let KvListing {
+                revision, entries, ..
+            } = queue.await?;
+            if !entries
+                .iter()
+                .any(|(key, entry)| *key == self.key && entry.create_revision == token)
+            {
+                return Ok(Turn::Lost);
+            }
+            let contenders = entries
+                .into_iter()
+                .map(|(key, entry)| (entry.create_revision, key));
+            let Some((created, before)) = contenders.filter(|(created, _)| *created < token).max() else {
+                return Ok(Turn::First);
+            };
+            if may_wait {
+                may_wait = tokio::select! {
+                    biased;
+                    () = self.time_is_up() => false,
+                    () = self.changed(before, revision + 1) => true,
+                };
+            } else if self.stays {
+                return Ok(Turn::Waiting);
+            } else if self.leave_behind(before, created).await? {
+                return Ok(Turn::Left);
+            }
+        }
+    }
+
+    async fn time_is_up(&self) {
+        let revoked = async {
+            match &self.permit {
+                Some(permit) => permit.revoked().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = sleep_until(self.deadline) => {}
+            () = revoked => {}
+        }
+    }
+
+    /// Waits for a change of `key` at revision `from` or later, or for a failure of the watch.
+    async fn changed(&self, key: String, from: u64) {
+        if let Ok(mut watch) = self.kv.watch(KeyRange::key(key), WatchFrom::Revision(from)) {
+            while let Ok(update) = watch.next().await {
+                if matches!(update, KvUpdate::Changes { events } if !events.is_empty()) {
+                    return;
+                }
+            }
+        }
+        sleep(RETRY_DELAY).await;
+    }
+
+    /// Deletes the key, unless the contender `before` has gone. Otherwise a repetition of this request on another node
+    /// could just have told the caller that it holds the lock.
+    async fn leave_behind(&self, before: String, created: u64) -> Result<bool, WriteError> {
+        let is_there = KvCompare::new(before, CompareTarget::CreateRevision(Comparison::Equal, created));
+        let txn = KvTxn::new().when(is_there).then(KvOp::delete(&self.key));
+        Ok(self.kv.txn(txn).await?.succeeded)
+    }
+}
+
+/// Failure after the key was created, which a status that means "not done" would hide.
+fn may_be_queued(error: ApiError) -> ApiError {
+    ApiError::new(
+        StatusCode::GATEWAY_TIMEOUT,
+        "unknown-outcome",
+        format!("the caller has joined the queue, but {}", error.body.message),
+        "repeat the request with the same lease on any node, or revoke the lease",
+    )
+}
+
+fn held() -> ApiError {
+    ApiError::new(
+        StatusCode::CONFLICT,
+        "lock-held",
+        "another contender holds the lock, and the caller has left the queue",
+        "wait with ?wait_ms=, and keep the place between requests with ?stay=true",
+    )
+}
+
+fn lost() -> ApiError {
+    ApiError::new(
+        StatusCode::CONFLICT,
+        "lock-lost",
+        "the caller has lost its place in the queue: its lease has ended, or its key was deleted",
+        "ask again with a new lease, and renew it while you wait",
+    )
+}
+
+impl From<LockError> for ApiError {
+    fn from(error: LockError) -> Self {
+        let status = match error {
+            LockError::Read(error) => return error.into(),
+            LockError::InvalidName { .. } => StatusCode::BAD_REQUEST,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self::explained(status, error.code(), &error.to_string(), "repeat the request")
+    }
+}
