@@ -8,11 +8,13 @@ mod cluster_test;
 mod cross;
 mod dist;
 mod fuzz;
+mod http_api;
 mod install;
 mod kubernetes;
 mod manifests;
 mod program;
 mod providers;
+mod python;
 mod released_api;
 mod sim;
 mod tidy;
@@ -46,7 +48,13 @@ enum Command {
     /// library.
     Install,
     /// Check the Kubernetes manifests against the schemas of Kubernetes. Skipped without Python.
-    Manifests(manifests::Args),
+    Manifests(python::Args),
+    /// Check the Python files with ruff and mypy. Skipped without Python.
+    Python(python::Args),
+    /// Run docs/examples/leader.py against three nodes, with faults.
+    PythonExample,
+    /// Check a node against its OpenAPI document with Schemathesis. Skipped without Python.
+    Openapi(python::Args),
     /// Run the commands of docs/kubernetes.md on a Kubernetes cluster of one machine. Skipped without its programs.
     Kubernetes(kubernetes::Args),
     /// Test the cryptography providers that need a C compiler against the default one. Skipped without a compiler.
@@ -103,6 +111,9 @@ fn main() -> ExitCode {
         Command::Dist(args) => dist::main(root, &args).map(|()| true),
         Command::Install => install::main(root).map(|()| true),
         Command::Manifests(args) => manifests::main(root, args).map(|()| true),
+        Command::Python(args) => python::check(root, args).map(|()| true),
+        Command::PythonExample => http_api::example::main(root).map(|()| true),
+        Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
         Command::Kubernetes(args) => kubernetes::main(root, &args).map(|()| true),
         Command::Providers(args) => providers::main(root, args).map(|()| true),
         Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
