@@ -199,7 +199,11 @@ pub enum CallError {
     #[error("no response before the deadline")]
     Deadline,
     /// The peer, or this node's queue to it, has too many calls in flight. Not done; back off.
-    #[error("too many calls in flight to node {node}")]
+    #[error(
+        "too many calls in flight to node {node} (the fixed limit is {} of a class, and {} that wait)",
+        crate::limits::MAX_IN_FLIGHT,
+        crate::limits::MAX_WAITING
+    )]
     Overloaded {
         /// The peer.
         node: NodeId,

@@ -75,7 +75,7 @@ pub(super) fn bad_json<T: 'static>(error: &serde_json::Error) -> ApiError {
     ];
     let remedy = match examples.iter().find(|(body, _)| *body == TypeId::of::<T>()) {
         Some((_, example)) => format!("send JSON such as {example}"),
-        None => "send the JSON that docs/operating/admin-api.md shows for this path".to_owned(),
+        None => "send a JSON object with the fields that GET /v1/openapi.json lists for this path".to_owned(),
     };
     let message = format!("the request body is not valid for this path: {error}");
     ApiError::bad_request("bad-json", message, remedy)
