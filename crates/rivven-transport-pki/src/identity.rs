@@ -7,6 +7,8 @@
 mod api_secret;
 pub(crate) mod authority;
 mod check;
+#[cfg(all(test, unix))]
+mod company_tests;
 mod error;
 mod expiry;
 mod explain;
@@ -17,6 +19,7 @@ mod issued;
 mod layout;
 mod name;
 mod own;
+mod path;
 pub(crate) mod request;
 mod rotation;
 mod signature;
@@ -47,6 +50,8 @@ use files::{Files, private_key};
 pub use api_secret::{ApiSecret, ApiSecretHash};
 pub use authority::CertificateAuthority;
 pub use error::{BadNodes, IdentityError, clock_says};
+#[doc(hidden)]
+pub use expiry::AuthorityRecord;
 pub use files::{CA_FILE, CA_KEY_FILE, CERT_FILE, GOSSIP_KEY_FILE, KEY_FILE, read_key};
 pub use issued::IssuedIdentity;
 pub use layout::{

@@ -4,9 +4,11 @@ use std::{fmt, path::Path, time::Duration};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyIdMethod, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
+    Issuer, KeyIdMethod, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber, SigningKey as _,
 };
-use rivven_crypto::{KeyKind, Provider, SigningKey, boundaries_on_lines, random_bytes, sha256};
+use rivven_crypto::{
+    KeyKind, Provider, SigningKey, boundaries_on_lines, certificate_pem, random_bytes, sha256,
+};
 use rivven_types::{ClusterId, NodeId};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use zeroize::Zeroizing;
@@ -15,11 +17,12 @@ use super::{
     AccessRole, CertificateName, IdentityError, IssuedIdentity, KeyGrants, NodeIdentity, SanTemplate,
     Subject,
     check::MAX_CERTIFICATES,
+    explain::{constraint_fault, violates_constraints},
     files::{CA_FILE, CA_KEY_FILE, Files, private_key, read_key},
     name::{self, COMMON_NAME},
     request::{ProvenKey, issue_error},
     validity::{LATEST, Validity},
-    x509::{Certificate, CommonName},
+    x509::{Certificate, Renamed},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -41,6 +44,12 @@ pub fn sections(bundle: &str) -> impl Iterator<Item = &str> {
         .take(MAX_CERTIFICATES + 1)
 }
 
+const UNSUPPORTED_KEY: &str = "it holds no Ed25519 or P-256 private key, and certificates are issued with no other; let \
+                               this authority sign an intermediate one with such a key, or issue the certificates yourself";
+
+const NO_CLUSTER: &str = "the certificate of this key names no cluster; to issue certificates, an authority needs the \
+                          subject alternative name `URI:rivven://<cluster id>/ca`";
+
 /// Length of a key identifier in bytes (RFC 7093, section 2, method 1).
 const KEY_ID_LEN: usize = 20;
 
@@ -53,8 +62,11 @@ pub struct CertificateAuthority {
     cluster: ClusterId,
     certificate_pem: String,
     fingerprint: [u8; 32],
-    common_name: DnValue,
-    key_id: Vec<u8>,
+    certificate: CertificateDer<'static>,
+    name: String,
+    /// Encoded subject of its certificate.
+    subject: Vec<u8>,
+    key_id: Option<Vec<u8>>,
     key: SigningKey,
     template: SanTemplate,
     grants: KeyGrants,
@@ -95,18 +107,28 @@ impl CertificateAuthority {
         common_name: String,
         key: SigningKey,
     ) -> Result<Self, IdentityError> {
-        let common_name = DnValue::Utf8String(common_name);
-        let key_id = key_id(&key);
-        let uri = name::authority_uri(cluster);
-        let mut params = params(common_name.clone(), &uri, Validity::from_now(AUTHORITY_LIFE))?;
-        describe_authority(&mut params, key_id.clone());
+        let (name, uri) = (DnValue::Utf8String(common_name), name::authority_uri(cluster));
+        let mut params = params(name, &uri, Validity::from_now(AUTHORITY_LIFE))?;
+        describe_authority(&mut params, key_id(&key));
         let certificate = params.self_signed(&key).map_err(issue_error)?;
+        Self::new(cluster, certificate.der().clone(), certificate.pem(), key)
+    }
+
+    fn new(
+        cluster: ClusterId,
+        certificate: CertificateDer<'static>,
+        certificate_pem: String,
+        key: SigningKey,
+    ) -> Result<Self, IdentityError> {
+        let read = Certificate::read(&certificate).map_err(issue_error)?;
         Ok(Self {
             cluster,
-            certificate_pem: certificate.pem(),
-            fingerprint: sha256(certificate.der()),
-            common_name,
-            key_id,
+            certificate_pem,
+            fingerprint: sha256(&certificate),
+            name: read.subject_name(),
+            subject: read.subject().to_vec(),
+            key_id: read.subject_key_id().map(<[u8]>::to_vec),
+            certificate,
             key,
             template: SanTemplate::default(),
             grants: KeyGrants::default(),
@@ -121,11 +143,11 @@ impl CertificateAuthority {
     /// [`IdentityError::Entropy`], or [`IdentityError::Issue`].
     pub fn certify_successor(&self, successor: &Self) -> Result<String, IdentityError> {
         let uri = name::authority_uri(self.cluster);
-        let name = successor.common_name.clone();
+        let name = DnValue::Utf8String(successor.name.clone());
         let mut params = params(name, &uri, Validity::from_now(AUTHORITY_LIFE))?;
-        describe_authority(&mut params, successor.key_id.clone());
-        params.use_authority_key_identifier_extension = true;
-        self.certify(&params, &successor.key)
+        let id = successor.key_id.clone();
+        describe_authority(&mut params, id.unwrap_or_else(|| key_id(&successor.key)));
+        self.certify(&params, &successor.key, Some(&successor.subject))
     }
 
     /// Reads an authority from the texts of [`Self::cert_pem`] and [`Self::key_pem`].
@@ -133,7 +155,7 @@ impl CertificateAuthority {
     /// # Errors
     /// [`IdentityError::Malformed`] or [`IdentityError::KeyMismatch`], naming `ca.pem` or `ca.key`.
     pub fn from_pem(cert_pem: &str, key_pem: &str) -> Result<Self, IdentityError> {
-        Self::read(cert_pem, key_pem, (Path::new(CA_FILE), Path::new(CA_KEY_FILE)))
+        Self::read([cert_pem], key_pem, (Path::new(CA_FILE), Path::new(CA_KEY_FILE)))
     }
 
     /// Finds the authority of a private key in `bundle`, such as a `ca.pem` with two authorities.
@@ -141,61 +163,55 @@ impl CertificateAuthority {
     /// # Errors
     /// As [`Self::from_pem`]; `KeyMismatch` if the key belongs to none of them.
     pub fn from_bundle(bundle: &str, key_pem: &str) -> Result<Self, IdentityError> {
-        Self::find(bundle, key_pem, (Path::new(CA_FILE), Path::new(CA_KEY_FILE)))
+        Self::read(
+            sections(bundle),
+            key_pem,
+            (Path::new(CA_FILE), Path::new(CA_KEY_FILE)),
+        )
     }
 
     /// [`Self::from_bundle`] with the key in the file `key`. `ca` is the path of the bundle, for errors.
     pub(super) fn load(bundle: &str, ca: &Path, key: &Path) -> Result<Self, IdentityError> {
-        Self::find(bundle, &read_key(key)?, (ca, key))
+        Self::read(sections(bundle), &read_key(key)?, (ca, key))
     }
 
-    fn find(bundle: &str, key_pem: &str, files: (&Path, &Path)) -> Result<Self, IdentityError> {
-        let mut outcome = Err(IdentityError::Malformed {
-            path: files.0.to_path_buf(),
-            cause: "it holds no certificate",
-        });
-        for section in sections(bundle) {
-            match Self::read(section, key_pem, files) {
-                Ok(found) => return Ok(found),
-                Err(error @ IdentityError::KeyMismatch { .. }) => outcome = Err(error),
-                // A key mismatch explains more than an error in the text after the last certificate.
-                Err(_) if matches!(outcome, Err(IdentityError::KeyMismatch { .. })) => {}
-                Err(error) => outcome = Err(error),
-            }
-        }
-        outcome
-    }
-
-    /// Reads one certificate and its key. The paths are for errors.
-    fn read(cert_pem: &str, key_pem: &str, (ca, key_file): (&Path, &Path)) -> Result<Self, IdentityError> {
+    /// Finds the certificate of a key among `candidates`, PEM. The paths are for errors.
+    fn read<'a>(
+        candidates: impl IntoIterator<Item = &'a str>,
+        key_pem: &str,
+        (ca, key_file): (&Path, &Path),
+    ) -> Result<Self, IdentityError> {
         let malformed = |file: &Path, cause| IdentityError::Malformed {
             path: file.to_path_buf(),
             cause,
         };
-        let key = private_key(key_pem, key_file, &Provider::default())?;
-        let key = key
-            .signing_key()
-            .map_err(|_| malformed(key_file, "it holds no Ed25519 or P-256 private key"))?;
-        let der = CertificateDer::from_pem_slice(boundaries_on_lines(cert_pem).as_bytes())
-            .map_err(|_| malformed(ca, "it holds no certificate"))?;
-        let read = AuthorityFields::read(&der)
-            .ok_or_else(|| malformed(ca, "it is not the authority of a rivven cluster"))?;
-        if read.public_key != key.public_key() {
-            return Err(IdentityError::KeyMismatch {
+        let key = match private_key(key_pem, key_file, &Provider::default()) {
+            // No other provider would help: authorities sign with the default one.
+            Err(IdentityError::KeyUnsupported { .. }) => None,
+            key => key?.signing_key().ok(),
+        };
+        let key = key.ok_or_else(|| malformed(key_file, UNSUPPORTED_KEY))?;
+        let (mut has_certificate, mut has_key) = (false, false);
+        for text in candidates {
+            let Ok(der) = CertificateDer::from_pem_slice(boundaries_on_lines(text).as_bytes()) else {
+                continue;
+            };
+            let Ok(read) = Certificate::read(&der) else {
+                continue;
+            };
+            let is_of_key = read.key.bytes == key.public_key();
+            (has_certificate, has_key) = (true, has_key || is_of_key);
+            if let Some(cluster) = name::cluster_of_authority(&der).filter(|_| is_of_key) {
+                return Self::new(cluster, der, text.to_owned(), key);
+            }
+        }
+        Err(match (has_certificate, has_key) {
+            (false, _) => malformed(ca, "it holds no certificate"),
+            (true, true) => malformed(ca, NO_CLUSTER),
+            (true, false) => IdentityError::KeyMismatch {
                 path: ca.to_path_buf(),
                 key: key_file.to_path_buf(),
-            });
-        }
-        Ok(Self {
-            cluster: read.cluster,
-            certificate_pem: cert_pem.to_owned(),
-            fingerprint: sha256(&der),
-            common_name: read.common_name,
-            key_id: read.key_id,
-            key,
-            template: SanTemplate::default(),
-            grants: KeyGrants::default(),
-            role: None,
+            },
         })
     }
 
@@ -296,29 +312,44 @@ impl CertificateAuthority {
             let uri = uri.try_into().map_err(issue_error)?;
             params.subject_alt_names.push(SanType::URI(uri));
         }
-        if name.subject.is_member() {
-            let name = name::dns_name(name.subject.node())
-                .try_into()
-                .map_err(issue_error)?;
-            params.subject_alt_names.push(SanType::DnsName(name));
-        }
         describe_holder(&mut params, name.subject.is_member(), key);
-        self.certify(&params, key)
+        if name.subject.is_member() {
+            let dns_name = name::dns_name(name.subject.node());
+            let dns_name = SanType::DnsName(dns_name.try_into().map_err(issue_error)?);
+            params.subject_alt_names.push(dns_name);
+            let issued = self.certify(&params, key, None)?;
+            if !violates_constraints(&issued, &self.certificate) {
+                return Ok(issued);
+            }
+            // Only HTTPS clients of other projects need the DNS name.
+            params.subject_alt_names.pop();
+        }
+        let issued = self.certify(&params, key, None)?;
+        if !violates_constraints(&issued, &self.certificate) {
+            return Ok(issued);
+        }
+        let own = Certificate::read(&self.certificate).map_err(issue_error)?;
+        Err(issue_error(constraint_fault(&[&own])))
     }
 
-    /// Signs a certificate, PEM, for `key`.
+    /// Signs a certificate, PEM, for `key`. `subject` is an encoded name in place of that in `params`.
     pub(super) fn certify(
         &self,
         params: &CertificateParams,
         key: &impl PublicKeyData,
+        subject: Option<&[u8]>,
     ) -> Result<String, IdentityError> {
+        let mut params = params.clone();
+        params.use_authority_key_identifier_extension = self.key_id.is_some();
         let mut own = CertificateParams::default();
-        own.distinguished_name = common_name(self.common_name.clone());
         own.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        own.key_identifier_method = KeyIdMethod::PreSpecified(self.key_id.clone());
+        own.key_identifier_method = KeyIdMethod::PreSpecified(self.key_id.clone().unwrap_or_default());
         let issuer = Issuer::from_params(&own, &self.key);
-        let certificate = params.signed_by(key, &issuer).map_err(issue_error)?;
-        Ok(certificate.pem())
+        let draft = params.signed_by(key, &issuer).map_err(issue_error)?;
+        let renamed = Renamed::new(draft.der(), &self.subject, subject).map_err(issue_error)?;
+        let signature = self.key.sign(&renamed.signed).map_err(issue_error)?;
+        let certificate = renamed.with_signature(&signature).map_err(issue_error)?;
+        Ok(certificate_pem(&certificate))
     }
 
     /// URIs that state role and keys of `subject`, unless they are the usual ones.
@@ -342,11 +373,7 @@ impl CertificateAuthority {
     /// Name of the authority, which [`CertificateRecord::issuer`](super::CertificateRecord::issuer) repeats.
     #[must_use]
     pub fn name(&self) -> &str {
-        match &self.common_name {
-            DnValue::Utf8String(name) => name,
-            DnValue::PrintableString(name) => name.as_str(),
-            _ => "",
-        }
+        &self.name
     }
 
     pub(super) const fn key(&self) -> &SigningKey {
@@ -388,33 +415,6 @@ impl NodeIdentity {
     }
 }
 
-/// Fields of an authority's certificate.
-struct AuthorityFields {
-    cluster: ClusterId,
-    common_name: DnValue,
-    key_id: Vec<u8>,
-    public_key: Vec<u8>,
-}
-
-impl AuthorityFields {
-    /// Reads the certificate of an authority. `None` unless it has the form that
-    /// [`CertificateAuthority::generate`] creates: issued certificates must repeat the issuer's name exactly,
-    /// which is ensured for this form only.
-    fn read(der: &CertificateDer<'_>) -> Option<Self> {
-        let certificate = Certificate::read(der).ok()?;
-        let uris = webpki::EndEntityCert::try_from(der).ok()?;
-        Some(Self {
-            cluster: uris.valid_uri_names().find_map(name::authority_cluster)?,
-            common_name: match certificate.common_name().ok()? {
-                CommonName::Utf8(name) => DnValue::Utf8String(name.into()),
-                CommonName::Printable(name) => DnValue::PrintableString(name.try_into().ok()?),
-            },
-            key_id: certificate.subject_key_id().ok()??.to_vec(),
-            public_key: certificate.key.bytes.to_vec(),
-        })
-    }
-}
-
 fn common_name(text: DnValue) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, text);
@@ -438,7 +438,6 @@ pub(super) fn describe_holder(params: &mut CertificateParams, is_member: bool, k
             .extended_key_usages
             .push(ExtendedKeyUsagePurpose::ServerAuth);
     }
-    params.use_authority_key_identifier_extension = true;
     params.key_identifier_method = KeyIdMethod::PreSpecified(key_id(key));
 }
 

@@ -106,7 +106,7 @@ pub(super) fn check(
         now if options.allow_expired && now.as_secs() > last.as_secs() => UnixTime::since_unix_epoch(last),
         now => now,
     };
-    let own = EndEntityCert::try_from(leaf).map_err(|_| no_certificate())?;
+    let own = EndEntityCert::try_from(leaf).map_err(|error| explain(&error, chain, anchors, now, files))?;
     let verify = |usage| {
         own.verify_for_usage(algorithms, &roots, intermediates, now, usage, None, None)
             .map(|_| ())

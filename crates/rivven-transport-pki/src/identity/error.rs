@@ -86,6 +86,15 @@ pub enum IdentityError {
         /// Description of the fault.
         cause: &'static str,
     },
+    /// The certificate, or an authority above it, has a property that nodes do not accept. Issue it again without.
+    #[error("{} is not usable: {cause}", path.display())]
+    #[non_exhaustive]
+    Unsupported {
+        /// Path of the certificate file.
+        path: PathBuf,
+        /// Description of the property, and the remedy.
+        cause: String,
+    },
     /// The certificate has expired. Have the cluster's certificate authority issue a new one.
     #[error(
         "the certificate {} expired on {not_after}, and this machine's clock says {}; issue a new one with \
@@ -170,8 +179,13 @@ pub enum IdentityError {
     },
     /// The private key belongs to another certificate. The files belong to different nodes.
     #[error(
-        "the private key {} does not belong to the certificate {}; use the files of one directory together",
-        key.display(), path.display()
+        "the private key {} does not belong to the certificate {}; use the files of one directory together{}",
+        key.display(), path.display(),
+        if path.file_stem().is_some_and(|name| name == "ca") {
+            ". If it is the key of an intermediate authority, add its certificate to that file on all nodes"
+        } else {
+            ""
+        }
     )]
     KeyMismatch {
         /// Path of the certificate file.
@@ -286,7 +300,7 @@ impl IdentityError {
             Self::KeyEncrypted { .. } => "identity-key-encrypted",
             Self::KeyUnsupported { .. } => "identity-key-unsupported",
             Self::NotPem { .. } => "identity-not-pem",
-            Self::Malformed { .. } => "identity-malformed",
+            Self::Malformed { .. } | Self::Unsupported { .. } => "identity-malformed",
             Self::Expired { .. } => "certificate-expired",
             Self::NotYetValid { .. } => "certificate-not-yet-valid",
             Self::AuthorityExpired { .. } => "authority-expired",

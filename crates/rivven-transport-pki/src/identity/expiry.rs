@@ -1,8 +1,58 @@
-//! Dates of certificates that a node has not seen, as far as its authorities tell them.
+//! Dates of authorities, and of certificates that a node has not seen, as far as its authorities tell them.
 
-use super::{NodeIdentity, authority::NODE_LIFE, name::COMMON_NAME, validity::validity, x509::Certificate};
+use rivven_crypto::sha256;
+
+use super::{
+    NodeIdentity,
+    authority::NODE_LIFE,
+    name::COMMON_NAME,
+    path,
+    validity::validity,
+    x509::{Certificate, hex},
+};
+
+/// Certificate of an authority that a node trusts or presents.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+pub struct AuthorityRecord {
+    /// Name, as in [`CertificateRecord::issuer`](super::CertificateRecord::issuer).
+    pub name: String,
+    /// SHA-256 of subject and key, in hexadecimal digits. A renewal with the same key does not change it.
+    pub id: String,
+    /// Start of the validity, in seconds since 1 January 1970.
+    pub from_s: u64,
+    /// End of the validity, likewise.
+    pub until_s: u64,
+    /// Whether it is in `ca.pem`; otherwise it is an intermediate one in `node.pem`.
+    pub is_trusted: bool,
+    /// Whether the certificate of the node depends on it.
+    pub is_above_node: bool,
+}
 
 impl NodeIdentity {
+    /// Trusted authorities, and the intermediate ones between them and this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn authority_records(&self) -> Vec<AuthorityRecord> {
+        let (chain, anchors) = (path::read(&self.0.chain), path::read(self.anchors()));
+        let (intermediates, top) = path::above(&chain, &anchors);
+        let record = |authority: &Certificate<'_>, is_trusted, is_above_node| AuthorityRecord {
+            name: authority.subject_name(),
+            id: hex(&sha256(&[authority.subject(), authority.key.bytes].concat())),
+            from_s: authority.not_before.unix_duration().as_secs(),
+            until_s: authority.not_after.unix_duration().as_secs(),
+            is_trusted,
+            is_above_node,
+        };
+        let trusted = anchors
+            .iter()
+            .map(|anchor| record(anchor, true, top.is_some_and(|top| std::ptr::eq(top, anchor))));
+        let intermediates = intermediates
+            .into_iter()
+            .map(|authority| record(authority, false, true));
+        trusted.chain(intermediates).collect()
+    }
+
     /// Time until which a certificate can be valid that was issued up to `issued_s`; both in seconds since 1 January 1970.
     /// 0 if all trusted authorities are newer.
     ///

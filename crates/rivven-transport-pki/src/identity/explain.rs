@@ -1,8 +1,29 @@
 //! Error messages for certificates that do not verify: finds the faulty link of the chain.
 
-use rustls_pki_types::{CertificateDer, UnixTime};
+use der::asn1::ObjectIdentifier;
+use rivven_crypto::Provider;
+use rustls_pki_types::{CertificateDer, UnixTime, pem::PemObject as _};
+use webpki::{EndEntityCert, KeyUsage};
 
-use super::{IdentityError, files::Files, name::COMMON_NAME, x509::Certificate};
+use super::{
+    IdentityError,
+    files::Files,
+    name::COMMON_NAME,
+    path,
+    validity::validity,
+    x509::{Certificate, DIRECTORY_NAME, URI},
+};
+
+/// Extensions that webpki understands: key usage, alternative names, basic and name constraints, distribution points of
+/// revocation lists, and extended key usage.
+const UNDERSTOOD: [ObjectIdentifier; 6] = [
+    ObjectIdentifier::new_unwrap("2.5.29.15"),
+    ObjectIdentifier::new_unwrap("2.5.29.17"),
+    ObjectIdentifier::new_unwrap("2.5.29.19"),
+    ObjectIdentifier::new_unwrap("2.5.29.30"),
+    ObjectIdentifier::new_unwrap("2.5.29.31"),
+    ObjectIdentifier::new_unwrap("2.5.29.37"),
+];
 
 /// Specific error for a verification of `chain` that failed with `error`.
 pub(super) fn explain(
@@ -16,16 +37,38 @@ pub(super) fn explain(
         path: files.certificate.clone(),
         cause,
     };
+    let unsupported = |cause| IdentityError::Unsupported {
+        path: files.certificate.clone(),
+        cause,
+    };
+    let other = || {
+        unsupported(format!(
+            "the certificate does not verify ({error}); see what `openssl verify` says about it, and issue it again"
+        ))
+    };
+    let (chain, anchors) = (path::read(chain), path::read(anchors));
     match error {
+        webpki::Error::NameConstraintViolation => {
+            let (mut authorities, anchor) = path::above(&chain, &anchors);
+            authorities.extend(anchor);
+            unsupported(constraint_fault(&authorities))
+        }
+        webpki::Error::UnsupportedCriticalExtension => {
+            critical_extension(&chain).map_or_else(other, unsupported)
+        }
+        webpki::Error::UnsupportedCertVersion => malformed(
+            "a certificate in it has version 1 of X.509, which has no extensions; issue it with them, in OpenSSL with \
+             `-extfile`",
+        ),
         webpki::Error::UnsupportedSignatureAlgorithmContext(_)
         | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => malformed(
             "the cryptography in use does not support its authority's signature algorithm; choose another \
-             provider with `cluster.tls_provider`",
+             provider with `cluster.tls_provider`, or sign with SHA-256 if it is SHA-1, which none accepts",
         ),
         webpki::Error::CaUsedAsEndEntity => malformed("it is the certificate of an authority, not of a node"),
         webpki::Error::RequiredEkuNotFoundContext(_) => malformed(
             "it must be usable for clients, and that of a node for servers too; issue it with the extended key usages \
-             clientAuth and serverAuth",
+             clientAuth and serverAuth. An intermediate authority with extended key usages needs them too",
         ),
         webpki::Error::EndEntityUsedAsCa => malformed(
             "an intermediate certificate in it is not that of an authority (basicConstraints CA:TRUE)",
@@ -37,15 +80,71 @@ pub(super) fn explain(
         | webpki::Error::InvalidSignatureForPublicKey
         | webpki::Error::CertExpired { .. }
         | webpki::Error::CertNotValidYet { .. }
-        | webpki::Error::InvalidCertValidity => broken_link(&read(chain), &read(anchors), now, files)
-            .unwrap_or_else(|| malformed("the certificate does not verify")),
-        _ => malformed("the certificate does not verify"),
+        | webpki::Error::InvalidCertValidity => {
+            broken_link(&chain, &anchors, now, files).unwrap_or_else(other)
+        }
+        _ => other(),
     }
 }
 
-fn read<'a>(list: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
-    let certificates = list.iter().map(|der| Certificate::read(der));
-    certificates.filter_map(Result::ok).collect()
+/// Whether `authority` has name constraints by which nodes would refuse `issued`, PEM.
+pub(super) fn violates_constraints(issued: &str, authority: &CertificateDer<'_>) -> bool {
+    let verify = || {
+        let anchor = webpki::anchor_from_trusted_cert(authority).ok()?;
+        anchor.name_constraints.as_ref()?;
+        let issued = CertificateDer::from_pem_slice(issued.as_bytes()).ok()?;
+        let end = UnixTime::since_unix_epoch(validity(&issued)?.not_after);
+        let algorithms = Provider::default().tls().signature_verification_algorithms.all;
+        let (issued, anchors) = (EndEntityCert::try_from(&issued).ok()?, [anchor]);
+        let verified = issued.verify_for_usage(
+            algorithms,
+            &anchors,
+            &[],
+            end,
+            KeyUsage::client_auth(),
+            None,
+            None,
+        );
+        verified.err()
+    };
+    verify() == Some(webpki::Error::NameConstraintViolation)
+}
+
+/// Cause and remedy if the name constraints of one of `authorities` refuse a certificate.
+pub(super) fn constraint_fault(authorities: &[&Certificate<'_>]) -> String {
+    let mut names = Vec::new();
+    for authority in authorities {
+        let (name, kinds) = (authority.subject_name(), authority.constrained_kinds());
+        // webpki refuses all certificates below these constraints, also those that keep them.
+        for (kind, text) in [(URI, "URIs"), (DIRECTORY_NAME, "directory names")] {
+            if kinds.contains(&kind) {
+                return format!(
+                    "the authority `{name}` has a name constraint on {text}, which nodes cannot check; use an authority \
+                     that constrains only DNS names, IP addresses and e-mail addresses, or trust only an authority below it \
+                     in ca.pem"
+                );
+            }
+        }
+        names.extend((!kinds.is_empty()).then(|| format!("`{name}`")));
+    }
+    format!(
+        "the name constraints of the authority {} do not permit a DNS name, an IP address or another name in it; issue it \
+         without that name, since nodes need only the URI",
+        names.join(" or ")
+    )
+}
+
+/// Cause and remedy if a certificate in `chain` has a critical extension that webpki does not understand.
+fn critical_extension(chain: &[Certificate<'_>]) -> Option<String> {
+    chain.iter().find_map(|certificate| {
+        let mut extensions = certificate.extensions();
+        let id = extensions.find(|found| found.is_critical && !UNDERSTOOD.contains(&found.id))?.id;
+        Some(format!(
+            "the certificate of `{}` has the critical extension {id}, which nodes cannot check; issue it without marking \
+             that as critical, or put it into ca.pem if it is an authority",
+            certificate.subject_name()
+        ))
+    })
 }
 
 /// Follows the chain upwards from the node's certificate and reports the first faulty link.

@@ -8,7 +8,7 @@ use rustls_pki_types::CertificateDer;
 
 use super::{
     validity::BACKDATED,
-    x509::{Certificate, CommonName, hex},
+    x509::{Certificate, hex},
 };
 
 /// Holder of `certificate` that has connected from `address`. `None` for a member.
@@ -34,10 +34,7 @@ pub(crate) fn access_of(subject: &Subject, certificate: &CertificateDer<'_>) -> 
 pub fn record_of(subject: &Subject, certificate: &CertificateDer<'_>) -> Option<CertificateRecord> {
     let read = Certificate::read(certificate).ok()?;
     // `CertificateAuthority` writes this name, and dates each certificate back by the same time.
-    let is_own = match read.common_name() {
-        Ok(CommonName::Utf8(name)) => name == format!("rivven {subject}"),
-        _ => false,
-    };
+    let is_own = read.is_named_only(&format!("rivven {subject}"));
     let backdated = if is_own { BACKDATED } else { Duration::ZERO };
     Some(CertificateRecord {
         holder: subject.clone().into(),

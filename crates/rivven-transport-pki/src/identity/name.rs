@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use rivven_types::{ClusterId, NodeId};
 use rustls_pki_types::CertificateDer;
 
-use super::{ParseNameError, Role, Subject};
+use super::{ParseNameError, Role, Subject, x509::Certificate};
 
 const SCHEME: &str = "rivven://";
 
@@ -206,8 +206,10 @@ pub(super) fn authority_uri(cluster: ClusterId) -> String {
 
 /// Cluster of an authority that `cert init` or a change of the authority created.
 pub(super) fn cluster_of_authority(certificate: &CertificateDer<'_>) -> Option<ClusterId> {
-    let read = webpki::EndEntityCert::try_from(certificate).ok()?;
-    read.valid_uri_names().find_map(authority_cluster)
+    Certificate::read(certificate)
+        .ok()?
+        .uris()
+        .find_map(authority_cluster)
 }
 
 /// Cluster in an [`authority_uri`].

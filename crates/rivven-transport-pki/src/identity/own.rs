@@ -36,15 +36,11 @@ pub fn create_own(
         |source| IdentityError::Unwritable { path, source }
     };
     rivven_disk::create_dir(tls_dir).map_err(unwritable(tls_dir))?;
-    if !files.ca.exists() {
-        let [own, kubernetes] = [CA_FILE, "tls.crt"].map(|name| ca_key.with_file_name(name));
-        let given = if kubernetes.exists() { kubernetes } else { own };
-        let ca = tls_dir.join(CA_FILE);
-        create_text(&ca, &read_text(&given)?).map_err(unwritable(&ca))?;
-    }
-    let ca = Files::in_dir(tls_dir).ca;
-    let authority =
-        CertificateAuthority::load(&read_text(&ca)?, &ca, ca_key)?.with_template(template.clone());
+    let [own, kubernetes] = [CA_FILE, "tls.crt"].map(|name| ca_key.with_file_name(name));
+    let given = [&files.ca, &kubernetes].into_iter().find(|path| path.exists());
+    let given = given.unwrap_or(&own);
+    let authorities = read_text(given)?;
+    let authority = CertificateAuthority::load(&authorities, given, ca_key)?.with_template(template.clone());
     if !files.key.exists() {
         let key = SigningKey::generate_of(authority.key_kind())?.to_pem();
         create_secret(&files.key, &key).map_err(unwritable(&files.key))?;
@@ -55,6 +51,11 @@ pub fn create_own(
         subject: Subject::Node(node),
     };
     let certificate = authority.sign_request(&request::of(&key)?, name, Validity::from_now(life))?;
+    // Not earlier, because a copy of an unusable authority would hide the corrected one.
+    if !files.ca.exists() {
+        let ca = tls_dir.join(CA_FILE);
+        create_text(&ca, &authorities).map_err(unwritable(&ca))?;
+    }
     // Last, because its presence means that the directory is complete.
     create_text(&files.certificate, &certificate).map_err(unwritable(&files.certificate))?;
     Ok(true)

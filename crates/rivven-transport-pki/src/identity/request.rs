@@ -58,7 +58,7 @@ pub(super) fn of(key: &PrivateKey) -> Result<Vec<u8>, IdentityError> {
     make(&key)
 }
 
-pub(super) fn issue_error(error: rcgen::Error) -> IdentityError {
+pub(super) fn issue_error(error: impl std::fmt::Display) -> IdentityError {
     IdentityError::Issue {
         cause: error.to_string(),
     }

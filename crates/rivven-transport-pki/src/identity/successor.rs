@@ -11,7 +11,7 @@ use super::{
     name::COMMON_NAME,
     request::{ProvenKey, issue_error},
     validity::{BACKDATED, validity},
-    x509::{Certificate, CommonName, hex},
+    x509::{Certificate, hex},
 };
 
 /// Number of bytes of the key's hash in the name of a successor, which tells it apart from its predecessor.
@@ -58,11 +58,7 @@ impl CertificateAuthority {
         let key = ProvenKey::certified(&read.key).ok_or_else(|| bad("its key is not Ed25519 or P-256"))?;
         let earlier_life = validity(earlier).ok_or_else(malformed)?;
         let life = earlier_life.not_after.saturating_sub(earlier_life.not_before);
-        let Ok(CommonName::Utf8(common_name) | CommonName::Printable(common_name)) = read.common_name()
-        else {
-            return Err(malformed());
-        };
-        let common_name = DnValue::Utf8String(common_name.to_owned());
+        let common_name = DnValue::Utf8String(read.subject_name());
         let validity = Validity::from_now(life.saturating_sub(BACKDATED));
         let mut params = params(common_name, name, validity)?;
         for name in names {
@@ -74,7 +70,7 @@ impl CertificateAuthority {
             params.subject_alt_names.push(SanType::DnsName(name));
         }
         describe_holder(&mut params, is_for(KeyUsage::server_auth()), &key);
-        self.certify(&params, &key)
+        self.certify(&params, &key, None)
     }
 }
 

@@ -1,12 +1,22 @@
 //! Parser for some fields of certificates and signing requests. `webpki` verifies certificates.
 
 use der::{
-    DateTime, Decode, Reader, Result, SliceReader, Tag, Tagged,
+    DateTime, Decode, Encode, Reader, Result, SliceReader, Tag, Tagged,
     asn1::{AnyRef, BitStringRef, GeneralizedTime, ObjectIdentifier, UtcTime},
 };
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 const SUBJECT_KEY_ID: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.14");
+const ALTERNATIVE_NAMES: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.17");
+const NAME_CONSTRAINTS: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.30");
+
+/// Tags of two kinds of names (RFC 5280, section 4.2.1.6).
+pub(super) const DIRECTORY_NAME: u8 = 0xa4;
+pub(super) const URI: u8 = 0x86;
+
+/// Positions of the names among the signed fields of a certificate with a version.
+const ISSUER_FIELD: usize = 3;
+const SUBJECT_FIELD: usize = 5;
 
 /// Parsed certificate (RFC 5280, section 4.1).
 pub(crate) struct Certificate<'a> {
@@ -27,12 +37,11 @@ pub(crate) struct PublicKey<'a> {
     pub(crate) bytes: &'a [u8],
 }
 
-/// Common name with its encoding, which certificates of an authority must repeat.
-pub(crate) enum CommonName<'a> {
-    /// UTF8String, as this project and OpenSSL write.
-    Utf8(&'a str),
-    /// PrintableString, as programs in Go write, cert-manager among them.
-    Printable(&'a str),
+/// Extension of a certificate.
+pub(super) struct Extension<'a> {
+    pub(super) id: ObjectIdentifier,
+    pub(super) is_critical: bool,
+    value: &'a [u8],
 }
 
 /// Parsed signing request (PKCS #10, RFC 2986, section 4).
@@ -90,48 +99,96 @@ impl<'a> Certificate<'a> {
         self.issuer == authority.subject
     }
 
-    /// Name of the issuer, for people: the last part of its distinguished name, usually the common name.
+    /// Name of the issuer, for people: the common name, or else the last part of its distinguished name.
     pub(crate) fn issuer(&self) -> String {
-        last_text(self.issuer).unwrap_or_else(|_| "an authority without a name".into())
+        short_name(self.issuer).unwrap_or_else(|_| "an authority without a name".into())
     }
 
     /// Name of the subject in the same form as [`Self::issuer`].
     pub(crate) fn subject_name(&self) -> String {
-        last_text(self.subject).unwrap_or_default()
+        short_name(self.subject).unwrap_or_default()
     }
 
-    /// Subject's common name, in its encoding. Fails if the subject has other parts.
-    pub(crate) fn common_name(&self) -> Result<CommonName<'a>> {
-        self.subject.sequence(|names| {
-            let set = AnyRef::decode(names)?;
-            set.tag().assert_eq(Tag::Set)?;
-            fields(set.value(), |name| {
-                let (kind, text) = (ObjectIdentifier::decode(name)?, AnyRef::decode(name)?);
-                let name = std::str::from_utf8(text.value());
-                match (kind, text.tag()) {
-                    (COMMON_NAME, Tag::Utf8String) => Ok(CommonName::Utf8(name?)),
-                    (COMMON_NAME, Tag::PrintableString) => Ok(CommonName::Printable(name?)),
-                    (_, other) => Err(other.value_error().into()),
-                }
-            })
+    /// Encoded parts of the subject, which certificates of an authority must repeat byte by byte.
+    pub(super) fn subject(&self) -> &'a [u8] {
+        self.subject.value()
+    }
+
+    /// Whether the subject consists of the common name `name`, encoded as this project does.
+    pub(super) fn is_named_only(&self, name: &str) -> bool {
+        attributes(self.subject).is_ok_and(|all| {
+            matches!(all[..], [(COMMON_NAME, text)] if text.tag() == Tag::Utf8String && text.value() == name.as_bytes())
         })
     }
 
     /// Subject key identifier, which issued certificates repeat as their authority key identifier.
-    pub(crate) fn subject_key_id(&self) -> Result<Option<&'a [u8]>> {
-        let Some(extensions) = self.extensions else {
-            return Ok(None);
-        };
-        fields(extensions.value(), |list| {
-            let mut found = None;
-            while !list.is_finished() {
-                let (id, value) = list.sequence(extension)?;
-                if id == SUBJECT_KEY_ID {
-                    found = Some(of(Tag::OctetString, value)?);
-                }
+    pub(crate) fn subject_key_id(&self) -> Option<&'a [u8]> {
+        of(Tag::OctetString, self.extension(SUBJECT_KEY_ID)?).ok()
+    }
+
+    /// URIs among the subject's alternative names.
+    pub(super) fn uris(&self) -> impl Iterator<Item = &'a str> {
+        let names = self.extension(ALTERNATIVE_NAMES).into_iter().flat_map(children);
+        names
+            .filter(|name| name.first() == Some(&URI))
+            .filter_map(|name| std::str::from_utf8(AnyRef::from_der(name).ok()?.value()).ok())
+    }
+
+    /// Tags of the kinds of names that this authority permits or excludes (RFC 5280, section 4.2.1.10).
+    pub(super) fn constrained_kinds(&self) -> Vec<u8> {
+        let lists = self.extension(NAME_CONSTRAINTS).into_iter().flat_map(children);
+        let bases = lists.flat_map(children).flat_map(children);
+        bases.filter_map(|base| base.first().copied()).collect()
+    }
+
+    /// Extensions that are well-formed.
+    pub(super) fn extensions(&self) -> impl Iterator<Item = Extension<'a>> {
+        let list = self
+            .extensions
+            .into_iter()
+            .flat_map(|list| children(list.value()));
+        list.filter_map(|der| fields(der, extension).ok())
+    }
+
+    fn extension(&self, id: ObjectIdentifier) -> Option<&'a [u8]> {
+        self.extensions()
+            .find(|found| found.id == id)
+            .map(|found| found.value)
+    }
+}
+
+/// Certificate whose names are being replaced, and that must be signed again.
+///
+/// rcgen cannot write all names: it knows no repeated attributes, such as `DC=com,DC=example`, and no parts with several.
+pub(super) struct Renamed<'a> {
+    /// Part to sign.
+    pub(super) signed: Vec<u8>,
+    algorithm: &'a [u8],
+}
+
+impl<'a> Renamed<'a> {
+    /// `certificate` with another issuer and possibly subject, both as [`Certificate::subject`] returns them.
+    pub(super) fn new(certificate: &'a [u8], issuer: &[u8], subject: Option<&[u8]>) -> Result<Self> {
+        let (signed, algorithm, _) = fields(certificate, |outer| {
+            Ok((outer.tlv_bytes()?, outer.tlv_bytes()?, outer.tlv_bytes()?))
+        })?;
+        let mut content = Vec::new();
+        for (at, field) in children(signed).into_iter().enumerate() {
+            match (at, subject) {
+                (ISSUER_FIELD, _) => content.extend(encode(Tag::Sequence, issuer)?),
+                (SUBJECT_FIELD, Some(subject)) => content.extend(encode(Tag::Sequence, subject)?),
+                _ => content.extend(field),
             }
-            Ok(found)
-        })
+        }
+        let signed = encode(Tag::Sequence, &content)?;
+        Ok(Self { signed, algorithm })
+    }
+
+    /// Complete certificate, DER.
+    pub(super) fn with_signature(&self, signature: &[u8]) -> Result<Vec<u8>> {
+        // The first byte is the number of unused bits.
+        let bits = encode(Tag::BitString, &[&[0], signature].concat())?;
+        encode(Tag::Sequence, &[&self.signed, self.algorithm, &bits].concat())
     }
 }
 
@@ -172,21 +229,44 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     data_encoding::HEXUPPER.encode(bytes)
 }
 
-/// Last part of a distinguished name, by convention the most specific one.
-fn last_text(name: AnyRef<'_>) -> Result<String> {
-    name.sequence(|parts| {
-        let mut last = String::new();
-        while !parts.is_finished() {
-            let set = AnyRef::decode(parts)?;
-            let text = fields(set.value(), |part| {
-                skip(part, 1)?;
-                AnyRef::decode(part)
-            })?;
-            // Lossy conversion is sufficient: the name is only shown to the operator who provided the file.
-            last = String::from_utf8_lossy(text.value()).replace(char::is_control, " ");
-        }
-        Ok(last)
+/// Last common name in a distinguished name, or else its last part, by convention the most specific one.
+fn short_name(name: AnyRef<'_>) -> Result<String> {
+    let all = attributes(name)?;
+    let chosen = all.iter().rfind(|(kind, _)| *kind == COMMON_NAME).or(all.last());
+    let text = chosen.map(|(_, text)| text.value()).unwrap_or_default();
+    // Lossy conversion is sufficient: the name is only shown to the operator who provided the file.
+    Ok(String::from_utf8_lossy(text).replace(char::is_control, " "))
+}
+
+/// Kinds and values of all attributes in a distinguished name.
+fn attributes(name: AnyRef<'_>) -> Result<Vec<(ObjectIdentifier, AnyRef<'_>)>> {
+    let all = values(name.value()).into_iter().flat_map(children);
+    all.map(|der| {
+        fields(der, |pair| {
+            Ok((ObjectIdentifier::decode(pair)?, AnyRef::decode(pair)?))
+        })
     })
+    .collect()
+}
+
+/// Encoded values that follow each other in `content`, up to the first malformed one.
+fn values(content: &[u8]) -> Vec<&[u8]> {
+    let Ok(mut reader) = SliceReader::new(content) else {
+        return Vec::new();
+    };
+    std::iter::from_fn(|| reader.tlv_bytes().ok()).collect()
+}
+
+/// Encoded values within the sequence or set `der`.
+fn children(der: &[u8]) -> Vec<&[u8]> {
+    AnyRef::from_der(der).map_or_else(|_| Vec::new(), |any| values(any.value()))
+}
+
+fn encode(tag: Tag, content: &[u8]) -> Result<Vec<u8>> {
+    let any = AnyRef::new(tag, content)?;
+    let mut der = vec![0; usize::try_from(any.encoded_len()?)?];
+    any.encode_to_slice(&mut der)?;
+    Ok(der)
 }
 
 /// Reads the fields of `der`, which must be one sequence without trailing data.
@@ -220,11 +300,10 @@ fn time(reader: &mut SliceReader<'_>) -> Result<DateTime> {
     })
 }
 
-/// Id and value of an extension. Skips the optional `critical` flag between them.
-fn extension<'a>(reader: &mut SliceReader<'a>) -> Result<(ObjectIdentifier, &'a [u8])> {
-    let id = ObjectIdentifier::decode(reader)?;
-    if Tag::peek(reader)? == Tag::Boolean {
-        skip(reader, 1)?;
-    }
-    Ok((id, of(Tag::OctetString, reader.tlv_bytes()?)?))
+fn extension<'a>(reader: &mut SliceReader<'a>) -> Result<Extension<'a>> {
+    Ok(Extension {
+        id: ObjectIdentifier::decode(reader)?,
+        is_critical: Tag::peek(reader)? == Tag::Boolean && bool::decode(reader)?,
+        value: of(Tag::OctetString, reader.tlv_bytes()?)?,
+    })
 }
