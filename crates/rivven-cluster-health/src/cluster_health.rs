@@ -1,5 +1,6 @@
 //! `Cluster::health`: asks every member for a report, and judges the health of the whole cluster by the answers.
 
+mod credentials;
 mod finding;
 mod findings;
 mod group;
@@ -10,15 +11,18 @@ mod survey;
 #[cfg(test)]
 mod tests;
 mod types;
+mod users;
 
 pub use self::types::{
     ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
 };
 pub(crate) use self::{
-    finding::nodes,
-    findings::{certificate_finding, remaining},
+    credentials::Credentials,
+    finding::{nodes, remaining},
+    findings::certificate_finding,
     report::CertificateReport,
     survey::known,
+    users::Users,
 };
 pub use rivven_cluster_runtime::HealthState;
 

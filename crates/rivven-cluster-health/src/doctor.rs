@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use self::measure::{AskMeasurements, Measurements, REQUEST};
 use crate::{
     HealthFinding,
-    cluster_health::{Reporter, health, known},
+    cluster_health::{Reporter, Users, health, known},
     monitor::Monitor,
 };
 
@@ -50,7 +50,7 @@ pub async fn doctor(monitor: &Monitor, reporter: &Reporter, instruments: &Instru
         health(monitor, reporter)
     );
     let asked = monitor.raft.context.local.node;
-    let mut checks = checks::of(&answers, clock::unix_ms() / 1_000);
+    let mut checks = checks::of(&answers, &Users::of(monitor), clock::unix_ms() / 1_000);
     checks.extend(checks::gossip(health));
     // Checks of the same state keep their order.
     checks.sort_by_key(|check| (std::cmp::Reverse(check.state), check.command.is_empty()));

@@ -7,7 +7,7 @@ use super::{report::PathReport, survey::Survey, types::HealthFinding};
 use crate::node_health::shell_quoted;
 
 /// Machine on which certificates are issued.
-const CA_MACHINE: &str = "the machine with ca.key";
+pub(super) const CA_MACHINE: &str = "the machine with ca.key";
 
 impl HealthFinding {
     /// Entry of the catalogue; `None` for a check of the doctor, and for a code that this release does not know.
@@ -170,4 +170,14 @@ pub(super) fn counted(count: u64, noun: &str) -> String {
         1 => format!("1 {noun}"),
         _ => format!("{count} {noun}s"),
     }
+}
+
+/// Time in days, hours or minutes.
+pub(crate) fn remaining(seconds: u64) -> String {
+    let (count, unit) = match seconds {
+        0..3_600 => (seconds / 60, "minute"),
+        3_600..172_800 => (seconds / 3_600, "hour"),
+        _ => (seconds / 86_400, "day"),
+    };
+    counted(count, unit)
 }

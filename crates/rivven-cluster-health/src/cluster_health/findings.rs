@@ -18,7 +18,7 @@ mod releases;
 mod replication;
 mod reported;
 
-pub(crate) use self::certificates::{finding as certificate_finding, remaining};
+pub(crate) use self::certificates::finding as certificate_finding;
 
 /// All findings, causes and effects alike; within a state the most important first. Takes the nodes that they impair
 /// out of the counts of `group`.

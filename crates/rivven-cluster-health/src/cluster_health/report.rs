@@ -11,7 +11,7 @@ use rivven_cluster_config::{Renewal, settings::AuditOutput, validate::CheckedCon
 use rivven_cluster_runtime::{Members, context::Context};
 use rivven_partition::PartitionState;
 use rivven_raft::{RaftNode, RaftStatus};
-use rivven_transport::{Rejection, Router, methods};
+use rivven_transport::{Rejection, Router, identity::AuthorityRecord, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -65,6 +65,8 @@ pub(super) struct NodeReport {
     pub(super) stalls: StallReport,
     pub(super) partitions: PartitionReport,
     pub(super) certificate: CertificateReport,
+    /// Empty from an earlier release.
+    pub(super) authorities: Vec<AuthorityRecord>,
     /// Highest supported level of each feature.
     pub(super) features: BTreeMap<String, u32>,
     /// Finalised level of each feature.
@@ -223,6 +225,7 @@ impl Reporter {
             stalls: lock(&monitor.stalls).report(),
             partitions: self.partitions(monitor),
             certificate: CertificateReport::of(context),
+            authorities: context.identity.current().authority_records(),
             features: raft.map(RaftNode::supported_features).unwrap_or_default(),
             finalized: finalized.unwrap_or_default(),
         }

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use super::{
     partitions::PartitionReport,
     report::{AskReport, NodeReport, REQUEST, Reporter},
+    users::Users,
 };
 use crate::monitor::Monitor;
 
@@ -48,6 +49,7 @@ pub(super) struct Survey {
     pub(super) unanswered: Vec<(String, String)>,
     /// Nodes that are marked as draining, according to the asked node.
     pub(super) drained: BTreeSet<NodeId>,
+    pub(super) users: Users,
 }
 
 /// Answer of one node.
@@ -123,6 +125,7 @@ pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
         cluster_id: local.cluster.to_string(),
         asked: local.node,
         answers,
+        users: Users::of(monitor),
         unanswered: unanswered
             .map(|(addr, cause)| (addr.to_string(), cause))
             .collect(),

@@ -13,6 +13,7 @@ use super::{
     survey::{Answer, NoReport, Survey},
 };
 
+mod credentials;
 mod sick;
 
 /// Time of the judgement, in seconds since 1970-01-01 UTC.

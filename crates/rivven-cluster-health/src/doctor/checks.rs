@@ -8,7 +8,7 @@ use rivven_types::NodeId;
 use super::measure::Measurements;
 use crate::{
     ClusterHealth, HealthFinding,
-    cluster_health::{certificate_finding, nodes, remaining},
+    cluster_health::{Credentials, Users, certificate_finding, nodes, remaining},
 };
 
 /// Clock difference from which on a clock counts as wrong, in milliseconds.
@@ -20,7 +20,7 @@ const MIN_PACKETS: u64 = 200;
 type Answers = BTreeMap<NodeId, Result<Measurements, String>>;
 
 /// Results of all checks: the faults of each, or what was measured if there are none.
-pub(super) fn of(answers: &Answers, now_s: u64) -> Vec<HealthFinding> {
+pub(super) fn of(answers: &Answers, users: &Users, now_s: u64) -> Vec<HealthFinding> {
     let measured: BTreeMap<NodeId, &Measurements> = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)))
@@ -33,7 +33,7 @@ pub(super) fn of(answers: &Answers, now_s: u64) -> Vec<HealthFinding> {
     checks.extend(measured.packet_loss());
     checks.extend(measured.clocks());
     checks.extend(measured.buffers());
-    checks.extend(measured.certificates(now_s));
+    checks.extend(measured.certificates(users, now_s));
     checks.extend(measured.names());
     checks.extend(measured.settings());
     checks
@@ -265,28 +265,30 @@ impl Measured<'_> {
         ]
     }
 
-    fn certificates(&self, now_s: u64) -> Vec<HealthFinding> {
+    fn certificates(&self, users: &Users, now_s: u64) -> Vec<HealthFinding> {
         let has_issuer = self.0.values().any(|measured| measured.certificate.issues);
-        let faults = self.each(|node, measured| {
-            let found = certificate_finding(node, measured.certificate, now_s, has_issuer)?;
-            Some(HealthFinding {
-                code: "certificates".to_owned(),
-                ..found
-            })
-        });
-        let first = self
+        let of_nodes =
+            self.each(|node, measured| certificate_finding(node, measured.certificate, now_s, has_issuer));
+        let authorities = self
             .0
             .iter()
-            .min_by_key(|(_, measured)| measured.certificate.until_s);
-        let title = first.map(|(node, measured)| {
-            let left = remaining(measured.certificate.until_s.saturating_sub(now_s));
-            format!("certificates: the first expires in {left} (node {node})")
+            .map(|(node, measured)| (*node, &measured.authorities[..]));
+        let others = Credentials::new(authorities, users);
+        let faults = of_nodes.into_iter().flatten().chain(others.findings(now_s));
+        let faults = faults.map(|found| HealthFinding {
+            code: "certificates".to_owned(),
+            ..found
         });
-        or_passed(
-            faults.into_iter().flatten().collect(),
-            "certificates",
-            title.unwrap_or_default(),
-        )
+        let ends = self.each(|node, measured| (measured.certificate.until_s, nodes(&[node])));
+        let first = ends
+            .into_iter()
+            .chain(others.ends(now_s))
+            .min_by_key(|(until_s, _)| *until_s);
+        let title = first.map(|(until_s, holder)| {
+            let left = remaining(until_s.saturating_sub(now_s));
+            format!("certificates: the first expires in {left} ({holder})")
+        });
+        or_passed(faults.collect(), "certificates", title.unwrap_or_default())
     }
 
     fn names(&self) -> Vec<HealthFinding> {

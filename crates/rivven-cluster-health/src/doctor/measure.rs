@@ -13,7 +13,10 @@ use futures_util::future::join_all;
 use rivven_cluster_client::clock;
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_cluster_runtime::links::Clock;
-use rivven_transport::{CallCtx, CallError, Rejection, Router, TaskGroup, Transport, UdpBuffers, methods};
+use rivven_transport::{
+    CallCtx, CallError, Rejection, Router, TaskGroup, Transport, UdpBuffers, identity::AuthorityRecord,
+    methods,
+};
 use rivven_types::{NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -74,6 +77,8 @@ pub(super) struct Measurements {
     /// Wanted size of the socket buffers, and the granted sizes for receiving and sending.
     pub(super) buffers: (u64, u64, u64),
     pub(super) certificate: CertificateReport,
+    /// Empty from an earlier release.
+    pub(super) authorities: Vec<AuthorityRecord>,
     /// Names in the configuration, and their addresses or the reason why there are none.
     pub(super) names: BTreeMap<String, Result<Vec<String>, String>>,
     /// Settings that should be equal on all nodes.
@@ -171,6 +176,7 @@ impl Instruments {
             peers: peers.into_iter().collect(),
             buffers: (wanted as u64, receive as u64, send as u64),
             certificate: CertificateReport::of(context),
+            authorities: context.identity.current().authority_records(),
             names: names.into_iter().collect(),
             settings: settings(config),
         })

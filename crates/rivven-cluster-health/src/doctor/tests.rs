@@ -9,7 +9,7 @@ use super::{
     checks,
     measure::{DiskSyncs, Measurements, PeerPath},
 };
-use crate::cluster_health::CertificateReport;
+use crate::cluster_health::{CertificateReport, Users};
 
 const NOW_S: u64 = 1_800_000_000;
 
@@ -36,6 +36,7 @@ fn healthy(node: NodeId) -> Measurements {
         max_round_trip_ms: Some(90),
         unreached: BTreeMap::new(),
         buffers: (4 << 20, 8 << 20, 8 << 20),
+        authorities: Vec::new(),
         certificate: CertificateReport {
             from_s: NOW_S - 65 * 86_400,
             until_s: NOW_S + 300 * 86_400,
@@ -53,7 +54,7 @@ fn check(change: impl FnOnce(&mut Measurements), expected: &[&str]) {
     let mut answers: BTreeMap<NodeId, Result<Measurements, String>> =
         (1..=3).map(|node| (node, Ok(healthy(node)))).collect();
     change(answers.get_mut(&3).unwrap().as_mut().unwrap());
-    let checks = checks::of(&answers, NOW_S);
+    let checks = checks::of(&answers, &Users::default(), NOW_S);
     let failed = checks.iter().filter(|check| check.state > HealthState::Healthy);
     let failed: Vec<&str> = failed.map(|check| check.title.as_str()).collect();
     assert_eq!(failed, expected);
@@ -116,7 +117,7 @@ fn each_check_finds_its_fault() {
 #[test]
 fn a_healthy_cluster_shows_what_was_measured() {
     let answers = (1..=3).map(|node| (node, Ok(healthy(node)))).collect();
-    let checks = checks::of(&answers, NOW_S);
+    let checks = checks::of(&answers, &Users::default(), NOW_S);
     let titles: Vec<&str> = checks.iter().map(|check| check.title.as_str()).collect();
     assert_eq!(
         titles,

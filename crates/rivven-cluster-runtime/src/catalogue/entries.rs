@@ -61,6 +61,7 @@ const CHECK_CONFIG: &str = "rivven-node config check FILE";
 const WATCH: &str = "rivven-node status --watch";
 const REPLACE: &str = "rivven-node member replace {node}";
 const MOVE_AWAY: &str = "mv {data_dir} {data_dir}.old";
+const PLAN_ROTATION: &str = "rivven-node cert rotate-ca --ca DIR --plan";
 const ISSUE: &str = "rivven-node cert issue --ca DIR --node {node}";
 
 catalogue! {
@@ -371,6 +372,21 @@ catalogue! {
     CertificateExpiring("certificate-expiring", Degraded, "its certificate expires soon") {
         remedy: "issue a new one, and replace `node.pem`",
         command: OnAuthority(ISSUE),
+    }
+    /// The latest certificate of a client or operator expires within 14 days.
+    ClientCertificateExpiring("client-certificate-expiring", Degraded, "the certificate of a client expires soon") {
+        remedy: "issue a new one and connect with it, or revoke a holder that is no longer used",
+        command: Anywhere("rivven-node cert list"),
+    }
+    /// The certificate of an authority in use expires within 30 days, or has expired.
+    AuthorityExpiring("authority-expiring", Degraded, "a certificate authority expires soon") {
+        remedy: "renew the certificate of the authority, or change the authority",
+        command: OnAuthority(PLAN_ROTATION),
+    }
+    /// The members do not trust the same certificate authorities, so they admit different certificates.
+    AuthoritiesDiffer("authorities-differ", Degraded, "it trusts other certificate authorities") {
+        remedy: "complete the change of the authority, or give all nodes the same `ca.pem`",
+        command: OnAuthority(PLAN_ROTATION),
     }
     /// The key in `tls.issuer.ca_key` belongs to no authority in `ca.pem`, so the node issues no certificates.
     IssuerKeyUntrusted("issuer-key-untrusted", Degraded, "its issuer key belongs to no trusted authority") {

@@ -10,6 +10,7 @@
 mod client_leaders;
 mod client_routes;
 mod common;
+mod credentials;
 mod damaged;
 mod data_plane;
 mod examples;

@@ -3,18 +3,24 @@
 use rivven_cluster_runtime::{HealthState, ProblemKind};
 use rivven_types::NodeId;
 
-use crate::cluster_health::{HealthFinding, finding::counted, report::CertificateReport, survey::Survey};
-
-/// Time before its end at which an operator must care about a certificate.
-const NOTICE_S: u64 = 14 * DAY_S;
-
-const DAY_S: u64 = 24 * 3_600;
+use crate::cluster_health::{
+    HealthFinding,
+    credentials::{Credentials, NOTICE_S, is_late},
+    finding::remaining,
+    report::CertificateReport,
+    survey::Survey,
+};
 
 pub(super) fn of(survey: &Survey, now_s: u64) -> Vec<HealthFinding> {
     let has_issuer = survey.reports().any(|(_, report)| report.certificate.issues);
     let reports = survey.reports();
     let findings = reports.filter_map(|(node, report)| finding(node, report.certificate, now_s, has_issuer));
-    findings.collect()
+    let authorities = survey
+        .reports()
+        .map(|(node, report)| (node, &report.authorities[..]));
+    findings
+        .chain(Credentials::new(authorities, &survey.users).findings(now_s))
+        .collect()
 }
 
 /// Finding about a certificate that expires soon, or is late for its renewal.
@@ -32,8 +38,7 @@ pub(crate) fn finding(
     } = certificate;
     let left_s = until_s.saturating_sub(now_s);
     let is_renewed = renews && has_issuer;
-    // Issuers renew certificates after two thirds of their lifetime.
-    let is_late = left_s < until_s.saturating_sub(from_s) / 4;
+    let is_late = is_late(from_s, until_s, now_s);
     if until_s == 0 || left_s > NOTICE_S || (is_renewed && !is_late) {
         return None;
     }
@@ -66,14 +71,4 @@ pub(crate) fn finding(
     );
     let finding = HealthFinding::of(kind, &[node]).title(title).message(message);
     Some(HealthFinding { state, ..finding })
-}
-
-/// Time in days, hours or minutes.
-pub(crate) fn remaining(seconds: u64) -> String {
-    let (count, unit) = match seconds {
-        0..3_600 => (seconds / 60, "minute"),
-        3_600..172_800 => (seconds / 3_600, "hour"),
-        _ => (seconds / DAY_S, "day"),
-    };
-    counted(count, unit)
 }
