@@ -310,6 +310,7 @@ const LONG: &[Step] = &[
     cargo("fuzz", &["xtask", "fuzz", "--seconds", "10"]),
     cargo("providers", &["xtask", "providers", "--require"]),
     cargo("install", &["xtask", "install"]),
+    cargo("arm", &["xtask", "arm"]),
 ];
 
 /// Commands of `cargo xtask fix`.

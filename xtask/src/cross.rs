@@ -1,6 +1,8 @@
 //! `cargo xtask cross`: checks that no dependency needs a C compiler on any supported target, and compiles the program
 //! for those that the toolchain has.
 
+pub(crate) mod arm;
+
 use std::{collections::BTreeSet, path::Path, process::Command};
 
 use anyhow::{Context, Result, bail, ensure};

@@ -42,6 +42,9 @@ enum Command {
     /// Check that no dependency needs a C compiler on any supported target, and compile for those that the toolchain
     /// has.
     Cross,
+    /// Build for 64-bit Arm, and run the tests of the cryptography and a cluster with x86-64 nodes under QEMU. Needs
+    /// Debian and micromamba.
+    Arm,
     /// Build static programs for Linux, with checksums and a software bill of materials.
     Dist(dist::Args),
     /// Install rivven-node from packages and from git without a C compiler, and build a program that uses the
@@ -108,6 +111,7 @@ fn main() -> ExitCode {
         Command::Fix => ci::fix(root).map(|()| true),
         Command::Tidy => tidy::report(root),
         Command::Cross => cross::main(root).map(|()| true),
+        Command::Arm => cross::arm::main(root).map(|()| true),
         Command::Dist(args) => dist::main(root, &args).map(|()| true),
         Command::Install => install::main(root).map(|()| true),
         Command::Manifests(args) => manifests::main(root, args).map(|()| true),

@@ -1,5 +1,7 @@
 //! Builds programs of this workspace that a command needs.
 
+pub(crate) mod packages;
+
 use std::{
     fs,
     path::{Path, PathBuf},
