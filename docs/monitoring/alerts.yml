@@ -36,7 +36,7 @@ groups:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
           description: >-
             Start the nodes that have their in-sync replicas: `rivven-node topic list NAME` shows them. If these disks
-            are lost, an unclean election accepts the loss: docs/operating/admin-api.md.
+            are lost, an unclean election accepts the loss: docs/operating/recover.md.
 
       - alert: RivvenPartitionsUnderReplicated
         expr: min by (job) (rivven_partitions_under_replicated) > 0

@@ -17,7 +17,7 @@ use crate::{
     context::Context,
     founding::{
         Compare, Founder, Founders, Founding, FoundingId, Introduce, Propose, Report, View,
-        accept::{Findings, judge, names},
+        accept::{Findings, names},
         discovery::Discovery,
         plan::{PeerReply, Planner, Step, Wait},
     },
@@ -262,7 +262,7 @@ pub(crate) async fn introduce_to(founders: &Founders, transport: &Transport, nod
         .await
     {
         Ok(theirs) => {
-            founders.note(node, judge(&founders.local, &mine, node, &theirs));
+            founders.compare(&mine, node, &theirs);
             Some(theirs)
         }
         Err(error) => {

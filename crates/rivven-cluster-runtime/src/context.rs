@@ -17,6 +17,7 @@ use rivven_transport::{LocalIdentity, Transport, identity::IdentityWatch};
 use rivven_types::NodeId;
 use tokio::sync::watch;
 
+pub(crate) use self::own_address::OBSERVE_INTERVAL;
 use crate::{
     AuditLog, Problem,
     catalogue::problems::Problems,

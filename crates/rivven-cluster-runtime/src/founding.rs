@@ -19,6 +19,7 @@ pub(super) mod accept;
 pub(super) mod discovery;
 pub(crate) mod file;
 mod founders;
+mod other_side;
 pub(super) mod plan;
 mod resolver;
 #[cfg(test)]
@@ -37,6 +38,7 @@ use rivven_types::{InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 
 pub use self::founders::Founders;
+pub use self::other_side::Sides;
 pub use self::resolver::Resolver;
 
 /// Maximum size in bytes of the messages below: enough for the maximum number of founders with the longest host names.

@@ -56,8 +56,7 @@ pub enum OfflineError {
         /// TLS directory.
         path: PathBuf,
     },
-    /// The configuration has no address for other nodes to dial. Set `cluster.advertise_address`, or a specific
-    /// `bind_address`.
+    /// No longer returned: a restored node learns its address from the first node that joins it.
     #[error(
         "the configuration does not say how other nodes reach this one; set `cluster.advertise_address`, or an address \
          of this machine as `cluster.bind_address`"
@@ -114,8 +113,8 @@ pub struct Recovered {
 /// Restores a backup as a new cluster with one node, described by `config` and its certificates. Start that node
 /// afterwards; it leads alone, and others join as usual.
 ///
-/// The data directory must be absent or empty. It is built next to its final path, with the suffix `.partial`, and
-/// appears completely or not at all; repeat an interrupted restore. Nodes of the old cluster in the restored state are
+/// The data directory must be absent or empty, and may be a mount point. No node starts with a part of the restored
+/// files; repeat an interrupted restore. Nodes of the old cluster in the restored state are
 /// excluded by their data directories, and the controller reassigns their partitions as if their disks were lost.
 /// Blocks for about as long as reading and writing the backup twice takes.
 ///
@@ -165,7 +164,7 @@ async fn restore_checked(
         return Err(OfflineError::TlsInside { path: config.tls_dir });
     }
     let (identity, _) = certificates::load(&config, FOUNDING_FILE)?;
-    let addr = address(&config).ok_or(OfflineError::NoAddress)?;
+    let addr = address(&config);
     let (cluster, node) = (identity.cluster(), identity.node());
     let authorities = ca.map(|ca| authorities(ca, &config.provider)).transpose()?;
     // Checked first, so that a bad backup is reported before any file is created.
@@ -330,16 +329,11 @@ pub const fn local(dir: &NodeDir) -> LocalIdentity {
     }
 }
 
-/// Address at which other nodes reach this one, according to its configuration.
-fn address(config: &CheckedConfig) -> Option<PeerAddr> {
-    if let Some(addr) = &config.advertise_address {
-        return Some(addr.clone());
+/// Address of the restored node. Without a configured one, the node announces the one that its first peer observes.
+fn address(config: &CheckedConfig) -> PeerAddr {
+    let mut bound = config.bind_address;
+    if bound.ip().is_unspecified() {
+        bound.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
     }
-    let bound = config.bind_address;
-    if !bound.ip().is_unspecified() {
-        return Some(bound.into());
-    }
-    // In a cluster of one, no peer observes the address and none needs it.
-    let alone = std::net::SocketAddr::new(std::net::Ipv4Addr::LOCALHOST.into(), bound.port());
-    config.peers.is_empty().then(|| alone.into())
+    config.advertise_address.clone().unwrap_or_else(|| bound.into())
 }

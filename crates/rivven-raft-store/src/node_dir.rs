@@ -31,6 +31,12 @@ const IDENTITY_FILE: &str = "identity.json";
 const PROBE_FILE: &str = "room.probe";
 const LOCK_FILE: &str = "lock";
 
+/// Name of a [`PartialDir`] inside a target that exists.
+const INSIDE: &str = "restore.partial";
+
+/// File in [`INSIDE`] that exists while the files are moved up to the target.
+const MOVING: &str = "moving";
+
 /// Files that only the owner of the node may read. Those with keys are made private where they are read.
 const OWN_FILES: [&str; 9] = [
     LOCK_FILE,
@@ -107,6 +113,9 @@ impl NodeDir {
         random: [u8; 16],
     ) -> Result<Self, NodeDirError> {
         let path = path.as_ref().to_path_buf();
+        if is_unfinished(&path) {
+            return Err(NodeDirError::RestoreUnfinished { path });
+        }
         let lock = lock(&path)?;
         Self::open_locked(path, lock, (cluster, node), random)
     }
@@ -121,6 +130,16 @@ impl NodeDir {
     pub fn open_existing(path: impl AsRef<Path>) -> Result<Self, NodeDirError> {
         let path = path.as_ref().to_path_buf();
         if !rivven_disk::is_dir(&path) || !holds_files(&path) {
+            return Err(NodeDirError::Empty { path });
+        }
+        if is_unfinished(&path) {
+            return Err(NodeDirError::RestoreUnfinished { path });
+        }
+        // Locking would leave a file in a directory that a restore needs empty.
+        if ![IDENTITY_FILE, "identity.copy", LOG_FILE]
+            .iter()
+            .any(|name| may_exist(&path.join(name)))
+        {
             return Err(NodeDirError::Empty { path });
         }
         let lock = lock(&path)?;
@@ -381,6 +400,13 @@ fn make_private(dir: &Path) {
             file.make_private();
         }
     }
+}
+
+/// Returns whether the construction of a [`PartialDir`] inside `dir` is running or was interrupted.
+fn is_unfinished(dir: &Path) -> bool {
+    let exists = |path: &Path| rivven_disk::exists(path).unwrap_or(false);
+    let inside = dir.join(INSIDE);
+    exists(&inside) && (exists(&inside.join(MOVING)) || !may_exist(&dir.join(IDENTITY_FILE)))
 }
 
 /// Returns whether a file exists. Also true if the disk cannot tell.

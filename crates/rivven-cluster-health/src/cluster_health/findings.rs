@@ -14,16 +14,19 @@ mod certificates;
 mod network;
 mod partitions;
 mod quorum;
+mod recovery;
 mod releases;
 mod replication;
 mod reported;
 
 pub(crate) use self::certificates::finding as certificate_finding;
+pub(super) use self::recovery::put_first as put_recovery_first;
 
 /// All findings, causes and effects alike; within a state the most important first. Takes the nodes that they impair
 /// out of the counts of `group`.
 pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<HealthFinding> {
-    if let Some(cut_off) = removed(survey).or_else(|| expired(survey, now_s)) {
+    let cut_off = recovery::abandoned(survey).or_else(|| removed(survey));
+    if let Some(cut_off) = cut_off.or_else(|| expired(survey, now_s)) {
         return vec![cut_off];
     }
     let Some(group) = group else {
@@ -39,6 +42,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     let mut causes = stopping(survey);
     causes.extend(silent(survey));
     causes.extend(reported::of(survey));
+    recovery::name_returned(survey, &mut causes);
     causes.extend(certificates::of(survey, now_s));
     causes.extend(network::of(survey, group));
     causes.extend(replication::of(survey, group));

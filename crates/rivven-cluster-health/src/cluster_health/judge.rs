@@ -22,6 +22,7 @@ pub(super) fn judge(survey: &Survey, now_s: u64) -> ClusterHealth {
     let mut findings = fold(findings);
     // Findings of the same state keep their order.
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.state));
+    findings::put_recovery_first(&mut findings);
     let partitions = group.as_ref().map(|group| PartitionHealth {
         total: group.partitions.total,
         leaderless: group.partitions.leaderless,
@@ -189,6 +190,7 @@ fn with_report(row: NodeHealth, report: &NodeReport, group: Option<&Group>) -> N
         version: Some(report.version.clone()),
         feature_levels: report.features.clone(),
         certificate_expires_s: Some(report.certificate.until_s),
+        backup_taken_s: report.backup_s,
         problems: report.problems.clone(),
         ..row
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_partition::{Partition, PartitionMap, TopicRef};
+use rivven_partition::{NodeStatus, Partition, PartitionMap, TopicRef};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,8 @@ pub(super) struct ReplicaReport {
     pub(super) failed_last_copy: Option<NodeId>,
     /// Live nodes whose replicas are unverified after a crash.
     pub(super) unverified: Vec<NodeId>,
+    /// Whether the partition has no leader, and its last in-sync replicas were on data directories that are shut out.
+    pub(super) disks_are_gone: bool,
 }
 
 impl ReplicaReport {
@@ -84,13 +86,18 @@ impl PartitionReport {
         for topic in map.topics() {
             let minimum = topic.effective().min_in_sync() as u64;
             for (number, partition) in (0..).zip(topic.partitions()) {
-                report.add((topic, minimum), number, partition);
+                report.add((map, topic, minimum), number, partition);
             }
         }
         report
     }
 
-    fn add(&mut self, (topic, minimum): (TopicRef<'_>, u64), number: u32, partition: Partition<'_>) {
+    fn add(
+        &mut self,
+        (map, topic, minimum): (&PartitionMap, TopicRef<'_>, u64),
+        number: u32,
+        partition: Partition<'_>,
+    ) {
         for node in partition.in_sync().chain(partition.eligible()) {
             self.out_of_sync.remove(&node);
         }
@@ -124,6 +131,7 @@ impl PartitionReport {
                 .collect(),
             failed_last_copy: partition.failed().find(|node| partition.is_last_copy(*node)),
             unverified: partition.unverified().filter(lives).collect(),
+            disks_are_gone: partition.leader().is_none() && disks_are_gone(map, partition),
         };
         if !is_led {
             self.leaderless += 1;
@@ -141,6 +149,18 @@ impl PartitionReport {
             self.weakest = Some(replicas);
         }
     }
+}
+
+fn disks_are_gone(map: &PartitionMap, partition: Partition<'_>) -> bool {
+    let mut starts = partition.in_sync_starts().peekable();
+    let has_others = partition.eligible().next().is_some();
+    starts.peek().is_some()
+        && !has_others
+        && starts.all(|start| {
+            map.node(start.node).is_none_or(|node| {
+                node.status == NodeStatus::Removed || node.registration.instance != start.instance
+            })
+        })
 }
 
 fn shares(map: &PartitionMap) -> BTreeMap<NodeId, Share> {

@@ -8,7 +8,7 @@ use std::{
 
 use rivven_cluster_client::mutex::lock;
 use rivven_cluster_config::{Renewal, settings::AuditOutput, validate::CheckedConfig};
-use rivven_cluster_runtime::{Members, context::Context};
+use rivven_cluster_runtime::{Members, context::Context, founding::Sides};
 use rivven_partition::PartitionState;
 use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{Rejection, Router, identity::AuthorityRecord, methods};
@@ -42,6 +42,9 @@ pub(super) struct NodeReport {
     pub(super) phase: String,
     /// Id of the accepted founding.
     pub(super) founding: Option<String>,
+    pub(super) sides: Sides,
+    /// Time of the last scheduled backup, in seconds since 1970-01-01 UTC.
+    pub(super) backup_s: Option<u64>,
     /// Condition that a node without a founding waits for.
     pub(super) waits: Option<String>,
     /// Seconds since the start of the node.
@@ -208,6 +211,8 @@ impl Reporter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             phase: status.phase.as_str().to_owned(),
             founding: status.founding_id,
+            sides: context.founders.sides(),
+            backup_s: status.backup.and_then(|backup| Some(backup.last?.taken_s)),
             waits: (!is_member).then(|| context.waiting_for()),
             age_s: monitor.contacts.age().as_secs(),
             address: context.known_quic_address().map(|addr| addr.to_string()),

@@ -162,6 +162,26 @@ fn check(change: impl FnOnce(&mut Survey), summary: &str, codes: &[&str]) {
 }
 
 #[test]
+fn nodes_on_both_sides_of_a_recovery_are_the_headline_whatever_else_is_wrong() {
+    let mut survey = healthy();
+    survey.kill(2);
+    survey.kill(3);
+    survey.change(1, |report| report.sides.abandoned = [4, 5].into());
+    let summary = judge(&survey, NOW_S).summary;
+    assert!(
+        summary.starts_with("UNHEALTHY · two histories: nodes 4, 5 run with"),
+        "{summary}"
+    );
+    let mut survey = healthy();
+    survey.change(2, |report| report.sides.recovered = [4].into());
+    let summary = judge(&survey, NOW_S).summary;
+    assert!(
+        summary.starts_with("UNHEALTHY · two histories: the cluster was recovered on node 4"),
+        "{summary}"
+    );
+}
+
+#[test]
 fn a_healthy_cluster_says_what_it_survives() {
     check(
         |_| {},

@@ -166,6 +166,8 @@ pub struct NodeHealth {
     pub feature_levels: BTreeMap<String, u32>,
     /// End of its certificate, in seconds since 1970-01-01 UTC.
     pub certificate_expires_s: Option<u64>,
+    /// Time of its last scheduled backup, in seconds since 1970-01-01 UTC; `None` if it has made none.
+    pub backup_taken_s: Option<u64>,
     /// Problems that the node reports.
     pub problems: Vec<HealthProblem>,
 }

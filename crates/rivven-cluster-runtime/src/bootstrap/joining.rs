@@ -8,7 +8,11 @@ use rivven_types::{Backoff, NodeId};
 use tokio::time::sleep;
 
 use crate::{
-    ProblemKind, catalogue::problems::Problems, context::Context, founding::Founding, local_raft::LocalRaft,
+    ProblemKind,
+    catalogue::problems::Problems,
+    context::{Context, OBSERVE_INTERVAL},
+    founding::Founding,
+    local_raft::LocalRaft,
     status::Stage,
 };
 
@@ -64,8 +68,14 @@ pub async fn announce(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
     let mut backoff = RETRY;
     let mut told = None;
     loop {
-        let mut request = request(context).await;
         let status = raft.status();
+        let is_alone = status.learners.is_empty() && status.voters.iter().eq([&context.local.node]);
+        context.founders.set_sole_member(is_alone);
+        if context.known_quic_address().is_none() {
+            sleep(OBSERVE_INTERVAL).await;
+            continue;
+        }
+        let mut request = request(context).await;
         // A leader finds a nearer successor itself. If all links are slow there is none, and leadership stays.
         let is_far = context.problems.has(ProblemKind::LinkTooSlow) && status.leader != Some(request.node);
         if is_far || (local.is_draining() && context.stage() == Stage::Up) {

@@ -11,7 +11,7 @@ use rivven_types::PeerAddr;
 use crate::context::Context;
 
 /// Interval at which a node checks whether a peer has reported its observed address.
-const OBSERVE_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const OBSERVE_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Context {
     /// QUIC address. Waits for a peer to report the observed one if necessary.
@@ -35,8 +35,23 @@ impl Context {
         let observed = self.transport.observed_ip();
         // In a cluster of one, no peer observes the address and none needs it.
         let alone = self.config.founds_alone() && self.resolver.has_tried();
-        let ip = observed.or(alone.then_some(Ipv4Addr::LOCALHOST.into()))?;
-        Some(SocketAddr::new(ip, self.bound.port()).into())
+        let at = |ip| SocketAddr::new(ip, self.bound.port()).into();
+        let loopback = || at(Ipv4Addr::LOCALHOST.into());
+        match observed {
+            Some(ip) => Some(at(ip)),
+            None if self.founders.is_sole_member() => {
+                Some(self.address_at_recovery().unwrap_or_else(loopback))
+            }
+            None => alone.then(loopback),
+        }
+    }
+
+    /// Address that this node had when the cluster was recovered from it.
+    fn address_at_recovery(&self) -> Option<PeerAddr> {
+        let founding = self.founders.accepted()?;
+        let own = founding.founders.get(&self.local.node);
+        let own = own.filter(|_| !founding.predecessors.is_empty() && founding.names(&self.local))?;
+        with_port(&own.addr, self.bound.port())
     }
 
     /// Gossip address of a node with the QUIC address `quic`.

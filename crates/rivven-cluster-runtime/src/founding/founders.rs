@@ -4,18 +4,25 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use rivven_cluster_client::mutex::lock;
 use rivven_transport::{LocalIdentity, Rejection, Router, TaskGroup};
 use rivven_types::NodeId;
-use tokio::sync::{Notify, watch};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 
 use super::{
     Compare, Founding, Introduce, Propose, Report, View,
     accept::{Decision, Findings, decide, judge, other_founding},
     file,
+    other_side::{OtherSide, Sides},
 };
 use crate::{Problem, StartError, catalogue::problems::Problems};
 
@@ -43,6 +50,9 @@ pub struct Founders {
     callers: Mutex<BTreeMap<NodeId, View>>,
     /// Notifies the bootstrap loop of changes on this node or a caller.
     news: Notify,
+    other_side: Mutex<OtherSide>,
+    /// Whether Raft has no other member, as after a restore or a recovery.
+    is_sole_member: AtomicBool,
 }
 
 impl Founders {
@@ -68,6 +78,8 @@ impl Founders {
             waits: Mutex::default(),
             callers: Mutex::default(),
             news: Notify::new(),
+            other_side: Mutex::default(),
+            is_sole_member: AtomicBool::new(false),
         })
     }
 
@@ -95,7 +107,29 @@ impl Founders {
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
+        for peer in lock(&self.other_side).take_stopped(Instant::now()) {
+            self.note(peer, None);
+        }
         self.problems.list()
+    }
+
+    /// Peers on the other side of a recovery.
+    pub fn sides(&self) -> Sides {
+        lock(&self.other_side).sides()
+    }
+
+    /// Records the problem, if any, between this node and a peer with the view `theirs`.
+    pub(crate) fn compare(&self, mine: &View, peer: NodeId, theirs: &View) {
+        lock(&self.other_side).note(peer, (mine, theirs), Instant::now());
+        self.note(peer, judge(&self.local, mine, peer, theirs));
+    }
+
+    pub(crate) fn is_sole_member(&self) -> bool {
+        self.is_sole_member.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_sole_member(&self, is_sole: bool) {
+        self.is_sole_member.store(is_sole, Ordering::Relaxed);
     }
 
     /// Condition that a node without a founding waits for, if no operator action is needed.
@@ -138,7 +172,7 @@ impl Founders {
     /// Handles [`Introduce`](super::Introduce).
     pub(crate) fn introduced(&self, peer: NodeId, theirs: &View) -> View {
         let mine = self.view();
-        self.note(peer, judge(&self.local, &mine, peer, theirs));
+        self.compare(&mine, peer, theirs);
         let mut callers = lock(&self.callers);
         let knows = callers.contains_key(&peer) || callers.len() < MAX_CALLERS;
         // A founder whose view changed may accept a founding that it refused before.

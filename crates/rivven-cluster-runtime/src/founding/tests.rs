@@ -77,3 +77,20 @@ fn a_founder_is_a_data_directory_and_not_a_number() {
     check(&[(2, 8), (3, 3)], false, false);
     check(&[(1, 1), (3, 3)], false, false);
 }
+
+#[test]
+fn an_abandoned_peer_is_forgotten_once_it_stops_and_a_recovered_one_is_not() {
+    let old = founding(7, THREE);
+    let (new, old) = (View::Accepted(recovered(8, &old)), View::Accepted(old));
+    let now = tokio::time::Instant::now();
+    let later = |seconds| now + std::time::Duration::from_secs(seconds);
+    let mut peers = other_side::OtherSide::default();
+    peers.note(1, (&new, &old), now);
+    peers.note(2, (&new, &old), now);
+    peers.note(2, (&new, &View::Looking), now);
+    peers.note(3, (&old, &new), now);
+    assert!(peers.take_stopped(later(29)).is_empty());
+    assert_eq!(peers.take_stopped(later(30)), [1]);
+    let Sides { abandoned, recovered } = peers.sides();
+    assert_eq!((abandoned, recovered), ([].into(), [3].into()));
+}

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Data", &["topic", "rebalance", "ring", "kv", "lock", "election"]),
-    ("Back up and repair", &["snapshot", "recover", "check"]),
+    ("Back up and repair", &["snapshot", "recover", "check", "idle"]),
     ("Use this program", &["context", "completions", "help"]),
 ];
 
@@ -96,6 +96,13 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         "topic change",
         &["topic change orders --partitions 24 --set min-in-sync-replicas=2"],
     ),
+    (
+        "topic elect",
+        &[
+            "topic elect --all --reason restore",
+            "topic elect orders --partition 3 --node 2 --reason fire",
+        ],
+    ),
     ("topic delete", &["topic delete orders payments"]),
     (
         "rebalance plan",
@@ -107,7 +114,10 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     ("rebalance resume", &["rebalance resume 7"]),
     ("rebalance cancel", &["rebalance cancel 7"]),
     ("ring", &["ring --svg ring.svg"]),
-    ("snapshot save", &["snapshot save monday.backup"]),
+    (
+        "snapshot save",
+        &["snapshot save monday.backup", "snapshot save - > monday.backup"],
+    ),
     ("snapshot verify", &["snapshot verify monday.backup"]),
     (
         "snapshot restore",

@@ -50,7 +50,7 @@ use self::{
     },
     run::config,
     snapshot::{
-        SnapshotCommand, check,
+        SnapshotCommand, check, idle,
         recover::{self, RecoverArgs},
     },
     status::{
@@ -146,7 +146,9 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
-    /// List, create, change and delete topics.
+    /// Wait for SIGTERM without a node, so that a container can restore, recover or check its volume.
+    Idle,
+    /// List, create, change and delete topics, and elect leaders that were lost.
     #[command(subcommand)]
     Topic(TopicCommand),
     /// Rebalance partitions across nodes.
@@ -224,6 +226,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Snapshot(command) => snapshot::run(command, out),
         Command::Recover(args) => recover::run(args, out),
         Command::Check { data_dir } => check::run(&data_dir, out),
+        Command::Idle => idle::run(out),
         Command::Topic(command) => topic::run(command, out),
         Command::Rebalance(command) => partitions::rebalance(command, out),
         Command::Node(command) => partitions::node(command, out),

@@ -1,6 +1,9 @@
 //! `rivven-node snapshot`: saves and verifies backups, and restores them as a new cluster.
 
 pub(crate) mod check;
+pub(crate) mod idle;
+mod owner;
+mod pipe;
 pub(crate) mod recover;
 
 use std::{
@@ -9,7 +12,6 @@ use std::{
     fs::{self, File},
     io::{self, Write as _},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use clap::{Args, Subcommand};
@@ -28,17 +30,14 @@ use super::{
     runtime::block_on,
 };
 
-/// Time limit for the first answer of the node. It exceeds the 600 s that the node allows itself for a snapshot, so
-/// that a timeout is reported by the node, with its cause.
-const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
     /// Save all replicated data of a running cluster to a file, and verify the file.
     ///
-    /// The file contains all values unencrypted, and no keys or certificates. The cluster keeps running.
+    /// The file contains all values unencrypted, also recently deleted ones, and no TLS files. The cluster keeps
+    /// running.
     Save {
-        /// File to write.
+        /// File to write, or - for standard output.
         file: PathBuf,
         /// Replace an existing file.
         #[arg(long)]
@@ -48,7 +47,7 @@ pub(crate) enum SnapshotCommand {
     },
     /// Read a whole backup, verify its checksums, and show its contents.
     Verify {
-        /// Backup to read.
+        /// Backup to read, or - for standard input.
         file: PathBuf,
         #[command(flatten)]
         origin: OriginArgs,
@@ -58,6 +57,8 @@ pub(crate) enum SnapshotCommand {
     ///
     /// Create the certificates first (`rivven-node cert init`). Then start the node: it leads alone, and others join
     /// it with empty data directories and the new certificates. Nodes of the old cluster cannot join.
+    ///
+    /// Run as root, it gives the files to the owner of the data directory, or else of the certificates.
     Restore(RestoreArgs),
 }
 
@@ -71,7 +72,7 @@ pub(crate) struct OriginArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Backup to restore.
+    /// Backup to restore, or - for standard input.
     file: PathBuf,
     /// Configuration file (YAML) of the first node of the new cluster.
     #[arg(long, value_name = "FILE")]
@@ -80,7 +81,7 @@ pub(crate) struct RestoreArgs {
     /// directory.
     #[arg(long, value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// Directory for all data of the node; it must be empty or not exist. Default: ./rivven-data/ID.
+    /// Directory for all data of the node; it must be empty or not exist, and may be a mount point. Default: ./rivven-data/ID.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -89,11 +90,14 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
+        SnapshotCommand::Save { file, ask, .. } if pipe::is_standard(&file) => pipe::save(&ask),
         SnapshotCommand::Save { file, force, ask } => save(&file, force, &ask, out),
         SnapshotCommand::Verify { file, origin } => {
+            let copy = pipe::copy_if_stream(&file, pipe::temporary_file)?;
+            let path = copy.as_ref().map_or(&*file, NamedTempFile::path);
             let report = match &origin.ca {
-                Some(ca) => offline::verify_backup_from(&file, ca)?,
-                None => offline::verify_backup(&file).map_err(OfflineError::from)?,
+                Some(ca) => offline::verify_backup_from(path, ca)?,
+                None => offline::verify_backup(path).map_err(OfflineError::from)?,
             };
             show(&file, &report, out);
             Ok(())
@@ -116,7 +120,7 @@ fn save(file: &Path, force: bool, ask: &ChangeArgs, out: &mut Output) -> Result<
     if file.exists() && !file.is_file() {
         // Renaming a file over a device or a pipe would remove it.
         let message = format!(
-            "{} is not a regular file; name a file to write the backup to",
+            "{} is not a regular file; name a file to write the backup to, or - for standard output",
             file.display()
         );
         return Err(Failure::usage("file-not-written", message));
@@ -124,7 +128,7 @@ fn save(file: &Path, force: bool, ask: &ChangeArgs, out: &mut Output) -> Result<
     let mut partial = partial_file(file)?;
     let checksum = block_on(async {
         let client = ask.client().await?;
-        let mut stream = client.with_timeout(SNAPSHOT_TIME).snapshot().await?;
+        let mut stream = client.with_timeout(pipe::SNAPSHOT_TIME).snapshot().await?;
         let mut progress = Progress::of_bytes("received", stream.total_bytes);
         while let Some(bytes) = stream.next().await? {
             progress.add(bytes.len());
@@ -194,12 +198,21 @@ fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         data_dir,
         ..RunArgs::default()
     })?;
-    let restored = block_on(async {
-        Ok(match &origin.ca {
-            Some(ca) => offline::restore_from(config.effective(), &file, ca).await?,
-            None => offline::restore(config.effective(), &file).await?,
+    let data_dir = config.effective().data_dir.unwrap_or_default();
+    let handover = owner::Handover::before_restore(&config.effective());
+    let copy = pipe::copy_if_stream(&file, || file_near(&data_dir));
+    let restored = copy.and_then(|copy| {
+        let file = copy.as_ref().map_or(&*file, NamedTempFile::path);
+        block_on(async {
+            Ok(match &origin.ca {
+                Some(ca) => offline::restore_from(config.effective(), file, ca).await?,
+                None => offline::restore(config.effective(), file).await?,
+            })
         })
-    })?;
+    });
+    // A restore that fails may have created a certificate.
+    let given = handover.finish();
+    let (restored, user) = (restored?, given?);
     let Refounding {
         cluster, last_index, ..
     } = &restored.refounding;
@@ -214,6 +227,9 @@ fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         "restored everything up to entry {last_index} of cluster {cluster} to {}",
         restored.data_dir.display()
     ));
+    if let Some(user) = user {
+        out.line(format_args!("the files belong to {user}"));
+    }
     if let Some(warning) = doubt(restored.signature.as_ref()) {
         tracing::warn!("{warning}");
     }
@@ -227,7 +243,21 @@ fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
          new authority",
         restored.node
     ));
+    out.line("if your program stores partition data: once all nodes have joined, run `rivven-node topic elect --all --reason restore`");
     Ok(())
+}
+
+/// Creates a temporary file on the disk of `data_dir`, which may be the only one that a container can write to.
+fn file_near(data_dir: &Path) -> Result<NamedTempFile, Failure> {
+    if data_dir.is_dir() {
+        return partial_file(&data_dir.join("piped.backup"));
+    }
+    let data_dir: PathBuf = data_dir.components().collect();
+    let parent = directory(&data_dir);
+    fs::create_dir_all(parent).map_err(|error| not_written(parent, &error))?;
+    let mut name = data_dir.into_os_string();
+    name.push(".piped.backup");
+    partial_file(Path::new(&name))
 }
 
 /// Reason to doubt who wrote a backup; `None` if that is proven.

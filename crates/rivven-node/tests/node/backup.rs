@@ -368,6 +368,7 @@ async fn a_lost_quorum_is_recovered_from_one_survivor() {
         &*cluster,
         "node 2 votes",
         "given up: node 3",
+        "revoked after entry",
         "nothing was changed",
     ] {
         assert!(plan.contains(part), "no {part:?} in {plan}");
@@ -406,6 +407,13 @@ async fn an_old_one_comes_back(harness: &mut Harness) {
         Ok(())
     })
     .await;
+    for (node, headline) in [
+        (1, "node 2 runs with data from before"),
+        (2, "this is the old one"),
+    ] {
+        let summary = harness.client(node).unwrap().health().await.unwrap().summary;
+        assert!(summary.contains(headline), "{summary}");
+    }
     assert!(!harness.client(2).unwrap().is_ready().await.unwrap());
     fill(&mut harness.client(1).unwrap(), KEYS..KEYS + 10).await;
     harness.node_mut(2).unwrap().terminate(STOP_GRACE).await.unwrap();

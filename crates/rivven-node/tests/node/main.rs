@@ -13,6 +13,7 @@ mod backup;
 mod bad_input;
 mod commands;
 mod drain;
+mod drills;
 mod finalize;
 mod health;
 mod https;

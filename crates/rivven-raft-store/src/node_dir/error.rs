@@ -80,6 +80,12 @@ pub enum NodeDirError {
         /// Path of the directory.
         path: PathBuf,
     },
+    /// A restore into the directory is running or was interrupted. Wait for it, or repeat it.
+    #[error("the restore of a backup into {} has not finished; wait for it, or repeat `rivven-node snapshot restore`", path.display())]
+    RestoreUnfinished {
+        /// Path of the directory.
+        path: PathBuf,
+    },
     /// A log exists, but the identity file that names its owner is missing. A retry cannot succeed.
     #[error("{} is missing next to an existing log, so the owner of the log is unknown; restore the file from a backup, or {REPLACE}", path.display())]
     IdentityMissing {
@@ -125,6 +131,7 @@ impl NodeDirError {
             Self::ForeignNode { .. } => "data-dir-foreign-node",
             Self::Empty { .. } => "data-dir-empty",
             Self::NotEmpty { .. } => "data-dir-not-empty",
+            Self::RestoreUnfinished { .. } => "restore-unfinished",
             Self::IdentityMissing { .. } => "data-dir-identity-missing",
             Self::IdentityDamaged { .. } => "data-dir-identity-damaged",
             Self::NewerFormat { .. } => "data-dir-newer-format",

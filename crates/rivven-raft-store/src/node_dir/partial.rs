@@ -7,15 +7,22 @@ use std::{
 
 use rivven_types::{ClusterId, NodeId};
 
-use super::{LOCK_FILE, NodeDir, NodeDirError, holds_files, lock};
+use super::{INSIDE, LOCK_FILE, MOVING, NodeDir, NodeDirError, OWN_FILES, SNAPSHOTS_DIR, lock, may_exist};
 
 /// Extension of the directory's temporary name.
 const PARTIAL: &str = "partial";
 
-/// Data directory under construction, next to its target path, with the extension `.partial`.
+/// Directory that file systems create at their mount point.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// Data directory under construction.
 ///
-/// [`Self::finish`] renames it to the target. Dropping it before that removes it; the next attempt removes what a
-/// killed process has left. Only one process at a time can construct a directory.
+/// It lies next to a target that is missing, with the extension `.partial`, and [`Self::finish`] renames it. A target
+/// that exists may be a mount point: the directory then lies inside it as `restore.partial`, its files are moved up, and
+/// [`NodeDir::open`] refuses the target until all have arrived.
+///
+/// Dropping it unfinished removes it; the next attempt removes what a killed process has left. Only one process at a
+/// time can construct a directory.
 #[derive(Debug)]
 pub struct PartialDir {
     // Declared before `dir`, which holds the lock: the files are removed while the directory is locked.
@@ -32,8 +39,8 @@ struct Cleanup {
 }
 
 impl PartialDir {
-    /// Creates the directory of `node` in `cluster`, to be renamed to `target`, which must be missing or empty.
-    /// `random` becomes the instance id.
+    /// Creates the directory of `node` in `cluster`, to become `target`, which must be missing, or empty except for
+    /// `lost+found` and names that end in `.partial`. `random` becomes the instance id.
     ///
     /// # Errors
     /// [`NodeDirError::NotEmpty`], [`NodeDirError::Locked`] while another process constructs the same directory, and
@@ -53,9 +60,16 @@ impl PartialDir {
             );
             return Err(NodeDirError::NotWritable { path: target, source });
         }
-        check_empty(&target)?;
         let path = partial_path(&target);
+        let was_moving = || may_exist(&path.join(MOVING));
+        if !was_moving() {
+            check_empty(&target)?;
+        }
         let lock = lock(&path)?;
+        if was_moving() {
+            remove_moved(&target).map_err(|source| NodeDirError::not_written(&target, source))?;
+            check_empty(&target)?;
+        }
         clear(&path).map_err(|source| NodeDirError::not_written(&path, source))?;
         let dir = NodeDir::open_locked(path.clone(), lock, (cluster, node), random)?;
         let cleanup = Cleanup {
@@ -77,11 +91,10 @@ impl PartialDir {
         &self.cleanup.path
     }
 
-    /// Renames the directory to its target path, durably. All files in it must be closed and synced.
+    /// Makes the directory appear at its target path, durably. All files in it must be closed and synced.
     ///
     /// # Errors
-    /// The target directory is no longer empty, or cannot be replaced because it is a mount point: choose a directory
-    /// below it. The constructed directory is removed.
+    /// The target directory is no longer empty, and disk I/O errors. No node can start with the constructed files.
     pub fn finish(self) -> Result<(), NodeDirError> {
         // Reverse drop order, as explained above.
         let Self {
@@ -90,6 +103,15 @@ impl PartialDir {
             mut cleanup,
         } = self;
         check_empty(&target)?;
+        if cleanup.path.starts_with(&target) {
+            // From here on, the directory marks the target as unfinished.
+            cleanup.finished = true;
+            move_up(&cleanup.path, &target).map_err(|source| NodeDirError::not_written(&target, source))?;
+            drop(dir);
+            // The rest has no effect on a node.
+            drop(fs::remove_dir_all(&cleanup.path));
+            return Ok(());
+        }
         // Windows cannot rename a directory with open files. Other systems keep the lock during the rename.
         if cfg!(windows) {
             drop(dir);
@@ -112,8 +134,11 @@ impl Drop for Cleanup {
     }
 }
 
-/// Temporary path next to `target`. Same file system, unless `target` is a mount point.
+/// Temporary path on the file system of `target`.
 fn partial_path(target: &Path) -> PathBuf {
+    if rivven_disk::is_dir(target) {
+        return target.join(INSIDE);
+    }
     let mut name = target.as_os_str().to_owned();
     name.push(".");
     name.push(PARTIAL);
@@ -121,11 +146,41 @@ fn partial_path(target: &Path) -> PathBuf {
 }
 
 fn check_empty(target: &Path) -> Result<(), NodeDirError> {
-    if holds_files(target) {
-        let path = target.to_path_buf();
-        return Err(NodeDirError::NotEmpty { path });
+    let is_ignored = |name: &String| {
+        name == LOST_AND_FOUND || Path::new(name).extension().is_some_and(|end| end == PARTIAL)
+    };
+    let path = target.to_path_buf();
+    match rivven_disk::names(target) {
+        Ok(names) if names.iter().all(is_ignored) => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(source) if source.kind() == io::ErrorKind::PermissionDenied => {
+            Err(NodeDirError::NotReadable { path, source })
+        }
+        Ok(_) | Err(_) => Err(NodeDirError::NotEmpty { path }),
     }
-    Ok(())
+}
+
+/// Moves the files of the node from `inside` to `target`. The removal of [`MOVING`] commits that.
+fn move_up(inside: &Path, target: &Path) -> io::Result<()> {
+    let names = rivven_disk::names(inside)?;
+    rivven_disk::replace(&inside.join(MOVING), b"", 0o600)?;
+    for name in names.iter().filter(|name| *name != LOCK_FILE) {
+        fs::rename(inside.join(name), target.join(name))?;
+    }
+    rivven_disk::sync_dir(target)?;
+    rivven_disk::remove(&inside.join(MOVING))?;
+    rivven_disk::sync_dir(inside)
+}
+
+/// Removes the files that an interrupted [`move_up`] has put into `target`, and no others.
+fn remove_moved(target: &Path) -> io::Result<()> {
+    for name in OWN_FILES {
+        rivven_disk::remove(&target.join(name))?;
+    }
+    match fs::remove_dir_all(target.join(SNAPSHOTS_DIR)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => rivven_disk::sync_dir(target),
+    }
 }
 
 /// Removes everything that an earlier attempt has left, except the lock file that this process holds.
@@ -147,6 +202,7 @@ fn clear(dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node_dir::IDENTITY_FILE;
 
     const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 
@@ -170,12 +226,41 @@ mod tests {
             }
             let partial = create(&target).unwrap();
             let instance = partial.dir().instance();
-            assert!(!holds_files(&target));
+            assert!(!target.join(IDENTITY_FILE).exists());
             partial.finish().unwrap();
             let dir = NodeDir::open(&target, CLUSTER, 1, [2; 16]).unwrap();
             assert_eq!(dir.instance(), instance);
         }
         assert_eq!(names(root.path()), ["empty", "new"]);
+    }
+
+    #[test]
+    fn an_existing_target_is_no_node_until_all_files_have_arrived() {
+        let root = tempfile::tempdir().unwrap();
+        let (target, inside) = (root.path(), root.path().join(INSIDE));
+        fs::create_dir(target.join(LOST_AND_FOUND)).unwrap();
+        let open = || NodeDir::open(target, CLUSTER, 1, [2; 16]).map(drop);
+        // A process is killed while it writes, and another one while it moves the files.
+        fs::create_dir(&inside).unwrap();
+        assert_eq!(open().unwrap_err().code(), "restore-unfinished");
+        fs::create_dir(target.join(SNAPSHOTS_DIR)).unwrap();
+        for left in [
+            inside.join(MOVING),
+            target.join(IDENTITY_FILE),
+            target.join("log.redb"),
+        ] {
+            fs::write(left, "half").unwrap();
+        }
+        assert_eq!(open().unwrap_err().code(), "restore-unfinished");
+        fs::write(target.join("file"), "theirs").unwrap();
+        assert_eq!(create(target).unwrap_err().code(), "data-dir-not-empty");
+        fs::remove_file(target.join("file")).unwrap();
+        create(target).unwrap().finish().unwrap();
+        assert_eq!(names(target), ["identity.copy", "identity.json", LOST_AND_FOUND]);
+        // A process is killed after the commit.
+        fs::create_dir(&inside).unwrap();
+        open().unwrap();
+        assert_eq!(create(target).unwrap_err().code(), "data-dir-not-empty");
     }
 
     #[test]

@@ -40,6 +40,22 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         let voters: Vec<NodeId> = group.voters.iter().copied().collect();
         return Some(finding(&voters).message("No leader is confirmed or elected without a quorum."));
     }
+    if let Some(first) = report
+        .first_leaderless
+        .as_ref()
+        .filter(|first| first.disks_are_gone)
+    {
+        let message = format!(
+            "The data directories that had {} in sync are gone, as after a restore. If the same nodes run again and still \
+             have the partition data, elect them. Otherwise name the replica with the most data with `--node`.",
+            first.name()
+        );
+        return Some(
+            finding(&[])
+                .message(message)
+                .command("rivven-node topic elect --all --plan"),
+        );
+    }
     let first = report
         .first_leaderless
         .as_ref()
@@ -47,8 +63,9 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
     if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
         let finding = finding(&[holder]).message(format!(
             "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it, or \
-             elect another replica, which loses data: `POST /v1/unclean-elections`.",
-            first.name()
+             elect another replica, which loses data: `rivven-node topic elect {} --node ID --reason WHY`.",
+            first.name(),
+            first.topic
         ));
         return Some(survey.with_remedy(finding, ProblemKind::ReplicaFailed, holder));
     }
@@ -63,7 +80,8 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
     };
     let finding = finding(&first.candidates).message(format!(
         "Only {holders} may lead {name}, since {others} acknowledged data. Start it. If its disk is lost for good, elect \
-         another replica, which {loses} data: `POST /v1/unclean-elections`."
+         another replica, which {loses} data: `rivven-node topic elect {} --node ID --reason WHY`.",
+        first.topic
     ));
     Some(survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder))
 }

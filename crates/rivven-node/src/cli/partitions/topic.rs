@@ -1,5 +1,7 @@
 //! `rivven-node topic`: lists, creates, changes and deletes topics.
 
+mod elect;
+
 use std::{collections::BTreeMap, fmt::Display};
 
 use clap::{Args, Subcommand};
@@ -59,6 +61,7 @@ pub(crate) enum TopicCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    Elect(elect::ElectArgs),
     /// Delete topics and their partitions.
     Delete {
         /// Names of the topics.
@@ -153,6 +156,7 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
             let changed = change.ask(async |client| client.change_topic(&name, &body).await)?;
             out.done(&changed, format_args!("changed {name}"));
         }
+        TopicCommand::Elect(args) => elect::run(&args, out)?,
         TopicCommand::Delete { names, change } => {
             let mut deleted = Vec::new();
             let result = change.ask(async |client| {

@@ -14,11 +14,17 @@ use crate::cli::{
     runtime::block_on,
 };
 
+/// Remedy for revocations that the survivor has missed.
+const REVOKE_AGAIN: &str = "before clients reach it, repeat the missed revocations:
+  - `rivven-node cert list`, `token list` and `member list` show what it knows
+  - the audit logs of the lost nodes have the others: certificate.revoke, token.revoke, join-token.revoke, member.remove
+  - without those logs, revoke the tokens that you do not know, and replace the authority: `rivven-node cert rotate-ca`";
+
 /// Recover a cluster from the log of one survivor after a permanent loss of its quorum. The node must not run.
 ///
 /// Use this only if a majority of the voters is lost FOR GOOD: every write that the others acknowledged and this node
 /// does not have is lost. If enough of them can still be started, start them instead. Also for a cluster of one node
-/// whose log is damaged.
+/// whose log is damaged. Run as root, it continues as the owner of the data directory.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RecoverArgs {
     /// Data directory of the survivor. Default: the one in its configuration.
@@ -51,6 +57,7 @@ pub(crate) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
     };
     let configured_dir = || configured.as_ref().and_then(|config| config.effective().data_dir);
     let data_dir = args.data_dir.or_else(configured_dir).unwrap_or_default();
+    super::owner::become_owner(&data_dir)?;
     let plan = offline::plan_recovery(&data_dir)?;
     show(&plan, out);
     if args.plan {
@@ -68,6 +75,7 @@ pub(crate) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
         "done: node {} is the only voter, under founding {}; start it, then let others join it",
         plan.node, recovered.founding
     ));
+    out.line(REVOKE_AGAIN);
     Ok(())
 }
 
@@ -104,6 +112,11 @@ fn show(plan: &RecoveryPlan, out: &mut Output) {
         ));
     }
     out.line("  - lost: whatever the others acknowledged that is not in this log");
+    out.line(format_args!(
+        "  - valid again: certificates, tokens and join tokens that were revoked after entry {}, and the ids of nodes \
+         removed since",
+        plan.last.index
+    ));
     if plan.is_incomplete {
         out.line(
             "  - lost: the entries after a damage of this log; prefer an intact survivor, or a newer backup",

@@ -4,7 +4,7 @@ use comfy_table::Table;
 use rivven_admin::HealthBody;
 use rivven_cluster::{HealthFinding, HealthState, NodeHealth};
 
-use super::text::{left, millis, wrapped};
+use super::text::{ago, left, millis, wrapped};
 use crate::cli::output::{Output, joined, table};
 
 /// Width of the longest lines of running text.
@@ -23,6 +23,16 @@ pub(super) fn text(health: &HealthBody, out: &Output) -> String {
     }
     text.push_str("\n\n");
     text.push_str(&out.fitted(nodes(health, out.is_wide())).to_string());
+    let backups = health
+        .nodes
+        .iter()
+        .filter_map(|node| node.backup_taken_s.zip(node.node_id));
+    if let Some((taken_s, node)) = backups.max() {
+        text = format!(
+            "{text}\n\nlast backup: {}, by node {node}",
+            ago(taken_s, health.at_s)
+        );
+    }
     text
 }
 

@@ -41,6 +41,9 @@ fn node_table(status: &StatusBody) -> Table {
         row("gossip key", &epoch);
     }
     row("version", &status.version);
+    if let Some(backup) = &status.backup {
+        row("last backup", &backup.file.as_deref().unwrap_or("none yet"));
+    }
     for problem in &status.problems {
         row("problem", &format_args!("[{}] {}", problem.code, problem.message));
     }

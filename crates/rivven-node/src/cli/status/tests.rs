@@ -17,7 +17,7 @@ fn commands(dir: &Path, found: &mut BTreeSet<String>) {
         let text = fs::read_to_string(&path).unwrap().replace("\\\n", "");
         for line in text.split("rivven-node ").skip(1) {
             let command = line.split(['"', '`']).next().unwrap_or_default();
-            let command = command.replace("NEW_ID", "1");
+            let command = command.replace("NEW_ID", "1").replace(" ID", " 1");
             let words = command.split_whitespace().map(|word| match word.split_once('{') {
                 Some((before, _)) => format!("{before}1"),
                 None => word.to_owned(),

@@ -1,0 +1,68 @@
+//! Findings about nodes that run on both sides of a recovery. Each side may accept writes that the other never sees.
+
+use std::collections::BTreeSet;
+
+use rivven_cluster_runtime::{HealthState, ProblemKind, founding::Sides};
+use rivven_types::NodeId;
+
+use crate::cluster_health::{HealthFinding, finding::nodes, survey::Survey};
+
+/// Finding if a recovery has given up the history of the asked node. Everything else concerns that history.
+pub(super) fn abandoned(survey: &Survey) -> Option<HealthFinding> {
+    let recovered = nodes(&other_side(survey, |sides| &sides.recovered)?);
+    let finding = survey
+        .finding(ProblemKind::ClusterRecovered, &[survey.asked])
+        .title(format!("two histories: the cluster was recovered on {recovered}, and this is the old one"))
+        .message(format!(
+            "Writes to this side never reach {recovered}. Stop the nodes of this side, empty their data directories, and \
+             start them. To keep this side instead, do that with {recovered}, and run `rivven-node member replace` for it."
+        ));
+    Some(HealthFinding {
+        state: HealthState::Unhealthy,
+        ..finding
+    })
+}
+
+/// Replaces the problems that the nodes of a recovered cluster report by a finding about the old nodes that run.
+pub(super) fn name_returned(survey: &Survey, causes: &mut Vec<HealthFinding>) {
+    let Some(returned) = other_side(survey, |sides| &sides.abandoned) else {
+        return;
+    };
+    let old = nodes(&returned);
+    let verb = if returned.len() == 1 { "runs" } else { "run" };
+    let finding = survey
+        .finding(ProblemKind::ClusterRecovered, &returned)
+        .title(format!("two histories: {old} {verb} with data from before the recovery"))
+        .message(format!(
+            "A majority of the old voters accepts writes, which never reach this cluster. Stop {old}, and start again \
+             with an empty data directory."
+        ));
+    causes.retain(|cause| !is_recovery(cause));
+    causes.insert(0, finding);
+}
+
+/// Makes a finding about a recovery the headline, whatever else is wrong. `findings` are sorted, the worst first.
+pub(crate) fn put_first(findings: &mut Vec<HealthFinding>) {
+    let worst = findings.first().map(|first| first.state);
+    if let Some((at, state)) = findings.iter().position(is_recovery).zip(worst) {
+        let finding = findings.remove(at);
+        findings.insert(0, HealthFinding { state, ..finding });
+    }
+}
+
+fn is_recovery(finding: &HealthFinding) -> bool {
+    finding.kind() == Some(ProblemKind::ClusterRecovered)
+}
+
+/// Peers that the nodes with the founding of the asked node name; `None` if there are none.
+fn other_side(survey: &Survey, peers: fn(&Sides) -> &BTreeSet<NodeId>) -> Option<Vec<NodeId>> {
+    let founding = &survey.report(survey.asked)?.founding;
+    let reports = survey
+        .reports()
+        .filter(|(_, report)| report.founding == *founding);
+    let all: BTreeSet<NodeId> = reports
+        .flat_map(|(_, report)| peers(&report.sides))
+        .copied()
+        .collect();
+    (!all.is_empty()).then(|| all.into_iter().collect())
+}

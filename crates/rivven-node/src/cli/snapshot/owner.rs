@@ -1,0 +1,40 @@
+//! Leaves the files of a node to the user of its service, also if root runs an offline command.
+
+#[cfg(unix)]
+mod unix;
+
+#[cfg(not(unix))]
+pub(super) use self::other::{Handover, become_owner};
+#[cfg(unix)]
+pub(super) use self::unix::{Handover, become_owner};
+
+/// Outside Unix, new files inherit the access of their directory.
+#[cfg(not(unix))]
+#[expect(
+    clippy::unnecessary_wraps,
+    clippy::unused_self,
+    reason = "the signatures are those for Unix"
+)]
+mod other {
+    use std::path::Path;
+
+    use rivven_cluster::ClusterConfig;
+
+    use crate::cli::failure::Failure;
+
+    pub(crate) const fn become_owner(_data_dir: &Path) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    pub(crate) struct Handover;
+
+    impl Handover {
+        pub(crate) const fn before_restore(_config: &ClusterConfig) -> Self {
+            Self
+        }
+
+        pub(crate) const fn finish(self) -> Result<Option<String>, Failure> {
+            Ok(None)
+        }
+    }
+}

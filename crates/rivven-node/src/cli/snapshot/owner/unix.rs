@@ -1,0 +1,195 @@
+//! Owners of files on Unix.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    fs::{self, File},
+    io,
+    os::unix::fs::{MetadataExt as _, fchown},
+    path::{Path, PathBuf},
+};
+
+use nix::unistd::{Gid, Uid, User, getegid, geteuid, setegid, seteuid};
+use rivven_cluster::ClusterConfig;
+use rustix::fs::{CWD, Dir, Mode, OFlags, openat};
+
+use crate::cli::failure::Failure;
+
+/// User and group of a file.
+#[derive(Clone, Copy, Debug)]
+struct Owner {
+    user: u32,
+    group: u32,
+}
+
+impl Owner {
+    /// Owner of `path`, unless that is root or the file is missing.
+    fn of(path: &Path) -> Option<Self> {
+        let found = fs::metadata(path).ok().filter(|found| found.uid() != 0)?;
+        Some(Self {
+            user: found.uid(),
+            group: found.gid(),
+        })
+    }
+
+    /// This owner, if the process can act for it. Warns if the process belongs to a third user.
+    fn if_root(self, path: &Path) -> Option<Self> {
+        if !geteuid().is_root() && geteuid().as_raw() != self.user {
+            let path = path.display();
+            tracing::warn!(
+                "{path} belongs to {self}, who cannot use files of this user; run the command as root or as {self}"
+            );
+        }
+        geteuid().is_root().then_some(self)
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match User::from_uid(Uid::from_raw(self.user)) {
+            Ok(Some(user)) => write!(f, "user {}", user.name),
+            Ok(None) | Err(_) => write!(f, "user {}", self.user),
+        }
+    }
+}
+
+/// Lets a process of root continue as the owner of the node in `data_dir`, so that even an interrupted command leaves
+/// no file that the node cannot read.
+pub(crate) fn become_owner(data_dir: &Path) -> Result<(), Failure> {
+    let mut files = ["identity.json", "identity.copy"]
+        .into_iter()
+        .map(|name| data_dir.join(name));
+    let owner = files.find_map(|file| Owner::of(&file)).or_else(|| {
+        // Another user may not look into the directory.
+        Owner::of(data_dir).filter(|_| !geteuid().is_root())
+    });
+    let Some(owner) = owner.and_then(|owner| owner.if_root(data_dir)) else {
+        return Ok(());
+    };
+    let (group, own_group) = (Gid::from_raw(owner.group), getegid());
+    let change = || {
+        #[cfg(not(target_vendor = "apple"))]
+        nix::unistd::setgroups(&[group])?;
+        setegid(group)?;
+        seteuid(Uid::from_raw(owner.user))?;
+        // A copy in a place that only root may enter is of no use to the service.
+        if fs::read_dir(data_dir).is_err() {
+            seteuid(Uid::from_raw(0))?;
+            setegid(own_group)?;
+            tracing::warn!(
+                "{owner} cannot reach {}, so new files there belong to root",
+                data_dir.display()
+            );
+        }
+        nix::Result::Ok(())
+    };
+    change().map_err(|error| {
+        let path = data_dir.display();
+        let message =
+            format!("cannot continue as {owner}, who owns {path}: {error}; run the command as that user");
+        Failure::runtime("data-dir-not-writable", message)
+    })
+}
+
+/// Gives the files that a restore by root creates to the user of the service. The restore itself stays root, to read a
+/// backup that only root may read.
+#[derive(Debug)]
+pub(crate) struct Handover {
+    owner: Option<Owner>,
+    /// Directories in which the restore creates files, with their earlier content.
+    dirs: Vec<(PathBuf, BTreeSet<PathBuf>)>,
+    /// Paths that did not exist.
+    missing: Vec<PathBuf>,
+}
+
+impl Handover {
+    /// Notes the files that exist. The user of the service is the owner of the data directory, else of the certificates.
+    pub(crate) fn before_restore(config: &ClusterConfig) -> Self {
+        let dirs: Vec<PathBuf> = [&config.data_dir, &config.tls_dir]
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect();
+        let owner = dirs.iter().find_map(|dir| Some((Owner::of(dir)?, dir)));
+        let paths = dirs.iter().chain(&config.audit.file);
+        let missing = paths.filter_map(|path| path.ancestors().take_while(|path| is_missing(path)).last());
+        Self {
+            owner: owner.and_then(|(owner, dir)| owner.if_root(dir)),
+            missing: missing.map(Path::to_owned).collect(),
+            dirs: dirs.into_iter().map(|dir| (dir.clone(), entries(&dir))).collect(),
+        }
+    }
+
+    /// Changes the owner of all new files, and returns it.
+    pub(crate) fn finish(self) -> Result<Option<String>, Failure> {
+        let Some(owner) = self.owner else {
+            return Ok(None);
+        };
+        let mut new: BTreeSet<PathBuf> = self
+            .missing
+            .into_iter()
+            .filter(|path| !is_missing(path))
+            .collect();
+        for (dir, before) in &self.dirs {
+            // A repeated restore replaces the files of the interrupted one, under the same names.
+            let inside = dir.join("restore.partial");
+            let is_replaced = before.contains(&inside) && is_missing(&inside);
+            let is_new =
+                |path: &PathBuf| !before.contains(path) || (is_replaced && !path.ends_with("lost+found"));
+            new.extend(entries(dir).into_iter().filter(is_new));
+        }
+        // The node must be able to create files in a mount point that root has just mounted.
+        let restored = self
+            .dirs
+            .first()
+            .map(|(dir, _)| dir)
+            .filter(|dir| new.contains(&dir.join("identity.json")));
+        let given = new
+            .iter()
+            .try_for_each(|path| give(CWD, path, owner))
+            .and_then(|()| match restored {
+                Some(dir) if Owner::of(dir).is_none() => {
+                    std::os::unix::fs::chown(dir, Some(owner.user), None)
+                }
+                Some(_) | None => Ok(()),
+            });
+        given.map(|()| Some(owner.to_string())).map_err(|error| {
+            let message =
+                format!("cannot give the restored files to {owner}: {error}; do that with `chown -R`");
+            Failure::runtime("data-dir-not-writable", message)
+        })
+    }
+}
+
+fn is_missing(path: &Path) -> bool {
+    !path.as_os_str().is_empty() && path.symlink_metadata().is_err()
+}
+
+fn entries(dir: &Path) -> BTreeSet<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).collect()
+}
+
+/// Gives a file of root, or a directory with its content, to `owner`. Follows no link, because `owner` could have
+/// placed one to a file of the system.
+fn give(parent: impl std::os::fd::AsFd, name: impl rustix::path::Arg, owner: Owner) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = match openat(parent, name, flags, Mode::empty()) {
+        Err(rustix::io::Errno::LOOP) => return Ok(()),
+        opened => File::from(opened?),
+    };
+    let found = file.metadata()?;
+    if found.uid() != 0 || !(found.is_dir() || (found.is_file() && found.nlink() == 1)) {
+        return Ok(());
+    }
+    if found.is_dir() {
+        for entry in Dir::read_from(&file)? {
+            let entry = entry?;
+            if ![c".", c".."].contains(&entry.file_name()) {
+                give(std::os::fd::AsFd::as_fd(&file), entry.file_name(), owner)?;
+            }
+        }
+    }
+    fchown(&file, Some(owner.user), Some(owner.group))?;
+    file.sync_all()
+}

@@ -1,0 +1,116 @@
+//! Backups through pipes.
+
+use std::{
+    fs::File,
+    io::{self, IsTerminal as _, Read, Write as _},
+    path::Path,
+    time::Duration,
+};
+
+use tempfile::NamedTempFile;
+
+use crate::cli::{args::ChangeArgs, failure::Failure, output::progress::Progress, runtime::block_on};
+
+/// Time limit for the first answer of the node. It exceeds the 600 s that the node allows itself for a snapshot, so
+/// that a timeout is reported by the node, with its cause.
+pub(super) const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
+
+/// Whether `file` stands for standard input or output.
+pub(super) fn is_standard(file: &Path) -> bool {
+    file.as_os_str() == "-"
+}
+
+/// Writes a backup to standard output, without a file, and compares its checksum with that of the node.
+pub(super) fn save(ask: &ChangeArgs) -> Result<(), Failure> {
+    if io::stdout().is_terminal() {
+        let message = "a backup is not written to a terminal; name a file, or redirect the output, and leave out `-t` of \
+                       ssh, docker or kubectl";
+        return Err(Failure::usage("file-not-written", message));
+    }
+    let lost = |error: io::Error| {
+        let message = format!(
+            "cannot write the backup to standard output: {error}; discard the part, and save it again"
+        );
+        Failure::runtime("file-not-written", message)
+    };
+    block_on(async {
+        let client = ask.client().await?;
+        let mut stream = client.with_timeout(SNAPSHOT_TIME).snapshot().await?;
+        let (mut progress, mut checksum) = (Progress::of_bytes("received", stream.total_bytes), 0);
+        while let Some(bytes) = stream.next().await? {
+            progress.add(bytes.len());
+            checksum = crc32c::crc32c_append(checksum, &bytes);
+            io::stdout().write_all(&bytes).map_err(lost)?;
+        }
+        io::stdout().flush().map_err(lost)?;
+        drop(progress);
+        if format!("{checksum:08x}") != stream.checksum {
+            let message = "the backup has changed on its way from the node; discard it, and save it again";
+            return Err(Failure::runtime("backup-damaged", message));
+        }
+        let (bytes, last) = (stream.total_bytes, stream.last_index);
+        // The backup is complete without this line.
+        let _ = writeln!(
+            io::stderr(),
+            "saved {bytes} bytes up to entry {last}, CRC32C {checksum:08x}"
+        );
+        Ok(())
+    })
+}
+
+/// Copies a backup from standard input or a named pipe into the file that `create` returns, because a backup is read
+/// more than once. `None` for any other `file`.
+pub(super) fn copy_if_stream(
+    file: &Path,
+    create: impl FnOnce() -> Result<NamedTempFile, Failure>,
+) -> Result<Option<NamedTempFile>, Failure> {
+    let unreadable = |cause: &dyn std::fmt::Display, remedy: &str| {
+        let name = if is_standard(file) {
+            Path::new("standard input")
+        } else {
+            file
+        };
+        let message = format!("cannot read a backup from {}: {cause}; {remedy}", name.display());
+        Failure::runtime("backup-unreadable", message)
+    };
+    let redirect = "pipe the backup in, with `-i` and without `-t` for docker or kubectl";
+    let mut stream: Box<dyn Read> = match is_standard(file) {
+        true if io::stdin().is_terminal() => return Err(unreadable(&"it is a terminal", redirect)),
+        true => Box::new(io::stdin()),
+        false if is_pipe(file) => {
+            Box::new(File::open(file).map_err(|error| unreadable(&error, "check its permissions"))?)
+        }
+        false => return Ok(None),
+    };
+    let mut copy = create()?;
+    match io::copy(&mut stream, copy.as_file_mut()) {
+        Ok(0) => Err(unreadable(&"it is empty", redirect)),
+        Ok(_) => Ok(Some(copy)),
+        Err(error) => {
+            let remedy = format!(
+                "check its source, and the free space for its copy {}",
+                copy.path().display()
+            );
+            Err(unreadable(&error, &remedy))
+        }
+    }
+}
+
+/// Whether `file` is a named pipe, as in `<(gunzip < backup.gz)`.
+fn is_pipe(file: &Path) -> bool {
+    #[cfg(unix)]
+    return file
+        .metadata()
+        .is_ok_and(|found| std::os::unix::fs::FileTypeExt::is_fifo(&found.file_type()));
+    #[cfg(not(unix))]
+    return file.starts_with(r"\\.\pipe");
+}
+
+/// Creates a file in the directory for temporary files.
+pub(super) fn temporary_file() -> Result<NamedTempFile, Failure> {
+    NamedTempFile::with_prefix("piped.backup.").map_err(|error| {
+        let message =
+            format!("cannot keep a copy of the backup: {error}; name a writable directory in TMPDIR");
+        Failure::runtime("file-not-written", message)
+    })
+}
