@@ -1,3 +1,3 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-resources: [certificates.yaml, rivven.yaml]
+resources: [certificates.yaml, rivven.yaml, rollout.yaml]

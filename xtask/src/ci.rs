@@ -127,6 +127,7 @@ const STEPS: &[Step] = &[
     cargo("cross", &["xtask", "cross"]),
     cargo("manifests", &["xtask", "manifests", "--require"]),
     cargo("kubernetes", &["xtask", "kubernetes", "--require"]),
+    cargo("systemd", &["xtask", "systemd", "--require"]),
     cargo(
         "package",
         &[

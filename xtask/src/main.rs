@@ -7,10 +7,10 @@ mod ci;
 mod cluster_test;
 mod cross;
 mod dist;
+mod drills;
 mod fuzz;
 mod http_api;
 mod install;
-mod kubernetes;
 mod manifests;
 mod program;
 mod providers;
@@ -59,7 +59,9 @@ enum Command {
     /// Check a node against its OpenAPI document with Schemathesis. Skipped without Python.
     Openapi(python::Args),
     /// Run the commands of docs/kubernetes.md on a Kubernetes cluster of one machine. Skipped without its programs.
-    Kubernetes(kubernetes::Args),
+    Kubernetes(drills::kubernetes::Args),
+    /// Run the commands of docs/operating/drills.md on three hosts with systemd. Skipped without systemd.
+    Systemd(drills::systemd::Args),
     /// Test the cryptography providers that need a C compiler against the default one. Skipped without a compiler.
     Providers(providers::Args),
     /// Write the checks that keep the public API of a released commit, into tests/released.
@@ -118,7 +120,8 @@ fn main() -> ExitCode {
         Command::Python(args) => python::check(root, args).map(|()| true),
         Command::PythonExample => http_api::example::main(root).map(|()| true),
         Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
-        Command::Kubernetes(args) => kubernetes::main(root, &args).map(|()| true),
+        Command::Kubernetes(args) => drills::kubernetes::main(root, &args).map(|()| true),
+        Command::Systemd(args) => drills::systemd::main(root, &args).map(|()| true),
         Command::Providers(args) => providers::main(root, args).map(|()| true),
         Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
         Command::ClusterTest(args) => cluster_test::main(root, &args),

@@ -1,4 +1,4 @@
-//! Kubernetes cluster of one machine, in namespaces that end with this process.
+//! Machine for the commands of a page, in namespaces that end with this process.
 
 use std::{
     env,
@@ -10,9 +10,9 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use tempfile::TempDir;
 
-/// Starts the cluster in a control group of its own, which it removes afterwards. Arguments: script, directory.
+/// Starts the machine in a control group of its own, which it removes afterwards. Arguments: script, directory.
 const START: &str = r#"
-group=rivven-kubernetes-$$
+group=rivven-drills-$$
 parents=/sys/fs/cgroup
 [ -e $parents/cgroup.controllers ] || parents=$(echo /sys/fs/cgroup/*/)
 for parent in $parents; do
@@ -25,11 +25,11 @@ find /sys/fs/cgroup -depth -type d -path "*/$group*" -exec rmdir {} +
 /// Time limit of a script, in seconds. Some commands of the guide wait for as long as a user does.
 const TIME_LIMIT: &str = "180";
 
-/// Running cluster. It stops on drop, and if this process ends.
+/// Running machine. It stops on drop, and if this process ends.
 #[derive(Debug)]
 pub(super) struct Machine {
     process: Child,
-    /// Process in whose namespaces the cluster runs.
+    /// Process in whose namespaces the machine runs.
     init: String,
     tools: PathBuf,
     program: PathBuf,
@@ -38,11 +38,11 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Starts the programs of the cluster in `tools`. Scripts on the machine can run `program` by its name.
-    pub(super) fn start(tools: &Path, program: &Path) -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("rivven-kubernetes-").tempdir()?;
+    /// Starts the machine that `script` sets up. Scripts on it can run `program` and the programs in `tools` by name.
+    pub(super) fn start(script: &str, tools: &Path, program: &Path) -> Result<Self> {
+        let dir = tempfile::Builder::new().prefix("rivven-drills-").tempdir()?;
         let mut start = Command::new("sh");
-        start.args(["-euc", START, "sh", include_str!("machine.sh")]);
+        start.args(["-euc", START, "sh", script]);
         start.arg(dir.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         set_environment(&mut start, tools, program, dir.path())?;
         let mut process = start.spawn()?;
@@ -100,11 +100,12 @@ impl Drop for Machine {
 
 fn set_environment(command: &mut Command, tools: &Path, program: &Path, dir: &Path) -> Result<()> {
     let system = env::var_os("PATH").unwrap_or_default();
-    let own = [tools.join("bin"), tools.join("debian/usr/bin")];
+    let own = [dir.join("bin"), tools.join("bin"), tools.join("debian/usr/bin")];
     let folders = program.parent().into_iter().map(Path::to_owned).chain(own);
     let path = env::join_paths(folders.chain(env::split_paths(&system)))?;
     command
         .env("PATH", path)
+        .env("RIVVEN_CONTEXTS", "/dev/null")
         .env("TOOLS", tools)
         .env("KUBECONFIG", dir.join("kubeconfig"));
     Ok(())

@@ -79,7 +79,9 @@ clusters: [{ name: test, cluster: { server: "https://127.0.0.1:6443", insecure-s
 users: [{ name: test, user: { token: test } }]
 contexts: [{ name: test, context: { cluster: test, user: test } }]
 EOF
-echo test,test,test,system:masters >tokens.csv
+# The controllers have their usual name, which admission policies look at.
+sed 's/token: test/token: controllers/' "$KUBECONFIG" >controllers.kubeconfig
+printf 'test,test,test,system:masters\ncontrollers,system:kube-controller-manager,controllers\n' >tokens.csv
 openssl genrsa -out accounts.key 2048 2>/dev/null
 cat >Corefile <<EOF
 . {
@@ -102,15 +104,15 @@ background kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir certif
 echo "$pid"
 exec >&2
 until kubectl get --raw /readyz >/dev/null 2>&1; do sleep 0.2; done
-background kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --bind-address 127.0.0.1 \
+background kube-controller-manager --kubeconfig controllers.kubeconfig --leader-elect=false --bind-address 127.0.0.1 \
     --cert-dir certificates --service-account-private-key-file accounts.key
 background kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --bind-address 127.0.0.1 --cert-dir certificates
 background kubelet --config kubelet.yaml --kubeconfig "$KUBECONFIG" --root-dir "$PWD/kubelet" --node-ip 10.0.0.1
 background coredns -conf Corefile
 
 # Disks for the volume claims of the pods.
-for number in 0 1 2 3 4 5; do
-    mkdir -p "disks/$number"
+for number in $(seq 20); do
+    mkdir -p "disks/$number/lost+found"
     cat <<EOF
 ---
 apiVersion: v1

@@ -1,0 +1,150 @@
+//! `cargo xtask kubernetes`: runs the commands of `docs/kubernetes.md` on a Kubernetes cluster of one machine.
+
+mod tools;
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Result;
+
+use super::{
+    machine::Machine,
+    steps::{
+        self,
+        Step::{self, Inline, Page, Script},
+        timed,
+    },
+};
+use crate::program;
+
+/// Page with the commands.
+const PAGE: &str = "docs/kubernetes.md";
+/// Commands of the page for other clusters: with an image registry, and with cert-manager.
+const ELSEWHERE: [&str; 2] = ["docker build", "kubectl apply -k"];
+
+/// Waits until the cluster can run pods.
+const READY: &str = "
+timeout 90 sh -c 'until [ -s logs/disks ] && kubectl get serviceaccount/default; do sleep 0.2; done'
+kubectl wait --for=condition=Ready node/machine";
+/// Functions of the scripts. The machine resolves names as a pod does.
+const PRELUDE: &str = r#"
+kv() { rivven-node kv "$@" --server rivven:9093 --tls-dir client; }
+healthy() {
+    kubectl rollout status statefulset/rivven --timeout 90s
+    timeout 60 sh -c 'until kubectl exec rivven-0 -- rivven-node status; do sleep 0.2; done'
+    [ "$(kv get place)" = kept ]
+}"#;
+/// Starts a rollout while the first pod cannot be scheduled. No other pod may be stopped until it runs again.
+const ROLLOUT: &str = r#"
+others() { kubectl get pods rivven-1 rivven-2 -o jsonpath='{..metadata.uid} {..deletionTimestamp}'; }
+before=$(others)
+kubectl cordon machine
+kubectl delete pod rivven-0
+kubectl rollout restart statefulset rivven
+timeout 60 sh -c 'until kubectl get events | grep "the rollout waits"; do sleep 0.2; done'
+[ "$(others)" = "$before" ]
+kv put rollout waits
+kubectl uncordon machine
+healthy
+[ "$(others)" != "$before" ]"#;
+/// Steps after the start of the machine.
+const STEPS: &[Step] = &[
+    Page("install", &[]),
+    Page("first status", &["HEALTHY"]),
+    Page("certificates of clients", &[]),
+    Script(
+        "write a key",
+        "ln -s authority/client-billing client; kv put place kept",
+    ),
+    Script("rollout while a pod is down", ROLLOUT),
+    Page("back up", &["origin    proven"]),
+    Script(
+        "lose everything",
+        "kubectl delete statefulset,pvc,configmap --all --cascade=foreground",
+    ),
+    Page("restore", &["NEW cluster"]),
+    Script(
+        "the key is restored",
+        "rivven-node cert issue --ca new-certs --client billing; ln -sfn new-certs/client-billing client; healthy",
+    ),
+    Script(
+        "lose the quorum",
+        "kubectl delete pvc data-rivven-0 data-rivven-1 --wait=false; kubectl delete pod rivven-0 rivven-1",
+    ),
+    Page("plan the recovery", &["survivor  node 3", "valid again"]),
+    Page("recover", &["node 3 is the only voter"]),
+    Script("the key is recovered", "healthy"),
+    Inline("kubectl scale statefulset rivven --replicas 5"),
+    Script("five pods are healthy", "healthy"),
+    Inline("kubectl delete pvc data-rivven-2 --wait=false`, `kubectl delete pod rivven-2"),
+    Script("the volume is replaced", "healthy"),
+    Inline("kubectl scale statefulset rivven --replicas 3"),
+    Script(
+        "the last pods stop",
+        "kubectl wait --for=delete pod/rivven-3 pod/rivven-4 --timeout 60s",
+    ),
+];
+/// State of the cluster, for failure reports.
+const REPORT: &str = "
+kubectl get events
+kubectl get pods --output wide
+kubectl logs --prefix --selector app.kubernetes.io/name=rivven
+tail -n 5 logs/*";
+
+/// Settings of the test.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Fail if the programs of Kubernetes cannot be installed, instead of skipping the test.
+    #[arg(long)]
+    require: bool,
+    /// Path of the `rivven-node` program, such as a static one from `cargo xtask dist`. Default: build it, and add the
+    /// libraries that it needs to the image.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+}
+
+/// Runs the test. It needs root, micromamba and apt-get.
+pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
+    let tools = match timed("tools", || tools::install(root)) {
+        Ok(tools) => tools,
+        Err(error) if !args.require => {
+            println!("skipped: {error:#}");
+            return Ok(());
+        }
+        Err(error) => return Err(error),
+    };
+    let program = match &args.binary {
+        Some(program) => std::path::absolute(program)?,
+        None => program::build(root, "rivven-node", None)?,
+    };
+    let machine = Machine::start(include_str!("machine.sh"), &tools, &program)?;
+    let result = run(&machine, root, &program);
+    if result.is_err() {
+        let report = machine.run(REPORT, &[]);
+        println!("{}", report.unwrap_or_else(|error| format!("{error:#}")));
+    }
+    result
+}
+
+fn run(machine: &Machine, root: &Path, program: &Path) -> Result<()> {
+    let (docs, name) = (root.join("docs"), format!("rivven-node-linux-{}", architecture()));
+    let arguments = [program, Path::new(&name), &docs.join("kubernetes/Dockerfile")];
+    timed("image", || machine.run(include_str!("image.sh"), &arguments))?;
+    timed("machine", || machine.run(READY, &[]))?;
+    machine.run("ln -s \"$1\" docs", &[&docs])?;
+    let page = fs::read_to_string(root.join(PAGE))?;
+    let runs_here = |block: &&str| !ELSEWHERE.iter().any(|command| block.contains(command));
+    let blocks = steps::blocks(&page, "text").filter(runs_here);
+    steps::run(machine, (&page, blocks), PRELUDE, STEPS)
+}
+
+/// Name of this machine's architecture in container images.
+fn architecture() -> &'static str {
+    match env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}

@@ -1,0 +1,6 @@
+//! Runs the pages on deployment and disasters with a real Kubernetes and a real systemd, in namespaces.
+
+pub(crate) mod kubernetes;
+mod machine;
+mod steps;
+pub(crate) mod systemd;
