@@ -411,7 +411,9 @@ async fn an_old_one_comes_back(harness: &mut Harness) {
         (1, "node 2 runs with data from before"),
         (2, "this is the old one"),
     ] {
-        let summary = harness.client(node).unwrap().health().await.unwrap().summary;
+        // The node waits for those that are down.
+        let mut client = harness.client(node).unwrap().with_timeout(LIMIT);
+        let summary = client.health().await.unwrap().summary;
         assert!(summary.contains(headline), "{summary}");
     }
     assert!(!harness.client(2).unwrap().is_ready().await.unwrap());

@@ -15,7 +15,7 @@ pub(super) fn abandoned(survey: &Survey) -> Option<HealthFinding> {
         .title(format!("two histories: the cluster was recovered on {recovered}, and this is the old one"))
         .message(format!(
             "Writes to this side never reach {recovered}. Stop the nodes of this side, empty their data directories, and \
-             start them. To keep this side instead, do that with {recovered}, and run `rivven-node member replace` for it."
+             start them. To keep this side instead, do that with {recovered}, and run `rivven-node member replace ID`."
         ));
     Some(HealthFinding {
         state: HealthState::Unhealthy,
