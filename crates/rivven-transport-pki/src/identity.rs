@@ -7,7 +7,8 @@
 mod api_secret;
 pub(crate) mod authority;
 mod check;
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod company_tests;
 mod error;
 mod expiry;

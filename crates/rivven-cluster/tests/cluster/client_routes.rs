@@ -159,8 +159,8 @@ async fn a_client_beyond_the_limit_is_told_the_setting_and_status_shows_it() {
             );
             assert_eq!(is_refused, number >= admitted, "{error}");
         }
-        let began = std::time::Instant::now();
-        match rivven_cluster::Client::connect(client.clone()).await {
+        let began = tokio::time::Instant::now();
+        match Client::connect(client.clone()).await {
             Ok(further) => further.shutdown().await,
             Err(error) => {
                 assert_eq!((error.code(), admitted), ("too-many-clients", 3), "{error}");

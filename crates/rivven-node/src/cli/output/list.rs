@@ -28,7 +28,7 @@ fn page<T: Serialize>(
     is_last: bool,
     for_people: bool,
 ) -> serde_json::Result<String> {
-    let whole = as_json(result, for_people)?;
+    let whole = as_json(result, &[], for_people)?;
     let (head, tail) = whole.split_once("[]").unwrap_or((&whole, ""));
     let mut text = if count == 0 {
         format!("{head}[")
@@ -66,7 +66,7 @@ mod tests {
             let page = |from, to, is_last| {
                 page(&result(0), (from, (from..to).map(entry)), is_last, for_people).unwrap()
             };
-            let whole = |count| as_json(&result(count), for_people).unwrap() + "\n";
+            let whole = |count| as_json(&result(count), &[], for_people).unwrap() + "\n";
             assert_eq!(page(0, 0, true), whole(0));
             assert_eq!([page(0, 2, false), page(2, 3, true)].concat(), whole(3));
         }

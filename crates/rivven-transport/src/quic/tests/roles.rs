@@ -114,7 +114,7 @@ async fn a_client_calls_on_the_connection_of_its_discovery() {
     let client = quic(identity_of(&ca, &client("fresh"))).start().unwrap();
     let addr = one.local_addr().unwrap().into();
     assert_eq!(client.discover(addr, ctx(30_000)).await.unwrap().node, 1);
-    assert_eq!(client.status(1), crate::PeerStatus::Up);
+    assert_eq!(client.status(1), PeerStatus::Up);
     let error = echo(&client, 1, ctx(30_000)).await.unwrap_err();
     assert_eq!(error.code(), "role-not-allowed");
 }
