@@ -19,7 +19,8 @@ use super::{
     hello::Refusal,
     hello_exchange::{failed, unanswered},
     limits::{
-        DIAL_STAGGER, DIAL_TIMEOUT, MAX_PEER_ADDRESSES, PROBE_INTERVAL, QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
+        DIAL_STAGGER, DIAL_TIMEOUT, FAST_PROBERS, MAX_PEER_ADDRESSES, MAX_PROBE_SLOWDOWN, PROBE_INTERVAL,
+        QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
     },
     peer::Peer,
     route::DialError,
@@ -148,7 +149,10 @@ async fn reach(
 /// attempt.
 async fn starts_listening_at(shared: &Shared, remote: SocketAddr, interval: Option<Duration>) {
     match (interval, shared.version_probes.try_acquire()) {
-        (Some(interval), Ok(_permit)) => starts_listening(shared.local_addr, remote, interval).await,
+        (Some(interval), Ok(_permit)) => {
+            let peers = shared.is_member().then(|| lock(&shared.peers).len());
+            starts_listening(shared.local_addr, remote, interval * probe_slowdown(peers)).await;
+        }
         _ => pending().await,
     }
 }
@@ -174,6 +178,13 @@ const fn probe_interval(attempt: u32) -> Duration {
     }
 }
 
+/// Factor for the interval of version probes, which all `peers` of a member may send to the same node. `None` for a
+/// client, which cannot know how many others there are.
+fn probe_slowdown(peers: Option<usize>) -> u32 {
+    let factor = peers.and_then(|peers| u32::try_from(peers / FAST_PROBERS).ok());
+    factor.map_or(MAX_PROBE_SLOWDOWN, |factor| factor.clamp(1, MAX_PROBE_SLOWDOWN))
+}
+
 /// Resolves `addr` to at least one address.
 pub(super) async fn resolve(
     shared: &Shared,
@@ -190,5 +201,21 @@ pub(super) async fn resolve(
             let cause = format!("the resolver did not answer for {addr}");
             Err(DialError::Unreachable(cause))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_node_gets_few_probes_in_a_cluster_of_any_size() {
+        let per_second = |peers: u32| {
+            let interval = PROBE_INTERVAL * probe_slowdown(usize::try_from(peers).ok());
+            f64::from(peers) / interval.as_secs_f64()
+        };
+        assert_eq!(probe_slowdown(Some(6)), 1);
+        assert!((1..128).all(|peers| per_second(peers) < 800.0));
+        assert_eq!(probe_slowdown(None), MAX_PROBE_SLOWDOWN);
     }
 }

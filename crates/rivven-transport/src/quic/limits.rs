@@ -47,6 +47,12 @@ pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// that a call waits for.
 pub(super) const SLOW_PROBE_INTERVAL: Duration = Duration::from_millis(40);
 
+/// Number of peers beyond which a member sends version probes less often, so that their sum stays about the same.
+pub(super) const FAST_PROBERS: usize = 4;
+
+/// Largest factor by which version probes are slowed down.
+pub(super) const MAX_PROBE_SLOWDOWN: u32 = 16;
+
 /// Number of consecutive attempts with [`PROBE_INTERVAL`]: 3 s, enough for a fast restart.
 pub(super) const QUICK_ATTEMPTS: u32 = 2;
 
