@@ -203,6 +203,18 @@ pub(crate) fn decode_text(text: &str) -> Result<String, ApiError> {
     })
 }
 
+/// Refuses JSON fields or form data in the body of a request that takes none. Ignoring them could drop a condition.
+pub(crate) fn refuse_parameters_in(body: &[u8]) -> Result<(), ApiError> {
+    if !body.iter().any(|byte| b":=".contains(byte)) {
+        return Ok(());
+    }
+    Err(ApiError::bad_request(
+        "bad-parameter",
+        "this path takes no body, so the parameters in it would have no effect",
+        "send them in the query, as in ?NAME=VALUE; GET /v1/openapi.json lists them",
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -28,7 +28,7 @@ use crate::{
     MetricsRecorder,
     access::{
         admin_token::AdminToken,
-        check::{AccessCheck, Invalid, Sender, name_of},
+        check::{AccessCheck, Invalid, Sender, await_new_token, name_of},
         host_check::check_host,
         site_check,
     },
@@ -38,6 +38,7 @@ use crate::{
     handlers::{Api, Input, Rules, Run, listing, snapshot::MAX_BACKUPS, watch},
     health::HealthService,
     pieces::FailIfCutOff,
+    query::refuse_parameters_in,
     routing::{self, openapi},
     server::{self, Accepted, BODY_TIMEOUT, Connect, Connection, ConnectionPolicy, FileBudget},
 };
@@ -217,6 +218,9 @@ where
     B::Error: Into<BoxError>,
 {
     let find = |secret: &_| api.cluster.check_api_token(secret);
+    let (head, body) = request.into_parts();
+    await_new_token(&head.headers, find).await;
+    let request = Request::from_parts(head, body);
     let sender = api.access.identify(&request, find);
     let mut audited = Audited::of(&request, name_of(&sender), api.cluster.audit());
     let answer = answer_unrecorded(api, (request, sender), audited.as_mut()).await;
@@ -324,10 +328,10 @@ where
     if !rules.changes_key {
         conditions::refuse_unless_met(&revisions)?;
     }
-    let body = match rules.takes_body {
-        true => read_body(request).await?,
-        false => Bytes::new(),
-    };
+    let mut body = read_body(request).await?;
+    if !rules.takes_body {
+        refuse_parameters_in(&std::mem::take(&mut body))?;
+    }
     if let Some(audited) = audited {
         audited.take_body(&body, &api.cluster);
     }

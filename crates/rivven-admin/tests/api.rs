@@ -436,6 +436,10 @@ async fn join_tokens(api: &Api) {
 }
 
 async fn guards(api: &Api) {
+    for misplaced in [r#"{"if_revision":1}"#, "if_revision=1"] {
+        api.refuses("DELETE /v1/kv/big", misplaced, 400, "bad-parameter")
+            .await;
+    }
     let request = |method: Method, host: &str| {
         let request = Request::builder()
             .method(method)

@@ -35,9 +35,10 @@ impl Stop {
         })
     }
 
-    /// Also stops on SIGHUP, when the terminal is closed. Not for a service, which may run under `nohup`.
+    /// Also stops on SIGHUP, when the terminal is closed. Not for a service, which may run under `nohup`. On Linux, a
+    /// SIGHUP that `nohup` has ignored stays so.
     pub(crate) fn watch_terminal(&mut self) -> io::Result<()> {
-        self.hangup = Some(Hangup::listen()?);
+        self.hangup = (!ignores_hangup()).then(Hangup::listen).transpose()?;
         Ok(())
     }
 
@@ -80,4 +81,12 @@ impl Stop {
         self.stdin_closed = None;
         "end of standard input"
     }
+}
+
+/// Whether this process ignores SIGHUP. Only Linux tells.
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    // The lowest bit stands for signal 1.
+    mask.is_some_and(|mask| u128::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
 }

@@ -3,16 +3,18 @@
 use std::{
     path::PathBuf,
     sync::{Arc, OnceLock, PoisonError, RwLock},
+    time::Duration,
 };
 
 use hyper::{
-    Request, StatusCode,
+    HeaderMap, Request, StatusCode,
     header::{AUTHORIZATION, HeaderName, HeaderValue, WWW_AUTHENTICATE},
 };
 use rivven_cluster::{
     AnonymousAccess, PresentedToken,
     identity::{Access, ApiSecret, Principal},
 };
+use tokio::time::{Instant, sleep};
 
 use super::{admin_token::AdminToken, permission::Permission};
 use crate::{api::TOKEN_FILE_HEADER, error::ApiError, server::Connection};
@@ -22,6 +24,12 @@ const TOKEN: &str = "token/";
 
 /// Name of a principal with the node's own token. No named token can have it.
 const OWN_NAME: &str = "admin.token";
+
+/// Time for a new token to reach this node. A follower learns of a commit at the latest with the next heartbeat.
+const NEW_TOKEN_TIME: Duration = Duration::from_millis(500);
+
+/// Interval at which an unknown token is looked up again.
+const NEW_TOKEN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Extension of a request that came over QUIC, from the current [`Principal`].
 ///
@@ -211,6 +219,21 @@ impl AccessCheck {
             Some(Ok(path)) => refusal.with(HeaderName::from_static(TOKEN_FILE_HEADER), path),
             _ => refusal,
         }
+    }
+}
+
+/// Waits a moment if the request has a named token that this node does not know: another node may just have created it.
+/// Asks no other node, so that strangers cause no work there.
+pub(crate) async fn await_new_token(headers: &HeaderMap, find: impl Fn(&ApiSecret) -> PresentedToken) {
+    let presented = headers
+        .get(AUTHORIZATION)
+        .and_then(|value| bearer(value.as_bytes()));
+    let Some(secret) = presented.and_then(|text| ApiSecret::parse(std::str::from_utf8(text).ok()?)) else {
+        return;
+    };
+    let deadline = Instant::now() + NEW_TOKEN_TIME;
+    while matches!(find(&secret), PresentedToken::Unknown) && Instant::now() < deadline {
+        sleep(NEW_TOKEN_INTERVAL).await;
     }
 }
 

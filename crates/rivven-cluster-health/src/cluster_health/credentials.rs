@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster_runtime::{HealthState, ProblemKind};
-use rivven_transport::identity::{AuthorityRecord, CertificateRecord};
+use rivven_transport::identity::{AuthorityRecord, CertificateRecord, Subject};
 use rivven_types::NodeId;
 
 use super::{
@@ -128,8 +128,8 @@ impl<'a> Credentials<'a> {
         let finding = HealthFinding::of(ProblemKind::AuthoritiesDiffer, &odd)
             .title(format!("{} {verb} other certificate authorities than {}", nodes(&odd), nodes(rest)))
             .message(format!(
-                "{}If a change of the authority has begun, complete its step with `rivven-node cert rotate-ca`. Otherwise \
-                 give all nodes the same `ca.pem`; they read it without a restart.",
+                "{}If a change of the authority has begun, complete its step with `rivven-node cert rotate-ca --ca DIR`. \
+                 Otherwise give all nodes the same `ca.pem`; they read it without a restart.",
                 differences.collect::<String>()
             ));
         Some(finding)
@@ -208,14 +208,23 @@ fn expiring_users(users: &[&CertificateRecord], state: HealthState, now_s: u64) 
             + "`rivven-node cert list` shows all. ";
     }
     let subject = first.holder.subject();
-    let holder = format!("--{} {}", subject.role(), subject.id());
+    let (issue, revoke) = match &subject {
+        Subject::Operator(name) => (
+            format!("rivven-node cert issue --ca DIR --operator {name}"),
+            format!("rivven-node cert revoke --operator {name}"),
+        ),
+        client => (
+            format!("rivven-node cert issue --ca DIR --client {}", client.id()),
+            format!("rivven-node cert revoke --client {}", client.id()),
+        ),
+    };
     let finding = HealthFinding::of(ProblemKind::ClientCertificateExpiring, &[])
         .title(title)
         .message(format!(
             "{list}Nodes refuse an expired certificate. Issue a new one, and copy `node.pem` to the holder; this finding ends \
-             when it has connected with that. If the holder is no longer used: `rivven-node cert revoke {holder}`."
+             when it has connected with that. If the holder is no longer used: `{revoke}`."
         ))
-        .command(format!("rivven-node cert issue --ca DIR {holder}"))
+        .command(issue)
         .run_on(CA_MACHINE.to_owned());
     Some(HealthFinding { state, ..finding })
 }

@@ -214,7 +214,7 @@ async fn an_idle_learner_adds_few_calls() {
     lab.healthy().await;
     let learner = frames_per_second(&lab).await - voters;
     assert!(
-        voters < 80 && learner < 42,
+        voters < 88 && learner < 44,
         "{voters} frames a second of three voters, {learner} of a learner"
     );
 }

@@ -108,17 +108,29 @@ async fn workers_end_before_the_lock_is_free() {
     assert_eq!((lock.exit_code(), exists(worker)), (Some(1), false));
 
     a_command_reads_from_its_terminal(&laptop);
+    nohup_protects_a_command(&laptop);
     a_suspended_contender_queues_again(&laptop).await;
 }
 
-fn a_command_reads_from_its_terminal(laptop: &Laptop) {
-    let mut terminal = Command::new("script");
-    let command = laptop.as_holder("client-app", "lock");
-    terminal.envs(
+/// `program`, with the environment in which `rivven-node` finds the cluster.
+fn wrapper(program: &str, laptop: &Laptop) -> Command {
+    let (mut wrapper, command) = (Command::new(program), laptop.as_holder("client-app", "lock"));
+    wrapper.envs(
         command
             .get_envs()
             .filter_map(|(name, value)| Some((name, value?))),
     );
+    wrapper
+}
+
+fn nohup_protects_a_command(laptop: &Laptop) {
+    let script = "kill -HUP $PPID $$; sleep 0.3; exit 7";
+    let lock = Running::start(wrapper("nohup", laptop).args([BINARY, "lock", "a", "--", "sh", "-c", script]));
+    assert_eq!(lock.exit_code(), Some(7));
+}
+
+fn a_command_reads_from_its_terminal(laptop: &Laptop) {
+    let mut terminal = wrapper("script", laptop);
     let script = format!("{WORKER}; read line </dev/tty; echo got $line; exec sleep 600");
     terminal.envs([("SHELL", "/bin/sh"), ("BINARY", BINARY), ("WORK", &script)]);
     let shell = r#"exec "$BINARY" lock a -- sh -c "$WORK" </dev/null"#;

@@ -27,7 +27,7 @@ use super::{
 use crate::{cluster_test::hosts, program};
 
 /// Time limit for one size of a row on one system, beyond the time in which nothing happens.
-const TRIAL_LIMIT: Duration = Duration::from_secs(180);
+const TRIAL_LIMIT: Duration = Duration::from_secs(420);
 
 /// Selection of the measurements, and output.
 #[derive(Clone, Debug, clap::Args)]

@@ -108,3 +108,21 @@ fn a_refusal_names_the_role_and_how_to_get_it() {
         "{refusal:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_an_unknown_named_token_is_waited_for() {
+    let waited = async |text: &str, known_after_ms| {
+        let (began, request) = (Instant::now(), request(Some(&format!("Bearer {text}"))));
+        let find = |_: &ApiSecret| match began.elapsed().as_millis() >= known_after_ms {
+            true => PresentedToken::Revoked("known".into()),
+            false => PresentedToken::Unknown,
+        };
+        await_new_token(request.headers(), find).await;
+        began.elapsed().as_millis()
+    };
+    let named = ApiSecret::generate().unwrap().to_text();
+    assert_eq!(waited(&named, 0).await, 0);
+    assert_eq!(waited(&named, 100).await, 100);
+    assert_eq!(waited(&named, u128::MAX).await, 500);
+    assert_eq!(waited(token(7).reveal(), u128::MAX).await, 0);
+}

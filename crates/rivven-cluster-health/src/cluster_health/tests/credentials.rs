@@ -126,18 +126,19 @@ fn authorities_in_use_are_named_before_they_expire() {
 #[test]
 fn the_latest_certificate_of_each_client_is_named_before_it_expires() {
     let code = &["client-certificate-expiring"][..];
-    let issue = "on the machine with ca.key: rivven-node cert issue --ca DIR";
+    let issue = "on the machine with ca.key: rivven-node cert issue --ca DIR --client a";
+    let to_operator = "on the machine with ca.key: rivven-node cert issue --ca DIR --operator b";
     let ending = ("client/a", "ca", -360, 5);
     for (list, summary, codes) in [
         (
             &[ending][..],
-            &*format!("DEGRADED · the certificate of client/a expires in 5 days · {issue} --client a"),
+            &*format!("DEGRADED · the certificate of client/a expires in 5 days · {issue}"),
             code,
         ),
         (
             &[ending, ("operator/b", "ca", -360, 3)],
             &format!(
-                "DEGRADED · the certificate of operator/b expires in 3 days (and 1 more) · {issue} --operator b"
+                "DEGRADED · the certificate of operator/b expires in 3 days (and 1 more) · {to_operator}"
             ),
             code,
         ),

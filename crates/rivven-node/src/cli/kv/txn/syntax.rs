@@ -21,6 +21,8 @@ const UNCLEAR_QUOTES: &str = "does not say whether the quotes belong to the valu
                               quotes too, as in \"KEY\" \"VALUE\", and to keep them, add --literal";
 const UNCLEAR_SPACES: &str = "does not say whether the spaces around the value belong to it; remove them, or put key and \
                               value in quotes, as in \"KEY\" \"VALUE\", or add --literal to keep them";
+const UNCLEAR_LINES: &str = "does not say whether its further lines are operations or belong to the value; give each \
+                             operation as an argument of its own, or add --literal for one value";
 const BAD_QUOTES: &str = "has a quote that is not closed, or text right after it; write \\\" for a quote within quotes, or \
                           add --literal if the quotes belong to the key or value";
 const BAD_ESCAPE: &str = "has an unknown escape; write \\\\, \\\", \\n, \\r or \\t, or use single quotes, within which a \
@@ -86,6 +88,14 @@ impl Syntax {
                 // Nobody sees the spaces at the end of a line.
                 if is_line && self == Self::Quoted && !key.is_quoted && value.trim_end() != value {
                     return Err(UNCLEAR_SPACES);
+                }
+                let mut further = value.split(['\n', '\r']).skip(1);
+                let is_quoted = key.is_quoted && value.trim_start().starts_with(['"', '\'']);
+                if self == Self::Quoted
+                    && !is_quoted
+                    && further.any(|line| self.parse_operation(line, false).is_ok())
+                {
+                    return Err(UNCLEAR_LINES);
                 }
                 let value = self.value(value, key.is_quoted)?;
                 KvOp::put(key.name, value)
@@ -225,6 +235,8 @@ mod tests {
             ("delete 'a b'", Ok(KvOp::delete("a b"))),
             ("get a ", Ok(KvOp::get("a"))),
             (r#"put a "b""#, Err(UNCLEAR_QUOTES)),
+            ("put a 1\nput b 2", Err(UNCLEAR_LINES)),
+            ("put a two\nlines", put("a", "two\nlines")),
             ("put a  b", Err(UNCLEAR_SPACES)),
             (r#"put "a b"#, Err(BAD_QUOTES)),
             (r#"put "a"b c"#, Err(BAD_QUOTES)),
