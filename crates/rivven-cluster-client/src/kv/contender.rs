@@ -343,7 +343,7 @@ impl Place {
 }
 
 /// Repeats an idempotent write while its outcome is unknown, for example because the leader failed.
-async fn repeat_unknown<T, W: Future<Output = Result<T, WriteError>>>(
+pub(super) async fn repeat_unknown<T, W: Future<Output = Result<T, WriteError>>>(
     within: Duration,
     write: impl Fn() -> W,
 ) -> Result<T, WriteError> {

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{
     Kv,
+    contender::repeat_unknown,
     held::{Holder, validity},
 };
 use crate::WriteError;
@@ -15,7 +16,7 @@ impl Kv {
     /// Renews a lease now, and then three times per time to live, until the future is dropped.
     ///
     /// Repeats a renewal that fails. Returns when the lease has ended (`lease-not-found`), or may have ended because no
-    /// renewal was confirmed for nine tenths of its time to live.
+    /// renewal was confirmed for nine tenths of its time to live. The first renewal has the usual timeout instead.
     ///
     /// The renewals of one node or client share their messages and disk writes, so this costs far less than
     /// [`Self::renew_lease`] in a loop for each lease.
@@ -24,7 +25,8 @@ impl Kv {
         // The id belongs to a single write of the caller.
         kv.id = None;
         let asked = Instant::now();
-        let ttl = match kv.propose(KvCommand::RenewLease { lease }).await {
+        let first = repeat_unknown(kv.timeout, || kv.propose(KvCommand::RenewLease { lease }));
+        let ttl = match first.await {
             Ok(KvResponse::Leased { ttl_ms, .. }) => Duration::from_millis(ttl_ms),
             Ok(other) => return WriteError::unexpected(&other),
             Err(error) => return error,
