@@ -1,6 +1,6 @@
 //! [`Client`]: access to a cluster for programs that are not members.
 
-mod call_leader;
+pub mod call_leader;
 pub mod dev;
 mod topics;
 

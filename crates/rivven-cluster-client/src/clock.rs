@@ -18,10 +18,10 @@ pub fn simulate() {
     START.get_or_init(Instant::now);
 }
 
-/// Milliseconds since the Unix epoch.
+/// Milliseconds since the Unix epoch, by the clock of this machine or of the simulation.
 ///
-/// Callers use only differences, and only for hold periods: a clock jump lengthens or shortens a hold and has no other
-/// effect.
+/// The cluster uses only differences, and only for hold periods: a clock jump lengthens or shortens a hold and has no
+/// other effect.
 pub fn unix_ms() -> u64 {
     let elapsed = match START.get().map(Instant::elapsed) {
         Some(elapsed) => SIMULATED_START + elapsed,

@@ -2,6 +2,7 @@
 
 mod access;
 pub(super) mod backup;
+mod call_leader;
 mod data_plane;
 pub(super) mod features;
 mod health;

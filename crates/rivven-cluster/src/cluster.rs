@@ -19,7 +19,7 @@ use rivven_hashring::{HashRing, RingError, RingNode, Weight};
 use rivven_partition::{Node, NodeStatus, Start};
 use rivven_raft::RaftNode;
 use rivven_transport::{
-    CallCtx, CallError, Method, Router, TlsServer, Transfer, TransferCtx, join::JoinToken,
+    CallCtx, CallError, Method, Router, TaskGroup, TlsServer, Transfer, TransferCtx, join::JoinToken,
 };
 use rivven_types::NodeId;
 
@@ -60,6 +60,7 @@ pub struct Cluster(pub(crate) Arc<LocalNode>);
 pub struct WeakCluster {
     node: Weak<LocalNode>,
     router: Router,
+    tasks: TaskGroup,
     me: Start,
 }
 
@@ -80,6 +81,12 @@ impl WeakCluster {
     #[must_use]
     pub fn router(&self) -> Router {
         self.router.clone()
+    }
+
+    /// [`Cluster::tasks`].
+    #[must_use]
+    pub fn tasks(&self) -> TaskGroup {
+        self.tasks.child()
     }
 
     /// [`Cluster::call`], as long as the node runs.
@@ -129,6 +136,7 @@ impl Cluster {
         WeakCluster {
             node: Arc::downgrade(&self.0),
             router: self.router(),
+            tasks: self.0.tasks.clone(),
             me: self.me(),
         }
     }
@@ -138,6 +146,12 @@ impl Cluster {
     #[must_use]
     pub fn router(&self) -> Router {
         self.0.router.clone()
+    }
+
+    /// New group for tasks of your program that end with this node. In a simulation they also pause with it.
+    #[must_use]
+    pub fn tasks(&self) -> TaskGroup {
+        self.0.tasks.child()
     }
 
     /// Calls method `M` of node `to`, over the cluster's mutual TLS.

@@ -69,7 +69,7 @@ pub use rivven_cluster_client::{
     API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, Client, ClientConfig, ClientError, Election, ElectionGuard,
     ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten, Lapsed, LeaderError,
     LeaderWatch, Lock, LockError, LockGuard, LockLost, MAX_API_TOKENS, MAX_LOCK_NAME_BYTES, PartitionLeader,
-    ReadError, Revocation, Revoke, RevokeRefusal, Swap, TopicLeaders, WriteError,
+    ReadError, Revocation, Revoke, RevokeRefusal, Swap, TopicLeaders, WriteError, clock::unix_ms,
 };
 pub use rivven_cluster_config::{
     AdminSection, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection, ClusterConfig,

@@ -10,13 +10,13 @@ use super::{Client, LeaderWatch};
 use crate::{Lapsed, LeaderError, PartitionLeader};
 
 /// First pause before a call is repeated at the same leader. It doubles with each attempt.
-const MIN_PAUSE: Duration = Duration::from_millis(10);
+pub const MIN_PAUSE: Duration = Duration::from_millis(10);
 
 /// Longest pause before a call is repeated at the same leader.
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+pub const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Time for which the answer of a replaced leader is still awaited.
-const REPLACED_GRACE: Duration = Duration::from_secs(1);
+pub const REPLACED_GRACE: Duration = Duration::from_secs(1);
 
 /// Results of [`Lead::check`](crate::Lead::check): the node does not act as the leader now.
 const NOT_LEADING: [Lapsed; 6] = [
@@ -140,7 +140,7 @@ impl Client {
 }
 
 /// Whether a call had no effect, and may succeed later or at another leader.
-fn may_repeat<M: Method>(error: &CallError, request: &M::Request) -> bool {
+pub fn may_repeat<M: Method>(error: &CallError, request: &M::Request) -> bool {
     match error {
         CallError::Rejected(Rejection { code, .. }) => {
             let lapsed = NOT_LEADING.map(Lapsed::code);
@@ -156,7 +156,8 @@ fn may_repeat<M: Method>(error: &CallError, request: &M::Request) -> bool {
     }
 }
 
-fn not_called(error: LeaderError) -> CallError {
+/// Error of a call whose leader is not known.
+pub fn not_called(error: LeaderError) -> CallError {
     match error {
         LeaderError::NoAnswer { cause } => CallError::Unreachable { node: 0, cause },
         error => CallError::Rejected(Rejection::new(error.code(), error.to_string())),
