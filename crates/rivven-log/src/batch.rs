@@ -1,0 +1,181 @@
+//! [`Batch`]: the unit in which records are stored, replicated and checksummed.
+
+use std::{fmt, io};
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use rivven_cluster::LeaderEpoch;
+use serde::{Deserialize, Serialize};
+
+/// Size of the largest record.
+pub const MAX_RECORD_BYTES: usize = 1 << 20;
+
+/// Size of the length in front of each record.
+pub(crate) const LENGTH_BYTES: usize = 4;
+
+/// Maximum size of the records of one batch, with their lengths.
+pub(crate) const MAX_BODY_BYTES: usize = MAX_RECORD_BYTES + LENGTH_BYTES;
+
+/// Position of the first byte that the checksum covers. The size before it must match the number of bytes.
+const CHECKED_FROM: usize = 8;
+
+/// Number of a batch among those of one producer. A leader stores a batch only once, however often it arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sequence {
+    /// Id of the producer: any number but 0 that no other producer of the partition has used.
+    pub producer: u64,
+    /// Number of records that this producer has appended to the partition before.
+    pub number: u64,
+}
+
+/// Records that were appended together, with a checksum. Clones share the bytes.
+///
+/// A [`LogStore`](crate::LogStore) keeps [`Self::bytes`] and returns them through [`Self::decode`].
+#[derive(Clone, PartialEq, Eq)]
+pub struct Batch {
+    header: Header,
+    bytes: Bytes,
+}
+
+/// Fields of a batch that its leader sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub(crate) offset: u64,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) time_ms: u64,
+    pub(crate) sequence: Option<Sequence>,
+    pub(crate) count: u32,
+}
+
+impl Batch {
+    /// Size of a batch without its records.
+    pub const HEADER_BYTES: usize = 52;
+
+    /// Size of the largest batch.
+    pub const MAX_BYTES: usize = Self::HEADER_BYTES + MAX_BODY_BYTES;
+
+    /// Encodes a batch. `body` holds `header.count` records, and at most [`MAX_BODY_BYTES`].
+    pub(crate) fn new(header: Header, body: &[u8]) -> Self {
+        let size = Self::HEADER_BYTES + body.len();
+        let mut bytes = BytesMut::with_capacity(size);
+        bytes.put_u32_le(u32::try_from(size).unwrap_or(u32::MAX));
+        bytes.put_u32_le(0);
+        let (producer, number) = header.sequence.map_or((0, 0), |of| (of.producer, of.number));
+        for field in [header.offset, header.epoch.0, header.time_ms, producer, number] {
+            bytes.put_u64_le(field);
+        }
+        bytes.put_u32_le(header.count);
+        bytes.put_slice(body);
+        let (front, checked) = bytes.split_at_mut(CHECKED_FROM);
+        front.split_at_mut(4).1.put_u32_le(crc32c::crc32c(checked));
+        let bytes = bytes.freeze();
+        Self { header, bytes }
+    }
+
+    /// Size of the batch that begins with these bytes. `None` if there are fewer than four, or no batch has that size.
+    #[must_use]
+    pub fn size_of(beginning: &[u8]) -> Option<usize> {
+        let size = usize::try_from(u32::from_le_bytes(*beginning.first_chunk()?)).ok()?;
+        (Self::HEADER_BYTES..=Self::MAX_BYTES)
+            .contains(&size)
+            .then_some(size)
+    }
+
+    /// Checks and decodes the bytes of exactly one batch.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] if the size, the checksum or the records are wrong.
+    pub fn decode(bytes: Bytes) -> io::Result<Self> {
+        let invalid = |part| io::Error::new(io::ErrorKind::InvalidData, format!("a batch has {part}"));
+        if Self::size_of(&bytes) != Some(bytes.len()) {
+            return Err(invalid("a wrong size"));
+        }
+        let mut rest = bytes.split_at(4).1;
+        if rest.get_u32_le() != crc32c::crc32c(rest) {
+            return Err(invalid("a wrong checksum"));
+        }
+        let [offset, epoch, time_ms, producer, number] = [(); 5].map(|()| rest.get_u64_le());
+        let header = Header {
+            offset,
+            epoch: LeaderEpoch(epoch),
+            time_ms,
+            sequence: (producer != 0).then_some(Sequence { producer, number }),
+            count: rest.get_u32_le(),
+        };
+        if count_records(rest) != Some(header.count) || offset.max(number) > u64::MAX / 2 {
+            return Err(invalid("malformed records"));
+        }
+        Ok(Self { header, bytes })
+    }
+
+    /// Encoded batch.
+    #[must_use]
+    pub const fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// Offset of the first record.
+    #[must_use]
+    pub const fn offset(&self) -> u64 {
+        self.header.offset
+    }
+
+    /// Offset after the last record. A batch has at least one.
+    #[must_use]
+    pub const fn end(&self) -> u64 {
+        self.header.offset + self.header.count as u64
+    }
+
+    /// Time at which the leader accepted the batch, by its clock, in milliseconds since 1970. A later batch may have an
+    /// earlier time.
+    #[must_use]
+    pub const fn time_ms(&self) -> u64 {
+        self.header.time_ms
+    }
+
+    pub(crate) const fn header(&self) -> &Header {
+        &self.header
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = Bytes> {
+        let mut rest = self.bytes.slice(Self::HEADER_BYTES..);
+        std::iter::from_fn(move || {
+            let size = rest.try_get_u32_le().ok()?;
+            Some(rest.split_to(size as usize))
+        })
+    }
+}
+
+impl fmt::Debug for Batch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Batch({:?}, {} bytes)", self.header, self.bytes.len())
+    }
+}
+
+impl Serialize for Batch {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.bytes.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Batch {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::decode(Bytes::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
+/// Adds a record of at most [`MAX_RECORD_BYTES`] to the body of a batch.
+pub(crate) fn put_record(body: &mut BytesMut, record: &[u8]) {
+    body.put_u32_le(u32::try_from(record.len()).unwrap_or(u32::MAX));
+    body.put_slice(record);
+}
+
+/// Number of records in the body of a batch. `None` if it is malformed or has none.
+pub(crate) fn count_records(mut body: &[u8]) -> Option<u32> {
+    let mut count = 0;
+    while !body.is_empty() {
+        let size = body.try_get_u32_le().ok()?;
+        body = body.get(size as usize..)?;
+        count += 1;
+    }
+    (count > 0).then_some(count)
+}

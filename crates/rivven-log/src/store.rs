@@ -1,0 +1,110 @@
+//! [`LogStore`]: the storage of the replicas on one node.
+
+use std::{io, ops::Range};
+
+use rivven_cluster::TopicId;
+
+use crate::Batch;
+
+/// Storage of the replicas on one node, each named by its topic and partition.
+///
+/// All methods of this trait and of [`StoredLog`] may block. An error of the kind
+/// [`InvalidData`](io::ErrorKind::InvalidData) says that stored data is damaged: never skip such data.
+pub trait LogStore: Send + Sync + 'static {
+    /// Lists the replicas that have data.
+    ///
+    /// # Errors
+    /// The storage cannot be read.
+    fn list(&self) -> io::Result<Vec<(TopicId, u32)>>;
+
+    /// Opens a replica, which is empty if it has no data. All that it then contains must be durable. Batches that were
+    /// never synced may be missing at its end.
+    ///
+    /// The caller drops a replica before it opens or deletes it again.
+    ///
+    /// # Errors
+    /// The replica is damaged or cannot be read. Its data is kept.
+    fn open(&self, replica: (TopicId, u32)) -> io::Result<Box<dyn StoredLog>>;
+
+    /// Deletes a replica durably, also a damaged or missing one. A crash leaves what [`StoredLog::clear`] may leave.
+    ///
+    /// # Errors
+    /// The storage cannot be changed.
+    fn delete(&self, replica: (TopicId, u32)) -> io::Result<()>;
+}
+
+/// Batches of one replica, with consecutive offsets, and one small checkpoint.
+///
+/// After an error of a method that writes, the caller opens the replica again, unless the method says otherwise.
+pub trait StoredLog: Send + Sync {
+    /// Offset of the first record, and the offset after the last one.
+    fn offsets(&self) -> Range<u64>;
+
+    /// Bytes that the replica occupies, roughly.
+    fn size(&self) -> u64;
+
+    /// Adds batches, the first of which begins at the end of [`Self::offsets`]. They can be read at once, and need not
+    /// be durable before [`Self::sync`].
+    ///
+    /// # Errors
+    /// After [`StorageFull`](io::ErrorKind::StorageFull) none of the batches is stored, and the replica stays usable.
+    fn append(&mut self, batches: &[Batch]) -> io::Result<()>;
+
+    /// Makes all batches durable.
+    ///
+    /// # Errors
+    /// The batches may be lost.
+    fn sync(&self) -> io::Result<()>;
+
+    /// Reads the batch that contains `offset`, and those that follow while all have at most `max_bytes`. May return
+    /// fewer, but none only if `offset` is outside [`Self::offsets`].
+    ///
+    /// # Errors
+    /// The first batch is damaged or cannot be read.
+    fn read(&self, offset: u64, max_bytes: usize) -> io::Result<Vec<Batch>>;
+
+    /// Durably removes the batches from `offset` on, at which one begins. A crash may leave the first of them.
+    ///
+    /// # Errors
+    /// The storage cannot be changed.
+    fn truncate(&mut self, offset: u64) -> io::Result<()>;
+
+    /// Durably removes all batches and the checkpoint, and continues at `offset`.
+    ///
+    /// A crash leaves a replica without batches and checkpoint, at any offset, or the checkpoint with consecutive
+    /// batches from the former start on, which may be none.
+    ///
+    /// # Errors
+    /// The storage cannot be changed.
+    fn clear(&mut self, offset: u64) -> io::Result<()>;
+
+    /// Removes the oldest batches as far as `retention` allows, or fewer. The end of [`Self::offsets`] stays.
+    ///
+    /// # Errors
+    /// The storage cannot be changed. Must work on a full disk.
+    fn trim(&mut self, retention: Retention) -> io::Result<()>;
+
+    /// Bytes of the last [`Self::save_checkpoint`]; empty if there was none.
+    ///
+    /// # Errors
+    /// The checkpoint is damaged or cannot be read.
+    fn checkpoint(&self) -> io::Result<Vec<u8>>;
+
+    /// Replaces the checkpoint atomically and durably. It has at most 4 MiB, and usually less than 1 KiB.
+    ///
+    /// # Errors
+    /// After [`StorageFull`](io::ErrorKind::StorageFull) the former checkpoint stays, and the replica is usable.
+    fn save_checkpoint(&mut self, bytes: &[u8]) -> io::Result<()>;
+}
+
+/// Batches that [`StoredLog::trim`] may remove: those that end at or below `up_to`, and are beyond one of the limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Retention {
+    /// Offset of the first record that must stay in any case.
+    pub up_to: u64,
+    /// A batch may go if the replica keeps at least so many bytes without it. [`u64::MAX`] for no limit.
+    pub keep_bytes: u64,
+    /// A batch may go if its [time](Batch::time_ms) is lower. 0 for no limit.
+    pub keep_from_ms: u64,
+}
