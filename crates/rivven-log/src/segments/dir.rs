@@ -1,0 +1,240 @@
+//! [`Dir`]: the files of one replica, and their names.
+
+use std::{
+    fmt,
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use rivven_cluster::{
+    TopicId,
+    disk::{self, File},
+};
+
+use super::{
+    frame::Point,
+    open_files::{OpenFiles, Pinned},
+    reserve::Reserve,
+};
+
+/// Mode of all files.
+pub(super) const MODE: u32 = 0o600;
+
+/// Directory of a store, with the resources that its replicas share.
+#[derive(Debug)]
+pub(super) struct Root {
+    path: PathBuf,
+    lock: File,
+    files: OpenFiles<((TopicId, u32), Name)>,
+    reserve: Reserve,
+}
+
+impl Root {
+    pub(super) fn new(path: PathBuf, lock: File) -> Self {
+        Self {
+            path,
+            lock,
+            files: OpenFiles::new(),
+            reserve: Reserve::default(),
+        }
+    }
+
+    /// Replicas that have a directory, which may be empty.
+    pub(super) fn replicas(&self) -> io::Result<Vec<(TopicId, u32)>> {
+        let parse = |name: &String| {
+            let (topic, partition) = name.split_once('-')?;
+            Some((TopicId(topic.parse().ok()?), partition.parse().ok()?))
+        };
+        Ok(disk::names(&self.path)?.iter().filter_map(parse).collect())
+    }
+}
+
+impl Drop for Root {
+    fn drop(&mut self) {
+        drop(self.lock.unlock());
+    }
+}
+
+/// File of a replica. A segment is named by its start, so the names alone tell the size of each but the last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Name {
+    State,
+    Checkpoint,
+    Segment(Point),
+    Index(Point),
+}
+
+impl Name {
+    fn parse(text: &str) -> Option<Self> {
+        let Some((start, extension)) = text.split_once('.') else {
+            let names = [Self::State, Self::Checkpoint];
+            return names.into_iter().find(|name| name.to_string() == text);
+        };
+        let (offset, position) = start.split_once('-')?;
+        let start = Point {
+            offset: offset.parse().ok()?,
+            position: position.parse().ok()?,
+        };
+        match extension {
+            "log" => Some(Self::Segment(start)),
+            "index" => Some(Self::Index(start)),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::State => f.write_str("state"),
+            Self::Checkpoint => f.write_str("checkpoint"),
+            Self::Segment(start) => write!(f, "{:020}-{:020}.log", start.offset, start.position),
+            Self::Index(start) => write!(f, "{:020}-{:020}.index", start.offset, start.position),
+        }
+    }
+}
+
+/// Directory of one replica, which need not exist.
+#[derive(Debug)]
+pub(super) struct Dir {
+    root: Arc<Root>,
+    replica: (TopicId, u32),
+    path: PathBuf,
+}
+
+impl Dir {
+    pub(super) fn new(root: Arc<Root>, replica: (TopicId, u32)) -> Self {
+        let path = root.path.join(format!("{}-{}", replica.0.0, replica.1));
+        Self { root, replica, path }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn path_of(&self, name: Name) -> PathBuf {
+        self.path.join(name.to_string())
+    }
+
+    /// Lists the files in order, without temporary and foreign ones.
+    pub(super) fn names(&self) -> io::Result<Vec<Name>> {
+        let texts = match disk::names(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            texts => texts?,
+        };
+        let mut names: Vec<_> = texts.iter().filter_map(|text| Name::parse(text)).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Opens a file to read and write it. A missing index is created; any other missing file is damage.
+    pub(super) fn file(&self, name: Name) -> io::Result<Arc<File>> {
+        self.root.files.get((self.replica, name), || match name {
+            Name::Index(_) => File::update(&self.path_of(name), MODE),
+            Name::State | Name::Checkpoint | Name::Segment(_) => {
+                File::change(&self.path_of(name)).map_err(|error| self.missing(name, error))
+            }
+        })
+    }
+
+    /// Reads up to `most` bytes of a file that must exist.
+    pub(super) fn read(&self, name: Name, most: u64) -> io::Result<Vec<u8>> {
+        disk::read(&self.path_of(name), most).map_err(|error| self.missing(name, error))
+    }
+
+    /// Creates an empty file with a durable name. An existing file is replaced, because its name may not be durable.
+    pub(super) fn create(&self, name: Name) -> io::Result<Arc<File>> {
+        self.remove(name)?;
+        let create = || File::create_new(&self.path_of(name), MODE);
+        let file = self.root.files.get((self.replica, name), create)?;
+        disk::sync_dir(&self.path)?;
+        Ok(file)
+    }
+
+    /// Durably removes those of the files that exist.
+    pub(super) fn remove_all(&self, names: &[Name]) -> io::Result<()> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        names.iter().try_for_each(|name| self.remove(*name))?;
+        disk::sync_dir(&self.path)
+    }
+
+    /// Durably removes all files, the state last.
+    pub(super) fn delete(&self) -> io::Result<()> {
+        self.close_files();
+        let names = match disk::names(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            names => names?,
+        };
+        for name in names.iter().filter(|name| Name::parse(name) != Some(Name::State)) {
+            disk::remove(&self.path.join(name))?;
+        }
+        renew_names(&self.path)?;
+        self.remove_all(&[Name::State])?;
+        // An empty directory means the same as none. The simulated disk keeps it.
+        if !disk::is_simulated(&self.path) {
+            drop(std::fs::remove_dir(&self.path));
+        }
+        Ok(())
+    }
+
+    /// Keeps a written file open until its sync. `None` if too many are.
+    pub(super) fn pin(&self, file: &Arc<File>) -> Option<Pinned> {
+        self.root.files.pin(file)
+    }
+
+    /// Checks that the disk has room for `bytes` above its reserve.
+    pub(super) fn claim(&self, bytes: u64) -> io::Result<()> {
+        let path = &self.root.path;
+        let space = || (!disk::is_simulated(path)).then(|| disk::space(path).ok())?;
+        self.root.reserve.claim(bytes, space)
+    }
+
+    pub(super) fn damage(&self, name: Name, at: u64, cause: impl fmt::Display) -> io::Error {
+        let path = self.path_of(name);
+        let message = format!("{} is damaged at byte {at}: {cause}", path.display());
+        io::Error::new(ErrorKind::InvalidData, message)
+    }
+
+    fn remove(&self, name: Name) -> io::Result<()> {
+        let key = (self.replica, name);
+        self.root.files.close(key..=key);
+        disk::remove(&self.path_of(name))
+    }
+
+    fn missing(&self, name: Name, error: io::Error) -> io::Error {
+        if error.kind() == ErrorKind::NotFound {
+            return self.damage(name, 0, "the file is missing");
+        }
+        io::Error::new(error.kind(), format!("{}: {error}", self.path_of(name).display()))
+    }
+
+    fn close_files(&self) {
+        let (first, last) = (Name::State, Name::Index(Point::MAX));
+        (self.root.files).close((self.replica, first)..=(self.replica, last));
+    }
+}
+
+impl Drop for Dir {
+    fn drop(&mut self) {
+        self.close_files();
+    }
+}
+
+/// As [`disk::renew_names`], which needs space. On a full disk a plain sync must do, or nothing could be freed.
+pub(super) fn renew_names(dir: &Path) -> io::Result<()> {
+    match disk::renew_names(dir) {
+        Err(error) if disk::is_full(&error) => disk::sync_dir(dir),
+        other => other,
+    }
+}
+
+/// Ignores that a full disk has refused a write that is not essential.
+pub(super) fn unless_full(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if disk::is_full(&error) => Ok(()),
+        other => other,
+    }
+}

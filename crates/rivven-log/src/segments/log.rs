@@ -1,0 +1,418 @@
+//! [`Log`]: one open replica.
+
+use std::{
+    collections::VecDeque,
+    io::{self, ErrorKind},
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use rivven_cluster::disk::{self, File};
+
+use super::{
+    dir::{Dir, MODE, Name},
+    frame::{Frame, Point, Prefix},
+    index,
+    layout::Layout,
+    open_files::Pinned,
+    reader::Reader,
+    state::{self, State},
+};
+use crate::{Batch, Retention, StoredLog};
+
+const MAX_CHECKPOINT_BYTES: usize = 4 << 20;
+
+/// Size below which a size limit does not shrink segments.
+const MIN_SEGMENT_BYTES: u64 = 64 << 10;
+
+/// Number of points that are remembered for readers.
+const CURSORS: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct Log {
+    dir: Dir,
+    layout: Layout,
+    max_segment_bytes: u64,
+    /// Size limit of the last trim.
+    keep_bytes: u64,
+    /// Held during a sync, so that a concurrent one learns of its failure.
+    durability: Mutex<Durability>,
+    /// Ends of the latest reads and starts of the latest appends. A read from one of them needs no index.
+    cursors: Mutex<VecDeque<Point>>,
+    /// Argument and result of the last [`Self::newest_ms`], so that trims of an idle replica read nothing.
+    newest: Option<(u64, u64)>,
+}
+
+#[derive(Debug)]
+enum Durability {
+    Synced,
+    /// The frames from the position `since` on are not synced.
+    Unsynced {
+        since: u64,
+        pinned: Pinned,
+    },
+    /// The content of the disk is unknown until the replica is opened again.
+    Failed,
+}
+
+impl Log {
+    pub(super) fn new(dir: Dir, layout: Layout, max_segment_bytes: u64) -> Self {
+        Self {
+            dir,
+            layout,
+            max_segment_bytes,
+            keep_bytes: u64::MAX,
+            durability: Mutex::new(Durability::Synced),
+            cursors: Mutex::default(),
+            newest: None,
+        }
+    }
+
+    /// Runs an operation that a full disk may refuse, and that then has no effect.
+    fn refusable(&mut self, operation: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
+        match operation(self) {
+            Err(error) if disk::is_full(&error) => {
+                let path = self.dir.path().display();
+                let message = format!("no space for {path}: {error}; free some, or lower the retention");
+                Err(io::Error::new(ErrorKind::StorageFull, message))
+            }
+            other => other.map_err(|error| self.fail(error)),
+        }
+    }
+
+    /// Changes the layout atomically and durably. `change` returns the files that become obsolete.
+    fn commit(&mut self, change: impl FnOnce(&mut Layout) -> Vec<Name>) -> io::Result<()> {
+        self.sync().map_err(|error| self.fail(error))?;
+        self.store()?;
+        let obsolete = change(&mut self.layout);
+        let (dir, state) = (&self.dir, self.layout.state);
+        let done = (state.commit(dir))
+            .and_then(|()| dir.remove_all(&obsolete))
+            .and_then(|()| state.note(dir));
+        done.map_err(|error| self.fail(error))
+    }
+
+    /// Creates the files of a replica that has none.
+    fn store(&mut self) -> io::Result<()> {
+        if !self.layout.is_stored {
+            self.layout.state.create(&self.dir)?;
+            self.layout.is_stored = true;
+        }
+        Ok(())
+    }
+
+    fn roll(&mut self) -> io::Result<()> {
+        self.sync().map_err(|error| self.fail(error))?;
+        self.cut_file()?;
+        self.commit(|layout| {
+            layout.roll();
+            Vec::new()
+        })
+    }
+
+    /// Frees the bytes behind the last frame.
+    fn cut_file(&mut self) -> io::Result<()> {
+        let state = self.layout.state;
+        self.layout.file_bytes = state.active_bytes();
+        if state.active_bytes() == 0 {
+            return Ok(());
+        }
+        (self.dir.file(Name::Segment(state.active))?).set_len(state.active_bytes())
+    }
+
+    /// Appends batches to the active segment, with one write.
+    fn write(&mut self, batches: &[Batch]) -> io::Result<()> {
+        let old = self.layout.state;
+        let segment = Name::Segment(old.active);
+        let (since, file) = match &*lock(&self.durability) {
+            Durability::Failed => return Err(failed_before()),
+            Durability::Unsynced { since, pinned } => (*since, Arc::clone(&pinned.file)),
+            Durability::Synced if old.active_bytes() == 0 => (old.end.position, self.dir.create(segment)?),
+            Durability::Synced => (old.end.position, self.dir.file(segment)?),
+        };
+        let (mut bytes, new) = encode(old, since, batches);
+        if new.active_bytes() > self.layout.file_bytes {
+            bytes.resize(bytes.len() + padding(&new, since), 0);
+        }
+        self.write_whole(&file, &bytes)?;
+        self.layout.state = new;
+        self.layout.file_bytes = (self.layout.file_bytes).max(old.active_bytes() + bytes.len() as u64);
+        self.remember(old.end);
+        batches.iter().fold(old.end, |start, batch| {
+            index::record(&self.dir, old.active, start..start.after(batch));
+            start.after(batch)
+        });
+        if since != old.end.position {
+            return Ok(());
+        }
+        match self.dir.pin(&file) {
+            Some(pinned) => *lock(&self.durability) = Durability::Unsynced { since, pinned },
+            // The file cannot stay open for a later sync.
+            None => self.sync_file(&file).map_err(|error| self.fail(error))?,
+        }
+        Ok(())
+    }
+
+    /// Writes behind the last frame. If the disk takes only a part, that part is removed: it may hold whole frames.
+    fn write_whole(&mut self, file: &File, bytes: &[u8]) -> io::Result<()> {
+        let size = self.layout.state.active_bytes();
+        let written = file.write_all_at(bytes, size);
+        if written.as_ref().is_err_and(disk::is_full) {
+            self.layout.file_bytes = size;
+            let undone = self.as_unfinished(|| file.set_len(size).and_then(|()| file.sync_data()));
+            undone.map_err(|error| self.fail(error))?;
+        }
+        written
+    }
+
+    /// Runs a step that recovery must repeat if its sync fails.
+    fn as_unfinished(&self, step: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.sync().map_err(|error| self.fail(error))?;
+        let (state, unfinished) = (self.layout.state, true);
+        State { unfinished, ..state }.note(&self.dir)?;
+        step()?;
+        state.note(&self.dir)
+    }
+
+    fn sync_file(&self, file: &File) -> io::Result<()> {
+        file.sync_data()?;
+        self.layout.state.note(&self.dir)
+    }
+
+    /// Stops all writes. The error loses the kind of a full disk, which would tell the caller to continue.
+    fn fail(&self, error: io::Error) -> io::Error {
+        *lock(&self.durability) = Durability::Failed;
+        if disk::is_full(&error) {
+            return io::Error::other(error);
+        }
+        error
+    }
+
+    /// Finds the frame that contains `offset`. Returns it with a reader of those that follow in its segment.
+    fn find(&self, offset: u64, read_bytes: usize) -> io::Result<(Frame, Reader<'_>)> {
+        let (segment, salt) = (self.layout.segment_of(offset), self.layout.state.salt);
+        let cursor = lock(&self.cursors).iter().copied().find(|at| at.offset == offset);
+        let Some(at) = cursor else {
+            return index::find(&self.dir, salt, &segment, offset, read_bytes);
+        };
+        let mut reader = Reader::new(&self.dir, salt, &segment, at, read_bytes)?;
+        Ok((reader.next()?, reader))
+    }
+
+    fn remember(&self, point: Point) {
+        let mut cursors = lock(&self.cursors);
+        if !cursors.contains(&point) {
+            cursors.truncate(CURSORS - 1);
+            cursors.push_front(point);
+        }
+    }
+
+    /// Drops what is known about frames, some of which are about to be removed.
+    fn forget(&mut self) {
+        lock(&self.cursors).clear();
+        self.newest = None;
+    }
+
+    /// Highest time in the segment of `offset`, up to that record.
+    fn newest_ms(&mut self, offset: u64) -> io::Result<u64> {
+        let state = &self.layout.state;
+        if offset >= state.active.offset && offset + 1 == state.end.offset {
+            return Ok(state.newest_ms);
+        }
+        let time_ms = match self.newest {
+            Some((known, time_ms)) if known == offset => time_ms,
+            Some(_) | None => self.find(offset, 0)?.0.prefix.newest_ms,
+        };
+        self.newest = Some((offset, time_ms));
+        Ok(time_ms)
+    }
+
+    /// Whether the segment of `offset` has expired up to that record.
+    fn has_expired(&mut self, offset: u64, retention: Retention) -> io::Result<bool> {
+        Ok(retention.keep_from_ms > 0 && self.newest_ms(offset)? < retention.keep_from_ms)
+    }
+}
+
+impl StoredLog for Log {
+    fn offsets(&self) -> Range<u64> {
+        self.layout.state.start.offset..self.layout.state.end.offset
+    }
+
+    fn size(&self) -> u64 {
+        self.layout.state.end.position - self.layout.state.start.position
+    }
+
+    fn append(&mut self, batches: &[Batch]) -> io::Result<()> {
+        let follow = |end, batch: &Batch| (batch.offset() == end).then(|| batch.end());
+        if batches.iter().try_fold(self.offsets().end, follow).is_none() {
+            return Err(invalid_input("the batches do not continue the replica"));
+        }
+        if batches.is_empty() {
+            return Ok(());
+        }
+        let segment_bytes = (self.keep_bytes / 4).max(MIN_SEGMENT_BYTES);
+        self.refusable(|log| {
+            let size = batches.iter().map(|batch| Prefix::BYTES + batch.bytes().len());
+            log.dir.claim(size.sum::<usize>() as u64)?;
+            log.store()?;
+            if log.layout.state.active_bytes() >= segment_bytes.min(log.max_segment_bytes) {
+                log.roll()?;
+            }
+            log.write(batches)
+        })
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut durability = lock(&self.durability);
+        match std::mem::replace(&mut *durability, Durability::Failed) {
+            Durability::Synced => {}
+            Durability::Unsynced { pinned, .. } => self.sync_file(&pinned.file)?,
+            Durability::Failed => return Err(failed_before()),
+        }
+        *durability = Durability::Synced;
+        Ok(())
+    }
+
+    fn read(&self, offset: u64, max_bytes: usize) -> io::Result<Vec<Batch>> {
+        if !self.offsets().contains(&offset) {
+            return Ok(Vec::new());
+        }
+        let (mut frame, mut reader) = self.find(offset, max_bytes)?;
+        let (mut batches, mut left) = (Vec::new(), max_bytes);
+        loop {
+            left = left.saturating_sub(frame.batch.bytes().len());
+            batches.push(frame.batch);
+            // Damage ends this read, and is reported by the next.
+            let Some(next) = reader.next_within(left) else {
+                self.remember(frame.end);
+                return Ok(batches);
+            };
+            frame = next;
+        }
+    }
+
+    fn truncate(&mut self, offset: u64) -> io::Result<()> {
+        let Range { start, end } = self.offsets();
+        if offset == end {
+            return Ok(());
+        }
+        let is_inside = start < offset && offset < end;
+        let last = is_inside.then(|| self.find(offset - 1, 0)).transpose()?;
+        let last = last.map(|(frame, _)| frame);
+        if last.as_ref().map_or(start, |last| last.end.offset) != offset {
+            return Err(invalid_input("no batch begins at the offset of a truncation"));
+        }
+        self.forget();
+        self.commit(|layout| match &last {
+            Some(last) => layout.truncate(last),
+            None => layout.clear(offset),
+        })?;
+        self.cut_file()
+    }
+
+    fn clear(&mut self, offset: u64) -> io::Result<()> {
+        if !self.layout.is_stored && offset == 0 {
+            return Ok(());
+        }
+        self.forget();
+        self.commit(|layout| {
+            layout.state.has_checkpoint = false;
+            [layout.clear(offset), vec![Name::Checkpoint]].concat()
+        })
+    }
+
+    fn trim(&mut self, retention: Retention) -> io::Result<()> {
+        self.keep_bytes = retention.keep_bytes;
+        let State { active, end, .. } = self.layout.state;
+        let (mut count, mut start) = (0, self.layout.state.start);
+        while start != end {
+            let next = self.layout.segment_of(start.offset).end;
+            let is_surplus = end.position - next.position >= retention.keep_bytes;
+            if next.offset > retention.up_to
+                || !(is_surplus || self.has_expired(next.offset - 1, retention)?)
+            {
+                break;
+            }
+            (count, start) = (count + 1, next);
+        }
+        // The active segment is sealed when it goes, or when its first batch has expired, so that the rest will.
+        let rolls = active != end
+            && (start == end || start == active && self.has_expired(start.offset, retention)?);
+        if rolls {
+            self.roll()?;
+        }
+        if count > 0 {
+            self.commit(|layout| layout.trim(count))?;
+        }
+        Ok(())
+    }
+
+    fn checkpoint(&self) -> io::Result<Vec<u8>> {
+        if !self.layout.state.has_checkpoint {
+            return Ok(Vec::new());
+        }
+        let bytes = self.dir.read(Name::Checkpoint, MAX_CHECKPOINT_BYTES as u64 + 5)?;
+        let content = state::unseal(&bytes).map(<[u8]>::to_vec);
+        content.ok_or_else(|| self.dir.damage(Name::Checkpoint, 0, "its checksum is wrong"))
+    }
+
+    fn save_checkpoint(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if bytes.len() > MAX_CHECKPOINT_BYTES {
+            return Err(invalid_input("a checkpoint has at most 4 MiB"));
+        }
+        self.refusable(|log| {
+            log.store()?;
+            let path = log.dir.path_of(Name::Checkpoint);
+            log.as_unfinished(|| disk::replace(&path, &state::seal(bytes.to_vec()), MODE))?;
+            if log.layout.state.has_checkpoint {
+                return Ok(());
+            }
+            log.commit(|layout| {
+                layout.state.has_checkpoint = true;
+                Vec::new()
+            })
+        })
+    }
+}
+
+/// Frames of `batches`, and the state with them.
+fn encode(mut state: State, synced: u64, batches: &[Batch]) -> (Vec<u8>, State) {
+    let size = batches.iter().map(|batch| Prefix::BYTES + batch.bytes().len());
+    let mut bytes = Vec::with_capacity(size.sum());
+    for batch in batches {
+        state.newest_ms = state.newest_ms.max(batch.time_ms());
+        let prefix = Prefix {
+            generation: state.generation,
+            synced,
+            newest_ms: state.newest_ms,
+        };
+        prefix.encode(state.salt, state.end.position, batch, &mut bytes);
+        state.end = state.end.after(batch);
+    }
+    (bytes, state)
+}
+
+/// Number of zeroes to write behind frames that extend the file.
+///
+/// The sync of a file that has grown also writes metadata. Zeroes save the next small appends that cost. They get to
+/// the disk as well, so there are none if much is synced at once, and few in a small file.
+fn padding(state: &State, synced: u64) -> usize {
+    if state.end.position - synced > 16 << 10 {
+        return 0;
+    }
+    let size = state.active_bytes();
+    let padded = (size + (size / 4).min(256 << 10)).next_multiple_of(4 << 10);
+    usize::try_from(padded - size).unwrap_or(0)
+}
+
+fn failed_before() -> io::Error {
+    io::Error::other("an earlier write to the replica has failed; open it again")
+}
+
+fn invalid_input(message: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidInput, message)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

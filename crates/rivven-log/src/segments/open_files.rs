@@ -1,0 +1,99 @@
+//! [`OpenFiles`]: the bound on the descriptors of a store.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    ops::RangeInclusive,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use rivven_cluster::disk::File;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Number of files that stay open for their next use.
+const MAX_CACHED: usize = 256;
+
+/// Number of files that stay open for their sync.
+const MAX_PINNED: usize = 128;
+
+/// Cache of the most recently used files. Files are opened and closed outside its lock, because both may block.
+#[derive(Debug)]
+pub(super) struct OpenFiles<K> {
+    cache: Mutex<Cache<K>>,
+    pins: Arc<Semaphore>,
+}
+
+#[derive(Debug)]
+struct Cache<K> {
+    /// Each file, with the value of `uses` at its last use.
+    files: BTreeMap<K, (u64, Arc<File>)>,
+    uses: u64,
+}
+
+/// File with unsynced writes. It stays open, because a sync through a later descriptor may miss that they have failed.
+#[derive(Debug)]
+pub(super) struct Pinned {
+    pub(super) file: Arc<File>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl<K: Copy + Ord> OpenFiles<K> {
+    pub(super) fn new() -> Self {
+        let files = BTreeMap::new();
+        Self {
+            cache: Mutex::new(Cache { files, uses: 0 }),
+            pins: Arc::new(Semaphore::new(MAX_PINNED)),
+        }
+    }
+
+    pub(super) fn get(&self, key: K, open: impl FnOnce() -> io::Result<File>) -> io::Result<Arc<File>> {
+        if let Some(file) = self.cache().touch(key) {
+            return Ok(file);
+        }
+        let file = Arc::new(open()?);
+        let evicted = self.cache().insert(key, Arc::clone(&file));
+        drop(evicted);
+        Ok(file)
+    }
+
+    pub(super) fn close(&self, keys: RangeInclusive<K>) {
+        let evicted = self.cache().remove(keys);
+        drop(evicted);
+    }
+
+    pub(super) fn pin(&self, file: &Arc<File>) -> Option<Pinned> {
+        Some(Pinned {
+            _permit: Arc::clone(&self.pins).try_acquire_owned().ok()?,
+            file: Arc::clone(file),
+        })
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache<K>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<K: Copy + Ord> Cache<K> {
+    fn touch(&mut self, key: K) -> Option<Arc<File>> {
+        self.uses += 1;
+        let (used, file) = self.files.get_mut(&key)?;
+        *used = self.uses;
+        Some(Arc::clone(file))
+    }
+
+    /// Returns the file that had to go.
+    fn insert(&mut self, key: K, file: Arc<File>) -> Option<Arc<File>> {
+        let replaced = self.files.insert(key, (self.uses, file));
+        if self.files.len() <= MAX_CACHED {
+            return replaced.map(|(_, file)| file);
+        }
+        let (&oldest, _) = self.files.iter().min_by_key(|(_, (used, _))| used)?;
+        self.files.remove(&oldest).map(|(_, file)| file)
+    }
+
+    fn remove(&mut self, keys: RangeInclusive<K>) -> Vec<Arc<File>> {
+        let keys: Vec<K> = self.files.range(keys).map(|(key, _)| *key).collect();
+        let removed = keys.iter().filter_map(|key| self.files.remove(key));
+        removed.map(|(_, file)| file).collect()
+    }
+}
