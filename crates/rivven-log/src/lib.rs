@@ -1,10 +1,29 @@
 //! Replicated partitions of records on top of `rivven-cluster`.
+//!
+//! | Task | Start with |
+//! |---|---|
+//! | Store and replicate partitions on a node | [`Log`], [`SegmentStore`] |
+//! | Append, read and follow, on a node or in another program | [`LogClient`], [`PartitionLog`] |
+//! | Put a protocol of your own in front | [`PartitionLog::append_numbered`], [`PartitionLog::read`] |
+//! | Store the batches yourself | [`LogStore`], [`conformance`] |
+//! | Watch sizes and lag | [`METRICS`], [`LogObserver`] |
+//!
+//! The page `docs/streams.md` of the repository has the guarantees and the limits.
+#![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
 mod batch;
+mod client;
 pub mod conformance;
+mod error;
+mod node;
+mod protocol;
 mod segments;
 mod store;
+mod wire;
 
 pub use batch::{Batch, MAX_RECORD_BYTES, Sequence};
+pub use client::{Fetched, LogClient, PartitionLog, Record, Tail};
+pub use error::LogError;
+pub use node::{Log, LogObserver, LogOptions, METRICS, ReplicaStatus};
 pub use segments::SegmentStore;
 pub use store::{LogStore, Retention, StoredLog};

@@ -1,0 +1,140 @@
+//! Reads of committed records.
+
+use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep_until};
+
+use super::route::{LONGEST_TIME, Link};
+use crate::{
+    Batch, LogError,
+    wire::{MAX_READ_BYTES, Read, ReadRequest, ReadResponse},
+};
+
+/// Longest wait of one call at the leader. An idle reader makes one call in this time.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+/// Interval at which a reader asks again if too many others wait at leaders.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Committed record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Record {
+    /// Position in its partition. Offsets begin at 0 and have no gaps.
+    pub offset: u64,
+    /// Time at which the leader accepted it, by its clock, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// Content. It shares its memory with the other records of its batch.
+    pub value: Bytes,
+}
+
+/// Result of [`PartitionLog::read`](crate::PartitionLog::read).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Fetched {
+    /// Records from the requested offset on. Empty at the end of the log.
+    pub records: Vec<Record>,
+    /// First offset that retention has kept.
+    pub start: u64,
+    /// Offset after the last committed record. `None` while a new leader does not know it yet.
+    pub end: Option<u64>,
+}
+
+/// Reader that follows a log. From [`PartitionLog::follow`](crate::PartitionLog::follow).
+#[derive(Debug)]
+pub struct Tail {
+    link: Arc<Link>,
+    offset: u64,
+    fetched: VecDeque<Record>,
+}
+
+impl Tail {
+    pub(super) const fn new(link: Arc<Link>, offset: u64) -> Self {
+        Self {
+            link,
+            offset,
+            fetched: VecDeque::new(),
+        }
+    }
+
+    /// Waits for the next record.
+    ///
+    /// Cancel safety: no record is lost.
+    ///
+    /// # Errors
+    /// [`LogError`]. After [`LogError::Unavailable`], call again to continue. [`LogError::OffsetOutOfRange`] says that
+    /// retention has overtaken this reader.
+    pub async fn next(&mut self) -> Result<Record, LogError> {
+        loop {
+            if let Some(record) = self.fetched.pop_front() {
+                self.offset = record.offset + 1;
+                return Ok(record);
+            }
+            let fetched = read(&self.link, self.offset, MAX_READ_BYTES, MAX_WAIT).await?;
+            self.fetched = fetched.records.into();
+        }
+    }
+
+    /// Offset of the record that [`Self::next`] returns.
+    #[must_use]
+    pub const fn offset(&self) -> u64 {
+        self.offset
+    }
+}
+
+pub(super) async fn offsets(link: &Link) -> Result<Range<u64>, LogError> {
+    let response = call(link, None, 0, Duration::ZERO).await?;
+    Ok(response.start..response.end.unwrap_or(response.start))
+}
+
+pub(super) async fn read(
+    link: &Link,
+    offset: u64,
+    max_bytes: usize,
+    wait: Duration,
+) -> Result<Fetched, LogError> {
+    let until = Instant::now() + wait.min(LONGEST_TIME);
+    loop {
+        let waiting = link.waiting_reads.try_acquire().ok();
+        let remaining = until.saturating_duration_since(Instant::now());
+        let wait = waiting
+            .as_ref()
+            .map_or(Duration::ZERO, |_| remaining.min(MAX_WAIT));
+        let ReadResponse { start, end, batches } = call(link, Some(offset), max_bytes, wait).await?;
+        if !batches.is_empty() || wait == remaining {
+            let records = batches.iter().flat_map(records_of);
+            let records = records.filter(|record| record.offset >= offset).collect();
+            return Ok(Fetched { records, start, end });
+        }
+        if waiting.is_none() {
+            sleep_until(until.min(Instant::now() + POLL_INTERVAL)).await;
+        }
+    }
+}
+
+async fn call(
+    link: &Link,
+    offset: Option<u64>,
+    max_bytes: usize,
+    wait: Duration,
+) -> Result<ReadResponse, LogError> {
+    let request = ReadRequest {
+        target: link.target.clone(),
+        offset,
+        max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
+        wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+    };
+    let response = link.call::<Read, _>(&request, link.deadline() + wait).await;
+    response.map_err(|failed| failed.error)
+}
+
+fn records_of(batch: &Batch) -> impl Iterator<Item = Record> {
+    let time_ms = batch.time_ms();
+    let numbered = (batch.offset()..).zip(batch.records());
+    numbered.map(move |(offset, value)| Record {
+        offset,
+        time_ms,
+        value,
+    })
+}

@@ -1,0 +1,177 @@
+//! Calls to the leader of a partition, which are repeated until one serves them.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use rivven_cluster::{
+    Client, Consistency, Lapsed, LeaderError, Outcome, TopicId, WeakCluster,
+    transport::{CallCtx, CallError, Method, TaskGroup},
+};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep_until},
+};
+
+use crate::{
+    LogError, Sequence,
+    error::Refusal,
+    wire::{Append, AppendRequest, Target},
+};
+
+/// Longest timeout or wait.
+pub(super) const LONGEST_TIME: Duration = Duration::from_secs(86_400);
+
+/// First and longest pause before a call is repeated.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+
+/// Way to the leaders.
+#[derive(Clone, Debug)]
+pub(super) enum Route {
+    Client(Client),
+    Node(WeakCluster),
+}
+
+impl Route {
+    /// Id of `topic`, if it has the partition.
+    pub(super) async fn topic_id(&self, topic: &str, partition: u32) -> Result<TopicId, LogError> {
+        let (id, leader) = match self {
+            Self::Client(client) => (
+                client.topic_id(topic).await,
+                client.leader_of(topic, partition).await,
+            ),
+            Self::Node(node) => {
+                let cluster = node.upgrade().ok_or_else(stopped)?;
+                let partitions = cluster.partitions();
+                if partitions.leader(topic, partition).is_err() {
+                    // Another node may have created it a moment ago. After this read, this node knows it.
+                    let kv = cluster.kv();
+                    drop(cluster);
+                    let _ = kv.get("rivven/topics/", Consistency::Linearizable).await;
+                }
+                let unknown = LeaderError::UnknownTopic {
+                    topic: topic.to_owned(),
+                };
+                let id = partitions.assignments().topic(topic).map(|found| found.id);
+                (id.ok_or(unknown), partitions.leader(topic, partition))
+            }
+        };
+        match leader {
+            Ok(_) | Err(LeaderError::Leaderless { .. }) => Ok(id?),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(super) fn tasks(&self) -> TaskGroup {
+        match self {
+            Self::Client(_) => TaskGroup::current(),
+            Self::Node(node) => node.tasks(),
+        }
+    }
+}
+
+/// Partition, and the way to its leader.
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) route: Route,
+    pub(super) target: Target,
+    pub(super) timeout: Duration,
+    pub(super) waiting_reads: Arc<Semaphore>,
+}
+
+/// Failure of a call after all attempts.
+pub(super) struct Failed {
+    pub(super) error: LogError,
+    /// Whether a leader may have acted on one of the attempts.
+    is_unknown: bool,
+}
+
+impl Link {
+    pub(super) fn deadline(&self) -> Instant {
+        Instant::now() + self.timeout
+    }
+
+    /// Appends one batch. Its number makes it safe to repeat.
+    pub(super) async fn append(
+        &self,
+        sequence: Sequence,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<u64, LogError> {
+        let target = self.target.clone();
+        let request = AppendRequest {
+            target,
+            sequence,
+            body,
+        };
+        self.call::<Append, _>(&request, deadline)
+            .await
+            .map_err(|failed| match failed.is_unknown {
+                true => LogError::Unknown {
+                    cause: failed.error.to_string(),
+                },
+                false => failed.error,
+            })
+    }
+
+    /// Calls the leader until it gives a final answer, or the deadline has passed.
+    pub(super) async fn call<M, T>(&self, request: &M::Request, deadline: Instant) -> Result<T, Failed>
+    where
+        M: Method<Response = Result<T, Refusal>>,
+    {
+        let (mut pause, mut is_unknown) = (PAUSES.0, false);
+        loop {
+            let error = match self
+                .call_once::<M>(request, CallCtx::until(deadline))
+                .boxed()
+                .await
+            {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(refusal)) => refusal.into(),
+                Err(error) => {
+                    let was_executed = error.outcome() == Outcome::Unknown;
+                    is_unknown |= was_executed;
+                    let next = Instant::now() + pause;
+                    if next < deadline && (was_executed || error.code() == Lapsed::TooFewInSync.code()) {
+                        sleep_until(next).await;
+                        pause = PAUSES.1.min(2 * pause);
+                        continue;
+                    }
+                    self.explain(error)
+                }
+            };
+            return Err(Failed { error, is_unknown });
+        }
+    }
+
+    async fn call_once<M: Method>(
+        &self,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        let Target { topic, partition, .. } = &self.target;
+        match &self.route {
+            Route::Client(client) => client.call_leader::<M>(topic, *partition, request, ctx).await,
+            Route::Node(node) => {
+                let cluster = node.upgrade().ok_or_else(stopped)?;
+                cluster.call_leader::<M>(topic, *partition, request, ctx).await
+            }
+        }
+    }
+
+    fn explain(&self, error: CallError) -> LogError {
+        let unknown = LeaderError::UnknownTopic {
+            topic: self.target.topic.clone(),
+        };
+        match error.code() == unknown.code() {
+            true => unknown.into(),
+            false => error.into(),
+        }
+    }
+}
+
+pub(super) fn stopped() -> CallError {
+    CallError::NotSent {
+        cause: "this node has stopped".into(),
+    }
+}

@@ -1,0 +1,135 @@
+//! [`LogError`].
+
+use std::ops::Range;
+
+use rivven_cluster::{LeaderError, NodeId, Outcome, transport::CallError};
+use serde::{Deserialize, Serialize};
+
+use crate::MAX_RECORD_BYTES;
+
+/// Failure of an append or a read. [`Self::outcome`] says whether records may have been stored.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LogError {
+    /// The records of one append exceed [`MAX_RECORD_BYTES`], with 4 bytes between two of them.
+    #[error(
+        "the records have {bytes} bytes, and one append takes at most {MAX_RECORD_BYTES}, a fixed limit; split them"
+    )]
+    TooLarge {
+        /// Size of the records.
+        bytes: usize,
+    },
+    /// The append has no record, or the producer id 0.
+    #[error("an append needs at least one record, and a producer id other than 0")]
+    InvalidAppend,
+    /// Retention has removed the offset, or it is beyond the end.
+    #[error(
+        "offset {offset} is outside the log, which begins at {} and ends at {}; read from an offset between them",
+        available.start, available.end
+    )]
+    OffsetOutOfRange {
+        /// Requested offset.
+        offset: u64,
+        /// Offsets that can be read.
+        available: Range<u64>,
+    },
+    /// The batch does not continue those of its producer: an earlier one is missing, or the producer was forgotten.
+    #[error(
+        "the next batch of this producer must have the number {expected}; send that one, or take a new id"
+    )]
+    OutOfSequence {
+        /// Number of the next batch; 0 for an unknown producer.
+        expected: u64,
+    },
+    /// The disk of the leader is full. Reads and retention continue.
+    #[error("the disk of node {node} is full; free space there, or lower the retention of its topics")]
+    DiskFull {
+        /// Leader of the partition.
+        node: NodeId,
+    },
+    /// The only in-sync replica cannot read this offset. Other offsets may be readable.
+    #[error(
+        "the last copy, on node {node}, cannot be read here: {cause}; restore its files, or read a later offset"
+    )]
+    Unreadable {
+        /// Leader of the partition.
+        node: NodeId,
+        /// Error of the store.
+        cause: String,
+    },
+    /// The certificate of the client does not allow this use of the topic.
+    #[error("this client may not {} topic `{topic}`; issue its certificate with `--{} rivven/topics/{topic}/`",
+        if *is_write { "append to" } else { "read" }, if *is_write { "write" } else { "read" })]
+    NotGranted {
+        /// Topic name.
+        topic: String,
+        /// Whether the client tried to append.
+        is_write: bool,
+    },
+    /// The topic or the partition does not exist, or no node answered. A topic that is created again is another one.
+    #[error(transparent)]
+    Leader(#[from] LeaderError),
+    /// No leader served the request within the timeout. Contains the error of the last attempt, which had no effect.
+    #[error(transparent)]
+    Unavailable(#[from] CallError),
+    /// The records may have been stored, or may still be stored later.
+    #[error("it is not known whether the records were stored: {cause}; read the log, or accept duplicates")]
+    Unknown {
+        /// Error of the last attempt.
+        cause: String,
+    },
+}
+
+impl LogError {
+    /// Whether the records of an append may have been stored.
+    #[must_use]
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::Unknown { .. } => Outcome::Unknown,
+            _ => Outcome::NotDone,
+        }
+    }
+
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::TooLarge { .. } => "records-too-large",
+            Self::InvalidAppend => "invalid-append",
+            Self::OffsetOutOfRange { .. } => "offset-out-of-range",
+            Self::OutOfSequence { .. } => "out-of-sequence",
+            Self::DiskFull { .. } => "replica-disk-full",
+            Self::Unreadable { .. } => "replica-unreadable",
+            Self::NotGranted { .. } => "topic-not-granted",
+            Self::Leader(error) => error.code(),
+            Self::Unavailable(error) => error.code(),
+            Self::Unknown { .. } => "unknown-outcome",
+        }
+    }
+}
+
+/// Final answer of a leader that has changed nothing.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Refusal {
+    InvalidAppend,
+    OffsetOutOfRange { offset: u64, available: Range<u64> },
+    OutOfSequence { expected: u64 },
+    DiskFull { node: NodeId },
+    Unreadable { node: NodeId, cause: String },
+    NotGranted { topic: String, is_write: bool },
+    UnknownTopic { topic: String },
+}
+
+impl From<Refusal> for LogError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::InvalidAppend => Self::InvalidAppend,
+            Refusal::OffsetOutOfRange { offset, available } => Self::OffsetOutOfRange { offset, available },
+            Refusal::OutOfSequence { expected } => Self::OutOfSequence { expected },
+            Refusal::DiskFull { node } => Self::DiskFull { node },
+            Refusal::Unreadable { node, cause } => Self::Unreadable { node, cause },
+            Refusal::NotGranted { topic, is_write } => Self::NotGranted { topic, is_write },
+            Refusal::UnknownTopic { topic } => Self::Leader(LeaderError::UnknownTopic { topic }),
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! Drivers on a node: they connect [the protocol](crate::protocol) to duties, disks, timers and other nodes.
+
+mod disk;
+mod leading;
+mod metrics;
+mod peers;
+mod plane;
+mod replica;
+mod serve;
+mod supervisor;
+mod upkeep;
+
+pub use self::{
+    metrics::METRICS,
+    plane::{Log, LogObserver, ReplicaStatus},
+    replica::LogOptions,
+};

@@ -1,0 +1,16 @@
+//! Definition of every metric in this crate.
+
+use rivven_types::define_metrics;
+
+define_metrics! {
+    APPENDED_RECORDS = "rivven_stream_appended_records_total", Counter, &[],
+        "Records that this node has appended as a leader.";
+    APPENDED_BYTES = "rivven_stream_appended_bytes_total", Counter, &[],
+        "Bytes that this node has appended as a leader.";
+    CATCH_UP_BYTES = "rivven_stream_catch_up_bytes_total", Counter, &[],
+        "Bytes that this node has read from its disk for followers that are behind.";
+    STORED_BYTES = "rivven_stream_stored_bytes", Gauge, &["topic"],
+        "Size of the replicas on this node.";
+    LAG_RECORDS = "rivven_stream_lag_records", Gauge, &["topic"],
+        "Records that the slowest running follower lacks, summed over the partitions that this node leads.";
+}

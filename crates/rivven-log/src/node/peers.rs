@@ -1,0 +1,196 @@
+//! Calls of leaders to their followers. The partitions of one node share calls, and no task exists while none is due.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use rivven_cluster::{NodeId, transport::CallCtx};
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    metrics::CATCH_UP_BYTES,
+    replica::{Due, Leading, Node, Queues, lock},
+};
+use crate::{
+    Batch,
+    protocol::{Answer, Content, Order},
+    wire::{Addressed, CatchUp, MAX_PIECES, MAX_READ_BYTES, Replicate},
+};
+
+/// Maximum number of calls of [`Replicate`] in flight to one node. Pieces that become due meanwhile share the next.
+const MAX_LIVE_CALLS: usize = 4;
+
+/// Size from which a call of [`Replicate`] takes no further piece, and the largest size of one piece.
+const LIVE_BYTES: usize = 2 << 20;
+
+/// Maximum number of calls of [`CatchUp`] in flight to one node, each with one piece of at most [`Batch::MAX_BYTES`].
+const MAX_CATCH_UP_CALLS: usize = 8;
+
+/// Timeouts of the two calls. They are long for slow links: the lag limit evicts followers, and dead connections end
+/// their calls.
+const LIVE_TIMEOUT: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Queues a follower for its next piece.
+pub(super) fn send(node: &Arc<Node>, due: Due) {
+    let peer = due.to.node;
+    if enqueue(&node.live, peer, MAX_LIVE_CALLS, |queue| queue.push_back(due)) {
+        node.tasks.spawn(send_live(Arc::clone(node), peer));
+    }
+}
+
+/// Sends the pieces for `peer` that are in memory, until none is due. Passes the others on to [`send_stored`].
+async fn send_live(node: Arc<Node>, peer: NodeId) {
+    let (mut sent, mut pieces, mut bytes) = (Vec::new(), Vec::new(), 0);
+    loop {
+        let has_room = bytes < LIVE_BYTES && pieces.len() < MAX_PIECES;
+        if has_room && let Some(due) = dequeue(&node.live, peer, pieces.is_empty()) {
+            if let Some(piece) = live_piece(&node, &due) {
+                bytes += piece.piece.content.size();
+                sent.push((due, piece.piece.serial));
+                pieces.push(piece);
+            }
+            continue;
+        }
+        if pieces.is_empty() {
+            return;
+        }
+        let ctx = CallCtx::timeout(LIVE_TIMEOUT);
+        let answers = node.cluster.call::<Replicate>(peer, &pieces, ctx).await;
+        let mut answers = answers.unwrap_or_default().into_iter();
+        for (due, serial) in sent.drain(..) {
+            answered(&node, &due, serial, answers.next().unwrap_or(Answer::Refused));
+        }
+        (pieces, bytes) = (Vec::new(), 0);
+    }
+}
+
+/// Piece for a follower, if its leader goes on and has the piece in memory.
+fn live_piece(node: &Arc<Node>, due: &Due) -> Option<Addressed> {
+    let piece = |leading: &mut Leading| {
+        let serial = node.serial.fetch_add(1, Ordering::Relaxed);
+        let (order, has_batches) = leading.core.order(due.to, serial)?;
+        let content = order.after.and_then(|after| {
+            let batches = match has_batches {
+                true => leading.recent(after.offset, LIVE_BYTES)?,
+                false => Vec::new(),
+            };
+            Some(Content::Batches { after, batches })
+        });
+        if content.is_none() {
+            queue_stored(node, due, order, leading.core.awaits(due.to));
+        }
+        Some(address(due, order, content?))
+    };
+    due.replica.leading(due.epoch, piece)?
+}
+
+/// Queues a piece that has to be read from the disk. It goes first if appends wait for it.
+fn queue_stored(node: &Arc<Node>, due: &Due, order: Order, is_awaited: bool) {
+    let (replica, peer) = (Arc::clone(&due.replica), due.to.node);
+    let work = (Due { replica, ..*due }, order);
+    let push = |queue: &mut VecDeque<_>| match is_awaited {
+        true => queue.push_front(work),
+        false => queue.push_back(work),
+    };
+    if enqueue(&node.catching_up, peer, MAX_CATCH_UP_CALLS, push) {
+        node.tasks.spawn(send_stored(Arc::clone(node), peer));
+    }
+}
+
+/// Reads and sends pieces for `peer`, until none is due.
+async fn send_stored(node: Arc<Node>, peer: NodeId) {
+    while let Some((due, order)) = dequeue(&node.catching_up, peer, true) {
+        let mut answer = Answer::Refused;
+        if let Some(content) = stored_content(&node, &due, order).await {
+            metrics::counter!(CATCH_UP_BYTES).increment(content.size() as u64);
+            let is_urgent =
+                |leading: &mut Leading| leading.core.awaits(due.to) || leading.status.borrow().are_too_few;
+            if due.replica.leading(due.epoch, is_urgent) == Some(false) {
+                sleep_until(reserve(&node, content.size())).await;
+            }
+            let (piece, ctx) = (address(&due, order, content), CallCtx::timeout(CATCH_UP_TIMEOUT));
+            answer = node
+                .cluster
+                .call::<CatchUp>(peer, &piece, ctx)
+                .await
+                .unwrap_or(answer);
+        }
+        answered(&node, &due, order.serial, answer);
+    }
+}
+
+async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Content> {
+    let epoch = due.epoch;
+    due.replica.leading(epoch, |_| ())?;
+    let read = node.read(&due.replica, move |storage| {
+        // A later leader may have changed the log.
+        if !storage.is_in(epoch) {
+            return Ok(None);
+        }
+        let Some(after) = order.after else {
+            return Ok(Some(storage.beginning()));
+        };
+        let batches = storage.read(after.offset, MAX_READ_BYTES)?;
+        let is_found = batches.first().map(Batch::offset) == Some(after.offset);
+        Ok(is_found.then_some(Content::Batches { after, batches }))
+    });
+    let warn = |error| {
+        let ((topic, partition), to) = (due.replica.key, due.to.node);
+        tracing::warn!(topic_id = topic.0, partition, to, %error, "the last copy cannot be read for a follower");
+    };
+    read.await?.map_err(warn).ok()?
+}
+
+/// Takes `bytes` from the rate for catching up, and returns the time at which they may be sent.
+fn reserve(node: &Node, bytes: usize) -> Instant {
+    let rate = node.options.catch_up_bytes_per_second;
+    let mut until = lock(&node.throttled_until);
+    let begins = Instant::now().max(*until);
+    *until = begins + Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate);
+    begins
+}
+
+fn address(due: &Due, order: Order, content: Content) -> Addressed {
+    Addressed {
+        replica: due.replica.key,
+        to: due.to,
+        version: order.version,
+        piece: order.with(content),
+    }
+}
+
+fn answered(node: &Arc<Node>, due: &Due, serial: u64, answer: Answer) {
+    due.replica.leading(due.epoch, |leading| {
+        leading
+            .core
+            .handle_answer(Instant::now(), (due.to, serial), answer);
+        leading.settle(node, &due.replica);
+    });
+}
+
+/// Adds work for `peer`. Returns whether the caller has to start a further task for it.
+fn enqueue<T>(
+    queues: &Queues<T>,
+    peer: NodeId,
+    max_tasks: usize,
+    push: impl FnOnce(&mut VecDeque<T>),
+) -> bool {
+    let mut queues = lock(queues);
+    let (queue, tasks) = queues.entry(peer).or_default();
+    push(queue);
+    let starts = *tasks < max_tasks;
+    *tasks += usize::from(starts);
+    starts
+}
+
+/// Takes work for `peer`. If there is none and `may_end`, the task of the caller no longer counts.
+fn dequeue<T>(queues: &Queues<T>, peer: NodeId, may_end: bool) -> Option<T> {
+    let mut queues = lock(queues);
+    let (queue, tasks) = queues.get_mut(&peer)?;
+    let work = queue.pop_front();
+    *tasks -= usize::from(work.is_none() && may_end);
+    work
+}

@@ -1,0 +1,268 @@
+//! [`Log`]: the data plane.
+
+use std::{
+    fmt, io,
+    ops::Range,
+    sync::{Arc, Mutex, OnceLock, Weak},
+    time::Duration,
+};
+
+use rivven_cluster::{
+    DataPlane, Failure, Follow, Lead, LeaderEpoch, Position, Release, TopicId, WeakCluster,
+};
+use tokio::time::timeout;
+
+use super::{
+    disk::Slot,
+    peers,
+    replica::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
+    serve, supervisor, upkeep,
+};
+use crate::{LogStore, protocol::Leader};
+
+/// Range of the times in [`LogOptions`].
+const TIMES: std::ops::RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(86_400);
+
+/// Data plane that stores and replicates the records of all topics, for [`Cluster::start_with`].
+///
+/// Every node of the cluster that holds replicas needs one. [`LogClient`](crate::LogClient) appends and reads.
+///
+/// [`Cluster::start_with`]: rivven_cluster::Cluster::start_with
+pub struct Log {
+    replicas: Arc<Replicas>,
+    options: LogOptions,
+    node: OnceLock<Arc<Node>>,
+}
+
+impl Log {
+    /// Opens all replicas of `store`, which blocks. One that cannot be opened is failed and repaired once the node runs.
+    ///
+    /// The store belongs to the data directory of one node: replicas that its cluster does not know are deleted.
+    ///
+    /// # Errors
+    /// The store cannot list its replicas, or an option is out of range.
+    pub fn open(store: impl LogStore, options: LogOptions) -> io::Result<Self> {
+        let times = [options.lag_limit, options.stall_limit, options.upkeep_interval];
+        if !times.iter().all(|time| TIMES.contains(time)) || options.catch_up_bytes_per_second == 0 {
+            let cause = format!("times must be from 10 ms to a day, and the rate above 0, in {options:?}");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, cause));
+        }
+        let replicas = Arc::new(Replicas {
+            store: Box::new(store),
+            open: Mutex::default(),
+        });
+        for key in replicas.store.list()? {
+            let replica = replicas.get_or_add(key);
+            let mut slot = replica.storage.try_write().map_err(io::Error::other)?;
+            if let Err(error) = replica.open(&*replicas.store, &mut slot) {
+                tracing::warn!(topic_id = key.0.0, partition = key.1, %error, "cannot open a replica");
+            }
+        }
+        Ok(Self {
+            replicas,
+            options,
+            node: OnceLock::new(),
+        })
+    }
+
+    /// Handle that shows the replicas of this node, also after the log has been given to a cluster.
+    #[must_use]
+    pub fn observer(&self) -> LogObserver {
+        LogObserver(Arc::downgrade(&self.replicas))
+    }
+
+    /// Opens a replica for the duty of `epoch`, and leads it if there is a `lead`.
+    async fn enter(&self, key: Key, epoch: LeaderEpoch, lead: Option<Lead>) -> Option<()> {
+        let (node, replica) = (self.node.get()?, self.replicas.get_or_add(key));
+        replica.step_down_before(epoch);
+        let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
+            if slot.is_none() || !replica.is_intact() {
+                *slot = None;
+                let opened = replica.open(&*node.replicas.store, &mut slot);
+                opened.map_err(|error| node.fail(replica, &error)).ok()?;
+            }
+            let storage = slot.as_mut()?;
+            // A later leader may have called before this node has heard of it.
+            let lead = storage.enter(epoch).then_some(lead)??;
+            let mut core = Leader::new(lead.me(), epoch, storage, node.options.lag_limit);
+            core.handle_view(supervisor::view_of(&node.partitions.assignments(), &lead)?);
+            let mut state = lock(&replica.state);
+            let leading = state
+                .leading
+                .get_or_insert_with(|| Leading::new(lead.clone(), core));
+            let (of, wake) = (Arc::clone(replica), Arc::clone(&leading.wake));
+            node.tasks
+                .spawn(supervisor::supervise(Arc::clone(node), of, lead, wake));
+            Some(())
+        };
+        node.patiently(&replica, work).await?
+    }
+}
+
+impl DataPlane for Log {
+    const KEEPS_MINIMUM: bool = true;
+
+    async fn stored(&self) -> Option<Vec<(Key, Position)>> {
+        let position = |replica: Arc<Replica>| {
+            let summary = lock(&replica.state).summary;
+            // The store does not list a replica without records at the next start, so it is not listed at a stop.
+            let is_listed = summary.is_none_or(|summary| summary.last != Position::EMPTY);
+            is_listed.then(|| {
+                (
+                    replica.key,
+                    summary.map_or(Position::EMPTY, |summary| summary.last),
+                )
+            })
+        };
+        Some(self.replicas.all().into_iter().filter_map(position).collect())
+    }
+
+    async fn started(&self, cluster: &WeakCluster) {
+        let (replicas, options) = (Arc::clone(&self.replicas), self.options.clone());
+        let Some(node) = Node::new(replicas, options, cluster, peers::send) else {
+            return;
+        };
+        let node = self.node.get_or_init(|| Arc::new(node));
+        serve::register(&cluster.router(), node);
+        node.tasks.spawn(supervisor::watch_assignments(Arc::clone(node)));
+        node.tasks.spawn(upkeep::run(Arc::clone(node)));
+    }
+
+    async fn lead(&self, lead: &Lead) {
+        self.enter(lead.replica().key(), lead.epoch(), Some(lead.clone()))
+            .await;
+    }
+
+    async fn follow(&self, follow: &Follow) {
+        self.enter(follow.replica.key(), follow.epoch, None).await;
+    }
+
+    async fn release(&self, release: &Release) {
+        let Some(replica) = self.replicas.get(release.replica().key()) else {
+            return;
+        };
+        // Appends in progress get their answers, unless a follower hangs. Later ones go to the next leader.
+        let status = lock(&replica.state).leading.as_mut().map(|leading| {
+            leading.is_releasing = true;
+            leading.status.subscribe()
+        });
+        let is_busy = || {
+            let state = lock(&replica.state);
+            let leading = state.leading.as_ref();
+            leading.is_some_and(|leading| !leading.queue.is_empty() || !leading.tail.is_empty())
+        };
+        if let Some(mut status) = status {
+            let drained = async { while is_busy() && status.changed().await.is_ok() {} };
+            let _ = timeout(self.options.lag_limit, drained).await;
+        }
+        lock(&replica.state).leading = None;
+    }
+
+    async fn close(&self, closed: &rivven_cluster::Replica) {
+        let (Some(node), replica) = (self.node.get(), self.replicas.get_or_add(closed.key())) else {
+            return;
+        };
+        lock(&replica.state).leading = None;
+        let work = |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
+            let ((topic, partition), map) = (replica.key, node.partitions.assignments());
+            let is_mine = |found: rivven_cluster::Partition<'_>| {
+                found.replicas().any(|id| id == node.cluster.me().node)
+            };
+            // The replica was added again, and a leader may count on its data already.
+            if map.partition_of(topic, partition).is_some_and(is_mine) {
+                return;
+            }
+            *slot = None;
+            lock(&node.replicas.open).remove(&replica.key);
+            if let Err(error) = node.replicas.store.delete(replica.key) {
+                tracing::warn!(topic_id = topic.0, partition, %error, "cannot delete a replica before the next start");
+            }
+        };
+        node.patiently(&replica, work).await;
+    }
+
+    async fn repair(&self, failure: &Failure) -> bool {
+        let (Some(node), replica) = (self.node.get(), self.replicas.get_or_add(failure.replica.key())) else {
+            return false;
+        };
+        let (is_last_copy, partition) = (failure.is_last_copy, failure.replica.to_string());
+        let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
+            let (store, mut state) = (&*node.replicas.store, lock(&replica.state));
+            let discards = state.condition == Condition::Damaged && !is_last_copy;
+            (state.leading, *slot) = (None, None);
+            drop(state);
+            let deleted = if discards {
+                store.delete(replica.key)
+            } else {
+                Ok(())
+            };
+            match deleted.and_then(|()| replica.open(store, &mut slot)) {
+                Ok(()) if discards => {
+                    tracing::warn!(partition, "deleted a damaged replica; its leader fills it again")
+                }
+                Ok(()) => {}
+                Err(error) => {
+                    tracing::warn!(partition, is_last_copy, %error, "cannot repair a replica");
+                    let mut state = lock(&replica.state);
+                    state.condition = state.condition.max(Condition::after(&error));
+                }
+            }
+            slot.is_some()
+        };
+        node.patiently(&replica, work).await == Some(true)
+    }
+}
+
+impl fmt::Debug for Log {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Log")
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
+}
+
+/// View of the replicas on one node. From [`Log::observer`]; it does not keep the store open.
+#[derive(Clone, Debug)]
+pub struct LogObserver(Weak<Replicas>);
+
+/// State of one replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicaStatus {
+    /// Id of the topic.
+    pub topic_id: TopicId,
+    /// Number of the partition.
+    pub partition: u32,
+    /// Offsets of the synced records, committed or not.
+    pub offsets: Range<u64>,
+    /// Offset below which this node knows that all records are committed.
+    pub watermark: u64,
+    /// Size in the store.
+    pub bytes: u64,
+    /// Number of records that the slowest running follower lacks; `None` unless this node leads.
+    pub lag: Option<u64>,
+}
+
+impl LogObserver {
+    /// Open replicas, ordered by topic and partition. Does not wait for the disk.
+    #[must_use]
+    pub fn replicas(&self) -> Vec<ReplicaStatus> {
+        let status = |replica: Arc<Replica>| {
+            let state = lock(&replica.state);
+            let (summary, leader) = (
+                state.summary?,
+                state.leading.as_ref().map(|leading| &leading.core),
+            );
+            Some(ReplicaStatus {
+                topic_id: replica.key.0,
+                partition: replica.key.1,
+                offsets: summary.start..summary.last.offset,
+                watermark: leader.map_or(summary.watermark, |leader| leader.watermark().offset),
+                bytes: summary.bytes,
+                lag: leader.map(Leader::lag),
+            })
+        };
+        let all = self.0.upgrade().map(|replicas| replicas.all());
+        all.into_iter().flatten().filter_map(status).collect()
+    }
+}

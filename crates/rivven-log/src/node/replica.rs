@@ -1,0 +1,296 @@
+//! [`Node`] and [`Replica`]: the state that all drivers share.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64},
+    },
+    time::Duration,
+};
+
+use rivven_cluster::{
+    Lead, LeaderEpoch, NodeId, PartitionManager, Start, TopicId, WeakCluster, transport::TaskGroup,
+};
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore, oneshot, watch},
+    time::Instant,
+};
+
+use crate::{
+    Batch, LogStore,
+    protocol::{Accepted, Leader, Order, Proposal, Storage, Summary, Watermark},
+};
+
+/// Maximum bytes of uncommitted appends on a node. Further appends wait.
+const MAX_UNCOMMITTED_BYTES: usize = 64 << 20;
+
+/// The same for one partition, so that a stuck one does not hold up the others.
+const MAX_UNCOMMITTED_BYTES_OF_PARTITION: usize = 8 << 20;
+
+/// Maximum number of threads that use the store at a time.
+const MAX_THREADS: usize = 64;
+
+/// Maximum number of reads of one replica at a time. A write waits for these.
+const MAX_READS: usize = 2;
+
+pub(super) type Key = (TopicId, u32);
+
+/// Timing and limits of a [`Log`](crate::Log). Nodes may differ in them.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LogOptions {
+    /// Time that a follower may need for a record before it leaves the in-sync set. Appends wait that long for a
+    /// follower that hangs. Default: 1 s. Choose well above a round trip plus a sync.
+    pub lag_limit: Duration,
+    /// Time after which a read or write that has not returned fails its replica, unless it is the last copy. Default:
+    /// 3 s.
+    pub stall_limit: Duration,
+    /// Rate at which this node sends stored batches to followers that are behind. Default: 100 MiB/s. They catch up only
+    /// if it exceeds the rate of appends.
+    pub catch_up_bytes_per_second: u64,
+    /// Interval of retention, checkpoints and gauges. Default: 10 s.
+    pub upkeep_interval: Duration,
+}
+
+impl Default for LogOptions {
+    fn default() -> Self {
+        Self {
+            lag_limit: Duration::from_secs(1),
+            stall_limit: Duration::from_secs(3),
+            catch_up_bytes_per_second: 100 << 20,
+            upkeep_interval: Duration::from_secs(10),
+        }
+    }
+}
+
+/// Replicas of a node, which are open before the node starts.
+pub(super) struct Replicas {
+    pub(super) store: Box<dyn LogStore>,
+    pub(super) open: Mutex<BTreeMap<Key, Arc<Replica>>>,
+}
+
+impl Replicas {
+    pub(super) fn get(&self, key: Key) -> Option<Arc<Replica>> {
+        lock(&self.open).get(&key).cloned()
+    }
+
+    pub(super) fn get_or_add(&self, key: Key) -> Arc<Replica> {
+        let mut open = lock(&self.open);
+        Arc::clone(open.entry(key).or_insert_with(|| Arc::new(Replica::new(key))))
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Replica>> {
+        lock(&self.open).values().cloned().collect()
+    }
+}
+
+/// Running node.
+pub(super) struct Node {
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) options: LogOptions,
+    pub(super) cluster: WeakCluster,
+    pub(super) partitions: PartitionManager,
+    pub(super) tasks: TaskGroup,
+    pub(super) uncommitted: Arc<Semaphore>,
+    pub(super) threads: Arc<Semaphore>,
+    /// Number of calls of the store that have returned.
+    pub(super) finished: AtomicU64,
+    pub(super) serial: AtomicU64,
+    pub(super) live: Queues<Due>,
+    pub(super) catching_up: Queues<(Due, Order)>,
+    /// Time until which the rate for catching up is used.
+    pub(super) throttled_until: Mutex<Instant>,
+    /// Sends the piece for a follower.
+    pub(super) send: fn(&Arc<Self>, Due),
+}
+
+/// Work for each other node, and the number of tasks that do it. Each follower is queued at most once.
+pub(super) type Queues<T> = Mutex<BTreeMap<NodeId, (VecDeque<T>, usize)>>;
+
+/// Follower that needs a piece.
+pub(super) struct Due {
+    pub(super) replica: Arc<Replica>,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) to: Start,
+}
+
+impl Node {
+    /// `None` if the cluster has ended.
+    pub(super) fn new(
+        replicas: Arc<Replicas>,
+        options: LogOptions,
+        cluster: &WeakCluster,
+        send: fn(&Arc<Self>, Due),
+    ) -> Option<Self> {
+        Some(Self {
+            replicas,
+            options,
+            partitions: cluster.upgrade()?.partitions(),
+            tasks: cluster.tasks(),
+            cluster: cluster.clone(),
+            uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES)),
+            threads: Arc::new(Semaphore::new(MAX_THREADS)),
+            finished: AtomicU64::new(0),
+            serial: AtomicU64::new(1),
+            live: Queues::default(),
+            catching_up: Queues::default(),
+            throttled_until: Mutex::new(Instant::now()),
+            send,
+        })
+    }
+
+    /// Whether no other replica is in sync.
+    pub(super) fn is_last_copy(&self, (topic, partition): Key) -> bool {
+        let map = self.partitions.assignments();
+        let found = map.partition_of(topic, partition);
+        found.is_some_and(|found| found.is_last_copy(self.cluster.me().node))
+    }
+
+    /// Stops using a replica until it is repaired, and lets the cluster continue without it.
+    pub(super) fn fail(&self, replica: &Replica, error: &io::Error) {
+        let mut state = lock(&replica.state);
+        state.leading = None;
+        state.condition = state.condition.max(Condition::after(error));
+        drop(state);
+        // The failure takes effect without waiting.
+        drop(self.cluster.fail_replica(replica.key, &error.to_string()));
+    }
+}
+
+/// Replica of one partition.
+pub(super) struct Replica {
+    pub(super) key: Key,
+    /// `None` while it is closed. Locked while the disk works.
+    pub(super) storage: Arc<RwLock<Option<Storage>>>,
+    /// Never locked for long.
+    pub(super) state: Mutex<State>,
+    pub(super) uncommitted: Arc<Semaphore>,
+    pub(super) reads: Semaphore,
+    /// Whether a piece of the leader is being stored.
+    pub(super) is_copying: AtomicBool,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) condition: Condition,
+    /// State of the storage after its last synced change.
+    pub(super) summary: Option<Summary>,
+    pub(super) leading: Option<Leading>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    #[default]
+    Intact,
+    /// The replica has to be opened again.
+    Failed,
+    /// The replica has to be copied again.
+    Damaged,
+}
+
+impl Condition {
+    pub(super) fn after(error: &io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::InvalidData => Self::Damaged,
+            _ => Self::Failed,
+        }
+    }
+}
+
+impl Replica {
+    fn new(key: Key) -> Self {
+        Self {
+            key,
+            storage: Arc::default(),
+            state: Mutex::default(),
+            uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES_OF_PARTITION)),
+            reads: Semaphore::new(MAX_READS),
+            is_copying: AtomicBool::new(false),
+        }
+    }
+
+    /// Opens the storage into `slot`. Blocks.
+    pub(super) fn open(&self, store: &dyn LogStore, slot: &mut Option<Storage>) -> io::Result<()> {
+        let storage = slot.insert(Storage::open(store.open(self.key)?)?);
+        let mut state = lock(&self.state);
+        (state.condition, state.summary) = (Condition::Intact, Some(storage.summary()));
+        Ok(())
+    }
+
+    /// Uses the leadership of `epoch`, unless it has ended.
+    pub(super) fn leading<T>(&self, epoch: LeaderEpoch, work: impl FnOnce(&mut Leading) -> T) -> Option<T> {
+        let mut state = lock(&self.state);
+        let leading = state
+            .leading
+            .as_mut()
+            .filter(|leading| leading.lead.epoch() == epoch);
+        leading.map(work)
+    }
+
+    /// Ends a leadership of an epoch before `epoch`.
+    pub(super) fn step_down_before(&self, epoch: LeaderEpoch) {
+        let mut state = lock(&self.state);
+        state.leading.take_if(|leading| leading.lead.epoch() < epoch);
+    }
+
+    pub(super) fn is_intact(&self) -> bool {
+        lock(&self.state).condition == Condition::Intact
+    }
+}
+
+/// Leadership of a replica. Dropping it answers all waiting calls.
+pub(super) struct Leading {
+    pub(super) lead: Lead,
+    pub(super) core: Leader,
+    /// Appends that wait for the disk.
+    pub(super) queue: Vec<Queued>,
+    pub(super) is_writing: bool,
+    /// Whether appends are refused, because another node is about to lead.
+    pub(super) is_releasing: bool,
+    /// Batches above the watermark, for the followers.
+    pub(super) tail: VecDeque<Batch>,
+    /// Permits for the bytes of the tail, each with the offset at which they are free.
+    pub(super) permits: VecDeque<(u64, Vec<Permits>)>,
+    pub(super) status: watch::Sender<Status>,
+    /// Wakes the supervisor.
+    pub(super) wake: Arc<Notify>,
+    pub(super) watched: Watched,
+}
+
+impl Drop for Leading {
+    fn drop(&mut self) {
+        self.wake.notify_one();
+    }
+}
+
+/// Permits of the partition and of the node for the bytes of one append.
+pub(super) type Permits = [OwnedSemaphorePermit; 2];
+
+pub(super) struct Queued {
+    pub(super) proposal: Proposal,
+    pub(super) permits: Permits,
+    pub(super) answer: oneshot::Sender<Accepted>,
+}
+
+/// State of a leadership for waiting appends and reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Status {
+    pub(super) watermark: Watermark,
+    /// Whether fewer replicas are in sync than the topic requires.
+    pub(super) are_too_few: bool,
+}
+
+/// Events that the supervisor of a leadership waits for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Watched {
+    pub(super) timeout: Option<Instant>,
+    pub(super) lease: bool,
+    pub(super) report: bool,
+}
+
+/// Locks a mutex whose holders do not panic halfway through a change.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

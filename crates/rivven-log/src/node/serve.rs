@@ -1,0 +1,351 @@
+//! Handlers for the calls of clients and of leaders.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use rivven_cluster::{
+    Lapsed, Lead,
+    identity::Principal,
+    transport::{Rejection, Router},
+};
+use tokio::{
+    sync::{oneshot, watch},
+    task::JoinHandle,
+    time::{Instant, timeout, timeout_at},
+};
+
+use super::replica::{Node, Permits, Queued, Replica, Status, lock};
+use crate::{
+    Batch,
+    batch::{MAX_BODY_BYTES, count_records},
+    error::Refusal,
+    protocol::{Accepted, Answer, Proposal, Watermark},
+    wire::{
+        Addressed, Append, AppendRequest, CatchUp, MAX_PIECES, MAX_READ_BYTES, Read, ReadRequest,
+        ReadResponse, Replicate, Target,
+    },
+};
+
+/// Time for which a call waits until a new leader is confirmed. The client then calls again, perhaps another node.
+const NEW_LEADER_PATIENCE: Duration = Duration::from_millis(500);
+
+/// Bytes that an append counts besides its records, so that the number of small ones is bounded too.
+const APPEND_OVERHEAD: usize = 512;
+
+/// End of a call without its result.
+enum Stop {
+    /// The client does not try again.
+    Refused(Refusal),
+    /// The client tries again, at whichever node leads then.
+    Rejected(Rejection),
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<Lapsed> for Stop {
+    fn from(lapsed: Lapsed) -> Self {
+        Self::Rejected(lapsed.into())
+    }
+}
+
+fn respond<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, Rejection> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
+        Err(Stop::Rejected(rejection)) => Err(rejection),
+    }
+}
+
+pub(super) fn register(router: &Router, node: &Arc<Node>) {
+    router.serve(Append, node, async |node, request| {
+        respond(append(&node, request).await)
+    });
+    router.serve(Read, node, async |node, request| {
+        respond(read(&node, request).await)
+    });
+    router.serve(Replicate, node, async |node, pieces| {
+        Ok(replicate(&node, pieces).await)
+    });
+    router.serve(CatchUp, node, async |node, piece| {
+        Ok(answer(copy(&node, piece)).await)
+    });
+}
+
+/// Partition that this node leads.
+struct Led {
+    replica: Arc<Replica>,
+    lead: Lead,
+    status: watch::Receiver<Status>,
+}
+
+impl Led {
+    /// Finds the partition of a call, if the caller may use it.
+    fn find(node: &Node, target: &Target, is_write: bool) -> Result<Self, Stop> {
+        let topic = || target.topic.clone();
+        if let Some(caller) = Principal::current()
+            && !caller
+                .access
+                .allows_keys(&format!("rivven/topics/{}/", target.topic), is_write)
+        {
+            return Err(Refusal::NotGranted {
+                topic: topic(),
+                is_write,
+            }
+            .into());
+        }
+        let led = node
+            .replicas
+            .get((target.topic_id, target.partition))
+            .and_then(|replica| {
+                let state = lock(&replica.state);
+                let leading = state.leading.as_ref()?;
+                let (lead, status) = (leading.lead.clone(), leading.status.subscribe());
+                drop(state);
+                Some(Self {
+                    replica,
+                    lead,
+                    status,
+                })
+            });
+        match led {
+            // The permission was checked for the name, so the id must belong to it.
+            Some(led) if led.lead.replica().topic.as_str() == target.topic => return Ok(led),
+            Some(_) => return Err(Refusal::UnknownTopic { topic: topic() }.into()),
+            None => {}
+        }
+        match node.partitions.assignments().topic(&target.topic) {
+            Some(known) if known.id > target.topic_id => Err(Refusal::UnknownTopic { topic: topic() }.into()),
+            _ => Err(Lapsed::Superseded.into()),
+        }
+    }
+
+    /// Checks the leadership, and gives a new one some time.
+    async fn confirm(&self) -> Result<(), Lapsed> {
+        match self.lead.check() {
+            Err(Lapsed::NotOpen | Lapsed::Unconfirmed) => {
+                let ready = timeout(NEW_LEADER_PATIENCE, self.lead.ready()).await;
+                ready.unwrap_or(Err(Lapsed::Unconfirmed)).map(drop)
+            }
+            checked => checked.map(drop),
+        }
+    }
+
+    /// Waits until the status satisfies `is_reached`, or too few replicas are in sync for that.
+    async fn until(&mut self, is_reached: impl Fn(Watermark) -> bool) -> Result<Watermark, Lapsed> {
+        let status = self
+            .status
+            .wait_for(|status| is_reached(status.watermark) || status.are_too_few);
+        let watermark = status.await.map_err(|_| Lapsed::Superseded)?.watermark;
+        is_reached(watermark)
+            .then_some(watermark)
+            .ok_or(Lapsed::TooFewInSync)
+    }
+}
+
+async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
+    let AppendRequest {
+        target,
+        sequence,
+        body,
+    } = request;
+    let mut led = Led::find(node, &target, true)?;
+    let is_valid = sequence.producer != 0 && body.len() <= MAX_BODY_BYTES;
+    let count = count_records(&body)
+        .filter(|_| is_valid)
+        .ok_or(Refusal::InvalidAppend)?;
+    let permits = permits(node, &led.replica, body.len())
+        .await
+        .ok_or(Lapsed::Stopped)?;
+    led.confirm().await?;
+    let (answer, accepted) = oneshot::channel();
+    let proposal = Proposal {
+        sequence,
+        count,
+        body,
+    };
+    let queued = led.replica.leading(led.lead.epoch(), |leading| {
+        if leading.is_releasing {
+            return Err(Lapsed::Released);
+        }
+        leading.settle(node, &led.replica);
+        if leading.status.borrow().are_too_few {
+            return Err(Lapsed::TooFewInSync);
+        }
+        leading.push(
+            node,
+            &led.replica,
+            Queued {
+                proposal,
+                permits,
+                answer,
+            },
+        );
+        Ok(())
+    });
+    queued.ok_or(Lapsed::Superseded)??;
+    // From here on the records may be in the log.
+    let unknown = |lapsed: Lapsed| Stop::Rejected(Rejection::maybe_executed(lapsed));
+    let offset = match accepted.await.map_err(|_| unknown(Lapsed::Superseded))? {
+        Accepted::At(offset) => offset,
+        Accepted::OutOfSequence { expected } => return Err(Refusal::OutOfSequence { expected }.into()),
+        Accepted::DiskFull => {
+            return Err(Refusal::DiskFull {
+                node: led.lead.me().node,
+            }
+            .into());
+        }
+    };
+    let end = offset + u64::from(count);
+    led.until(|watermark| watermark.offset >= end)
+        .await
+        .map_err(unknown)?;
+    Ok(offset)
+}
+
+/// Waits until the partition and the node have room for an append of `bytes`.
+async fn permits(node: &Node, replica: &Replica, bytes: usize) -> Option<Permits> {
+    let bytes = u32::try_from(bytes + APPEND_OVERHEAD).ok()?;
+    let of_partition = Arc::clone(&replica.uncommitted)
+        .acquire_many_owned(bytes)
+        .await
+        .ok()?;
+    let of_node = Arc::clone(&node.uncommitted)
+        .acquire_many_owned(bytes)
+        .await
+        .ok()?;
+    Some([of_partition, of_node])
+}
+
+async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadResponse, Stop> {
+    let mut led = Led::find(node, &request.target, false)?;
+    let offset = request.offset.unwrap_or(u64::MAX);
+    let mut watermark = led.status.borrow().watermark;
+    // Committed records never change, so only an answer about the end needs a confirmed leader.
+    if offset >= watermark.offset {
+        led.confirm().await?;
+        let current = timeout(
+            NEW_LEADER_PATIENCE,
+            led.until(|known| known.is_current || offset < known.offset),
+        );
+        watermark = current.await.map_err(|_| Lapsed::Unconfirmed)??;
+    }
+    if offset == watermark.offset {
+        let wait = Duration::from_millis(request.wait_ms.into());
+        let more = timeout(
+            wait,
+            led.status.wait_for(|status| offset < status.watermark.offset),
+        )
+        .await;
+        if let Ok(status) = more {
+            watermark = status.map_err(|_| Lapsed::Superseded)?.watermark;
+        }
+    }
+    let max_bytes = MAX_READ_BYTES.min(request.max_bytes as usize);
+    let (start, batches) = match offset < watermark.offset {
+        true => stored(node, &led, offset, max_bytes).await?,
+        false => (
+            lock(&led.replica.state).summary.map_or(0, |of| of.start),
+            Vec::new(),
+        ),
+    };
+    let is_current = watermark.is_current && led.lead.check().is_ok();
+    let end = watermark.offset.max(start);
+    if batches.is_empty() && offset >= start && !is_current {
+        return Err(Lapsed::Unconfirmed.into());
+    }
+    if request.offset.is_some() && !(start..=end).contains(&offset) {
+        return Err(Refusal::OffsetOutOfRange {
+            offset,
+            available: start..end,
+        }
+        .into());
+    }
+    Ok(ReadResponse {
+        start,
+        end: is_current.then_some(end),
+        batches: batches.into_iter().filter(|batch| batch.end() <= end).collect(),
+    })
+}
+
+/// Start of the log, and batches from `offset` on.
+async fn stored(
+    node: &Arc<Node>,
+    led: &Led,
+    offset: u64,
+    max_bytes: usize,
+) -> Result<(u64, Vec<Batch>), Stop> {
+    let epoch = led.lead.epoch();
+    let read = node.read(&led.replica, move |storage| {
+        let batches = storage.is_in(epoch).then(|| storage.read(offset, max_bytes));
+        Ok(batches
+            .transpose()?
+            .map(|batches| (storage.summary().start, batches)))
+    });
+    let unreadable = |error: std::io::Error| Refusal::Unreadable {
+        node: led.lead.me().node,
+        cause: error.to_string(),
+    };
+    let read = read.await.ok_or(Lapsed::Failed)?.map_err(unreadable)?;
+    Ok(read.ok_or(Lapsed::Superseded)?)
+}
+
+/// Stores the pieces of a call side by side. A slow one counts as refused, so that it does not delay the other answers.
+async fn replicate(node: &Arc<Node>, pieces: Vec<Addressed>) -> Vec<Answer> {
+    let deadline = Instant::now() + node.options.lag_limit / 2;
+    let copies: Vec<_> = pieces
+        .into_iter()
+        .take(MAX_PIECES)
+        .map(|piece| copy(node, piece))
+        .collect();
+    let mut answers = Vec::with_capacity(copies.len());
+    for copy in copies {
+        answers.push(
+            timeout_at(deadline, answer(copy))
+                .await
+                .unwrap_or(Answer::Refused),
+        );
+    }
+    answers
+}
+
+/// Begins to store a piece, unless its replica is unknown or busy.
+fn copy(node: &Arc<Node>, addressed: Addressed) -> Option<JoinHandle<Option<Answer>>> {
+    let Addressed {
+        replica: key,
+        to,
+        version,
+        piece,
+    } = addressed;
+    let knows = |version| {
+        let map = node.partitions.assignments();
+        map.partition_of(key.0, key.1)
+            .is_some_and(|known| known.partition_epoch() >= version)
+    };
+    let replica = node.replicas.get(key)?;
+    if to != node.cluster.me()
+        || !version.is_none_or(knows)
+        || replica.is_copying.swap(true, Ordering::AcqRel)
+    {
+        return None;
+    }
+    let of = Arc::clone(node);
+    Some(node.tasks.spawn(async move {
+        replica.step_down_before(piece.epoch);
+        let answer = of.change(&replica, |storage| storage.copy(piece)).await;
+        replica.is_copying.store(false, Ordering::Release);
+        answer.unwrap_or(Answer::Refused)
+    }))
+}
+
+async fn answer(copy: Option<JoinHandle<Option<Answer>>>) -> Answer {
+    match copy {
+        Some(copy) => copy.await.ok().flatten().unwrap_or(Answer::Refused),
+        None => Answer::Refused,
+    }
+}

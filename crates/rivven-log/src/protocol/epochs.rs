@@ -1,0 +1,97 @@
+//! [`Epochs`]: the leader epoch of each record in a log.
+
+use rivven_cluster::{LeaderEpoch, Position};
+use serde::{Deserialize, Serialize};
+
+/// Offsets of a log, and the first offset of each leader epoch in it.
+///
+/// Only one leader writes in an epoch, and never changes what it has written. So two logs that have the same position
+/// are equal up to it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Epochs {
+    start: u64,
+    end: u64,
+    /// Epochs with their first offsets; both rise. Includes the epoch of the record before `start`.
+    firsts: Vec<(LeaderEpoch, u64)>,
+}
+
+impl Epochs {
+    /// Empty log that continues at `offset`.
+    pub(crate) const fn empty_at(offset: u64) -> Self {
+        Self {
+            start: offset,
+            end: offset,
+            firsts: Vec::new(),
+        }
+    }
+
+    /// Adds records of `epoch` up to the offset `end`.
+    pub(crate) fn extend(&mut self, epoch: LeaderEpoch, end: u64) {
+        if self.firsts.last().is_none_or(|(last, _)| *last != epoch) {
+            self.firsts.push((epoch, self.end));
+        }
+        self.end = end;
+    }
+
+    /// Removes the records from `offset` on.
+    pub(crate) fn truncate(&mut self, offset: u64) {
+        self.firsts.truncate(self.count_before(offset));
+        self.end = self.end.min(offset);
+        self.start = self.start.min(offset);
+    }
+
+    /// Removes the records before `offset`.
+    pub(crate) fn trim(&mut self, offset: u64) {
+        self.start = offset.clamp(self.start, self.end);
+        self.firsts
+            .drain(..self.count_before(self.start).saturating_sub(1));
+    }
+
+    pub(crate) const fn start(&self) -> u64 {
+        self.start
+    }
+
+    pub(crate) const fn end(&self) -> u64 {
+        self.end
+    }
+
+    /// Position after the last record.
+    pub(crate) fn last(&self) -> Position {
+        self.position_at(self.end).unwrap_or(Position::EMPTY)
+    }
+
+    /// Position after the record before `offset`, or `None` outside the log.
+    pub(crate) fn position_at(&self, offset: u64) -> Option<Position> {
+        let before = self.firsts.split_at(self.count_before(offset)).0;
+        let epoch = before.last().map_or(LeaderEpoch(0), |(epoch, _)| *epoch);
+        (self.start..=self.end)
+            .contains(&offset)
+            .then_some(Position::new(epoch, offset))
+    }
+
+    /// Last position of this log that can also be in a log with the position `other` (KIP-101). `None` if it is before
+    /// the start.
+    ///
+    /// Two replicas that answer each other with this position descend to the point where their logs diverge.
+    pub(crate) fn last_shared(&self, other: Position) -> Option<Position> {
+        let later = self.firsts.iter().find(|(epoch, _)| *epoch > other.epoch);
+        let end = later.map_or(self.end, |(_, first)| *first);
+        // The record before the start has an unknown epoch if the checkpoint was lost.
+        self.position_at(end.min(other.offset))
+            .filter(|shared| shared.offset == 0 || shared.epoch.0 != 0 || *shared == other)
+    }
+
+    /// Whether the value could be the result of the methods above. A decoded one may not.
+    pub(crate) fn is_valid(&self) -> bool {
+        let rises = self
+            .firsts
+            .is_sorted_by(|one, next| one.0 < next.0 && one.1 < next.1);
+        let is_within = self.firsts.last().is_none_or(|(_, first)| *first < self.end);
+        rises && is_within && self.start <= self.end && self.end <= u64::MAX / 2
+    }
+
+    /// Number of epochs that begin before `offset`.
+    fn count_before(&self, offset: u64) -> usize {
+        self.firsts.partition_point(|(_, first)| *first < offset)
+    }
+}

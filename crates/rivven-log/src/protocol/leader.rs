@@ -1,0 +1,287 @@
+//! [`Leader`]: decides what each follower is sent, when records are committed, and who is in sync.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use rivven_cluster::{LeaderEpoch, PartitionEpoch, Position, Start};
+use tokio::time::Instant;
+
+use super::{
+    epochs::Epochs,
+    is_planted,
+    piece::{Answer, Content, Piece},
+    progress::{Link, Next, Progress, Standing},
+    storage::Storage,
+};
+
+/// Leadership of one partition in one epoch. Call [`Self::advance`] after every other input.
+#[derive(Debug)]
+pub(crate) struct Leader {
+    me: Start,
+    epoch: LeaderEpoch,
+    /// End of the log at the election. An earlier leader may have committed all records below it.
+    epoch_start: u64,
+    epochs: Epochs,
+    synced: u64,
+    watermark: Watermark,
+    view: Option<View>,
+    followers: BTreeMap<Start, Progress>,
+    /// Whether an in-sync replica is not among the followers, because its process has ended.
+    misses_replica: bool,
+    lag_limit: Duration,
+}
+
+/// Partition as the cluster records it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct View {
+    pub(crate) version: PartitionEpoch,
+    /// Other replicas that run and have not failed.
+    pub(crate) followers: Vec<Start>,
+}
+
+/// Offset below which all records are committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Watermark {
+    pub(crate) offset: u64,
+    /// Whether it is at least that of every earlier leader. Until then it does not tell where the log ends.
+    pub(crate) is_current: bool,
+}
+
+/// Piece whose batches the driver has to fetch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Order {
+    epoch: LeaderEpoch,
+    pub(crate) serial: u64,
+    watermark: u64,
+    /// Position that the piece continues; `None` for [`Storage::beginning`].
+    pub(crate) after: Option<Position>,
+    /// Version of the partition that the follower must know before it answers, unless it is in sync. With an older
+    /// one, it could still delete its replica because of an earlier move.
+    pub(crate) version: Option<PartitionEpoch>,
+}
+
+impl Order {
+    pub(crate) const fn with(self, content: Content) -> Piece {
+        Piece {
+            epoch: self.epoch,
+            serial: self.serial,
+            watermark: self.watermark,
+            content,
+        }
+    }
+}
+
+impl Leader {
+    /// Begins to lead `storage`, all of which is synced.
+    pub(crate) fn new(me: Start, epoch: LeaderEpoch, storage: &Storage, lag_limit: Duration) -> Self {
+        let end = storage.epochs().end();
+        Self {
+            me,
+            epoch,
+            epoch_start: end,
+            epochs: storage.epochs().clone(),
+            synced: end,
+            watermark: Watermark {
+                offset: storage.summary().watermark,
+                is_current: false,
+            },
+            view: None,
+            followers: BTreeMap::new(),
+            misses_replica: false,
+            lag_limit,
+        }
+    }
+
+    pub(crate) fn handle_view(&mut self, view: View) {
+        if self.view.as_ref() == Some(&view) {
+            return;
+        }
+        self.followers.retain(|start, _| view.followers.contains(start));
+        for start in &view.followers {
+            let follower = self.followers.entry(*start).or_insert_with(Progress::new);
+            if follower.standing != Standing::InSync {
+                // Between two views, the replica may have been removed and added again.
+                (follower.matched, follower.next) = (None, Next::PROBE_END);
+                if matches!(follower.link, Link::Sent { .. }) {
+                    follower.link = Link::Idle;
+                }
+            }
+        }
+        self.view = Some(view);
+    }
+
+    pub(crate) fn handle_written(&mut self, end: u64) {
+        self.epochs.extend(self.epoch, end);
+    }
+
+    pub(crate) const fn handle_synced(&mut self, end: u64) {
+        self.synced = end;
+    }
+
+    pub(crate) fn handle_trimmed(&mut self, start: u64) {
+        self.epochs.trim(start);
+    }
+
+    /// Handles the answer to the piece `serial`. A piece without an answer counts as refused.
+    pub(crate) fn handle_answer(&mut self, now: Instant, (from, serial): (Start, u64), answer: Answer) {
+        let Some(follower) = self.followers.get_mut(&from) else {
+            return;
+        };
+        let (end, watermark) = match follower.link {
+            Link::Sent {
+                serial: sent,
+                end,
+                watermark,
+            } if sent == serial => (end, watermark),
+            Link::Sent { .. } | Link::Idle | Link::Queued | Link::Paused { .. } => return,
+        };
+        match answer {
+            Answer::Matched(offset) if offset <= self.epochs.end() => {
+                (follower.matched, follower.told) = (Some(offset), watermark.min(offset));
+                follower.answered(Next::Batches(offset));
+                if follower.standing == Standing::Late && offset >= end {
+                    follower.standing = Standing::Joining;
+                }
+            }
+            Answer::Mismatch(theirs) => {
+                follower.matched = follower
+                    .matched
+                    .filter(|matched| theirs.is_some_and(|theirs| theirs.offset >= *matched));
+                follower.answered(match theirs.and_then(|theirs| self.epochs.last_shared(theirs)) {
+                    Some(ours) if Some(ours) == theirs && ours.offset < self.epochs.end() => {
+                        Next::Batches(ours.offset)
+                    }
+                    Some(ours) => Next::Probe(ours.offset),
+                    None => Next::Restart,
+                });
+            }
+            Answer::Matched(_) | Answer::Refused => follower.failed(now, self.lag_limit),
+        }
+    }
+
+    /// Tells followers the watermark even if no batch follows. They need it for retention, and as the next leader.
+    pub(crate) fn announce_watermark(&mut self) {
+        let (end, watermark) = (self.epochs.end(), self.watermark.offset);
+        for follower in self.followers.values_mut() {
+            if follower.told < watermark && follower.next == Next::Batches(end) {
+                follower.next = Next::PROBE_END;
+            }
+        }
+    }
+
+    /// Applies the time and the replicas that are or may be in sync. Commits what all of these have if `may_commit`,
+    /// which says that they are enough and that this process leads.
+    pub(crate) fn advance(&mut self, now: Instant, in_sync: &[Start], may_commit: bool) {
+        for (start, follower) in &mut self.followers {
+            if in_sync.contains(start) {
+                follower.standing = Standing::InSync;
+            } else if follower.standing == Standing::InSync {
+                follower.evict(now, self.lag_limit);
+            }
+            follower.advance(now, self.epochs.end(), self.lag_limit);
+        }
+        let is_absent = |start: &Start| *start != self.me && !self.followers.contains_key(start);
+        self.misses_replica = in_sync.iter().any(is_absent);
+        if let Some(offset) = self.replicated().filter(|_| may_commit) {
+            self.watermark.offset = self.watermark.offset.max(offset);
+            self.watermark.is_current |= offset >= self.epoch_start;
+        }
+    }
+
+    /// Returns a follower that needs a piece. The driver queues it, and later calls [`Self::order`].
+    pub(crate) fn poll_due(&mut self) -> Option<Start> {
+        let caught_up = Next::Batches(self.epochs.end());
+        let mut followers = self.followers.iter_mut();
+        let (start, follower) = followers.find(|(_, of)| of.link == Link::Idle && of.next != caught_up)?;
+        follower.link = Link::Queued;
+        Some(*start)
+    }
+
+    /// Begins the piece for a queued follower, and tells whether it has batches. `serial` must rise with each call.
+    pub(crate) fn order(&mut self, to: Start, serial: u64) -> Option<(Order, bool)> {
+        let follower = self.followers.get_mut(&to).filter(|of| of.link == Link::Queued)?;
+        let (end, watermark) = (self.epochs.end(), self.watermark.offset);
+        follower.link = Link::Sent {
+            serial,
+            end,
+            watermark,
+        };
+        let (after, has_batches) = match follower.next {
+            Next::Probe(offset) => (self.epochs.position_at(offset.min(end)), false),
+            Next::Batches(offset) => (self.epochs.position_at(offset), true),
+            Next::Restart => (None, false),
+        };
+        let is_in_sync = follower.standing == Standing::InSync;
+        let order = Order {
+            epoch: self.epoch,
+            serial,
+            watermark,
+            after,
+            version: self
+                .view
+                .as_ref()
+                .filter(|_| !is_in_sync)
+                .map(|view| view.version),
+        };
+        Some((order, has_batches))
+    }
+
+    /// Followers to report as in sync, if they differ from the recorded ones. `are_too_few` admits evicted ones early.
+    ///
+    /// The report must count for [`Self::advance`] before any other input, or the watermark could pass a new member.
+    pub(crate) fn wanted_in_sync(&self, are_too_few: bool) -> Option<Vec<Start>> {
+        let needed = self.watermark.offset.max(self.epoch_start);
+        let is_wanted = |follower: &Progress| match follower.standing {
+            Standing::InSync => !follower.is_lagging(),
+            Standing::Held { .. } => are_too_few && follower.has(self.epochs.end()),
+            Standing::Late | Standing::Joining => follower.has(needed) || is_planted("early-admission"),
+        };
+        let changes = |follower: &Progress| is_wanted(follower) != (follower.standing == Standing::InSync);
+        let is_blocked = self.misses_replica && !self.is_settled();
+        (is_blocked || self.followers.values().any(changes)).then(|| {
+            let wanted = self.followers.iter().filter(|(_, follower)| is_wanted(follower));
+            wanted.map(|(start, _)| *start).collect()
+        })
+    }
+
+    /// Next time at which [`Self::advance`] must be called. An idle partition has none.
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.followers.values().filter_map(Progress::timeout).min()
+    }
+
+    pub(crate) const fn watermark(&self) -> Watermark {
+        self.watermark
+    }
+
+    /// Whether all records are committed.
+    pub(crate) const fn is_settled(&self) -> bool {
+        self.watermark.is_current && self.watermark.offset == self.epochs.end()
+    }
+
+    pub(crate) const fn view(&self) -> Option<&View> {
+        self.view.as_ref()
+    }
+
+    /// Whether the watermark waits for a follower.
+    pub(crate) fn awaits(&self, follower: Start) -> bool {
+        self.followers.get(&follower).is_some_and(Progress::is_awaited)
+    }
+
+    /// Number of records that the slowest follower lacks; all of them if it has not answered yet.
+    pub(crate) fn lag(&self) -> u64 {
+        let reached = |follower: &Progress| follower.matched.unwrap_or(self.epochs.start());
+        let slowest = self.followers.values().map(reached).min();
+        slowest.map_or(0, |offset| self.epochs.end() - offset)
+    }
+
+    /// Offset up to which this replica and all awaited followers have synced the log.
+    fn replicated(&self) -> Option<u64> {
+        if is_planted("early-acknowledgement") {
+            return Some(self.synced);
+        }
+        let mut awaited = self.followers.values().filter(|follower| follower.is_awaited());
+        let lowest = awaited.try_fold(self.synced, |lowest, follower| {
+            Some(lowest.min(follower.matched?))
+        });
+        lowest.filter(|_| !self.misses_replica)
+    }
+}

@@ -1,0 +1,179 @@
+//! [`Progress`]: the state of one follower at its leader.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Number of periods into which the lag limit is divided. Each begins when the end of the last one is noticed, so the
+/// time for which a leader is suspended counts as one period, and does not evict its followers (KIP-501).
+const LAG_PERIODS: u32 = 4;
+
+/// Pause after a first piece that has failed. It doubles with each further one.
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+
+/// Most lag limits for which a follower is kept out. The time doubles with each eviction that follows another soon.
+const MAX_HOLD: u32 = 32;
+
+#[derive(Debug)]
+pub(super) struct Progress {
+    /// Offset up to which the follower has synced the leader's log, if that is known.
+    pub(super) matched: Option<u64>,
+    pub(super) next: Next,
+    pub(super) link: Link,
+    pub(super) standing: Standing,
+    /// Watermark that the follower knows.
+    pub(super) told: u64,
+    lag: Option<Lag>,
+    pause: Duration,
+    /// Time of the last eviction, and the number of lag limits for which it has kept the follower out.
+    evicted: Option<(Instant, u32)>,
+}
+
+/// Content of the next piece.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    /// Probe at this offset, or at the end of the log if that is lower.
+    Probe(u64),
+    /// Batches from this offset on, once there are any.
+    Batches(u64),
+    Restart,
+}
+
+impl Next {
+    pub(super) const PROBE_END: Self = Self::Probe(u64::MAX);
+}
+
+/// State of the one piece that a follower gets at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Link {
+    Idle,
+    Queued,
+    /// The piece was sent when the log had this end and this watermark.
+    Sent {
+        serial: u64,
+        end: u64,
+        watermark: u64,
+    },
+    Paused {
+        until: Instant,
+    },
+}
+
+/// Relation of a follower to the in-sync set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// Evicted, and not admitted again for a while.
+    Held {
+        until: Instant,
+    },
+    Late,
+    /// Nearly caught up. The watermark waits for it, or it would never reach one that moves.
+    Joining,
+    InSync,
+}
+
+/// Offset that a follower has to reach within the lag limit.
+#[derive(Clone, Copy, Debug)]
+struct Lag {
+    target: u64,
+    periods: u32,
+    period_ends: Instant,
+}
+
+impl Progress {
+    pub(super) const fn new() -> Self {
+        Self {
+            matched: None,
+            next: Next::PROBE_END,
+            link: Link::Idle,
+            standing: Standing::Late,
+            told: 0,
+            lag: None,
+            pause: MIN_PAUSE,
+            evicted: None,
+        }
+    }
+
+    /// Applies the passing of time, for a log that ends at `end`.
+    pub(super) fn advance(&mut self, now: Instant, end: u64, lag_limit: Duration) {
+        if matches!(self.link, Link::Paused { until } if until <= now) {
+            self.link = Link::Idle;
+        }
+        if matches!(self.standing, Standing::Held { until } if until <= now) {
+            self.standing = Standing::Late;
+        }
+        let period_ends = now + lag_limit / LAG_PERIODS;
+        self.lag = match self.lag {
+            _ if !self.is_awaited() || self.has(end) => None,
+            Some(lag) if !self.has(lag.target) && now < lag.period_ends => Some(lag),
+            Some(lag) if !self.has(lag.target) => Some(Lag {
+                periods: LAG_PERIODS.min(lag.periods + 1),
+                period_ends,
+                ..lag
+            }),
+            _ => Some(Lag {
+                target: end,
+                periods: 0,
+                period_ends,
+            }),
+        };
+        if self.standing == Standing::Joining && self.is_lagging() {
+            self.evict(now, lag_limit);
+        }
+    }
+
+    /// Keeps the follower out for a while, so that a slow one rarely holds up appends.
+    pub(super) fn evict(&mut self, now: Instant, lag_limit: Duration) {
+        let recent = self
+            .evicted
+            .filter(|(at, _)| now < *at + 2 * MAX_HOLD * lag_limit);
+        let hold = recent.map_or(1, |(_, hold)| MAX_HOLD.min(2 * hold));
+        self.evicted = Some((now, hold));
+        self.standing = Standing::Held {
+            until: now + hold * lag_limit,
+        };
+        self.lag = None;
+    }
+
+    pub(super) const fn answered(&mut self, next: Next) {
+        (self.next, self.link, self.pause) = (next, Link::Idle, MIN_PAUSE);
+    }
+
+    /// Handles a piece that was refused or lost. A probe follows, because the follower may have stored it.
+    pub(super) fn failed(&mut self, now: Instant, lag_limit: Duration) {
+        let longest = if self.is_awaited() {
+            lag_limit / LAG_PERIODS
+        } else {
+            lag_limit
+        };
+        let pause = self.pause.min(longest);
+        self.link = Link::Paused { until: now + pause };
+        (self.next, self.pause) = (Next::PROBE_END, 2 * pause);
+    }
+
+    pub(super) fn has(&self, offset: u64) -> bool {
+        self.matched.is_some_and(|matched| matched >= offset)
+    }
+
+    /// Whether the watermark waits for this follower.
+    pub(super) const fn is_awaited(&self) -> bool {
+        matches!(self.standing, Standing::Joining | Standing::InSync)
+    }
+
+    pub(super) fn is_lagging(&self) -> bool {
+        self.lag.is_some_and(|lag| lag.periods == LAG_PERIODS)
+    }
+
+    /// Next time at which [`Self::advance`] changes something.
+    pub(super) fn timeout(&self) -> Option<Instant> {
+        let pause = match self.link {
+            Link::Paused { until } => Some(until),
+            Link::Idle | Link::Queued | Link::Sent { .. } => None,
+        };
+        let standing = match self.standing {
+            Standing::Held { until } => Some(until),
+            Standing::Late | Standing::Joining | Standing::InSync => self.lag.map(|lag| lag.period_ends),
+        };
+        pause.into_iter().chain(standing).min()
+    }
+}

@@ -1,0 +1,332 @@
+//! [`Storage`]: the stored log of one replica, and the rules by which a leader and a follower change it.
+
+use std::io;
+
+use bytes::Bytes;
+use rivven_cluster::{LeaderEpoch, Position};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    epochs::Epochs,
+    is_planted,
+    piece::{Answer, Content, Index, Piece},
+    producers::Verdict,
+};
+use crate::{Batch, Retention, Sequence, StoredLog, batch::Header};
+
+/// First byte of a checkpoint.
+const CHECKPOINT_VERSION: u8 = 1;
+
+/// Bytes that are read at a time when a replica is opened.
+const REPLAY_BYTES: usize = 1 << 20;
+
+/// Open replica. Its methods block, and after an error other than a full disk it must be opened again.
+pub(crate) struct Storage {
+    log: Box<dyn StoredLog>,
+    index: Index,
+    /// Offset below which all records are known to be committed.
+    watermark: u64,
+    /// End of the log and watermark in the checkpoint. The log is never shorter than its checkpoint says.
+    saved: (u64, u64),
+    /// Highest known leader epoch, and the serial of its last piece.
+    ///
+    /// Need not be stored: pieces name the start of their follower, and a leader that knows a start also knows all
+    /// elections before it.
+    fence: (LeaderEpoch, u64),
+}
+
+/// Index of the beginning of a log, so that only the rest is read when it is opened.
+#[derive(Default, Serialize, Deserialize)]
+struct Checkpoint {
+    index: Index,
+    watermark: u64,
+}
+
+/// Records that a producer wants appended.
+#[derive(Clone, Debug)]
+pub(crate) struct Proposal {
+    pub(crate) sequence: Sequence,
+    pub(crate) count: u32,
+    pub(crate) body: Bytes,
+}
+
+/// Result of a [`Proposal`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Accepted {
+    /// The records are in the log from this offset on, though perhaps not committed.
+    At(u64),
+    OutOfSequence {
+        expected: u64,
+    },
+    DiskFull,
+}
+
+/// State of a replica, for those that cannot wait for its disk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Summary {
+    pub(crate) start: u64,
+    pub(crate) last: Position,
+    pub(crate) watermark: u64,
+    pub(crate) bytes: u64,
+    pub(crate) saved: (u64, u64),
+}
+
+impl Storage {
+    /// Reads the checkpoint of `log`, and the batches after it.
+    pub(crate) fn open(log: Box<dyn StoredLog>) -> io::Result<Self> {
+        let (offsets, checkpoint) = (log.offsets(), Checkpoint::decode(&log.checkpoint()?)?);
+        let Checkpoint { mut index, watermark } = checkpoint;
+        let saved = (index.epochs.end(), watermark);
+        if !(index.epochs.start()..=index.epochs.end()).contains(&offsets.start) {
+            index = Index::empty_at(offsets.start);
+        }
+        index.epochs.trim(offsets.start);
+        index.truncate(offsets.end);
+        while index.epochs.end() < offsets.end {
+            let batches = log.read(index.epochs.end(), REPLAY_BYTES)?;
+            if batches.is_empty() || !continues(index.epochs.last(), &batches) {
+                let offset = index.epochs.end();
+                return Err(damaged(format!(
+                    "the batches at offset {offset} are out of order"
+                )));
+            }
+            batches.iter().for_each(|batch| index.push(batch));
+        }
+        let mut storage = Self {
+            log,
+            watermark: watermark.clamp(offsets.start, offsets.end),
+            saved,
+            fence: (index.epochs.last().epoch, 0),
+            index,
+        };
+        if saved.0 > offsets.end {
+            storage.save(storage.index.clone())?;
+        }
+        Ok(storage)
+    }
+
+    /// Refuses leaders of earlier epochs from now on. Returns `false` if a later one is known.
+    pub(crate) fn enter(&mut self, epoch: LeaderEpoch) -> bool {
+        self.fence = self.fence.max((epoch, 0));
+        self.is_in(epoch)
+    }
+
+    /// Appends the proposals that are new, as the leader of the current epoch. The caller syncs them.
+    pub(crate) fn accept(
+        &mut self,
+        proposals: &[Proposal],
+        time_ms: u64,
+    ) -> io::Result<(Vec<Accepted>, Vec<Batch>)> {
+        let (end, mut batches) = (self.index.epochs.end(), Vec::new());
+        let mut accept =
+            |proposal: &Proposal| match self.index.producers.judge(proposal.sequence, proposal.count) {
+                Verdict::Repeated { offset } => Accepted::At(offset),
+                Verdict::OutOfSequence { expected } => Accepted::OutOfSequence { expected },
+                Verdict::Next => {
+                    let header = Header {
+                        offset: self.index.epochs.end(),
+                        epoch: self.fence.0,
+                        time_ms,
+                        sequence: Some(proposal.sequence),
+                        count: proposal.count,
+                    };
+                    let batch = Batch::new(header, &proposal.body);
+                    self.index.push(&batch);
+                    batches.push(batch);
+                    Accepted::At(header.offset)
+                }
+            };
+        let mut results: Vec<Accepted> = proposals.iter().map(&mut accept).collect();
+        if !batches.is_empty() && !had_room(self.log.append(&batches))? {
+            // No follower has seen these batches, so their offsets can be used again.
+            self.index.truncate(end);
+            batches.clear();
+            let is_stored = |result: &Accepted| matches!(result, Accepted::At(offset) if *offset < end);
+            let lost = results.iter_mut().filter(|result| !is_stored(result));
+            lost.for_each(|result| *result = Accepted::DiskFull);
+        }
+        Ok((results, batches))
+    }
+
+    /// Stores and syncs a piece, as a follower.
+    pub(crate) fn copy(&mut self, piece: Piece) -> io::Result<Answer> {
+        let fence = (piece.epoch, piece.serial);
+        if fence <= self.fence && !(is_planted("no-epoch-check") && piece.epoch < self.fence.0) {
+            return Ok(Answer::Refused);
+        }
+        self.fence = self.fence.max(fence);
+        let answer = match piece.content {
+            Content::Batches { after, batches } => self.extend(piece.epoch, after, &batches)?,
+            Content::Restart(index) => self.restart(index)?,
+        };
+        if let Answer::Matched(end) = answer {
+            // Records beyond `end` may still differ from those of the leader.
+            self.committed(piece.watermark.min(end));
+        }
+        Ok(answer)
+    }
+
+    /// Notes that the records below `watermark` are committed.
+    pub(crate) fn committed(&mut self, watermark: u64) {
+        self.watermark = self.watermark.max(watermark.min(self.index.epochs.end()));
+    }
+
+    /// Saves a checkpoint, and removes committed batches that are beyond the limits. All batches must be synced.
+    pub(crate) fn tidy(&mut self, keep_bytes: u64, keep_from_ms: u64) -> io::Result<()> {
+        if self.saved != (self.index.epochs.end(), self.watermark) {
+            had_room(self.save(self.index.clone()))?;
+        }
+        self.log.trim(Retention {
+            up_to: self.watermark.min(self.saved.0),
+            keep_bytes,
+            keep_from_ms,
+        })?;
+        self.index.epochs.trim(self.log.offsets().start);
+        Ok(())
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.log.sync()
+    }
+
+    pub(crate) fn read(&self, offset: u64, max_bytes: usize) -> io::Result<Vec<Batch>> {
+        self.log.read(offset, max_bytes)
+    }
+
+    /// Content that makes a follower continue at the start of this log.
+    pub(crate) fn beginning(&self) -> Content {
+        let mut index = self.index.clone();
+        index.truncate(index.epochs.start());
+        Content::Restart(index)
+    }
+
+    /// Whether `epoch` is the highest known one.
+    pub(crate) fn is_in(&self, epoch: LeaderEpoch) -> bool {
+        self.fence.0 == epoch
+    }
+
+    pub(crate) fn summary(&self) -> Summary {
+        Summary {
+            start: self.index.epochs.start(),
+            last: self.index.epochs.last(),
+            watermark: self.watermark,
+            bytes: self.log.size(),
+            saved: self.saved,
+        }
+    }
+
+    pub(super) const fn epochs(&self) -> &Epochs {
+        &self.index.epochs
+    }
+
+    fn extend(&mut self, epoch: LeaderEpoch, after: Position, batches: &[Batch]) -> io::Result<Answer> {
+        let epochs = &self.index.epochs;
+        if epochs.position_at(after.offset) != Some(after) {
+            return Ok(Answer::Mismatch(epochs.last_shared(after)));
+        }
+        if !continues(after, batches) || batches.last().is_some_and(|last| last.header().epoch > epoch) {
+            return Ok(Answer::Refused);
+        }
+        let is_stored = |batch: &&Batch| epochs.position_at(batch.end()) == Some(position_after(batch));
+        let new = batches.split_at(batches.iter().take_while(is_stored).count()).1;
+        if let Some(first) = new.first() {
+            let written = self.truncate(first.offset()).and_then(|()| self.log.append(new));
+            if !had_room(written)? {
+                return Ok(Answer::Refused);
+            }
+            self.log.sync()?;
+            new.iter().for_each(|batch| self.index.push(batch));
+        }
+        Ok(Answer::Matched(batches.last().map_or(after.offset, Batch::end)))
+    }
+
+    /// Removes the batches of an earlier leader from `offset` on.
+    fn truncate(&mut self, offset: u64) -> io::Result<()> {
+        if offset == self.index.epochs.end() {
+            return Ok(());
+        }
+        if offset < self.saved.0 {
+            let mut index = self.index.clone();
+            index.truncate(offset);
+            self.save(index)?;
+        }
+        // Not even a full disk leaves the replica usable here.
+        self.log.truncate(offset).map_err(not_for_lack_of_room)?;
+        self.index.truncate(offset);
+        // Only an unclean election removes committed records.
+        self.watermark = self.watermark.min(offset);
+        Ok(())
+    }
+
+    fn restart(&mut self, index: Index) -> io::Result<Answer> {
+        let start = index.epochs.start();
+        if !index.is_valid() || index.epochs.end() != start {
+            return Ok(Answer::Refused);
+        }
+        self.log.clear(start).map_err(not_for_lack_of_room)?;
+        (self.index, self.watermark, self.saved) = (Index::empty_at(start), start, (0, 0));
+        if !had_room(self.save(index.clone()))? {
+            return Ok(Answer::Refused);
+        }
+        self.index = index;
+        Ok(Answer::Matched(start))
+    }
+
+    fn save(&mut self, index: Index) -> io::Result<()> {
+        let end = index.epochs.end();
+        let watermark = self.watermark.min(end);
+        let bytes = postcard::to_extend(&Checkpoint { index, watermark }, vec![CHECKPOINT_VERSION]);
+        self.log.save_checkpoint(&bytes.map_err(io::Error::other)?)?;
+        self.saved = (end, watermark);
+        Ok(())
+    }
+}
+
+impl Checkpoint {
+    fn decode(bytes: &[u8]) -> io::Result<Self> {
+        match bytes.split_first() {
+            None => Ok(Self::default()),
+            Some((&CHECKPOINT_VERSION, rest)) => postcard::from_bytes::<Self>(rest)
+                .ok()
+                .filter(|checkpoint| checkpoint.index.is_valid())
+                .ok_or_else(|| damaged("the checkpoint is malformed".into())),
+            Some((version, _)) => Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                format!(
+                    "the checkpoint has the format {version}; run the release that wrote it, or a later one"
+                ),
+            )),
+        }
+    }
+}
+
+/// Whether `batches` follow `after` and one another, without a gap and without a falling epoch.
+fn continues(mut after: Position, batches: &[Batch]) -> bool {
+    batches.iter().all(|batch| {
+        let before = std::mem::replace(&mut after, position_after(batch));
+        batch.offset() == before.offset && after.epoch >= before.epoch
+    })
+}
+
+const fn position_after(batch: &Batch) -> Position {
+    Position::new(batch.header().epoch, batch.end())
+}
+
+/// Turns the error of a full disk, which has changed nothing, into `false`.
+fn had_room(written: io::Result<()>) -> io::Result<bool> {
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(false),
+        written => written.map(|()| true),
+    }
+}
+
+fn not_for_lack_of_room(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::StorageFull => io::Error::other(error),
+        _ => error,
+    }
+}
+
+fn damaged(cause: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, cause)
+}

@@ -1,0 +1,80 @@
+//! Methods that clients and other nodes call. `docs/formats/log.md` describes them.
+
+use bytes::Bytes;
+use rivven_cluster::{
+    PartitionEpoch, Start, TopicId,
+    transport::{identity::Roles, methods},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Batch, Sequence,
+    error::Refusal,
+    protocol::{Answer, Piece},
+};
+
+/// Size of the largest message that carries one batch, or a read of [`MAX_READ_BYTES`].
+const ONE_BATCH: usize = Batch::MAX_BYTES + (60 << 10);
+
+/// Maximum size of the batches in the answer to a read, unless it has only one.
+pub(crate) const MAX_READ_BYTES: usize = 960 << 10;
+
+/// Maximum number of partitions in one call of [`Replicate`].
+pub(crate) const MAX_PIECES: usize = 1_024;
+
+methods! {
+    /// Appends one batch. Returns its offset once it is committed.
+    pub(crate) Append = 0x0500, "log.append", Client, ONE_BATCH => 4 << 10,
+        AppendRequest => Result<u64, Refusal>, Roles::ANY;
+    /// Reads committed batches.
+    pub(crate) Read = 0x0501, "log.read", Client, 1 << 10 => ONE_BATCH,
+        ReadRequest => Result<ReadResponse, Refusal>, Roles::ANY;
+    /// Recent batches and probes of many partitions, from their leader.
+    pub(crate) Replicate = 0x0502, "log.replicate", Client, 7 << 20 => 64 << 10, Vec<Addressed> => Vec<Answer>;
+    /// Older batches of one partition, which never delay [`Replicate`].
+    pub(crate) CatchUp = 0x0503, "log.catch-up", Bulk, ONE_BATCH => 64, Addressed => Answer;
+}
+
+/// Partition that a client calls.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Target {
+    pub(crate) topic: String,
+    pub(crate) topic_id: TopicId,
+    pub(crate) partition: u32,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AppendRequest {
+    pub(crate) target: Target,
+    pub(crate) sequence: Sequence,
+    /// Records, each after its length.
+    pub(crate) body: Bytes,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadRequest {
+    pub(crate) target: Target,
+    /// Offset of the first record; `None` asks only for the start and the end.
+    pub(crate) offset: Option<u64>,
+    pub(crate) max_bytes: u32,
+    /// Time to wait if `offset` is the end.
+    pub(crate) wait_ms: u32,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadResponse {
+    pub(crate) start: u64,
+    /// High watermark; `None` if the leader knows only a lower bound yet.
+    pub(crate) end: Option<u64>,
+    pub(crate) batches: Vec<Batch>,
+}
+
+/// Piece with its partition and its follower.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Addressed {
+    pub(crate) replica: (TopicId, u32),
+    pub(crate) to: Start,
+    /// Version of the partition that the follower must know.
+    pub(crate) version: Option<PartitionEpoch>,
+    pub(crate) piece: Piece,
+}

@@ -1,0 +1,164 @@
+//! Appends and reads, and their errors.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rivven_cluster::{
+    Client, ClientConfig, Outcome, TopicSpec,
+    identity::{self, KeyGrant, KeyGrants, Label, SanTemplate},
+};
+use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, Sequence};
+
+use crate::rig::{PATIENCE, Rig, append, check, record, until};
+
+fn code<T>(result: Result<T, LogError>) -> String {
+    let error = result.err().unwrap();
+    assert_eq!(error.outcome(), Outcome::NotDone, "{error}");
+    error.code().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_are_stored_once_and_in_order_through_the_death_of_the_leader() {
+    let mut rig = Rig::start(3).await;
+    let log = rig.create(&[]).await;
+    let batch = (
+        Sequence {
+            producer: 7,
+            number: 0,
+        },
+        [record(0), record(1)],
+    );
+    assert_eq!(log.append_numbered(batch.0, batch.1.clone()).await.unwrap(), 0);
+    let [leader, follower, _] = rig.whole(2).await;
+    let on_node = LogClient::from(&rig.nodes[&follower].cluster)
+        .partition("log", 0)
+        .await
+        .unwrap();
+    let mut tail = on_node.follow(2);
+    let reader = async {
+        for offset in 2..400 {
+            assert!(tail.next().await.unwrap().value == record(offset));
+        }
+    };
+    let killer = async {
+        until("half is written", || {
+            rig.replica(leader).filter(|of| of.offsets.end > 200)
+        })
+        .await;
+        rig.kill(leader).await;
+    };
+    tokio::join!(append(&log, 2..400), reader, killer);
+    assert_eq!(
+        on_node.append_numbered(batch.0, batch.1).await.unwrap(),
+        0,
+        "the new leader knows it"
+    );
+
+    rig.boot(leader).await;
+    rig.whole(400).await;
+    let copied = rig.nodes[&leader]
+        .disk
+        .written
+        .load(std::sync::atomic::Ordering::SeqCst);
+    assert!(
+        copied <= 200 * 10_100,
+        "{copied} bytes are more than the difference"
+    );
+    check(&log, 0..400).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_appends_share_batches_and_more_readers_than_calls_leave_room_for_them() {
+    let rig = Rig::start(1).await;
+    let log = rig.create(&[]).await;
+    let readers = join_all((0..400).map(|_| log.read(0, 0, PATIENCE)));
+    let writers = async {
+        assert!(
+            log.read(0, 0, Duration::from_millis(300))
+                .await
+                .unwrap()
+                .records
+                .is_empty()
+        );
+        join_all((0..2_000).map(|number| log.append(number.to_string()))).await
+    };
+    let (reads, offsets) = tokio::join!(readers, writers);
+    assert!(reads.into_iter().all(|read| read.unwrap().records[0].offset == 0));
+    let records = log.read(0, usize::MAX, Duration::ZERO).await.unwrap().records;
+    assert_eq!(records.len(), 2_000);
+    for (number, offset) in offsets.into_iter().enumerate() {
+        assert_eq!(
+            records[usize::try_from(offset.unwrap()).unwrap()].value,
+            number.to_string()
+        );
+    }
+    let written = rig.nodes[&1]
+        .disk
+        .written
+        .load(std::sync::atomic::Ordering::SeqCst);
+    assert!(
+        written < 2_000 * 30,
+        "{written} bytes: each record has a batch of its own"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_input_and_missing_permissions_get_clear_errors() {
+    let rig = Rig::start(1).await;
+    let (log, logs) = (rig.create(&[]).await, LogClient::from(&rig.client));
+    assert_eq!(
+        code(log.append(vec![0; MAX_RECORD_BYTES + 1]).await),
+        "records-too-large"
+    );
+    assert_eq!(code(log.append_all(Vec::<String>::new()).await), "invalid-append");
+    assert_eq!(log.append(vec![1; MAX_RECORD_BYTES]).await.unwrap(), 0);
+    assert_eq!(log.append("").await.unwrap(), 1);
+    assert_eq!(
+        log.read(0, 0, Duration::ZERO).await.unwrap().records[0]
+            .value
+            .len(),
+        MAX_RECORD_BYTES
+    );
+    for offset in [3, u64::MAX] {
+        let error = log.read(offset, 0, PATIENCE).await.unwrap_err().to_string();
+        assert!(error.contains("begins at 0 and ends at 2"), "{error}");
+    }
+    let numbered =
+        async |producer, number| code(log.append_numbered(Sequence { producer, number }, ["x"]).await);
+    assert_eq!(
+        [numbered(0, 0).await, numbered(1, 1).await],
+        ["invalid-append", "out-of-sequence"]
+    );
+    for logs in [logs, LogClient::from(rig.any())] {
+        assert_eq!(code(logs.partition("other", 0).await), "unknown-topic");
+        assert_eq!(code(logs.partition("log", 1).await), "unknown-partition");
+    }
+
+    let partitions = rig.any().partitions();
+    partitions.create_topic("log2", TopicSpec::new(1)).await.unwrap();
+    let grants = KeyGrants::new(vec![KeyGrant {
+        prefix: "rivven/topics/log/".into(),
+        may_write: false,
+    }]);
+    let (certs, guest) = (rig.dir.path().join("certs"), Label::new("guest").unwrap());
+    identity::issue_client(&certs, guest, &SanTemplate::default(), grants.unwrap()).unwrap();
+    let mut config = ClientConfig::dev(rig.dir.path()).unwrap();
+    config.tls_dir = certs.join("client-guest");
+    let guest = LogClient::from(&Client::connect(config).await.unwrap());
+    let (granted, other) = (
+        guest.partition("log", 0).await.unwrap(),
+        guest.partition("log2", 0).await.unwrap(),
+    );
+    assert_eq!(granted.offsets().await.unwrap(), 0..2);
+    assert_eq!(code(granted.append("x").await), "topic-not-granted");
+    assert_eq!(code(other.offsets().await), "topic-not-granted");
+
+    partitions.delete_topic("log").await.unwrap();
+    until("the files are deleted", || {
+        rig.segments(1).is_empty().then_some(())
+    })
+    .await;
+    let again = rig.create(&[]).await;
+    assert_eq!(code(log.append("x").await), "unknown-topic");
+    check(&again, 0..0).await;
+}

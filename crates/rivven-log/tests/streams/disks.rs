@@ -1,0 +1,116 @@
+//! Disks that hang, are full or are damaged, on nodes that are healthy otherwise.
+
+use std::{path::Path, sync::atomic::Ordering::SeqCst, time::Duration};
+
+use rivven_cluster::{HealthState, NodeId, Outcome};
+use rivven_log::LogClient;
+
+use crate::rig::{Rig, append, check, record, until};
+
+async fn is_healthy(rig: &Rig, asked: NodeId) -> bool {
+    rig.nodes[&asked].cluster.health().await.state == HealthState::Healthy
+}
+
+fn flip_a_bit(file: &Path) {
+    let mut bytes = std::fs::read(file).unwrap();
+    bytes[50_000] ^= 1;
+    std::fs::write(file, bytes).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn appends_continue_while_the_disk_of_a_follower_or_of_the_leader_hangs() {
+    let rig = Rig::start(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    for (position, end) in [(1, 10), (0, 30)] {
+        let nodes = rig.whole(end).await;
+        let disk = &rig.nodes[&nodes[position]].disk;
+        disk.hangs.store(true, SeqCst);
+        append(&log, end..end + 20).await;
+        let has_left = || (!rig.in_sync().contains(&nodes[position])).then_some(());
+        until("the hung replica is not in sync", has_left).await;
+        assert!(!is_healthy(&rig, nodes[2]).await);
+        disk.hangs.store(false, SeqCst);
+    }
+    rig.whole(50).await;
+    check(&log, 0..50).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_disks_refuse_appends_and_lose_nothing() {
+    let rig = Rig::start(3).await;
+    let log = rig.create(&[]).await;
+    let impatient = LogClient::from(&rig.client).with_timeout(Duration::from_secs(2));
+    let impatient = impatient.partition("log", 0).await.unwrap();
+    let set_full = |node, is_full| rig.nodes[&node].disk.is_full.store(is_full, SeqCst);
+    append(&log, 0..10).await;
+    let [leader, second, third] = rig.whole(10).await;
+
+    set_full(third, true);
+    append(&log, 10..20).await;
+    set_full(leader, true);
+    let error = log.append("refused").await.unwrap_err();
+    assert_eq!(
+        (error.code(), error.outcome()),
+        ("replica-disk-full", Outcome::NotDone)
+    );
+    check(&log, 0..20).await;
+
+    set_full(leader, false);
+    set_full(second, true);
+    let error = impatient.append(record(20)).await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
+    assert_eq!(
+        log.read(19, usize::MAX, Duration::ZERO)
+            .await
+            .unwrap()
+            .records
+            .len(),
+        1
+    );
+    set_full(second, false);
+    set_full(third, false);
+    rig.whole(21).await;
+    append(&log, 21..30).await;
+    check(&log, 0..30).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_replica_fails_and_is_filled_again() {
+    let mut rig = Rig::start(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..100).await;
+    let [leader, ..] = rig.whole(100).await;
+    let written = || rig.nodes[&leader].disk.written.load(SeqCst);
+    let before = written();
+    flip_a_bit(&rig.segments(leader)[1]);
+    check(&log, 0..100).await;
+    until("it is copied again", || (written() >= 2 * before).then_some(())).await;
+
+    let [_, follower, _] = rig.whole(100).await;
+    rig.stop(follower).await;
+    std::fs::remove_file(rig.segments(follower).pop().unwrap()).unwrap();
+    rig.boot(follower).await;
+    rig.whole(100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_copy_is_kept_and_serves_what_is_intact() {
+    let rig = Rig::start(1).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..100).await;
+    let files = rig.segments(1);
+    flip_a_bit(&files[0]);
+    let error = log.read(0, 0, Duration::ZERO).await.unwrap_err();
+    assert_eq!(error.code(), "replica-unreadable");
+    assert!(
+        error
+            .to_string()
+            .contains(files[0].file_name().unwrap().to_str().unwrap()),
+        "{error}"
+    );
+    assert!(log.follow(10).next().await.unwrap().value == record(10));
+    append(&log, 100..110).await;
+    flip_a_bit(&files[0]);
+    check(&log, 0..110).await;
+}

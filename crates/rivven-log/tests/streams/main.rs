@@ -1,0 +1,13 @@
+//! Logs on several nodes of one process, with real sockets, certificates and files.
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::disallowed_methods,
+    reason = "tests fail by panicking"
+)]
+
+mod clients;
+mod disks;
+mod moves;
+mod rig;

@@ -1,0 +1,72 @@
+//! Replicas that move to other nodes, and retention.
+
+use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst, time::Duration};
+
+use rivven_cluster::TopicChange;
+use tokio::time::Instant;
+
+use crate::rig::{PATIENCE, Rig, append, check, until};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_an_emptied_node_moves_at_the_configured_rate_while_appends_continue() {
+    let mut rig = Rig::start(4).await;
+    rig.options.catch_up_bytes_per_second = 2 << 20;
+    for node in 1..=4 {
+        rig.stop(node).await;
+        rig.boot(node).await;
+        rig.nodes[&node].cluster.wait_ready(PATIENCE).await.unwrap();
+    }
+    let log = rig.create(&[]).await;
+    append(&log, 0..500).await;
+    let [leader, ..] = rig.whole(500).await;
+    let began = Instant::now();
+    rig.any().partitions().set_weight(leader, Some(0)).await.unwrap();
+    append(&log, 500..600).await;
+    until("its files are deleted", || {
+        rig.segments(leader).is_empty().then_some(())
+    })
+    .await;
+    assert!(
+        began.elapsed() > Duration::from_millis(1_500),
+        "5 MB were not throttled"
+    );
+    assert!(!rig.whole(600).await.contains(&leader));
+    check(&log, 0..600).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_shortens_every_replica_and_a_returning_one_skips_what_is_gone() {
+    let mut rig = Rig::start(3).await;
+    let log = rig.create(&[("x-retention-bytes", "500000")]).await;
+    append(&log, 0..10).await;
+    let [_, away, _] = rig.whole(10).await;
+    rig.stop(away).await;
+    append(&log, 10..300).await;
+    let is_short = |rig: &Rig| {
+        rig.nodes
+            .keys()
+            .all(|node| rig.replica(*node).is_some_and(|of| of.bytes < 900_000))
+    };
+    until("the replicas are short", || is_short(&rig).then_some(())).await;
+    assert_eq!(
+        log.follow(0).next().await.unwrap_err().code(),
+        "offset-out-of-range"
+    );
+
+    rig.boot(away).await;
+    rig.whole(300).await;
+    assert!(rig.nodes[&away].disk.written.load(SeqCst) < 900_000);
+    let offsets = log.offsets().await.unwrap();
+    assert!(offsets.start <= 250, "only {offsets:?} are left");
+    check(&log, offsets).await;
+
+    let mut change = TopicChange::default();
+    change.settings = BTreeMap::from([("x-retention-ms".into(), Some("1".into()))]);
+    rig.any().partitions().change_topic("log", change).await.unwrap();
+    let is_empty = |node| {
+        rig.replica(node)
+            .is_some_and(|replica| replica.offsets == (300..300))
+    };
+    until("all records have expired", || (1..=3).all(is_empty).then_some(())).await;
+    check(&log, 300..300).await;
+}

@@ -1,0 +1,284 @@
+//! Nodes whose stores can hang and run out of space.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    ops::Range,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, NodeId, Profile, TopicId, TopicSpec};
+use rivven_log::{
+    Batch, Log, LogClient, LogObserver, LogOptions, LogStore, PartitionLog, ReplicaStatus, Retention,
+    SegmentStore, StoredLog,
+};
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
+
+/// Maximum wait for any condition; typically a second or two.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(crate) struct Rig {
+    pub(crate) dir: TempDir,
+    configs: Vec<ClusterConfig>,
+    pub(crate) options: LogOptions,
+    pub(crate) nodes: BTreeMap<NodeId, Node>,
+    pub(crate) client: Client,
+}
+
+pub(crate) struct Node {
+    pub(crate) cluster: Cluster,
+    pub(crate) observer: LogObserver,
+    pub(crate) disk: Arc<Disk>,
+}
+
+#[derive(Default)]
+pub(crate) struct Disk {
+    pub(crate) hangs: AtomicBool,
+    pub(crate) is_full: AtomicBool,
+    /// Bytes appended since the node has started.
+    pub(crate) written: AtomicU64,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.disk.hangs.store(false, Ordering::SeqCst);
+    }
+}
+
+impl Rig {
+    pub(crate) async fn start(count: u16) -> Self {
+        let (dir, mut options) = (tempfile::tempdir().unwrap(), LogOptions::default());
+        options.upkeep_interval = Duration::from_millis(200);
+        let mut configs = ClusterConfig::dev_cluster(dir.path(), count.into()).unwrap();
+        let mut nodes = BTreeMap::new();
+        for config in &mut configs {
+            // Tests share two cores: shorter timeouts would cause elections by contention alone.
+            (config.profile, config.raft.election_timeout_min_ms) = (Profile::Local, Some(300));
+            nodes.insert(config.node_id, start_node(config, &options).await);
+        }
+        for node in nodes.values() {
+            node.cluster.wait_ready(PATIENCE).await.unwrap();
+        }
+        let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
+            .await
+            .unwrap();
+        Self {
+            dir,
+            configs,
+            options,
+            nodes,
+            client,
+        }
+    }
+
+    pub(crate) fn any(&self) -> &Cluster {
+        &self.nodes.values().next().unwrap().cluster
+    }
+
+    /// Creates the topic `log` with one partition on up to three nodes.
+    pub(crate) async fn create(&self, settings: &[(&str, &str)]) -> PartitionLog {
+        let (copies, min) = if self.nodes.len() < 3 { (1, "1") } else { (3, "2") };
+        let spec = TopicSpec::new(1)
+            .replication_factor(copies)
+            .setting("min-in-sync-replicas", min);
+        let spec = settings
+            .iter()
+            .fold(spec, |spec, (key, value)| spec.setting(*key, *value));
+        self.any().partitions().create_topic("log", spec).await.unwrap();
+        LogClient::from(&self.client)
+            .with_timeout(PATIENCE)
+            .partition("log", 0)
+            .await
+            .unwrap()
+    }
+
+    pub(crate) async fn stop(&mut self, node: NodeId) {
+        self.nodes.remove(&node).unwrap().cluster.shutdown().await;
+    }
+
+    pub(crate) async fn kill(&mut self, node: NodeId) {
+        self.nodes.remove(&node).unwrap().cluster.kill().await;
+    }
+
+    pub(crate) async fn boot(&mut self, node: NodeId) {
+        let config = self.configs.iter().find(|config| config.node_id == node).unwrap();
+        self.nodes.insert(node, start_node(config, &self.options).await);
+    }
+
+    /// Nodes that are in sync, the leader first. Empty without a leader.
+    pub(crate) fn in_sync(&self) -> Vec<NodeId> {
+        let map = self.any().partitions().assignments();
+        let partition = map.partition("log", 0).unwrap();
+        let is_verified = |node: &NodeId| partition.unverified().all(|other| other != *node);
+        let mut nodes: Vec<_> = partition.in_sync().filter(is_verified).collect();
+        nodes.sort_by_key(|node| Some(*node) != partition.leader());
+        nodes.retain(|_| partition.leader().is_some());
+        nodes
+    }
+
+    /// Waits until three replicas are in sync and have the records below `end`.
+    pub(crate) async fn whole(&self, end: u64) -> [NodeId; 3] {
+        let has_all = |node: &NodeId| {
+            self.replica(*node)
+                .is_some_and(|replica| replica.offsets.end == end)
+        };
+        let whole = || {
+            <[NodeId; 3]>::try_from(self.in_sync())
+                .ok()
+                .filter(|nodes| nodes.iter().all(has_all))
+        };
+        until("three replicas are in sync", whole).await
+    }
+
+    pub(crate) fn replica(&self, node: NodeId) -> Option<ReplicaStatus> {
+        self.nodes.get(&node)?.observer.replicas().pop()
+    }
+
+    /// Segment files of `node`, oldest first.
+    pub(crate) fn segments(&self, node: NodeId) -> Vec<PathBuf> {
+        let entries = |dir: PathBuf| {
+            std::fs::read_dir(dir)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|of| of.path())
+        };
+        let config = self.configs.iter().find(|config| config.node_id == node).unwrap();
+        let files = entries(store_dir(config)).flat_map(entries);
+        let mut files: Vec<_> = files
+            .filter(|file| file.extension().is_some_and(|end| end == "log"))
+            .collect();
+        files.sort();
+        files
+    }
+}
+
+fn store_dir(config: &ClusterConfig) -> PathBuf {
+    config.data_dir.as_ref().unwrap().with_extension("log")
+}
+
+async fn start_node(config: &ClusterConfig, options: &LogOptions) -> Node {
+    let (store, disk) = (
+        SegmentStore::open(store_dir(config)).unwrap(),
+        Arc::<Disk>::default(),
+    );
+    let store = Faulty(store.with_segment_bytes(256 << 10), Arc::clone(&disk));
+    let log = Log::open(store, options.clone()).unwrap();
+    let observer = log.observer();
+    let cluster = Cluster::start_with(config.clone(), log).await.unwrap();
+    Node {
+        cluster,
+        observer,
+        disk,
+    }
+}
+
+pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        if let Some(found) = found() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "never: {what}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Record of 10 kB for `offset`.
+pub(crate) fn record(offset: u64) -> Bytes {
+    format!("{offset:>10}").repeat(1_000).into()
+}
+
+/// Appends the records of `offsets`, ten at a time.
+pub(crate) async fn append(log: &PartitionLog, offsets: Range<u64>) {
+    for first in offsets.clone().step_by(10) {
+        let records = (first..offsets.end.min(first + 10)).map(record);
+        assert_eq!(log.append_all(records).await.unwrap(), first);
+    }
+}
+
+/// Checks that the log has exactly the records of `offsets`.
+pub(crate) async fn check(log: &PartitionLog, offsets: Range<u64>) {
+    assert_eq!(log.offsets().await.unwrap(), offsets);
+    let mut tail = log.follow(offsets.start);
+    for offset in offsets {
+        let read = tail.next().await.unwrap();
+        assert!(
+            (read.offset, read.value) == (offset, record(offset)),
+            "record {offset} differs"
+        );
+    }
+}
+
+struct Faulty<T>(T, Arc<Disk>);
+
+impl LogStore for Faulty<SegmentStore> {
+    fn list(&self) -> io::Result<Vec<(TopicId, u32)>> {
+        self.0.list()
+    }
+
+    fn open(&self, replica: (TopicId, u32)) -> io::Result<Box<dyn StoredLog>> {
+        Ok(Box::new(Faulty(self.0.open(replica)?, Arc::clone(&self.1))))
+    }
+
+    fn delete(&self, replica: (TopicId, u32)) -> io::Result<()> {
+        self.0.delete(replica)
+    }
+}
+
+impl StoredLog for Faulty<Box<dyn StoredLog>> {
+    fn append(&mut self, batches: &[Batch]) -> io::Result<()> {
+        if self.1.is_full.load(Ordering::SeqCst) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let bytes = batches.iter().map(|batch| batch.bytes().len() as u64).sum();
+        self.1.written.fetch_add(bytes, Ordering::SeqCst);
+        self.0.append(batches)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        while self.1.hangs.load(Ordering::SeqCst) {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        self.0.sync()
+    }
+
+    fn offsets(&self) -> Range<u64> {
+        self.0.offsets()
+    }
+
+    fn size(&self) -> u64 {
+        self.0.size()
+    }
+
+    fn read(&self, offset: u64, max_bytes: usize) -> io::Result<Vec<Batch>> {
+        self.0.read(offset, max_bytes)
+    }
+
+    fn truncate(&mut self, offset: u64) -> io::Result<()> {
+        self.0.truncate(offset)
+    }
+
+    fn clear(&mut self, offset: u64) -> io::Result<()> {
+        self.0.clear(offset)
+    }
+
+    fn trim(&mut self, retention: Retention) -> io::Result<()> {
+        self.0.trim(retention)
+    }
+
+    fn checkpoint(&self) -> io::Result<Vec<u8>> {
+        self.0.checkpoint()
+    }
+
+    fn save_checkpoint(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.save_checkpoint(bytes)
+    }
+}
