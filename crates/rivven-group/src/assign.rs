@@ -1,0 +1,190 @@
+//! The assignor: even shares that move as few partitions as possible. Pure.
+//!
+//! Topics with the same subscribers form a pool. Each pool is divided among its subscribers, whose parts differ by one
+//! at most. So the shares are even if all members subscribe alike, and nearly even for each pool otherwise.
+
+use std::{collections::BTreeMap, mem};
+
+use rivven_cluster::TopicId;
+
+use crate::{
+    planted::is_planted,
+    types::{Grants, MAX_SHARE, PartitionId, Sources},
+};
+
+/// Id and number of partitions of each subscribed topic; `None` if it does not exist.
+pub(crate) type Topics = BTreeMap<String, Option<(TopicId, u32)>>;
+
+/// One member, as the assignor sees it.
+pub(crate) struct Share<'a> {
+    pub(crate) sources: &'a Sources,
+    /// Partitions that the member works on. They are the last to move.
+    pub(crate) granted: &'a Grants,
+    /// Partitions that the member should own, sorted: the previous result, replaced by the new one.
+    pub(crate) target: &'a mut Vec<PartitionId>,
+}
+
+/// Partition with its position in its pool.
+type Entry = (PartitionId, usize);
+
+/// Partitions with the same subscribers.
+#[derive(Default)]
+struct Pool {
+    /// Positions of the subscribers among the shares, ascending.
+    members: Vec<usize>,
+    /// Partitions; `None` once given to a member.
+    free: Vec<Option<PartitionId>>,
+    /// Previous targets, by ascending member.
+    previous: Vec<(usize, Entry)>,
+}
+
+/// Position of the partitions of a topic, or of the shards.
+struct Span {
+    pool: usize,
+    first: usize,
+    count: u32,
+}
+
+/// Replaces the target of every share. Applied to its own result, it changes nothing.
+pub(crate) fn assign(shares: &mut [Share<'_>], topics: &Topics) {
+    let (mut pools, spans) = pools(shares, topics);
+    for (member, share) in shares.iter_mut().enumerate() {
+        for partition in share.target.drain(..) {
+            if let Some(span) = spans
+                .get(&partition.topic)
+                .filter(|span| partition.number < span.count)
+                && let Some(pool) = pools.get_mut(span.pool)
+                && !is_planted("group-not-sticky")
+            {
+                let position = span.first + partition.number as usize;
+                pool.previous.push((member, (partition, position)));
+            }
+        }
+    }
+    for pool in pools {
+        pool.divide(shares);
+    }
+    for share in shares {
+        share.target.sort_unstable();
+    }
+}
+
+/// Forms the pools, with all partitions free.
+fn pools(shares: &[Share<'_>], topics: &Topics) -> (Vec<Pool>, BTreeMap<Option<TopicId>, Span>) {
+    let mut classes: BTreeMap<&Sources, Vec<usize>> = BTreeMap::new();
+    for (member, share) in shares.iter().enumerate() {
+        classes.entry(share.sources).or_default().push(member);
+    }
+    // Number of partitions and subscribing classes of each topic.
+    let mut wanted: BTreeMap<Option<TopicId>, (u32, Vec<&Sources>)> = BTreeMap::new();
+    for &class in classes.keys() {
+        let mut want = |topic, count| wanted.entry(topic).or_insert((count, Vec::new())).1.push(class);
+        match class {
+            // Classes are sorted, so the smallest count comes first.
+            Sources::Shards(count) => want(None, *count),
+            Sources::Topics(names) => {
+                let existing = names.iter().filter_map(|name| *topics.get(name)?);
+                existing.for_each(|(id, count)| want(Some(id), count));
+            }
+        }
+    }
+    let (mut pools, mut spans) = (Vec::<Pool>::new(), BTreeMap::new());
+    let mut known = BTreeMap::new();
+    for (topic, (count, subscribers)) in wanted {
+        // Classes are compared by address, which is cheap. The order of this map has no effect.
+        let key: Vec<_> = subscribers
+            .iter()
+            .map(|class| std::ptr::from_ref(*class))
+            .collect();
+        let index = *known.entry(key).or_insert_with(|| {
+            let mut pool = Pool::default();
+            let members = subscribers.iter().filter_map(|class| classes.get(class));
+            pool.members.extend(members.flatten());
+            pool.members.sort_unstable();
+            pools.push(pool);
+            pools.len() - 1
+        });
+        if let Some(Pool { free, .. }) = pools.get_mut(index) {
+            let (pool, first) = (index, free.len());
+            spans.insert(topic, Span { pool, first, count });
+            free.extend((0..count).map(|number| Some(PartitionId { topic, number })));
+        }
+    }
+    (pools, spans)
+}
+
+impl Pool {
+    /// Adds the partitions of this pool to the targets of its members.
+    fn divide(mut self, shares: &mut [Share<'_>]) {
+        let (least, extras) = (
+            self.free.len() / self.members.len(),
+            self.free.len() % self.members.len(),
+        );
+        let mut previous = self.previous.chunk_by_mut(|a, b| a.0 == b.0).peekable();
+        let mut parts = Vec::with_capacity(self.members.len());
+        for &member in &self.members {
+            let mut had: &mut [(usize, Entry)] = &mut [];
+            // Skips members that no longer subscribe.
+            while let Some(next) =
+                previous.next_if(|next| next.first().is_some_and(|first| first.0 <= member))
+            {
+                if next.first().is_some_and(|first| first.0 == member) {
+                    had = next;
+                }
+            }
+            let Some(share) = shares.get(member) else { continue };
+            let is_granted = |(_, (partition, _)): &(usize, Entry)| share.granted.contains_key(partition);
+            let mut works_on_more = false;
+            if had.len() > least {
+                // The last ones move: those not granted yet, then the highest numbers of all topics.
+                had.sort_by_cached_key(|entry| (!is_granted(entry), entry.1.0.number));
+                works_on_more = had.get(least).is_some_and(is_granted);
+            }
+            // An extra partition stays where it is, or else goes to the member with the fewest of other pools.
+            let rank = (!works_on_more, had.len() <= least, share.target.len());
+            parts.push((rank, member, &*had));
+        }
+        parts.sort_by_key(|(rank, ..)| *rank);
+
+        let mut hungry = Vec::new();
+        for (place, (_, member, had)) in parts.into_iter().enumerate() {
+            let Some(share) = shares.get_mut(member) else {
+                continue;
+            };
+            let goal = MAX_SHARE.min(share.target.len() + least + usize::from(place < extras));
+            let kept = had
+                .iter()
+                .filter_map(|(_, (_, at))| self.free.get_mut(*at)?.take());
+            share.target.extend(kept.take(goal - share.target.len()));
+            if share.target.len() < goal {
+                hungry.push((member, goal));
+            }
+        }
+        // Dealt in turns, so that the partitions of one topic spread over the members.
+        let mut free = mem::take(&mut self.free).into_iter().flatten();
+        while !hungry.is_empty() {
+            hungry.retain(|&(member, goal)| {
+                let dealt = shares.get_mut(member).zip(free.next());
+                dealt.is_some_and(|(share, partition)| {
+                    share.target.push(partition);
+                    share.target.len() < goal
+                })
+            });
+        }
+    }
+}
+
+/// Runs the assignor for members that all subscribe to `topics` topics of `partitions` partitions, with their grants
+/// and targets. For benchmarks; not part of the API.
+pub fn assign_alike(members: &mut [(Grants, Vec<PartitionId>)], topics: u64, partitions: u32) {
+    let topics: Topics = (0..topics)
+        .map(|id| (format!("topic-{id}"), Some((TopicId(id), partitions))))
+        .collect();
+    let sources = &Sources::Topics(topics.keys().cloned().collect());
+    let shares = members.iter_mut().map(|(granted, target)| Share {
+        sources,
+        granted,
+        target,
+    });
+    assign(&mut shares.collect::<Vec<_>>(), &topics);
+}

@@ -1,0 +1,234 @@
+//! [`Coordinator`]: the members of all groups, their sessions and their grants. Pure.
+//!
+//! The rules follow KIP-848, except that targets are not stored: the next coordinator derives them from the grants.
+//!
+//! Invariants:
+//! - A member learns only what is stored.
+//! - A partition is granted only after the end of its previous grant is stored.
+//! - A grant ends only on the word of its owner, or a full session after the last answer that extended it.
+
+mod group;
+mod member;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use rivven_cluster::{KvOp, TopicId};
+use tokio::time::Instant;
+
+use self::group::Group;
+use crate::{
+    record::{Record, active_key, encode, member_key},
+    wire::{Answer, Request, Step},
+};
+
+/// Most groups with members.
+const MAX_GROUPS: usize = 10_000;
+
+/// Most members of one group.
+const MAX_GROUP_MEMBERS: usize = 20_000;
+
+/// Most members of all groups.
+const MAX_MEMBERS: usize = 100_000;
+
+/// Granted partitions of all groups from which no further group is admitted.
+const MAX_GRANTS: usize = 4_000_000;
+
+/// Most operations in a write. A transaction has 128, and one replaces the head.
+const MAX_WRITE_OPS: usize = 127;
+
+/// Bytes from which a write takes no further record. With one more of 1 MiB it still fits a command.
+const MAX_WRITE_BYTES: usize = 1 << 20;
+
+/// Returns the id and the number of partitions of a topic.
+pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<(TopicId, u32)>;
+
+/// State of the active coordinator.
+///
+/// The driver may use the result of [`Self::handle_request`] only if it knows afterwards that no later coordinator has
+/// begun.
+#[derive(Debug)]
+pub(crate) struct Coordinator {
+    groups: BTreeMap<String, Group>,
+    /// Groups that may have something to write, in the order of their turns. Those with [`Group::is_queued`].
+    queue: VecDeque<String>,
+    /// Groups in the write that is in flight.
+    writing: Vec<String>,
+    /// Revision of the last write.
+    revision: u64,
+    /// No session ends earlier.
+    next_expiry: Option<Instant>,
+    /// Session of the members that choose none.
+    pub(crate) default_session: Duration,
+}
+
+impl Coordinator {
+    /// Creates a coordinator without members, whose head was written at `revision`.
+    pub(crate) const fn new(revision: u64, default_session: Duration) -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            queue: VecDeque::new(),
+            writing: Vec::new(),
+            revision,
+            next_expiry: None,
+            default_session,
+        }
+    }
+
+    /// Adds a stored member, with a full session: the previous coordinator may have just extended it. A member without
+    /// a readable record is deleted.
+    pub(crate) fn load(&mut self, now: Instant, group: &str, name: &str, record: Option<Record>) {
+        self.groups
+            .entry(group.to_owned())
+            .or_default()
+            .load(now, name, record);
+        self.next_expiry = Some(now);
+        self.enqueue(group);
+    }
+
+    /// Applies a request. If it is accepted, [`Self::answer`] has the answer.
+    ///
+    /// # Errors
+    /// Answer to a refused request, which has extended no session.
+    pub(crate) fn handle_request(&mut self, now: Instant, request: &Request) -> Result<(), Answer> {
+        if matches!(request.step, Step::Join { .. }) {
+            self.admit(request)?;
+            self.groups.entry(request.group.clone()).or_default();
+        }
+        let Some(group) = self.groups.get_mut(&request.group) else {
+            return Err(Group::without_member(request));
+        };
+        let handled = group.handle_request(now, request, self.default_session);
+        let expiry = group.expiry_of(&request.member.name);
+        self.next_expiry = self.next_expiry.into_iter().chain(expiry).min();
+        self.enqueue(&request.group);
+        handled
+    }
+
+    /// Ends the sessions that are over, and returns the groups and names of their members.
+    pub(crate) fn handle_timeout(&mut self, now: Instant) -> Vec<(String, String)> {
+        let mut expired = Vec::new();
+        if self.next_expiry.is_some_and(|next| next <= now) {
+            for (name, group) in &mut self.groups {
+                expired.extend(group.expire(now).into_iter().map(|member| (name.clone(), member)));
+            }
+            self.next_expiry = self.groups.values().filter_map(Group::next_expiry).min();
+            expired.iter().for_each(|(group, _)| self.enqueue(group));
+        }
+        expired
+    }
+
+    /// Notices topics that were created, deleted or have grown.
+    pub(crate) fn handle_topics(&mut self, lookup: Lookup<'_>) {
+        let groups = self.groups.iter_mut();
+        let changed = groups.filter_map(|(name, group)| group.handle_topics(lookup).then(|| name.clone()));
+        for name in changed.collect::<Vec<_>>() {
+            self.enqueue(&name);
+        }
+    }
+
+    /// Plans, and returns the next write. The driver repeats it until it is stored or this coordinator is fenced.
+    /// Changes gather meanwhile, so the assignor runs once for many.
+    pub(crate) fn poll_write(&mut self, now: Instant, lookup: Lookup<'_>) -> Option<Vec<KvOp>> {
+        if !self.writing.is_empty() {
+            return None;
+        }
+        let (mut ops, mut bytes) = (Vec::new(), 0);
+        // There must be room for a record, and for the key `active`.
+        let has_room = |ops: &[KvOp], bytes| ops.len() + 2 <= MAX_WRITE_OPS && bytes < MAX_WRITE_BYTES;
+        while has_room(&ops, bytes)
+            && let Some(name) = self.queue.pop_front()
+        {
+            let Some(group) = self.groups.get_mut(&name) else {
+                continue;
+            };
+            group.is_queued = false;
+            group.reconcile(now, self.revision + 1, lookup);
+            let before = ops.len();
+            while has_room(&ops, bytes)
+                && let Some((member, record)) = group.next_change()
+            {
+                let (key, value) = (member_key(&name, &member), record.map(encode));
+                bytes += value.as_ref().map_or(0, |value| value.len());
+                ops.push(match value {
+                    Some(value) => KvOp::put(key, value),
+                    None => KvOp::delete(key),
+                });
+            }
+            if ops.len() > before {
+                ops.push(match group.is_empty() {
+                    true => KvOp::delete(active_key(&name)),
+                    false => KvOp::put(active_key(&name), encode(&())),
+                });
+                self.writing.push(name);
+            }
+        }
+        Some(ops).filter(|ops| !ops.is_empty())
+    }
+
+    /// Completes the write in flight, and returns the groups and names of the members in it.
+    pub(crate) fn handle_written(&mut self, revision: u64) -> Vec<(String, String)> {
+        self.revision = revision;
+        let mut written = Vec::new();
+        for name in std::mem::take(&mut self.writing) {
+            let Some(group) = self.groups.get_mut(&name) else {
+                continue;
+            };
+            written.extend(group.handle_written().map(|member| (name.clone(), member)));
+            if group.is_empty() {
+                self.groups.remove(&name);
+            }
+            self.enqueue(&name);
+        }
+        written
+    }
+
+    /// Current answer to an accepted request. `None` until the last change of its member is stored.
+    pub(crate) fn answer(&self, request: &Request) -> Option<Answer> {
+        match self.groups.get(&request.group) {
+            Some(group) => group.answer(request),
+            None => Some(Group::without_member(request)),
+        }
+    }
+
+    /// Time of the next call of [`Self::handle_timeout`].
+    pub(crate) const fn poll_timeout(&self) -> Option<Instant> {
+        self.next_expiry
+    }
+
+    /// Whether [`Self::poll_write`] may have a write.
+    pub(crate) fn has_work(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    pub(crate) fn members(&self) -> usize {
+        self.groups.values().map(Group::members).sum()
+    }
+
+    fn enqueue(&mut self, name: &str) {
+        if let Some(group) = self.groups.get_mut(name)
+            && group.has_work()
+            && !std::mem::replace(&mut group.is_queued, true)
+        {
+            self.queue.push_back(name.to_owned());
+        }
+    }
+
+    /// Refuses a new member beyond the limits.
+    fn admit(&self, request: &Request) -> Result<(), Answer> {
+        let grants = || self.groups.values().map(Group::grants).sum::<usize>();
+        let (limit, what) = match self.groups.get(&request.group) {
+            Some(group) if group.expiry_of(&request.member.name).is_some() => return Ok(()),
+            Some(group) if group.members() >= MAX_GROUP_MEMBERS => (MAX_GROUP_MEMBERS, "members in a group"),
+            None if self.groups.len() >= MAX_GROUPS => (MAX_GROUPS, "groups with members"),
+            None if grants() >= MAX_GRANTS => (MAX_GRANTS, "owned partitions in all groups"),
+            _ if self.members() >= MAX_MEMBERS => (MAX_MEMBERS, "members in all groups"),
+            _ => return Ok(()),
+        };
+        Err(Answer::Full(format!(
+            "the fixed limit of {limit} {what} is reached; stop some workers"
+        )))
+    }
+}

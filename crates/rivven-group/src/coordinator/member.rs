@@ -1,0 +1,195 @@
+//! [`Member`]: the session of one member, and its way to its target.
+
+use std::{collections::BTreeSet, mem, time::Duration};
+
+use tokio::time::Instant;
+
+use crate::{
+    assign::Topics,
+    planted::is_planted,
+    record::Record,
+    types::{Grants, MAX_SHARE, PartitionId, Subscription},
+    wire::Answer,
+};
+
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) record: Record,
+    /// Partitions that the member should own, sorted.
+    pub(super) target: Vec<PartitionId>,
+    /// End of the session.
+    pub(super) expires: Instant,
+    /// Time from which the session is not extended, unless `record.revoking` is empty.
+    revoke_by: Instant,
+    /// Whether the member has presented `record.stamp`. Its assignment changes only then, so it is never more than one
+    /// epoch behind.
+    pub(super) is_current: bool,
+    /// Whether a successor waits for the name, so that the session is not extended.
+    pub(super) is_replaced: bool,
+}
+
+impl Member {
+    /// Member that has just joined.
+    pub(super) fn new(
+        now: Instant,
+        id: &str,
+        attempt: u64,
+        wanted: &Subscription,
+        session: Duration,
+    ) -> Self {
+        let record = Record {
+            id: Some(id.to_owned()),
+            attempt,
+            sources: wanted.sources.clone(),
+            session: wanted.session.unwrap_or(session),
+            revoke_timeout: wanted.revoke_timeout,
+            stamp: 0,
+            previous: 0,
+            assigned: Grants::new(),
+            revoking: Grants::new(),
+            revoked_at: 0,
+            topics: Default::default(),
+        };
+        Self {
+            is_current: true,
+            ..Self::stored(now, record)
+        }
+    }
+
+    pub(super) fn stored(now: Instant, record: Record) -> Self {
+        Self {
+            target: record.assigned.keys().copied().collect(),
+            expires: now + record.session,
+            revoke_by: now + record.revoke_timeout + record.session,
+            is_current: false,
+            is_replaced: false,
+            record,
+        }
+    }
+
+    /// Extends the session of a member that has seen `epoch`, and returns the partitions that it has given up.
+    pub(super) fn renew(
+        &mut self,
+        now: Instant,
+        epoch: u32,
+        owned: Option<&[PartitionId]>,
+    ) -> Result<Vec<PartitionId>, Answer> {
+        let seen = self.accepted_stamp(epoch).ok_or(Answer::Fenced)?;
+        let record = &mut self.record;
+        let is_foreign = |partition| record.token(partition).is_none();
+        if seen != record.stamp && owned.is_some_and(|owned| owned.iter().any(is_foreign)) {
+            return Err(Answer::Fenced);
+        }
+        // A request from before the revocation says nothing about it.
+        let knows = seen >= record.revoked_at || is_planted("group-early-confirmation");
+        let mut released = Vec::new();
+        if let Some(owned) = owned.filter(|_| knows && !record.revoking.is_empty()) {
+            let owned: BTreeSet<_> = owned.iter().collect();
+            released.extend(
+                record
+                    .revoking
+                    .keys()
+                    .filter(|partition| !owned.contains(partition)),
+            );
+        }
+        // A stuck member still sends heartbeats. It may act until its session ends, so that has to end first.
+        if released.len() < record.revoking.len() && now >= self.revoke_by {
+            return Err(Answer::Fenced);
+        }
+        for partition in &released {
+            record.revoking.remove(partition);
+        }
+        self.is_current |= seen == record.stamp;
+        self.expires = now + record.session;
+        Ok(released)
+    }
+
+    /// Stamp of `epoch` if it is the current one, or the previous one, since answers get lost.
+    pub(super) fn accepted_stamp(&self, epoch: u32) -> Option<u64> {
+        let accepted = [self.record.stamp, self.record.previous];
+        self.record
+            .stamp_of(epoch)
+            .filter(|stamp| accepted.contains(stamp))
+    }
+
+    /// Keeps the share of a process that has stopped for one session. Returns the partitions that it does not keep.
+    pub(super) fn vacate(&mut self, now: Instant) -> Vec<PartitionId> {
+        self.record.id = None;
+        self.is_replaced = false;
+        self.expires = now + self.record.session;
+        mem::take(&mut self.record.revoking).into_keys().collect()
+    }
+
+    /// Revokes partitions beyond the target, and grants those of it that are not `owned`. Returns `None` if the record
+    /// is unchanged, or else the partitions that need no confirmation because no process works on them.
+    pub(super) fn advance(
+        &mut self,
+        (now, stamp): (Instant, u64),
+        owned: &mut BTreeSet<PartitionId>,
+        topics: &Topics,
+    ) -> Option<Vec<PartitionId>> {
+        let (record, target) = (&mut self.record, &self.target);
+        let is_vacant = record.id.is_none();
+        if !self.is_current && !is_vacant {
+            return None;
+        }
+        let mut revoked = Grants::new();
+        // One revocation at a time, so that each has a deadline of its own.
+        if record.revoking.is_empty() {
+            let is_kept = |(partition, _): &(PartitionId, u64)| target.binary_search(partition).is_ok();
+            (record.assigned, revoked) = mem::take(&mut record.assigned).into_iter().partition(is_kept);
+        }
+        if is_vacant {
+            return Some(revoked.into_keys().collect()).filter(|released: &Vec<_>| !released.is_empty());
+        }
+        let mut is_changed = record.stamp == 0 || !revoked.is_empty();
+        if !revoked.is_empty() {
+            (record.revoking, record.revoked_at) = (revoked, stamp);
+            // The member learns of it within a session, and only then begins to count.
+            self.revoke_by = now + record.revoke_timeout + record.session;
+        }
+        // A partition that returns during its revocation is still owned, so it is granted anew after the confirmation.
+        for partition in target {
+            let is_free =
+                |owned: &mut BTreeSet<_>| owned.insert(*partition) || is_planted("group-no-revocation");
+            if record.assigned.len() + record.revoking.len() < MAX_SHARE
+                && record.token(partition).is_none()
+                && is_free(owned)
+            {
+                record.assigned.insert(*partition, stamp);
+                is_changed = true;
+            }
+        }
+        if !is_changed {
+            return None;
+        }
+        let existing = record
+            .sources
+            .topics()
+            .filter_map(|name| Some(((*topics.get(name)?)?.0, name.clone())));
+        record.topics.extend(existing);
+        let assigned: BTreeSet<_> = record
+            .assigned
+            .keys()
+            .filter_map(|partition| partition.topic)
+            .collect();
+        record.topics.retain(|id, _| assigned.contains(id));
+        record.previous = mem::replace(&mut record.stamp, stamp);
+        self.is_current = false;
+        Some(Vec::new())
+    }
+
+    /// Whether [`Self::advance`] has nothing left to do.
+    pub(super) fn is_settled(&self) -> bool {
+        self.record.stamp > 0 && self.record.assigned.keys().eq(&self.target)
+    }
+
+    /// Partitions that the member owns, revoked or not.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.record
+            .assigned
+            .keys()
+            .chain(self.record.revoking.keys())
+            .copied()
+    }
+}

@@ -1,0 +1,127 @@
+//! Single steps of a member, for servers that speak another protocol to their consumers.
+#![allow(
+    clippy::missing_errors_doc,
+    reason = "`Group` describes the errors of all methods"
+)]
+
+use std::time::Duration;
+
+use rivven_cluster::unix_ms;
+
+use crate::{
+    error::GroupError,
+    groups::Group,
+    offsets::{Committer, MAX_TXN_OPS, puts},
+    record::Record,
+    types::{Assignment, MemberId, Offset, PartitionId, Subscription},
+    wire::{Answer, Request, Step},
+};
+
+/// Time limit of a step.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time after which a step is also sent through another node.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// Steps for protocol fronts, after KIP-848. They keep no state, so any node can serve any consumer. Programs that do
+/// the work themselves use [`Group::join`].
+impl Group {
+    /// Sends one heartbeat for `member`, and returns its whole assignment without waiting for a change.
+    ///
+    /// | Argument | Meaning |
+    /// |---|---|
+    /// | `epoch` | that of the last assignment that the consumer has seen. 0 joins, and says that it owns nothing |
+    /// | `subscription` | required to join. Later it changes the topics, but no timeout; `None` keeps them |
+    /// | `owned` | partitions that the consumer works on. A revoked one moves once it is missing here; `None` confirms nothing |
+    ///
+    /// After [`GroupError::Fenced`] or [`GroupError::UnknownMember`] the consumer must give up all partitions and join
+    /// again. It must also give them up by itself before its session ends; otherwise only its commits are fenced.
+    pub async fn heartbeat(
+        &self,
+        member: &MemberId,
+        epoch: u32,
+        subscription: Option<&Subscription>,
+        owned: Option<&[PartitionId]>,
+    ) -> Result<Assignment, GroupError> {
+        let answer = match (epoch, subscription) {
+            (0, Some(subscription)) => {
+                let join = |replaces| Step::Join {
+                    // Only the order of one consumer's joins matters. A clock that is behind delays the next one.
+                    attempt: unix_ms(),
+                    replaces,
+                    subscription: subscription.clone(),
+                };
+                match self.step(member, join(None)).await? {
+                    Answer::Taken(other) => self.step(member, join(Some(other))).await?,
+                    answer => answer,
+                }
+            }
+            (0, None) => {
+                let cause = "a heartbeat with the epoch 0 joins the group; give it a subscription".into();
+                return Err(GroupError::Invalid { cause });
+            }
+            (epoch, subscription) => {
+                let renew = Step::Renew {
+                    epoch,
+                    owned: owned.map(<[_]>::to_vec),
+                    sources: subscription.map(|subscription| subscription.sources.clone()),
+                    wants_assignment: true,
+                };
+                self.step(member, renew).await?
+            }
+        };
+        match answer {
+            Answer::Assigned(assignment) => Ok(assignment),
+            Answer::Taken(_) => Err(GroupError::NameInUse),
+            Answer::Replaced => Err(GroupError::Replaced),
+            Answer::Unknown => Err(GroupError::UnknownMember),
+            Answer::Full(cause) => Err(GroupError::Limit { cause }),
+            Answer::Fenced | Answer::Unchanged | Answer::Left => Err(GroupError::Fenced),
+        }
+    }
+
+    /// Ends the session of `member`, which works on nothing any more. With `keeps_share`, its partitions wait one
+    /// session for a successor of the same name. Succeeds for a member that does not exist.
+    pub async fn leave(&self, member: &MemberId, keeps_share: bool) -> Result<(), GroupError> {
+        self.step(member, Step::Leave { keeps_share }).await.map(drop)
+    }
+
+    /// Stores offsets for `member`, which has seen `epoch`. Each 128 are checked and stored atomically.
+    ///
+    /// Fails with [`GroupError::Fenced`] unless the member has owned each partition ever since that epoch. It still
+    /// owns those that are being revoked.
+    pub async fn commit(
+        &self,
+        member: &MemberId,
+        epoch: u32,
+        offsets: &[(PartitionId, Offset)],
+    ) -> Result<(), GroupError> {
+        member.check()?;
+        let committer = Committer::new(&self.link.kv, &self.name, member);
+        let permit = |record: &Record| {
+            if !record.is_of(&member.id) {
+                return Err(GroupError::UnknownMember);
+            }
+            let owns_all = |stamp| {
+                offsets
+                    .iter()
+                    .all(|(at, _)| record.may_commit(&member.id, stamp, at))
+            };
+            record
+                .stamp_of(epoch)
+                .is_some_and(owns_all)
+                .then_some(())
+                .ok_or(GroupError::Fenced)
+        };
+        for puts in puts(&self.name, offsets)?.chunks(MAX_TXN_OPS) {
+            committer.commit(puts, permit).await?;
+        }
+        Ok(())
+    }
+
+    async fn step(&self, member: &MemberId, step: Step) -> Result<Answer, GroupError> {
+        self.link
+            .send(&Request::new(&self.name, member, step), PATIENCE, TIMEOUT)
+            .await
+    }
+}

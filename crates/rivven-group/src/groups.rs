@@ -1,0 +1,185 @@
+//! [`Groups`] and [`Group`]: handles, and the operations that only use keys.
+#![allow(
+    clippy::missing_errors_doc,
+    reason = "`Group` describes the errors of all methods"
+)]
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use rivven_cluster::{Client, Cluster, Consistency, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn};
+
+use crate::{
+    error::GroupError,
+    link::{Link, Origin},
+    offsets::{MAX_TXN_OPS, puts},
+    record::{self, GROUPS, Record, decode},
+    types::{Assignment, Offset, PartitionId, check_group_name},
+};
+
+/// Groups of a cluster: `Groups::from(&client)` or `Groups::from(&cluster)`.
+///
+/// Make one for each client or node, and clone it: clones share what they know of the coordinator, and limit their
+/// calls together.
+#[derive(Clone, Debug)]
+pub struct Groups(Arc<Link>);
+
+impl From<&Client> for Groups {
+    fn from(client: &Client) -> Self {
+        Self(Arc::new(Link::new(Origin::Client(client.clone()), client.kv())))
+    }
+}
+
+impl From<&Cluster> for Groups {
+    fn from(cluster: &Cluster) -> Self {
+        Self(Arc::new(Link::new(
+            Origin::Node(cluster.downgrade()),
+            cluster.kv(),
+        )))
+    }
+}
+
+impl Groups {
+    /// Handle to the group `name`, of 1 to 200 ASCII letters, digits and characters of `._-`. A group exists while it
+    /// has members or offsets.
+    pub fn group(&self, name: impl Into<String>) -> Result<Group, GroupError> {
+        let (name, link) = (name.into(), Arc::clone(&self.0));
+        check_group_name(&name)?;
+        Ok(Group { name, link })
+    }
+
+    /// Names of all groups, sorted. Takes one read for each, and the permission to read `rivven/groups/`.
+    pub async fn list(&self) -> Result<Vec<String>, GroupError> {
+        group_names(&self.0.kv, Consistency::Linearizable).await
+    }
+}
+
+/// Names of all groups, sorted. Reads only the first key of each.
+pub(crate) async fn group_names(kv: &Kv, consistency: Consistency) -> Result<Vec<String>, GroupError> {
+    let (mut names, mut range) = (Vec::new(), KeyRange::prefix(GROUPS));
+    while let Some((key, _)) = kv.range(&range, None, 1, consistency).await?.entries.pop() {
+        let (name, rest) = record::group_and_rest(&key);
+        names.extend(
+            name.filter(|name| check_group_name(name).is_ok())
+                .map(str::to_owned),
+        );
+        range = rest;
+        tokio::task::coop::consume_budget().await;
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// One group. From [`Groups::group`]; cheap to clone.
+///
+/// A client needs the permission for the keys `rivven/groups/NAME/`: to read them for members and offsets, and to write
+/// them for everything else.
+///
+/// # Errors
+/// All methods fail with [`GroupError`], and can be repeated.
+#[derive(Clone, Debug)]
+pub struct Group {
+    pub(crate) name: String,
+    pub(crate) link: Arc<Link>,
+}
+
+/// Member of a group, from [`Group::describe`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberInfo {
+    /// Stable name, or else the id.
+    pub name: String,
+    /// Id of the process. `None` if it has stopped, and its share waits for a successor.
+    pub id: Option<String>,
+    /// Topics that it subscribes to.
+    pub topics: Vec<String>,
+    /// Partitions that it may work on.
+    pub assignment: Assignment,
+    /// Partitions that it has yet to give up.
+    pub revoking: Vec<PartitionId>,
+}
+
+impl Group {
+    /// Name of the group.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Members at one moment, sorted by name.
+    pub async fn describe(&self) -> Result<Vec<MemberInfo>, GroupError> {
+        let prefix = record::member_key(&self.name, "");
+        let entries = self
+            .link
+            .kv
+            .list(&prefix, usize::MAX, Consistency::Linearizable)
+            .await?;
+        let members = entries.iter().map(|(key, entry)| {
+            let record = Record::decode(key, &entry.value)?;
+            Ok(MemberInfo {
+                name: key.strip_prefix(&prefix).unwrap_or_default().to_owned(),
+                topics: record.sources.topics().cloned().collect(),
+                assignment: record.assignment(),
+                revoking: record.revoking.into_keys().collect(),
+                id: record.id,
+            })
+        });
+        members.collect()
+    }
+
+    /// Last committed offset of `partition`.
+    pub async fn offset(&self, partition: PartitionId) -> Result<Option<Offset>, GroupError> {
+        let key = record::offset_key(&self.name, partition);
+        let entry = self.link.kv.get(&key, Consistency::Linearizable).await?;
+        entry.map(|entry| decode(&key, &entry.value)).transpose()
+    }
+
+    /// All committed offsets at one moment, including those of deleted topics.
+    pub async fn offsets(&self) -> Result<BTreeMap<PartitionId, Offset>, GroupError> {
+        let prefix = record::offsets_prefix(&self.name);
+        let entries = self
+            .link
+            .kv
+            .list(&prefix, usize::MAX, Consistency::Linearizable)
+            .await?;
+        let offsets = entries.iter().map(|(key, entry)| {
+            let partition = key.strip_prefix(&prefix).and_then(record::partition_of);
+            Ok((
+                partition.ok_or_else(|| record::unreadable(key))?,
+                decode(key, &entry.value)?,
+            ))
+        });
+        offsets.collect()
+    }
+
+    /// Sets offsets of a group without members, or fails with [`GroupError::NotEmpty`]. Each 128 are set atomically.
+    pub async fn reset(&self, offsets: &[(PartitionId, Offset)]) -> Result<(), GroupError> {
+        for puts in puts(&self.name, offsets)?.chunks(MAX_TXN_OPS) {
+            self.while_empty(puts.to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a group without members and all its offsets, or fails with [`GroupError::NotEmpty`].
+    ///
+    /// Each 10,000 offsets are deleted atomically. If it fails in between, the group still exists with the rest.
+    pub async fn delete(&self) -> Result<(), GroupError> {
+        let range = KeyRange::prefix(record::group_prefix(&self.name));
+        loop {
+            let range = range.clone();
+            let results = self.while_empty(vec![KvOp::DeleteRange { range }]).await?;
+            if !matches!(results.first(), Some(KvOpResult::Deleted { more: true, .. })) {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn while_empty(&self, ops: Vec<KvOp>) -> Result<Vec<KvOpResult>, GroupError> {
+        let mut txn = KvTxn::new().when(KvCompare::absent(record::active_key(&self.name)));
+        txn.then = ops;
+        let committed = self.link.kv.txn(txn).await?;
+        committed
+            .succeeded
+            .then_some(committed.results)
+            .ok_or(GroupError::NotEmpty)
+    }
+}

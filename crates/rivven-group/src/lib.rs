@@ -1,0 +1,37 @@
+//! Groups of workers that share partitions or numbered shards.
+//!
+//! | Task | Start with |
+//! |---|---|
+//! | Offer groups on a node | [`serve`] |
+//! | Work on a share of the partitions | [`Groups`], [`Group::join`], [`Claim`] |
+//! | List, describe, reset and delete groups | [`Groups::list`], [`Group`] |
+//! | Serve the consumers of another protocol | [`Group::heartbeat`] |
+//!
+#![doc = include_str!("../README.md")]
+
+mod assign;
+mod coordinator;
+mod error;
+mod front;
+mod groups;
+mod link;
+mod offsets;
+mod planted;
+mod record;
+mod service;
+mod types;
+mod wire;
+mod worker;
+
+#[doc(hidden)]
+pub use assign::assign_alike;
+pub use error::GroupError;
+pub use groups::{Group, Groups, MemberInfo};
+pub use service::{METRICS, serve};
+pub use types::{Assignment, MemberId, Offset, PartitionId, Subscription};
+pub use worker::{Worker, claim::Claim};
+
+/// Locks `mutex`. A panic under it has ended its task, whose owner reports that.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -1,0 +1,167 @@
+//! [`Link`]: the way from a client or a node to the coordinator.
+
+use std::{sync::Mutex, time::Duration};
+
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster::{
+    Client, Kv, NodeId, WeakCluster,
+    transport::{CallCtx, CallError, TaskGroup},
+};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep_until},
+};
+
+use crate::{
+    error::GroupError,
+    lock,
+    wire::{Answer, Heartbeat, Request},
+};
+
+/// Most heartbeats that wait at the coordinator: a quarter of the calls that may be in flight to one node. Further
+/// workers learn of changes with their next heartbeat.
+const MAX_WAITING: usize = 64;
+
+/// Most attempts of one request that are in flight.
+const MAX_ATTEMPTS: usize = 8;
+
+/// First pause after a failed attempt. It doubles up to the patience of the request.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+/// Process that calls.
+#[derive(Debug)]
+pub(crate) enum Origin {
+    Client(Client),
+    Node(WeakCluster),
+}
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    origin: Origin,
+    pub(crate) kv: Kv,
+    route: Mutex<Route>,
+    waiting: Semaphore,
+}
+
+/// Nodes of the last reply.
+#[derive(Debug, Default)]
+struct Route {
+    coordinator: Option<NodeId>,
+    nodes: Vec<NodeId>,
+}
+
+impl Link {
+    pub(crate) fn new(origin: Origin, kv: Kv) -> Self {
+        Self {
+            origin,
+            kv,
+            route: Mutex::default(),
+            waiting: Semaphore::new(MAX_WAITING),
+        }
+    }
+
+    /// New group for the task of a worker.
+    pub(crate) fn tasks(&self) -> TaskGroup {
+        match &self.origin {
+            Origin::Client(_) => TaskGroup::current(),
+            Origin::Node(node) => node.tasks(),
+        }
+    }
+
+    /// Sends `request` until it is answered or `timeout` is over.
+    ///
+    /// An attempt that is `patience` late stays open while the next goes through another node. So a silent coordinator,
+    /// a cut link and a slow line each cost only that long.
+    pub(crate) async fn send(
+        &self,
+        request: &Request,
+        patience: Duration,
+        timeout: Duration,
+    ) -> Result<Answer, GroupError> {
+        request.check()?;
+        let prompt = Request {
+            wait: Duration::ZERO,
+            ..request.clone()
+        };
+        let permit = (!request.wait.is_zero())
+            .then(|| self.waiting.try_acquire().ok())
+            .flatten();
+        let mut next_request = if permit.is_some() { request } else { &prompt };
+        let (mut due, deadline) = (Instant::now(), Instant::now() + timeout);
+        let (mut attempts, mut count, mut pause) = (FuturesUnordered::new(), 0, RETRY_PAUSE);
+        let mut cause = format!("no answer within {timeout:?}");
+        loop {
+            tokio::select! {
+                biased;
+                Some(result) = attempts.next() => match result {
+                    Ok(answer) => return Ok(answer),
+                    Err(CallError::Deadline) => {}
+                    Err(error) => {
+                        cause = retriable(error)?;
+                        due = due.min(Instant::now() + pause);
+                        pause = patience.min(2 * pause);
+                    }
+                },
+                () = sleep_until(deadline) => return Err(GroupError::NoCoordinator { cause }),
+                () = sleep_until(due), if attempts.len() < MAX_ATTEMPTS => {
+                    due = Instant::now() + next_request.wait + patience;
+                    attempts.push(self.attempt(count, next_request, deadline).boxed());
+                    (next_request, count) = (&prompt, count + 1);
+                }
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        number: usize,
+        request: &Request,
+        deadline: Instant,
+    ) -> Result<Answer, CallError> {
+        let ctx = CallCtx::until(deadline);
+        let reply = match &self.origin {
+            Origin::Node(node) => {
+                let to = self.choose(number, Some(node.me().node)).unwrap_or_default();
+                node.call::<Heartbeat>(to, request, ctx).await?
+            }
+            Origin::Client(client) => {
+                let to = self
+                    .choose(number, client.leader())
+                    .ok_or_else(|| CallError::NotSent {
+                        cause: "the client knows no leader of the cluster".into(),
+                    })?;
+                client.call::<Heartbeat>(to, request, ctx).await?
+            }
+        };
+        *lock(&self.route) = Route {
+            coordinator: Some(reply.coordinator),
+            nodes: reply.nodes,
+        };
+        Ok(reply.answer)
+    }
+
+    /// Node for attempt `number`: in turn the last coordinator, the `nearest` node, and the others.
+    fn choose(&self, number: usize, nearest: Option<NodeId>) -> Option<NodeId> {
+        let route = lock(&self.route);
+        let mut order: Vec<_> = route.coordinator.into_iter().collect();
+        for node in nearest.iter().chain(&route.nodes) {
+            if !order.contains(node) {
+                order.push(*node);
+            }
+        }
+        order.get(number.checked_rem(order.len())?).copied()
+    }
+}
+
+/// Text of an error that another attempt may avoid.
+fn retriable(error: CallError) -> Result<String, GroupError> {
+    let cause = match &error {
+        CallError::Rejected(rejection) => rejection.message.clone(),
+        error => error.to_string(),
+    };
+    match error.code() {
+        "group-not-allowed" | "certificate-revoked" => Err(GroupError::NotAllowed { cause }),
+        "invalid-group-request" => Err(GroupError::Invalid { cause }),
+        _ => Ok(cause),
+    }
+}

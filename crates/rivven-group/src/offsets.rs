@@ -1,0 +1,99 @@
+//! Commits of offsets. They go straight to the keys, so they need no coordinator, and permissions and quotas apply as
+//! to any write.
+
+use std::sync::Arc;
+
+use rivven_cluster::{Consistency, Kv, KvCompare, KvOp, KvTxn};
+use tokio::sync::Mutex;
+
+use crate::{
+    error::GroupError,
+    planted::is_planted,
+    record::{Record, encode, member_key, offset_key},
+    types::{MemberId, Offset, PartitionId},
+};
+
+/// Most operations of a transaction.
+pub(crate) const MAX_TXN_OPS: usize = 128;
+
+/// Most times that a commit finds the record of its member changed.
+const MAX_ROUNDS: usize = 32;
+
+/// Commits for one member. Remembers its record, so that a commit is one write while the record stays the same.
+#[derive(Debug)]
+pub(crate) struct Committer {
+    kv: Kv,
+    key: String,
+    /// Record and its revision. Locked during a read, so that many commits share one.
+    known: Mutex<Option<(u64, Arc<Record>)>>,
+}
+
+impl Committer {
+    pub(crate) fn new(kv: &Kv, group: &str, member: &MemberId) -> Self {
+        Self {
+            kv: kv.clone(),
+            key: member_key(group, &member.name),
+            known: Mutex::new(None),
+        }
+    }
+
+    /// Executes `puts` atomically, provided that `permit` accepts the record of the member at that moment.
+    pub(crate) async fn commit(
+        &self,
+        puts: &[KvOp],
+        permit: impl Fn(&Record) -> Result<(), GroupError>,
+    ) -> Result<(), GroupError> {
+        let mut outdated = None;
+        for _ in 0..MAX_ROUNDS {
+            let (revision, record, is_fresh) = self.record(outdated).await?;
+            match permit(&record) {
+                Ok(())
+                    if self
+                        .kv
+                        .txn(commit_txn(&self.key, revision, puts))
+                        .await?
+                        .succeeded =>
+                {
+                    return Ok(());
+                }
+                Err(refusal) if is_fresh => return Err(refusal),
+                Ok(()) | Err(_) => outdated = Some(revision),
+            }
+        }
+        Err(GroupError::Limit {
+            cause: format!("the member's partitions changed {MAX_ROUNDS} times during one commit; repeat it"),
+        })
+    }
+
+    /// Revision and record, and whether they were read just now because the known ones are `outdated`.
+    async fn record(&self, outdated: Option<u64>) -> Result<(u64, Arc<Record>, bool), GroupError> {
+        let mut known = self.known.lock().await;
+        if let Some((revision, record)) = known.as_ref().filter(|known| Some(known.0) != outdated) {
+            return Ok((*revision, Arc::clone(record), false));
+        }
+        let entry = self.kv.get(&self.key, Consistency::Linearizable).await?;
+        let entry = entry.ok_or(GroupError::UnknownMember)?;
+        let record = Arc::new(Record::decode(&self.key, &entry.value)?);
+        *known = Some((entry.mod_revision, Arc::clone(&record)));
+        Ok((entry.mod_revision, record, true))
+    }
+}
+
+/// Transaction that executes `puts` if the record at `member_key` is still at `revision`.
+pub(crate) fn commit_txn(member_key: &str, revision: u64, puts: &[KvOp]) -> KvTxn {
+    let mut txn = KvTxn::new();
+    txn.then = puts.to_vec();
+    match is_planted("group-unfenced-commit") {
+        true => txn,
+        false => txn.when(KvCompare::mod_revision(member_key, revision)),
+    }
+}
+
+/// Operations that store `offsets`.
+pub(crate) fn puts(group: &str, offsets: &[(PartitionId, Offset)]) -> Result<Vec<KvOp>, GroupError> {
+    let put = |(partition, offset): &(PartitionId, Offset)| {
+        offset.check()?;
+        Ok(KvOp::put(offset_key(group, *partition), encode(offset)))
+    };
+    offsets.iter().map(put).collect()
+}

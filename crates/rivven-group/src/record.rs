@@ -1,0 +1,191 @@
+//! Keys and values of groups. See `docs/formats/groups.md`. Pure.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use rivven_cluster::{KeyRange, KvCompare, KvOp, KvTxn, NodeId, TopicId};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    error::GroupError,
+    planted::is_planted,
+    types::{Assignment, Grants, PartitionId, Sources, check_timeout},
+};
+
+/// Prefix of the keys of all groups.
+pub(crate) const GROUPS: &str = "rivven/groups/";
+
+/// Key of the [`Head`].
+pub(crate) const HEAD: &str = "rivven/group-coordinator";
+
+/// First byte of every value.
+const VERSION: u8 = 1;
+
+/// Number of epochs. They fit the positive `i32` of other protocols.
+const EPOCHS: u64 = i32::MAX as u64;
+
+/// Stored state of a member.
+///
+/// A *stamp* is the revision of the keys that the coordinator knew, plus one. It is at most the revision of the write
+/// that stores it, so stamps rise across coordinators, deleted groups and restores. A fencing token is the stamp of a
+/// grant, and an epoch is the short form of a stamp.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    /// Process that has the name. `None` while its share waits for a successor.
+    pub(crate) id: Option<String>,
+    pub(crate) attempt: u64,
+    pub(crate) sources: Sources,
+    pub(crate) session: Duration,
+    pub(crate) revoke_timeout: Duration,
+    /// Stamp of the last change of `assigned`; 0 only in memory, before the first.
+    pub(crate) stamp: u64,
+    /// Stamp before `stamp`, or 0. The member has seen at least this one.
+    pub(crate) previous: u64,
+    pub(crate) assigned: Grants,
+    /// Partitions that the member owns until it confirms their revocation. Disjoint from `assigned`.
+    pub(crate) revoking: Grants,
+    /// Stamp at which `revoking` was revoked.
+    pub(crate) revoked_at: u64,
+    /// Names of the topics in `assigned`.
+    pub(crate) topics: BTreeMap<TopicId, String>,
+}
+
+impl Record {
+    /// Decodes a record, and checks the numbers that the coordinator computes with.
+    pub(crate) fn decode(key: &str, value: &[u8]) -> Result<Self, GroupError> {
+        let record: Self = decode(key, value)?;
+        let valid = check_timeout("session", record.session)
+            .and(check_timeout("revoke timeout", record.revoke_timeout))
+            .and(record.sources.check());
+        valid.map(|()| record).map_err(|_| unreadable(key))
+    }
+
+    pub(crate) fn assignment(&self) -> Assignment {
+        Assignment {
+            epoch: epoch(self.stamp),
+            session: self.session,
+            partitions: self.assigned.clone(),
+            topics: self.topics.clone(),
+        }
+    }
+
+    pub(crate) fn is_of(&self, id: &str) -> bool {
+        self.id.as_deref() == Some(id)
+    }
+
+    /// Token of the member's grant of `partition`, revoked or not.
+    pub(crate) fn token(&self, partition: &PartitionId) -> Option<u64> {
+        let token = self.assigned.get(partition);
+        token.or_else(|| self.revoking.get(partition)).copied()
+    }
+
+    /// Latest stamp of this member that `presented` can stand for.
+    pub(crate) fn stamp_of(&self, presented: u32) -> Option<u64> {
+        let presented = Some(u64::from(presented)).filter(|epoch| (1..=EPOCHS).contains(epoch))?;
+        let behind = (u64::from(epoch(self.stamp)) + EPOCHS - presented) % EPOCHS;
+        self.stamp.checked_sub(behind).filter(|stamp| *stamp > 0)
+    }
+
+    /// Whether process `id`, which has seen `stamp`, may commit an offset of `partition`.
+    ///
+    /// The rule is grant ≤ presented ≤ member (KIP-1251): a change of other partitions refuses no commit.
+    pub(crate) fn may_commit(&self, id: &str, stamp: u64, partition: &PartitionId) -> bool {
+        let is_granted = |token| (token..=self.stamp).contains(&stamp) || is_planted("group-old-token");
+        self.is_of(id) && self.token(partition).is_some_and(is_granted)
+    }
+}
+
+/// Short form of `stamp`, from 1 to `i32::MAX`.
+pub(crate) fn epoch(stamp: u64) -> u32 {
+    u32::try_from(stamp.saturating_sub(1) % EPOCHS + 1).unwrap_or(1)
+}
+
+/// Coordinator and its last write. Every write replaces it, provided that it is still the one before. That fences both
+/// earlier coordinators and delayed copies of this one's writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub(crate) node: NodeId,
+    /// Fencing token of the singleton.
+    pub(crate) token: u64,
+    /// Revision of the head that this one has replaced.
+    pub(crate) after: u64,
+}
+
+impl Head {
+    /// Transaction that writes this head with `changes`, or else reads the current head.
+    pub(crate) fn txn(&self, changes: Vec<KvOp>) -> KvTxn {
+        let mut txn = KvTxn::new().otherwise(KvOp::get(HEAD));
+        if !is_planted("group-unfenced-write") {
+            txn = txn.when(KvCompare::mod_revision(HEAD, self.after));
+        }
+        txn.then = changes;
+        txn.then(KvOp::put(HEAD, encode(self)))
+    }
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    // Only maps of unknown length fail to encode, and no value has one.
+    postcard::to_extend(value, vec![VERSION])
+        .unwrap_or_default()
+        .into()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, GroupError> {
+    match value {
+        [VERSION, body @ ..] => postcard::from_bytes(body).map_err(|_| unreadable(key)),
+        _ => Err(unreadable(key)),
+    }
+}
+
+pub(crate) fn unreadable(key: &str) -> GroupError {
+    GroupError::Unreadable { key: key.to_owned() }
+}
+
+/// Prefix of all keys of `group`, which is also the permission to use it.
+pub(crate) fn group_prefix(group: &str) -> String {
+    format!("{GROUPS}{group}/")
+}
+
+/// Key that exists while `group` has members.
+pub(crate) fn active_key(group: &str) -> String {
+    format!("{GROUPS}{group}/active")
+}
+
+/// Key of a [`Record`]. An empty `name` gives the prefix of all.
+pub(crate) fn member_key(group: &str, name: &str) -> String {
+    format!("{GROUPS}{group}/members/{name}")
+}
+
+pub(crate) fn offsets_prefix(group: &str) -> String {
+    format!("{GROUPS}{group}/offsets/")
+}
+
+pub(crate) fn offset_key(group: &str, PartitionId { topic, number }: PartitionId) -> String {
+    match topic {
+        Some(TopicId(topic)) => format!("{}{topic}/{number}", offsets_prefix(group)),
+        None => format!("{}shards/{number}", offsets_prefix(group)),
+    }
+}
+
+/// Partition of an offset, from its key without [`offsets_prefix`].
+pub(crate) fn partition_of(suffix: &str) -> Option<PartitionId> {
+    let (topic, number) = suffix.split_once('/')?;
+    let number = number.parse().ok()?;
+    Some(match topic {
+        "shards" => PartitionId::shard(number),
+        topic => PartitionId::of(TopicId(topic.parse().ok()?), number),
+    })
+}
+
+/// Group of `key` if it has one, and the keys of all groups that follow.
+pub(crate) fn group_and_rest(key: &str) -> (Option<&str>, KeyRange) {
+    let all = KeyRange::prefix(GROUPS);
+    match key.strip_prefix(GROUPS).and_then(|rest| rest.split_once('/')) {
+        // `0` is the character after `/`.
+        Some((group, _)) => {
+            let rest = KeyRange::from_to(format!("{GROUPS}{group}0"), all.end().unwrap_or_default());
+            (Some(group), rest)
+        }
+        None => (None, all.after(key)),
+    }
+}

@@ -1,0 +1,223 @@
+//! The job of the coordinator: it takes over the keys, loads the members, and stores what the core decides.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use rivven_cluster::{
+    Consistency, Kv, KvOp, KvOpResult, NodeId, NodeStatus, PartitionManager, PartitionMap, SingletonRun,
+    TopicId,
+};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::{Active, EXPIRED, MEMBERS, Service, State};
+use crate::{
+    coordinator::Coordinator,
+    error::GroupError,
+    groups::group_names,
+    lock,
+    record::{HEAD, Head, Record, decode, encode, member_key},
+    types::TIMEOUTS,
+};
+
+/// Length of the default session in leases of a partition's leader, which follow the profile of the cluster.
+const SESSION_LEASES: u32 = 5;
+
+/// Time after which a write of unknown outcome is repeated.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Pause before a failed write is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Most nodes that a reply names.
+const MAX_NAMED_NODES: usize = 7;
+
+/// Reason why a coordinator ends before it is cancelled. The singleton then starts another.
+#[derive(Debug, thiserror::Error)]
+enum Ended {
+    #[error("another coordinator has written")]
+    Fenced,
+    #[error(transparent)]
+    Keys(#[from] GroupError),
+}
+
+/// Coordinates all groups until `run` ends.
+pub(super) async fn coordinate(service: Arc<Service>, partitions: PartitionManager, run: SingletonRun) {
+    tokio::select! {
+        biased;
+        () = run.cancelled() => {}
+        Err(cause) = take_over(&service, &partitions, &run) => {
+            tracing::warn!(%cause, "the coordinator of groups starts again");
+        }
+    }
+}
+
+async fn take_over(
+    service: &Service,
+    partitions: &PartitionManager,
+    run: &SingletonRun,
+) -> Result<Infallible, Ended> {
+    let kv = service.kv.clone().with_timeout(WRITE_TIMEOUT);
+    let mut head = Head {
+        node: service.cluster.me().node,
+        token: run.token(),
+        after: 0,
+    };
+    // Fails only if a last write of the previous coordinator comes in between.
+    if let Some(entry) = kv
+        .get(HEAD, Consistency::Linearizable)
+        .await
+        .map_err(GroupError::from)?
+    {
+        if decode::<Head>(HEAD, &entry.value).is_ok_and(|stored| stored.token > head.token) {
+            return Err(Ended::Fenced);
+        }
+        head.after = entry.mod_revision;
+    }
+    head.after = store(&kv, head, Vec::new()).await?;
+
+    let session = default_session(&partitions.assignments());
+    let state = State {
+        core: load(&kv, Coordinator::new(head.after, session)).await?,
+        waiting: BTreeMap::new(),
+        nodes: Vec::new(),
+        has_ended: false,
+    };
+    let active = Arc::new(Active {
+        run: run.clone(),
+        state: Mutex::new(state),
+        work: Notify::new(),
+    });
+    *lock(&service.active) = Some(Arc::clone(&active));
+    let _serving = Serving(service);
+    write_changes(&active, &kv, partitions, head).await
+}
+
+/// Stops serving when the job ends or is dropped.
+struct Serving<'a>(&'a Service);
+
+impl Drop for Serving<'_> {
+    fn drop(&mut self) {
+        if let Some(active) = lock(&self.0.active).take() {
+            let mut state = lock(&active.state);
+            state.has_ended = true;
+            state.waiting.clear();
+        }
+        metrics::gauge!(MEMBERS).set(0);
+    }
+}
+
+/// Reads all members. After the first read this node has every write of earlier coordinators, and no other can follow.
+async fn load(kv: &Kv, mut core: Coordinator) -> Result<Coordinator, GroupError> {
+    kv.get(HEAD, Consistency::Linearizable).await?;
+    let mut members = Vec::new();
+    for group in group_names(kv, Consistency::Stale).await? {
+        let prefix = member_key(&group, "");
+        for (key, entry) in kv.list(&prefix, usize::MAX, Consistency::Stale).await? {
+            let record = Record::decode(&key, &entry.value).ok();
+            if record.is_none() {
+                tracing::error!(key, "deleting a member of a group whose record cannot be decoded");
+            }
+            let name = key.strip_prefix(&prefix).unwrap_or_default();
+            members.push((group.clone(), name.to_owned(), record));
+        }
+        // The singleton must be able to renew meanwhile.
+        tokio::task::coop::consume_budget().await;
+    }
+    let now = Instant::now();
+    for (group, name, record) in members {
+        core.load(now, &group, &name, record);
+    }
+    Ok(core)
+}
+
+async fn write_changes(
+    active: &Active,
+    kv: &Kv,
+    partitions: &PartitionManager,
+    mut head: Head,
+) -> Result<Infallible, Ended> {
+    let (mut assignments, mut generation) = (partitions.watch(), None);
+    loop {
+        let (now, map) = (Instant::now(), assignments.current());
+        let (write, timeout) = {
+            let mut state = lock(&active.state);
+            if generation.replace(map.generation()) != Some(map.generation()) {
+                state.core.handle_topics(&|name| topic_in(&map, name));
+                state.core.default_session = default_session(&map);
+                state.nodes = active_nodes(&map);
+            }
+            for (group, member) in state.core.handle_timeout(now) {
+                tracing::info!(group, member, "the session of a member has ended");
+                metrics::counter!(EXPIRED).increment(1);
+            }
+            let write = state.core.poll_write(now, &|name| topic_in(&map, name));
+            (write, state.core.poll_timeout())
+        };
+        let Some(write) = write else {
+            tokio::select! {
+                biased;
+                () = active.work.notified() => {}
+                _ = assignments.changed() => {}
+                () = sleep_until(timeout.unwrap_or(now)), if timeout.is_some() => {}
+            }
+            continue;
+        };
+        head.after = store(kv, head, write).await?;
+        let mut state = lock(&active.state);
+        for member in state.core.handle_written(head.after) {
+            state.waiting.remove(&member);
+        }
+        metrics::gauge!(MEMBERS).set(u32::try_from(state.core.members()).unwrap_or(u32::MAX));
+    }
+}
+
+/// Writes `head` with `changes` exactly once, and returns the revision. Repeats until the job is cancelled, while
+/// members keep what they own.
+async fn store(kv: &Kv, head: Head, changes: Vec<KvOp>) -> Result<u64, Ended> {
+    let txn = head.txn(changes);
+    let mut is_logged = false;
+    let committed = loop {
+        match kv.txn(txn.clone()).await {
+            Ok(committed) => break committed,
+            Err(error) if !std::mem::replace(&mut is_logged, true) => {
+                tracing::warn!(%error, "cannot store the members of groups; no partition moves meanwhile");
+            }
+            Err(_) => {}
+        }
+        sleep(RETRY_PAUSE).await;
+    };
+    match committed.results.first() {
+        _ if committed.succeeded => Ok(committed.revision),
+        // An earlier attempt may have succeeded.
+        Some(KvOpResult::Range { entries, .. }) => {
+            let own = entries.first().filter(|(_, entry)| entry.value == encode(&head));
+            own.map(|(_, entry)| entry.mod_revision).ok_or(Ended::Fenced)
+        }
+        _ => Err(Ended::Fenced),
+    }
+}
+
+fn default_session(map: &PartitionMap) -> Duration {
+    let session = Duration::from_millis(map.leader_lease_ms()).saturating_mul(SESSION_LEASES);
+    session.clamp(*TIMEOUTS.start(), *TIMEOUTS.end())
+}
+
+fn topic_in(map: &PartitionMap, name: &str) -> Option<(TopicId, u32)> {
+    let topic = map.topic(name)?.get();
+    Some((topic.id, topic.partition_count()))
+}
+
+fn active_nodes(map: &PartitionMap) -> Vec<NodeId> {
+    let active = map.nodes().filter(|node| node.status == NodeStatus::Active);
+    active
+        .map(|node| node.registration.start().node)
+        .take(MAX_NAMED_NODES)
+        .collect()
+}

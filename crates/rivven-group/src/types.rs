@@ -1,0 +1,248 @@
+//! Values that users, the wire and the keys share, and their limits.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use rivven_cluster::TopicId;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{GroupError, require};
+
+/// Most partitions of one member, so that its record fits a value. Further ones wait for more members.
+pub(crate) const MAX_SHARE: usize = 40_000;
+
+/// Longest name of a group or a member, and longest id, in bytes.
+const MAX_NAME_BYTES: usize = 200;
+
+/// Most shards of a group.
+const MAX_SHARDS: u32 = 1_000_000;
+
+/// Most topics of a subscription.
+const MAX_TOPICS: usize = 1_000;
+
+/// Most bytes of all topic names of a subscription.
+const MAX_TOPIC_BYTES: usize = 16 << 10;
+
+/// Most bytes of metadata with an offset.
+const MAX_METADATA_BYTES: usize = 4 << 10;
+
+/// Valid lengths of a session, and of a revocation.
+pub(crate) const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(3_600);
+
+/// Partition of a topic, or a numbered shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PartitionId {
+    /// Id of the topic, which changes if the topic is created again. `None` for a shard.
+    pub topic: Option<TopicId>,
+    /// Number of the partition or shard, from 0.
+    pub number: u32,
+}
+
+impl PartitionId {
+    /// Partition `number` of `topic`.
+    #[must_use]
+    pub const fn of(topic: TopicId, number: u32) -> Self {
+        let topic = Some(topic);
+        Self { topic, number }
+    }
+
+    /// Shard `number`.
+    #[must_use]
+    pub const fn shard(number: u32) -> Self {
+        Self { topic: None, number }
+    }
+}
+
+/// Partitions with the fencing tokens of their grants.
+pub(crate) type Grants = BTreeMap<PartitionId, u64>;
+
+/// Partitions that a member asks for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Sources {
+    Shards(u32),
+    Topics(BTreeSet<String>),
+}
+
+impl Sources {
+    /// Names of the topics; none for shards.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &String> {
+        let topics = match self {
+            Self::Shards(_) => None,
+            Self::Topics(topics) => Some(topics),
+        };
+        topics.into_iter().flatten()
+    }
+
+    pub(crate) fn check(&self) -> Result<(), GroupError> {
+        match self {
+            Self::Shards(count) => require((1..=MAX_SHARDS).contains(count), || {
+                format!("a group cannot have {count} shards; choose 1 to {MAX_SHARDS}")
+            }),
+            Self::Topics(topics) => {
+                let (count, bytes) = (topics.len(), topics.iter().map(String::len).sum::<usize>());
+                require(count <= MAX_TOPICS && bytes <= MAX_TOPIC_BYTES, || {
+                    format!(
+                        "the subscription has {count} topics with {bytes} bytes of names, the fixed limits are \
+                         {MAX_TOPICS} and {MAX_TOPIC_BYTES}; use several groups"
+                    )
+                })
+            }
+        }
+    }
+}
+
+/// Partitions that a member wants a share of, and its timeouts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subscription {
+    pub(crate) sources: Sources,
+    pub(crate) session: Option<Duration>,
+    pub(crate) revoke_timeout: Duration,
+}
+
+impl Subscription {
+    /// The shards 0 to `count - 1`. While the members of a group disagree, the smallest count applies.
+    #[must_use]
+    pub const fn shards(count: u32) -> Self {
+        Self::of(Sources::Shards(count))
+    }
+
+    /// All partitions of these topics, including those of topics that are created or grow later.
+    pub fn topics(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self::of(Sources::Topics(names.into_iter().map(Into::into).collect()))
+    }
+
+    /// Sets the time after which a silent member loses its partitions: 0.5 s to one hour.
+    ///
+    /// The default is five leases of a partition's leader, which outlasts a change of the coordinator. With a shorter
+    /// session, that change interrupts all claims.
+    #[must_use]
+    pub const fn session(mut self, session: Duration) -> Self {
+        self.session = Some(session);
+        self
+    }
+
+    /// Sets the time that a member has to give up a revoked partition: 0.5 s to one hour, by default 30 s. The next
+    /// owner waits meanwhile.
+    #[must_use]
+    pub const fn revoke_timeout(mut self, timeout: Duration) -> Self {
+        self.revoke_timeout = timeout;
+        self
+    }
+
+    const fn of(sources: Sources) -> Self {
+        Self {
+            sources,
+            session: None,
+            revoke_timeout: Duration::from_secs(30),
+        }
+    }
+
+    pub(crate) fn check(&self) -> Result<(), GroupError> {
+        self.session
+            .into_iter()
+            .try_for_each(|time| check_timeout("session", time))?;
+        check_timeout("revoke timeout", self.revoke_timeout)?;
+        self.sources.check()
+    }
+}
+
+pub(crate) fn check_timeout(what: &str, time: Duration) -> Result<(), GroupError> {
+    require(TIMEOUTS.contains(&time), || {
+        format!("a {what} of {time:?} is not within {TIMEOUTS:?}; choose one that is")
+    })
+}
+
+pub(crate) fn check_group_name(name: &str) -> Result<(), GroupError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let is_valid = (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_allowed);
+    require(is_valid, || {
+        format!("the name of a group has 1 to {MAX_NAME_BYTES} ASCII letters, digits and characters of `._-`")
+    })
+}
+
+/// Identity of a member that a protocol front speaks for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberId {
+    pub(crate) name: String,
+    pub(crate) id: String,
+}
+
+impl MemberId {
+    /// Member without a stable name. Its process chooses `id`, which no other process ever uses.
+    pub fn new(id: impl Into<String>) -> Self {
+        let id = id.into();
+        Self::named(id.clone(), id)
+    }
+
+    /// Member whose successors under the same `name` inherit its share.
+    pub fn named(name: impl Into<String>, id: impl Into<String>) -> Self {
+        let (name, id) = (name.into(), id.into());
+        Self { name, id }
+    }
+
+    pub(crate) fn is_named(&self) -> bool {
+        self.name != self.id
+    }
+
+    pub(crate) fn check(&self) -> Result<(), GroupError> {
+        let is_valid =
+            |text: &str| (1..=MAX_NAME_BYTES).contains(&text.len()) && !text.contains(char::is_control);
+        require(is_valid(&self.name) && is_valid(&self.id), || {
+            format!(
+                "the name and the id of a member have 1 to {MAX_NAME_BYTES} bytes, and no control characters"
+            )
+        })
+    }
+}
+
+/// Partitions that a member may work on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Assignment {
+    /// Version of the assignment, from 1 to `i32::MAX`. It wraps around, so compare it for equality only.
+    pub epoch: u32,
+    /// Time after which the member loses its partitions, unless it sends a heartbeat.
+    pub session: Duration,
+    /// Partitions with their fencing tokens. The member must give up all others.
+    pub partitions: BTreeMap<PartitionId, u64>,
+    /// Names of the topics of these partitions.
+    pub topics: BTreeMap<TopicId, String>,
+}
+
+/// Progress of a group in one partition. A `u64` converts into it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Offset {
+    /// Position at which the next owner continues.
+    pub position: u64,
+    /// State of your own, at most 4 KiB.
+    pub metadata: Bytes,
+}
+
+impl Offset {
+    /// Offset with metadata.
+    pub fn new(position: u64, metadata: impl Into<Bytes>) -> Self {
+        let metadata = metadata.into();
+        Self { position, metadata }
+    }
+
+    pub(crate) fn check(&self) -> Result<(), GroupError> {
+        let bytes = self.metadata.len();
+        require(bytes <= MAX_METADATA_BYTES, || {
+            format!(
+                "the offset has {bytes} bytes of metadata, the fixed limit is {MAX_METADATA_BYTES}; store less"
+            )
+        })
+    }
+}
+
+impl From<u64> for Offset {
+    fn from(position: u64) -> Self {
+        Self::new(position, Bytes::new())
+    }
+}

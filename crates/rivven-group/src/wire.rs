@@ -1,0 +1,111 @@
+//! The call from a member to the coordinator. See `docs/formats/groups.md`.
+
+use std::time::Duration;
+
+use rivven_cluster::{NodeId, identity::Roles, transport::methods};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{GroupError, require},
+    types::{Assignment, MAX_SHARE, MemberId, PartitionId, Sources, Subscription, check_group_name},
+};
+
+methods! {
+    /// Joins a group, stays in it, or leaves it. Any node passes it on to the coordinator. Idempotent.
+    pub(crate) Heartbeat = 0x0600, "group.heartbeat", Client, 1 << 20 => 2 << 20, Request => Reply, Roles::ANY;
+}
+
+/// Code of the rejection by a node that neither is the coordinator nor reaches it.
+pub(crate) const NO_COORDINATOR: &str = "no-coordinator";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) group: String,
+    pub(crate) member: MemberId,
+    pub(crate) step: Step,
+    /// Time for which the coordinator waits for a change, before it answers [`Answer::Unchanged`].
+    pub(crate) wait: Duration,
+    /// Whether a node has passed the request on. No node does so a second time.
+    pub(crate) is_relayed: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Step {
+    /// Begins a session. The member owns nothing.
+    Join {
+        /// Rises with each session of this id, so that a delayed join cannot end a later session.
+        attempt: u64,
+        /// Id of the process that is to give up the name. A delayed join names none, or an earlier one.
+        replaces: Option<String>,
+        subscription: Subscription,
+    },
+    /// Extends the session.
+    Renew {
+        /// Epoch of the last assignment that the member has seen.
+        epoch: u32,
+        /// Partitions that the member still works on; it may omit assigned ones. `None` confirms no revocation.
+        owned: Option<Vec<PartitionId>>,
+        /// New subscription.
+        sources: Option<Sources>,
+        /// Whether the answer has the assignment even if the member has seen it.
+        wants_assignment: bool,
+    },
+    /// Ends the session. The member owns nothing.
+    Leave {
+        /// Whether its share waits one session for a successor of the same name.
+        keeps_share: bool,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reply {
+    pub(crate) answer: Answer,
+    /// Node to call next time.
+    pub(crate) coordinator: NodeId,
+    /// Some nodes to call if the coordinator does not answer.
+    pub(crate) nodes: Vec<NodeId>,
+}
+
+/// Only the first two variants extend the session, from the time at which the request was sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Answer {
+    Unchanged,
+    Assigned(Assignment),
+    Left,
+    /// The process with this id has the name.
+    Taken(String),
+    Replaced,
+    Unknown,
+    Fenced,
+    /// The join exceeds the limit that the text names.
+    Full(String),
+}
+
+impl Request {
+    pub(crate) fn new(group: &str, member: &MemberId, step: Step) -> Self {
+        Self {
+            group: group.to_owned(),
+            member: member.clone(),
+            step,
+            wait: Duration::ZERO,
+            is_relayed: false,
+        }
+    }
+
+    /// Checks all limits. The caller does so for a clear error, and the node because it trusts no caller.
+    pub(crate) fn check(&self) -> Result<(), GroupError> {
+        check_group_name(&self.group)?;
+        self.member.check()?;
+        match &self.step {
+            Step::Join { subscription, .. } => subscription.check(),
+            Step::Renew { owned, sources, .. } => {
+                let count = owned.as_ref().map_or(0, Vec::len);
+                require(count <= MAX_SHARE, || {
+                    format!("the member reports {count} partitions, and can own {MAX_SHARE} at most")
+                })?;
+                sources.iter().try_for_each(Sources::check)
+            }
+            Step::Leave { .. } => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! [`Worker`], and the task that sends its heartbeats.
+
+pub(crate) mod claim;
+pub(crate) mod state;
+
+use std::{
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use rivven_cluster::transport::random_bytes;
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinHandle,
+    time::{Instant, sleep_until, timeout_at},
+};
+
+use self::{
+    claim::Claim,
+    state::{HEARTBEATS, WorkerState},
+};
+use crate::{
+    error::GroupError,
+    groups::Group,
+    lock,
+    offsets::Committer,
+    types::{MemberId, Subscription},
+    wire::{Answer, Request, Step},
+};
+
+/// Time limit of the first join.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time limit of later joins, and of leaving.
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time after which a join or a leave is also sent through another node.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+/// Member of a group, which gets a [`Claim`] for each partition of its share. From [`Group::join`].
+///
+/// A task sends its heartbeats, and joins again after a lost session. Dropping the worker is like [`Self::leave`]
+/// without waiting.
+#[derive(Debug)]
+pub struct Worker {
+    shared: Arc<Shared>,
+    task: JoinHandle<Option<Result<(), GroupError>>>,
+}
+
+/// State of a worker, its task and its claims.
+#[derive(Debug)]
+struct Shared {
+    group: Group,
+    id: String,
+    committer: Committer,
+    state: Mutex<WorkerState>,
+    /// Follows [`WorkerState::version`].
+    changes: watch::Sender<u64>,
+    /// Wakes the task.
+    wake: Notify,
+}
+
+impl Group {
+    /// Joins the group as a worker.
+    ///
+    /// Cancel safety: if the future is dropped, a share may stay idle for one session.
+    ///
+    /// # Errors
+    /// The subscription is not valid or not allowed, or no coordinator has answered for ten seconds.
+    pub async fn join(&self, subscription: Subscription) -> Result<Worker, GroupError> {
+        Worker::start(self, MemberId::new(random_id()?), subscription)
+            .boxed()
+            .await
+    }
+
+    /// Joins under a stable name of up to 200 bytes, so that a restart within a session moves no partition.
+    ///
+    /// A worker that has the name is stopped with [`GroupError::Replaced`]. This one gets its share when it has left,
+    /// or its session has ended.
+    ///
+    /// # Errors
+    /// As [`Self::join`].
+    pub async fn join_as(&self, name: &str, subscription: Subscription) -> Result<Worker, GroupError> {
+        Worker::start(self, MemberId::named(name, random_id()?), subscription)
+            .boxed()
+            .await
+    }
+}
+
+impl Worker {
+    async fn start(group: &Group, member: MemberId, subscription: Subscription) -> Result<Self, GroupError> {
+        let mut state = WorkerState::new(Instant::now(), group.name(), member.clone(), subscription);
+        if let Some(request) = state.poll_request(Instant::now()) {
+            let answer = group.link.send(&request, PATIENCE, JOIN_TIMEOUT).await?;
+            state.handle_answer(Instant::now(), answer);
+        }
+        if let Some(failure) = state.failure() {
+            return Err(failure.clone());
+        }
+        let shared = Arc::new(Shared {
+            group: group.clone(),
+            committer: Committer::new(&group.link.kv, group.name(), &member),
+            id: member.id,
+            changes: watch::Sender::new(state.version()),
+            state: Mutex::new(state),
+            wake: Notify::new(),
+        });
+        let task = group.link.tasks().spawn(Driver(Arc::clone(&shared)).run());
+        Ok(Self { shared, task })
+    }
+
+    /// Waits for the next partition to work on. Cancel safety: no claim is lost.
+    ///
+    /// # Errors
+    /// The worker has stopped for good, and its claims are revoked: it was [replaced](GroupError::Replaced), is no
+    /// longer admitted, or its node has stopped. An outage is no error.
+    pub async fn next(&mut self) -> Result<Claim, GroupError> {
+        let mut changes = self.shared.changes.subscribe();
+        loop {
+            let next_offer = {
+                let mut state = lock(&self.shared.state);
+                let now = Instant::now();
+                if let Some(failure) = state.failure() {
+                    return Err(failure.clone());
+                }
+                if let Some((partition, token, topic)) = state.poll_claim(now) {
+                    return Ok(Claim {
+                        shared: Arc::clone(&self.shared),
+                        partition,
+                        token,
+                        topic,
+                    });
+                }
+                state.next_offer().filter(|from| *from > now)
+            };
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = sleep_until_some(next_offer) => {}
+            }
+        }
+    }
+
+    /// Revokes all claims, waits until they are dropped or their time is over, and leaves the group. The share of a
+    /// stable name waits one session for a successor; any other moves at once.
+    ///
+    /// # Errors
+    /// No coordinator has answered, so the share moves when the session ends.
+    pub async fn leave(mut self) -> Result<(), GroupError> {
+        self.shared.stop(None);
+        (&mut self.task)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_else(|| Err(node_stopped()))
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.shared.stop(None);
+    }
+}
+
+impl Shared {
+    /// Changes the state, and wakes the program if that concerns a claim.
+    fn update<T>(&self, change: impl FnOnce(&mut WorkerState, Instant) -> T) -> T {
+        let mut state = lock(&self.state);
+        let result = change(&mut state, Instant::now());
+        let version = state.version();
+        self.changes
+            .send_if_modified(|known| std::mem::replace(known, version) != version);
+        result
+    }
+
+    fn stop(&self, failure: Option<GroupError>) {
+        self.update(|state, now| state.stop(now, failure));
+        self.wake.notify_one();
+    }
+}
+
+/// Task of a worker. If it is dropped with its node, it revokes the claims.
+struct Driver(Arc<Shared>);
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.0.stop(Some(node_stopped()));
+    }
+}
+
+impl Driver {
+    async fn run(self) -> Result<(), GroupError> {
+        let shared = &*self.0;
+        loop {
+            while let Some(due) = self.due().filter(|due| *due > Instant::now()) {
+                let _ = timeout_at(due, self.tick()).await;
+            }
+            let Some(request) = shared.update(WorkerState::poll_request) else {
+                return Ok(());
+            };
+            match self.exchange(&request).await {
+                None => {}
+                Some(Ok(answer)) => shared.update(|state, now| state.handle_answer(now, answer)),
+                Some(Err(error)) if matches!(request.step, Step::Leave { .. }) => return Err(error),
+                Some(Err(error)) => {
+                    tracing::warn!(group = request.group, member = request.member.name, %error, "a heartbeat failed");
+                    if !matches!(error, GroupError::NoCoordinator { .. }) {
+                        shared.stop(Some(error));
+                    }
+                    shared.update(WorkerState::handle_failure);
+                }
+            }
+        }
+    }
+
+    /// Sends `request`. Returns `None` if another one is due before the answer.
+    async fn exchange(&self, request: &Request) -> Option<Result<Answer, GroupError>> {
+        let interval = lock(&self.0.state).interval();
+        let (patience, timeout) = match request.step {
+            Step::Renew { .. } => (interval / 2, interval * HEARTBEATS),
+            Step::Join { .. } | Step::Leave { .. } => (PATIENCE, STEP_TIMEOUT),
+        };
+        let mut answer = pin!(self.0.group.link.send(request, patience, timeout));
+        loop {
+            tokio::select! {
+                biased;
+                answer = &mut answer => return Some(answer),
+                () = self.tick() => {}
+            }
+            if self.due().is_some() {
+                return None;
+            }
+        }
+    }
+
+    fn due(&self) -> Option<Instant> {
+        lock(&self.0.state).due(Instant::now())
+    }
+
+    /// Waits until the program has acted or a time is over.
+    async fn tick(&self) {
+        let timeout = lock(&self.0.state).poll_timeout();
+        tokio::select! {
+            biased;
+            () = self.0.wake.notified() => {}
+            () = sleep_until_some(timeout) => {}
+        }
+        self.0.update(|state, now| {
+            state.handle_timeout(now);
+            if timeout.is_some() && !state.has_session(now) {
+                tracing::warn!(
+                    group = self.0.group.name(),
+                    "a worker has lost its session, and joins again"
+                );
+            }
+        });
+    }
+}
+
+async fn sleep_until_some(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
+        None => std::future::pending().await,
+    }
+}
+
+fn node_stopped() -> GroupError {
+    let cause = "the node of this worker has stopped".into();
+    GroupError::NoCoordinator { cause }
+}
+
+fn random_id() -> Result<String, GroupError> {
+    let bytes = random_bytes().map_err(|error| GroupError::Invalid {
+        cause: format!("cannot choose the id of a worker: {error}"),
+    })?;
+    Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
+}

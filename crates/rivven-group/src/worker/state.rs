@@ -1,0 +1,334 @@
+//! [`WorkerState`]: the session and the partitions of a worker. Pure.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    time::Duration,
+};
+
+use rivven_cluster::TopicId;
+use tokio::time::Instant;
+
+use crate::{
+    error::GroupError,
+    planted::is_planted,
+    types::{Assignment, Grants, MemberId, PartitionId, Subscription},
+    wire::{Answer, Request, Step},
+};
+
+/// Heartbeats in a session.
+pub(crate) const HEARTBEATS: u32 = 8;
+
+/// Wait of a heartbeat with news. It is never abandoned, so a stream of news cannot starve the session.
+const SHORT_WAIT: Duration = Duration::from_millis(1);
+
+/// Pause between two joins.
+const JOIN_PAUSE: Duration = Duration::from_millis(50);
+
+/// Time until a partition is offered again whose claim the program has dropped unasked.
+const OFFER_PAUSE: Duration = Duration::from_secs(1);
+
+/// State of a worker. The driver has one request in flight, and passes in no answer to an earlier one.
+#[derive(Debug)]
+pub(crate) struct WorkerState {
+    group: String,
+    member: MemberId,
+    subscription: Subscription,
+    phase: Phase,
+    /// Number of the current or next session, from 1.
+    attempt: u64,
+    assigned: Grants,
+    topics: BTreeMap<TopicId, String>,
+    /// Assigned partitions without a claim, and the time from which the program gets one.
+    offers: BTreeSet<(Instant, PartitionId)>,
+    /// Revoked partitions that still have a claim: its token, and the time at which it is lost.
+    revoked: BTreeMap<PartitionId, (u64, Instant)>,
+    /// Time at which the request in flight was sent, and its wait.
+    in_flight: Option<(Instant, Duration)>,
+    /// Time of the next request, unless there is news.
+    due: Instant,
+    /// Whether the coordinator should hear at once of a confirmation, or that the worker leaves.
+    has_news: bool,
+    is_stopping: bool,
+    /// Reason for stopping, unless the program has asked for it.
+    failure: Option<GroupError>,
+    /// Rises whenever a claim is offered, revoked or lost.
+    version: u64,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Joining {
+        replaces: Option<String>,
+    },
+    Member {
+        epoch: u32,
+        session: Duration,
+        /// Time until which the coordinator certainly keeps the session.
+        until: Instant,
+    },
+    Left,
+}
+
+/// Standing of a claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Assigned,
+    Revoked,
+    Lost,
+}
+
+impl WorkerState {
+    pub(crate) fn new(now: Instant, group: &str, member: MemberId, subscription: Subscription) -> Self {
+        Self {
+            group: group.to_owned(),
+            member,
+            subscription,
+            phase: Phase::Joining { replaces: None },
+            attempt: 1,
+            assigned: Grants::new(),
+            topics: BTreeMap::new(),
+            offers: BTreeSet::new(),
+            revoked: BTreeMap::new(),
+            in_flight: None,
+            due: now,
+            has_news: false,
+            is_stopping: false,
+            failure: None,
+            version: 0,
+        }
+    }
+
+    /// Applies the answer to the request in flight.
+    pub(crate) fn handle_answer(&mut self, now: Instant, answer: Answer) {
+        self.handle_timeout(now);
+        let Some((sent, wait)) = self.in_flight.take() else {
+            return;
+        };
+        // A heartbeat that was answered early has not waited at the coordinator, so the worker does.
+        self.due = sent + if wait.is_zero() { JOIN_PAUSE } else { wait };
+        let sent = if is_planted("group-counts-from-answer") {
+            now
+        } else {
+            sent
+        };
+        match (answer, &mut self.phase) {
+            (Answer::Unchanged, Phase::Member { session, until, .. }) => *until = sent + validity(*session),
+            (Answer::Unchanged, _) | (_, Phase::Left) => {}
+            (Answer::Assigned(assignment), _) => self.adopt(now, sent, assignment),
+            (Answer::Left, _) => self.phase = Phase::Left,
+            // Only a new process takes a name away. Otherwise two would take it from each other for ever.
+            (Answer::Taken(other), Phase::Joining { replaces }) if self.attempt == 1 => {
+                *replaces = Some(other)
+            }
+            (Answer::Taken(_) | Answer::Replaced, _) => self.stop(now, Some(GroupError::Replaced)),
+            (Answer::Full(cause), _) => self.stop(now, Some(GroupError::Limit { cause })),
+            (Answer::Unknown | Answer::Fenced, _) => self.lose_session(now),
+        }
+    }
+
+    /// Notes that a request got no answer.
+    pub(crate) fn handle_failure(&mut self, now: Instant) {
+        (self.in_flight, self.due) = (None, now + JOIN_PAUSE);
+    }
+
+    /// Ends a session that was not extended in time, and the claims whose revocation is overdue.
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
+        if matches!(self.phase, Phase::Member { until, .. } if until <= now) {
+            self.lose_session(now);
+        }
+        let before = self.revoked.len();
+        self.revoked.retain(|_, (_, deadline)| now < *deadline);
+        if self.revoked.len() < before {
+            (self.has_news, self.version) = (true, self.version + 1);
+        }
+    }
+
+    /// Notes that the program has dropped a claim, which confirms its revocation.
+    pub(crate) fn handle_drop(&mut self, now: Instant, partition: PartitionId, token: u64) {
+        if self.assigned.get(&partition) == Some(&token) {
+            self.offers.insert((now + OFFER_PAUSE, partition));
+            self.version += 1;
+        } else if self
+            .revoked
+            .get(&partition)
+            .is_some_and(|revoked| revoked.0 == token)
+        {
+            self.revoked.remove(&partition);
+            self.has_news = true;
+        }
+    }
+
+    /// Revokes all claims, and leaves the group once they are gone.
+    pub(crate) fn stop(&mut self, now: Instant, failure: Option<GroupError>) {
+        if !mem::replace(&mut self.is_stopping, true) {
+            self.failure = failure;
+            self.replace_assigned(now, Grants::new());
+            self.has_news = true;
+        }
+    }
+
+    /// Next claim for the program: partition, token and name of the topic.
+    pub(crate) fn poll_claim(&mut self, now: Instant) -> Option<(PartitionId, u64, Option<String>)> {
+        if self.next_offer()? > now || !self.has_session(now) {
+            return None;
+        }
+        let (_, partition) = self.offers.pop_first()?;
+        let topic = partition.topic.and_then(|id| self.topics.get(&id).cloned());
+        Some((partition, *self.assigned.get(&partition)?, topic))
+    }
+
+    /// Request to send now, in place of any in flight. `None` once the worker has left.
+    pub(crate) fn poll_request(&mut self, now: Instant) -> Option<Request> {
+        self.handle_timeout(now);
+        let has_news = mem::take(&mut self.has_news);
+        let (step, wait) = match &self.phase {
+            Phase::Left => return None,
+            _ if self.is_stopping && self.revoked.is_empty() => {
+                let keeps_share = self.member.is_named();
+                (Step::Leave { keeps_share }, Duration::ZERO)
+            }
+            Phase::Joining { replaces } => {
+                let join = Step::Join {
+                    attempt: self.attempt,
+                    replaces: replaces.clone(),
+                    subscription: self.subscription.clone(),
+                };
+                (join, Duration::ZERO)
+            }
+            Phase::Member { epoch, .. } => {
+                let renew = Step::Renew {
+                    epoch: *epoch,
+                    owned: Some(self.revoked.keys().copied().collect()),
+                    sources: None,
+                    wants_assignment: false,
+                };
+                (renew, if has_news { SHORT_WAIT } else { self.interval() })
+            }
+        };
+        self.in_flight = Some((now, wait));
+        Some(Request {
+            wait,
+            ..Request::new(&self.group, &self.member, step)
+        })
+    }
+
+    /// Time of the next call of [`Self::poll_request`]; `None` while the answer to the last is awaited. A join is always
+    /// awaited, because a leave that overtook it would have no effect.
+    pub(crate) fn due(&self, now: Instant) -> Option<Instant> {
+        match self.in_flight {
+            Some((_, wait)) => (self.has_news && wait > SHORT_WAIT).then_some(now),
+            None => Some(if self.has_news { now } else { self.due }),
+        }
+    }
+
+    /// Time of the next call of [`Self::handle_timeout`].
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        let Phase::Member { until, .. } = self.phase else {
+            return None;
+        };
+        Some(
+            self.revoked
+                .values()
+                .fold(until, |first, (_, deadline)| first.min(*deadline)),
+        )
+    }
+
+    pub(crate) fn next_offer(&self) -> Option<Instant> {
+        self.offers.first().map(|(from, _)| *from)
+    }
+
+    /// Standing of a claim. It is right even if the driver has been suspended.
+    pub(crate) fn standing(&self, now: Instant, partition: PartitionId, token: u64) -> Standing {
+        match self.revoked.get(&partition) {
+            _ if !self.has_session(now) => Standing::Lost,
+            _ if self.assigned.get(&partition) == Some(&token) => Standing::Assigned,
+            Some(&(revoked, deadline)) if revoked == token && now < deadline => Standing::Revoked,
+            Some(_) | None => Standing::Lost,
+        }
+    }
+
+    pub(crate) const fn failure(&self) -> Option<&GroupError> {
+        self.failure.as_ref()
+    }
+
+    pub(crate) const fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(crate) fn has_session(&self, now: Instant) -> bool {
+        matches!(self.phase, Phase::Member { until, .. } if now < until)
+    }
+
+    /// Time between two requests without news.
+    pub(crate) fn interval(&self) -> Duration {
+        match self.phase {
+            Phase::Member { session, .. } => session / HEARTBEATS,
+            Phase::Joining { .. } | Phase::Left => JOIN_PAUSE,
+        }
+    }
+
+    fn adopt(&mut self, now: Instant, sent: Instant, assignment: Assignment) {
+        let (epoch, session) = (assignment.epoch, assignment.session);
+        let until = sent + validity(session);
+        self.phase = Phase::Member {
+            epoch,
+            session,
+            until,
+        };
+        // The coordinator makes the next change only after a heartbeat with this epoch.
+        self.due = now;
+        if !self.is_stopping {
+            self.topics = assignment.topics;
+            self.replace_assigned(now, assignment.partitions);
+        }
+    }
+
+    fn replace_assigned(&mut self, now: Instant, new: Grants) {
+        let old = mem::replace(&mut self.assigned, new);
+        let offers = mem::take(&mut self.offers).into_iter();
+        let offered: BTreeMap<_, _> = offers.map(|(from, partition)| (partition, from)).collect();
+        for (partition, token) in &old {
+            match (
+                self.assigned.get(partition) == Some(token),
+                offered.get(partition),
+            ) {
+                (true, Some(from)) => drop(self.offers.insert((*from, *partition))),
+                (false, None) => drop(
+                    self.revoked
+                        .insert(*partition, (*token, now + self.subscription.revoke_timeout)),
+                ),
+                (true, None) | (false, Some(_)) => {}
+            }
+        }
+        let granted = self
+            .assigned
+            .iter()
+            .filter(|(partition, token)| old.get(partition) != Some(token));
+        self.offers
+            .extend(granted.map(|(partition, _)| (now, *partition)));
+        self.version += 1;
+    }
+
+    /// Loses all claims for good. The next session gets the same share with new tokens, unless this one has ended at
+    /// the coordinator too.
+    fn lose_session(&mut self, now: Instant) {
+        if matches!(self.phase, Phase::Member { .. }) {
+            (self.in_flight, self.due) = (None, now);
+        }
+        self.phase = Phase::Joining { replaces: None };
+        self.attempt += 1;
+        self.assigned.clear();
+        self.offers.clear();
+        self.revoked.clear();
+        self.version += 1;
+    }
+}
+
+/// Part of a session that a worker relies on, if its clock is a tenth slow and that of the coordinator a tenth fast.
+fn validity(session: Duration) -> Duration {
+    match is_planted("group-no-drift-margin") {
+        true => session,
+        false => session / 5 * 4,
+    }
+}
