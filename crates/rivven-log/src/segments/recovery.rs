@@ -71,7 +71,8 @@ fn sealed_segments(dir: &Dir, state: &State, names: &[Name]) -> io::Result<Vec<P
     if starts().next() != Some(&state.start) {
         return Err(dir.damage(Name::Segment(state.start), 0, "the file is missing"));
     }
-    if sealed.len() as u64 == state.sealed && starts().is_sorted_by(|a, b| a.position < b.position) {
+    let is_ordered = starts().is_sorted_by(|a, b| a.offset < b.offset && a.position < b.position);
+    if is_ordered && sealed.len() as u64 == state.sealed {
         return Ok(sealed);
     }
     // Find the gap, to name it.

@@ -128,7 +128,8 @@ impl State {
         });
         let flags = bytes.get_u8();
         let is_ordered = [start.offset, active.offset, end.offset].is_sorted()
-            && [start.position, active.position, end.position, u64::MAX / 2].is_sorted();
+            && [start.position, active.position, end.position, u64::MAX / 2].is_sorted()
+            && (active.offset == end.offset) == (active.position == end.position);
         is_ordered.then_some(Self {
             salt,
             generation,

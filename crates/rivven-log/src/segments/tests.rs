@@ -1,11 +1,76 @@
 mod crashes;
+mod damage;
+mod golden;
+mod limits;
 
-use rivven_cluster::{TopicId, disk::SimulatedFiles};
+use std::{
+    io::{self, ErrorKind},
+    ops::Range,
+    path::Path,
+};
 
-use super::SegmentStore;
-use crate::conformance;
+use rivven_cluster::{
+    TopicId,
+    disk::{self, SimulatedFiles},
+};
+
+use crate::{
+    Batch, LogStore, Retention, SegmentStore, StoredLog,
+    conformance::{self, operation::batch},
+};
 
 const REPLICA: (TopicId, u32) = (TopicId(7), 3);
+
+const KEEP_ALL: Retention = Retention {
+    up_to: u64::MAX,
+    keep_bytes: u64::MAX,
+    keep_from_ms: 0,
+};
+
+fn open(dir: &Path, segment_bytes: u64) -> io::Result<Box<dyn StoredLog>> {
+    (SegmentStore::open(dir)?.with_segment_bytes(segment_bytes)).open(REPLICA)
+}
+
+/// Batch of one record whose frame has `size` bytes, and whose time is its offset.
+fn sized(offset: u64, size: usize) -> Batch {
+    batch(offset, offset, &[vec![b'x'; size - 80]])
+}
+
+/// Appends and syncs one batch for each offset.
+fn fill(log: &mut dyn StoredLog, offsets: Range<u64>, size: usize) {
+    for offset in offsets {
+        log.append(&[sized(offset, size)]).unwrap();
+        log.sync().unwrap();
+    }
+}
+
+/// Offsets, batches and checkpoint.
+fn content(log: &dyn StoredLog) -> io::Result<(Range<u64>, Vec<Batch>, Vec<u8>)> {
+    let (mut batches, mut offset) = (Vec::new(), log.offsets().start);
+    while offset < log.offsets().end {
+        batches.extend(log.read(offset, usize::MAX)?);
+        offset = batches.last().unwrap().end();
+    }
+    Ok((log.offsets(), batches, log.checkpoint()?))
+}
+
+/// Names and bytes of the files of [`REPLICA`], in order.
+fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
+    let mut names = disk::names(&dir.join("7-3")).unwrap();
+    names.sort();
+    let read = |name: &str| disk::read(&dir.join("7-3").join(name), u64::MAX).unwrap();
+    names.iter().map(|name| (name.clone(), read(name))).collect()
+}
+
+/// New disk on which [`REPLICA`] has these files.
+fn disk_with(files: &[(String, Vec<u8>)]) -> SimulatedFiles {
+    let disk = SimulatedFiles::mount(0);
+    disk::create_dir(&disk.path().join("7-3")).unwrap();
+    for (name, bytes) in files {
+        disk::replace(&disk.path().join("7-3").join(name), bytes, 0o600).unwrap();
+    }
+    disk
+}
 
 #[test]
 fn conforms_on_a_real_disk() {
@@ -31,4 +96,64 @@ fn conforms_with_power_cuts() {
         };
         conformance::check(seed, open).unwrap();
     }
+}
+
+#[test]
+fn directory_is_locked_while_a_replica_is_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path(), 1).unwrap();
+    let error = SegmentStore::open(dir.path()).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ResourceBusy, "{error}");
+    drop(log);
+    SegmentStore::open(dir.path()).unwrap();
+}
+
+#[test]
+fn later_or_unknown_format_is_refused_and_kept() {
+    for (text, kind, message) in [
+        ("rivven-log 2\n", ErrorKind::Unsupported, "has format version 2"),
+        ("rivven-lo", ErrorKind::InvalidData, "format is damaged"),
+    ] {
+        let disk = SimulatedFiles::mount(0);
+        let path = disk.path().join("format");
+        disk::replace(&path, text.as_bytes(), 0o600).unwrap();
+        let error = SegmentStore::open(disk.path()).unwrap_err();
+        assert!(
+            error.kind() == kind && error.to_string().contains(message),
+            "{error}"
+        );
+        assert_eq!(disk::read(&path, 100).unwrap(), text.as_bytes());
+    }
+}
+
+#[test]
+fn no_write_succeeds_after_a_failed_sync() {
+    let disk = SimulatedFiles::mount(0);
+    let mut log = open(disk.path(), 1000).unwrap();
+    log.append(&[sized(0, 100)]).unwrap();
+    disk.fail_syncs(1);
+    log.sync().unwrap_err();
+    disk.fail_syncs(0);
+    log.sync().unwrap_err();
+    log.append(&[sized(1, 100)]).unwrap_err();
+    log.save_checkpoint(b"1").unwrap_err();
+    log.truncate(0).unwrap_err();
+}
+
+#[test]
+fn calls_against_the_contract_change_nothing() {
+    let disk = SimulatedFiles::mount(0);
+    let mut log = open(disk.path(), 1000).unwrap();
+    log.append(&[batch(0, 0, &[vec![], vec![]])]).unwrap();
+    let results = [
+        log.append(&[sized(2, 100), sized(4, 100)]),
+        log.truncate(1),
+        log.truncate(3),
+        log.save_checkpoint(&vec![0; (4 << 20) + 1]),
+    ];
+    assert_eq!(
+        results.map(|result| result.unwrap_err().kind()),
+        [ErrorKind::InvalidInput; 4]
+    );
+    fill(&mut *log, 2..3, 100);
 }

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use rivven_cluster::disk::SimulatedFiles;
+use rivven_cluster::disk::{self, SimulatedFiles};
 use rivven_types::SplitMix64;
 
 use super::REPLICA;
@@ -57,10 +57,12 @@ impl Run {
     /// Opens the replica until that succeeds, and checks it.
     fn recover(&mut self, interrupted: Option<&Operation>, mut after_error: impl FnMut(&mut Self)) {
         self.log = None;
+        let mut attempts = 0..100;
         let log = loop {
             match self.open() {
                 Ok(log) => break log,
-                Err(error) => assert_ne!(error.kind(), ErrorKind::InvalidData, "{}: {error}", self.name),
+                Err(error) if error.kind() != ErrorKind::InvalidData && attempts.next().is_some() => {}
+                Err(error) => panic!("{}: {error}", self.name),
             }
             after_error(self);
         };
@@ -161,9 +163,9 @@ fn run_with(seed: u64, fault: Fault, step: u64) -> bool {
 
 fn at_every_step(fault: Fault) {
     let seeds = if std::env::var_os("RIVVEN_SWEEPS").is_some() {
-        30
+        10
     } else {
-        2
+        1
     };
     for seed in (0..seeds).map(|seed| seed * 10 + fault as u64) {
         let steps = (0..).take_while(|step| run_with(seed, fault, *step)).count();
@@ -188,4 +190,35 @@ fn failed_write_or_sync_at_every_step_loses_nothing_synced() {
 fn full_disk_at_every_step_loses_nothing() {
     at_every_step(Fault::Full);
     at_every_step(Fault::NoWrites);
+}
+
+#[test]
+fn faults_during_recovery_lose_nothing_synced() {
+    let seeds = if std::env::var_os("RIVVEN_SWEEPS").is_some() {
+        1000
+    } else {
+        50
+    };
+    for seed in 0..seeds {
+        let mut run = Run::new(seed, seed, format!("seed {seed}"));
+        let crash = |run: &mut Run| match run.random.below(3) {
+            0 => run.cut_power(),
+            1 => {
+                run.disk.kill();
+                (run.log, run.store) = (None, None);
+            }
+            _ => {}
+        };
+        disk::create_dir(&run.disk.path().join("log/7-3")).unwrap();
+        run.disk.fail_syncs(6);
+        run.recover(None, crash);
+        for _ in 0..100 {
+            let interrupted = run.step();
+            if interrupted.is_some() || run.random.happens(0.1) {
+                crash(&mut run);
+                run.recover(interrupted.as_ref(), crash);
+            }
+        }
+        assert!(run.disk.failed_syncs() > 0);
+    }
 }

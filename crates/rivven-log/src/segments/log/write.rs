@@ -1,0 +1,169 @@
+//! Writes of a [`Log`]: their order, and the effect of their failure.
+
+use std::{
+    io::{self, ErrorKind},
+    sync::Arc,
+};
+
+use rivven_cluster::disk::{self, File};
+
+use super::{Durability, Log, failed_before, lock};
+use crate::{
+    Batch, StoredLog as _,
+    segments::{dir::Name, frame::Prefix, index, layout::Layout, state::State},
+};
+
+impl Log {
+    /// Runs an operation that a full disk may refuse, and that then has no effect.
+    pub(super) fn refusable(
+        &mut self,
+        operation: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        match operation(self) {
+            Err(error) if disk::is_full(&error) => {
+                let path = self.dir.path().display();
+                let message = format!("no space for {path}: {error}; free some, or lower the retention");
+                Err(io::Error::new(ErrorKind::StorageFull, message))
+            }
+            other => other.map_err(|error| self.fail(error)),
+        }
+    }
+
+    /// Changes the layout atomically and durably. `change` returns the files that become obsolete.
+    pub(super) fn commit(&mut self, change: impl FnOnce(&mut Layout) -> Vec<Name>) -> io::Result<()> {
+        self.sync().map_err(|error| self.fail(error))?;
+        self.store()?;
+        let obsolete = change(&mut self.layout);
+        let (dir, state) = (&self.dir, self.layout.state);
+        let done = (state.commit(dir))
+            .and_then(|()| dir.remove_all(&obsolete))
+            .and_then(|()| state.note(dir));
+        done.map_err(|error| self.fail(error))
+    }
+
+    /// Creates the files of a replica that has none.
+    pub(super) fn store(&mut self) -> io::Result<()> {
+        if !self.layout.is_stored {
+            self.layout.state.create(&self.dir)?;
+            self.layout.is_stored = true;
+        }
+        Ok(())
+    }
+
+    pub(super) fn roll(&mut self) -> io::Result<()> {
+        self.sync().map_err(|error| self.fail(error))?;
+        self.cut_file()?;
+        self.commit(|layout| {
+            layout.roll();
+            Vec::new()
+        })
+    }
+
+    /// Frees the bytes behind the last frame.
+    pub(super) fn cut_file(&mut self) -> io::Result<()> {
+        let state = self.layout.state;
+        self.layout.file_bytes = state.active_bytes();
+        if state.active_bytes() == 0 {
+            return Ok(());
+        }
+        (self.dir.file(Name::Segment(state.active))?).set_len(state.active_bytes())
+    }
+
+    /// Appends batches to the active segment, with one write.
+    pub(super) fn write(&mut self, batches: &[Batch]) -> io::Result<()> {
+        let old = self.layout.state;
+        let segment = Name::Segment(old.active);
+        let (since, file) = match &*lock(&self.durability) {
+            Durability::Failed => return Err(failed_before()),
+            Durability::Unsynced { since, pinned } => (*since, Arc::clone(&pinned.file)),
+            Durability::Synced if old.active_bytes() == 0 => (old.end.position, self.dir.create(segment)?),
+            Durability::Synced => (old.end.position, self.dir.file(segment)?),
+        };
+        let (mut bytes, new) = encode(old, since, batches);
+        if new.active_bytes() > self.layout.file_bytes {
+            bytes.resize(bytes.len() + padding(&new, since), 0);
+        }
+        self.write_whole(&file, &bytes)?;
+        self.layout.state = new;
+        self.layout.file_bytes = (self.layout.file_bytes).max(old.active_bytes() + bytes.len() as u64);
+        self.remember(old.end);
+        batches.iter().fold(old.end, |start, batch| {
+            index::record(&self.dir, old.active, start..start.after(batch));
+            start.after(batch)
+        });
+        if since != old.end.position {
+            return Ok(());
+        }
+        match self.dir.pin(&file) {
+            Some(pinned) => *lock(&self.durability) = Durability::Unsynced { since, pinned },
+            // The file cannot stay open for a later sync.
+            None => self.sync_file(&file).map_err(|error| self.fail(error))?,
+        }
+        Ok(())
+    }
+
+    /// Writes behind the last frame. If the disk takes only a part, that part is removed: it may hold whole frames.
+    fn write_whole(&mut self, file: &File, bytes: &[u8]) -> io::Result<()> {
+        let size = self.layout.state.active_bytes();
+        let written = file.write_all_at(bytes, size);
+        if written.as_ref().is_err_and(disk::is_full) {
+            self.layout.file_bytes = size;
+            let undone = self.as_unfinished(|| file.set_len(size).and_then(|()| file.sync_data()));
+            undone.map_err(|error| self.fail(error))?;
+        }
+        written
+    }
+
+    /// Runs a step that recovery must repeat if its sync fails.
+    pub(super) fn as_unfinished(&self, step: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.sync().map_err(|error| self.fail(error))?;
+        let (state, unfinished) = (self.layout.state, true);
+        State { unfinished, ..state }.note(&self.dir)?;
+        step()?;
+        state.note(&self.dir)
+    }
+
+    pub(super) fn sync_file(&self, file: &File) -> io::Result<()> {
+        file.sync_data()?;
+        self.layout.state.note(&self.dir)
+    }
+
+    /// Stops all writes. The error loses the kind of a full disk, which would tell the caller to continue.
+    fn fail(&self, error: io::Error) -> io::Error {
+        *lock(&self.durability) = Durability::Failed;
+        if disk::is_full(&error) {
+            return io::Error::other(error);
+        }
+        error
+    }
+}
+
+/// Frames of `batches`, and the state with them.
+fn encode(mut state: State, synced: u64, batches: &[Batch]) -> (Vec<u8>, State) {
+    let size = batches.iter().map(|batch| Prefix::BYTES + batch.bytes().len());
+    let mut bytes = Vec::with_capacity(size.sum());
+    for batch in batches {
+        state.newest_ms = state.newest_ms.max(batch.time_ms());
+        let prefix = Prefix {
+            generation: state.generation,
+            synced,
+            newest_ms: state.newest_ms,
+        };
+        prefix.encode(state.salt, state.end.position, batch, &mut bytes);
+        state.end = state.end.after(batch);
+    }
+    (bytes, state)
+}
+
+/// Number of zeroes to write behind frames that extend the file.
+///
+/// The sync of a file that has grown also writes metadata. Zeroes save the next small appends that cost. They get to
+/// the disk as well, so there are none if much is synced at once, and few in a small file.
+fn padding(state: &State, synced: u64) -> usize {
+    if state.end.position - synced > 16 << 10 {
+        return 0;
+    }
+    let size = state.active_bytes();
+    let padded = (size + (size / 4).min(256 << 10)).next_multiple_of(4 << 10);
+    usize::try_from(padded - size).unwrap_or(0)
+}
