@@ -11,7 +11,7 @@ use rivven_sim::Faults;
 use rivven_tests::sim::broker::no_acknowledged_record_is_lost;
 
 #[test]
-fn the_example_broker_loses_no_acknowledged_record() {
+fn the_log_loses_no_acknowledged_record() {
     rivven_sim::run(0..2, |world| {
         no_acknowledged_record_is_lost(world, 3, Duration::from_secs(15), Faults::everything())
     });

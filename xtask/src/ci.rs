@@ -51,6 +51,7 @@ const STEPS: &[Step] = &[
     cargo("example: embed", &["run", "--example", "embed"]),
     cargo("example: embed, again", &["run", "--example", "embed"]),
     cargo("example: counter", &["run", "--example", "counter"]),
+    cargo("example: broker", &["run", "--example", "broker"]),
     cargo("example: python", &["xtask", "python-example"]),
     cargo("python", &["xtask", "python", "--require"]),
     cargo("cluster-test", &["xtask", "cluster-test", "--require-hosts"]),

@@ -35,7 +35,7 @@ pub(crate) struct Args {
     /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
-    /// What to simulate: `cluster`, a whole cluster with the example broker on top and every kind of fault; `kills`,
+    /// What to simulate: `cluster`, a whole cluster with `rivven-log` on top and every kind of fault; `kills`,
     /// the same with power cuts only; `stuck-replicas`, the same with followers that miss records before their leader
     /// dies; `sick`, the same with lasting faults of a minority, during which the cluster must serve and tell the truth;
     /// `sick=HungDisk,Outage`, the same with these kinds only; `sick-at-once`, those faults on any nodes; `raft`,

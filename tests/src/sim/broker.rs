@@ -1,4 +1,4 @@
-//! Simulation of a whole cluster with the example broker on top.
+//! Simulation of a whole cluster with `rivven-log` on top.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -6,211 +6,185 @@
     reason = "written like a program of a user, which fails by panicking"
 )]
 
-#[path = "../../../crates/rivven-cluster/examples/broker"]
-#[allow(
-    missing_docs,
-    missing_debug_implementations,
-    unreachable_pub,
-    clippy::cast_possible_truncation,
-    clippy::missing_errors_doc,
-    reason = "an example"
-)]
-mod example {
-    pub mod broker;
-    pub mod storage;
-}
+mod records;
+mod store;
 
 use std::{
+    io,
     sync::{
-        Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
+        Arc,
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use example::broker::{Append, Broker};
-use rivven_cluster::{
-    Client, Cluster, NodeId, Profile, StartError, Topic, TopicId, TopicSpec,
-    transport::{CallCtx, CallError},
-};
+use rivven_cluster::{Client, Cluster, NodeId, Profile, Topic, TopicSpec};
+use rivven_log::{Log, LogClient, LogObserver, LogOptions, SegmentStore};
 use rivven_sim::{Fault, Faults, Host, Node, World};
-use tokio::{task::JoinSet, time::sleep};
+use tokio::time::sleep;
 
-type Program = (Cluster, Broker);
-
-/// Acknowledged records, with their partitions.
-type Acknowledged = Arc<Mutex<Vec<(u32, String)>>>;
+use self::{
+    records::{Records, TIMEOUT},
+    store::Fillable,
+};
 
 /// Simulated time that a round of [`serves_while_a_minority_is_sick`] takes, roughly.
 const ROUND_TIME: Duration = Duration::from_secs(20);
 
-/// Time for which [`stuck_replicas_lose_nothing`] holds up replicas: longer than the broker waits for both of them.
-const STUCK_TIME: Duration = Duration::from_secs(5);
+/// Time for which [`stuck_replicas_lose_nothing`] holds up replicas: longer than their leader waits for them.
+const STUCK_TIME: Duration = Duration::from_secs(3);
 
-async fn start(node: Node) -> Result<Program, StartError> {
-    let broker = Broker::new(node.dir());
-    let cluster = Cluster::start_with(node.config(), broker.clone()).await?;
-    Ok((cluster, broker))
+struct Broker {
+    cluster: Cluster,
+    observer: LogObserver,
+    is_full: Arc<AtomicBool>,
+}
+
+async fn start(node: Node) -> io::Result<Broker> {
+    let (is_full, mut options) = (Arc::default(), LogOptions::default());
+    // Small segments and frequent checkpoints, so that power cuts meet both.
+    options.upkeep_interval = Duration::from_secs(2);
+    let store = SegmentStore::open(node.dir())?.with_segment_bytes(16 << 10);
+    let log = Log::open(Fillable(store, Arc::clone(&is_full)), options)?;
+    let observer = log.observer();
+    let cluster = Cluster::start_with(node.config(), log)
+        .await
+        .map_err(io::Error::other)?;
+    Ok(Broker {
+        cluster,
+        observer,
+        is_full,
+    })
 }
 
 /// Starts a cluster with the topic `log`.
-async fn found(world: &World, nodes: u64, partitions: u32) -> TopicId {
+async fn found(world: &World, nodes: u64, partitions: u32) -> Records {
     let nodes = world.cluster(nodes, start).await;
     let spec = TopicSpec::new(partitions)
         .replication_factor(3)
         .setting("min-in-sync-replicas", "2");
     let partitions = nodes[0].cluster().unwrap().partitions();
-    partitions.create_topic("log", spec).await.unwrap()
+    partitions.create_topic("log", spec).await.unwrap();
+    Records::default()
 }
 
-/// Sends a record to the leader of a partition, and keeps it if it is acknowledged.
-async fn append(
-    client: &Client,
-    key: (TopicId, u32),
-    record: String,
-    acknowledged: &Acknowledged,
-) -> Result<(), CallError> {
-    // Longer than the broker waits for its silent replicas.
-    let ctx = CallCtx::timeout(Duration::from_secs(3));
-    client
-        .call_leader::<Append>("log", key.1, &(key, record.clone()), ctx)
-        .await?;
-    acknowledged.lock().unwrap().push((key.1, record));
-    Ok(())
-}
-
-/// Appends records until the world ends.
-async fn write(world: World, topic: TopicId, writer: u64, acknowledged: Acknowledged) {
-    let client = world.client().await;
-    for number in 0.. {
-        let record = format!("{writer}: {number}");
-        if append(&client, (topic, 0), record, &acknowledged).await.is_ok() {
-            world.trace().count("acknowledged");
-        }
-        sleep(Duration::from_millis(20)).await;
-    }
-}
-
-/// Starts three writers of partition 0, which end when the set is dropped.
-fn start_writers(world: &World, topic: TopicId, acknowledged: &Acknowledged) -> JoinSet<()> {
-    (1..=3)
-        .map(|writer| write(world.clone(), topic, writer, Arc::clone(acknowledged)))
-        .collect()
-}
-
-/// Checks that the leaders of the partitions have every acknowledged record, and returns the number of these.
-async fn check_records(world: &World, topic: TopicId, acknowledged: &Acknowledged) -> usize {
-    let (nodes, acknowledged): (Vec<Host<Program>>, _) =
-        (world.hosts(), acknowledged.lock().unwrap().clone());
-    let partitions = nodes[0].cluster().unwrap().partitions();
-    for (partition, record) in &acknowledged {
-        let leader = partitions.leader("log", *partition).unwrap();
-        let host = nodes.iter().find(|host| host.id() == leader.node).unwrap();
-        let log = host.program().unwrap().1.logs.lock((topic, *partition)).await;
-        assert!(
-            log.unwrap().records.contains(record),
-            "record `{record}` was acknowledged and is lost"
-        );
-    }
-    let count = acknowledged.len();
-    world
-        .trace()
-        .event(format_args!("{count} records acknowledged, and found"));
-    count
-}
-
-/// Writes through the faults for this long, and checks that no acknowledged record is lost.
+/// Writes and reads through the faults for this long, and checks that no record is lost, doubled or reordered.
 ///
 /// # Panics
-/// A record is lost, or too few were acknowledged.
+/// A record is wrong, or too few were acknowledged.
 pub async fn no_acknowledged_record_is_lost(world: World, nodes: u64, time: Duration, faults: Faults) {
-    let (topic, acknowledged) = (found(&world, nodes, 1).await, Acknowledged::default());
-    let writers = start_writers(&world, topic, &acknowledged);
+    let records = found(&world, nodes, 1).await;
+    let clients = records.start_clients(&world);
     world
         .faults(faults.at_least(time.as_secs() / 4))
         .during(time)
         .await;
-    drop(writers);
-    let count = check_records(&world, topic, &acknowledged).await;
+    drop(clients);
+    let count = records.check(&world, 1).await;
     let expected = usize::try_from(time.as_secs() / 2).unwrap();
     assert!(count > expected, "only {count} records acknowledged");
 }
 
-/// For about this long, holds up the logs of followers whose nodes stay healthy, then kills the leader.
+/// For about this long, fills the disks of followers whose nodes stay healthy, then kills or suspends the leader.
 ///
 /// A replica that misses records in a crash is elected last, so power cuts rarely expose a wrong acknowledgement. A
 /// stuck replica misses records too, and is elected unless its leader has reported it.
 ///
 /// # Panics
-/// A record is lost, or too few were acknowledged.
+/// A record is wrong, or too few were acknowledged.
 pub async fn stuck_replicas_lose_nothing(world: World, nodes: u64, time: Duration) {
-    let (topic, acknowledged) = (found(&world, nodes, 1).await, Acknowledged::default());
-    let writers = start_writers(&world, topic, &acknowledged);
-    let (hosts, mut chance) = (world.hosts::<Program>(), world.chance(2));
+    let records = found(&world, nodes, 1).await;
+    let mut clients = records.start_clients(&world);
+    clients.spawn(check_replicas(world.clone(), records.clone()));
+    let (hosts, mut chance) = (world.hosts::<Broker>(), world.chance(2));
     let host = |node| hosts.iter().find(|host| host.id() == node).unwrap();
-    for _ in 0..time.as_secs().div_ceil(2 * STUCK_TIME.as_secs()) {
+    for _ in 0..time.as_secs().div_ceil(3 * STUCK_TIME.as_secs()) {
         sleep(chance.millis(500, 1_500)).await;
         let map = hosts[0].cluster().unwrap().partitions().assignments();
-        let partition = map.partition_of(topic, 0).unwrap();
+        let partition = map.partition("log", 0).unwrap();
         let leader = host(partition.leader().unwrap());
         let mut followers: Vec<_> = partition.replicas().filter(|node| *node != leader.id()).collect();
         chance.shuffle(&mut followers);
         followers.truncate(*chance.pick(&[1, 2]).unwrap());
-        let mut stuck = Vec::new();
-        for node in followers {
-            let program = host(node).program().unwrap();
-            stuck.push((node, program.1.logs.lock((topic, 0)).await.unwrap()));
+        let disk_of = |node| Arc::clone(&host(node).program().unwrap().is_full);
+        let disks: Vec<_> = followers.into_iter().map(disk_of).collect();
+        for is_full in &disks {
+            is_full.store(true, Ordering::Relaxed);
             world.trace().count("stuck");
         }
         sleep(STUCK_TIME).await;
-        let (_, last) = acknowledged.lock().unwrap().last().unwrap().clone();
-        let lacking = stuck.iter().filter(|(_, log)| !log.records.contains(&last));
-        let lacking: Vec<_> = lacking.map(|(node, _)| *node).collect();
-        check_acknowledgement(&world, leader, topic, &lacking);
-        leader.kill().await;
-        drop(stuck);
+        let is_killed = chance.percent(50);
+        if is_killed {
+            leader.kill().await
+        } else {
+            leader.pause()
+        }
+        disks
+            .iter()
+            .for_each(|is_full| is_full.store(false, Ordering::Relaxed));
         sleep(chance.millis(10, 3_000)).await;
-        leader.boot().await;
+        if is_killed {
+            leader.boot().await
+        } else {
+            leader.resume()
+        }
         world.settle().await;
     }
-    drop(writers);
-    let count = check_records(&world, topic, &acknowledged).await;
+    drop(clients);
+    let count = records.check(&world, 1).await;
     assert!(count > 10, "only {count} records acknowledged");
 }
 
-/// Checks that `leader` was allowed to acknowledge a record that the replicas `lacking` do not have.
-fn check_acknowledgement(world: &World, leader: &Host<Program>, topic: TopicId, lacking: &[NodeId]) {
-    let map = leader.cluster().unwrap().partitions().assignments();
-    let mut in_sync = map.partition_of(topic, 0).unwrap().in_sync();
-    if let Some(node) = in_sync.find(|node| lacking.contains(node)) {
-        world.violation(format_args!(
-            "node {node} is in sync, and lacks an acknowledged record"
-        ));
-    }
-    if lacking.len() > 1 {
-        world.violation("only the leader has an acknowledged record, and `min-in-sync-replicas` is 2");
+/// Checks all the time that enough replicas have the acknowledged records, and that all in-sync ones do.
+async fn check_replicas(world: World, records: Records) {
+    let hosts: Vec<Host<Broker>> = world.hosts();
+    loop {
+        sleep(Duration::from_millis(20)).await;
+        let (end, mut maps, mut lacking) = (records.end(), Vec::new(), Vec::<NodeId>::new());
+        for broker in hosts.iter().filter_map(Host::program) {
+            maps.push(broker.cluster.partitions().assignments());
+            if broker
+                .observer
+                .replicas()
+                .iter()
+                .any(|replica| replica.offsets.end < end)
+            {
+                lacking.push(broker.cluster.node_id());
+            }
+        }
+        let map = maps.iter().max_by_key(|map| map.generation()).unwrap();
+        let partition = map.partition("log", 0).unwrap();
+        if let Some(node) = partition.in_sync().find(|node| lacking.contains(node)) {
+            return world.violation(format_args!(
+                "node {node} is in sync, and lacks an acknowledged record"
+            ));
+        }
+        if lacking.len() > 1 {
+            return world
+                .violation("only one replica has an acknowledged record, and `min-in-sync-replicas` is 2");
+        }
     }
 }
 
 /// Checks progress and truth for about this long, on the default profile, and that no acknowledged record is lost.
 ///
 /// # Panics
-/// A record is lost.
+/// A record is wrong.
 pub async fn serves_while_a_minority_is_sick(world: World, nodes: u64, time: Duration, faults: Faults) {
     world.set_profile(Profile::default());
-    let (topic, acknowledged) = (found(&world, nodes, 6).await, Acknowledged::default());
-    let (kept, numbers) = (Arc::clone(&acknowledged), AtomicU64::new(0));
+    let records = found(&world, nodes, 6).await;
+    let written = records.clone();
     let write = move |client: Client, topic: Topic, partition| {
-        let (kept, record) = (
-            Arc::clone(&kept),
-            numbers.fetch_add(1, Ordering::Relaxed).to_string(),
-        );
-        async move { append(&client, (topic.id, partition), record, &kept).await }
+        let (records, logs) = (written.clone(), LogClient::from(&client).with_timeout(TIMEOUT));
+        async move {
+            let log = logs.partition(topic.name.as_str(), partition).await?;
+            records.append(&log, partition).await.map(drop)
+        }
     };
     let rounds = time.as_secs().div_ceil(ROUND_TIME.as_secs());
     world.faults(faults).rounds(rounds, write).await;
     if world.trace().violations().is_empty() {
-        check_records(&world, topic, &acknowledged).await;
+        records.check(&world, 6).await;
     }
 }
 

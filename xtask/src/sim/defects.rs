@@ -26,6 +26,10 @@ const DEFECTS: &[(&str, &str)] = &[
     ("below-minimum", "stuck-replicas"),
     // The leader of a partition does not know all in-sync replicas.
     ("forgotten-replica", "stuck-replicas"),
+    // A follower of a partition is reported as in sync before it has caught up.
+    ("early-admission", "stuck-replicas"),
+    // A follower of a partition takes batches of a leader whose epoch is over.
+    ("no-epoch-check", "stuck-replicas"),
     // Log entries are acknowledged before they are synced.
     ("no-sync", "cluster"),
     // Votes are not stored.

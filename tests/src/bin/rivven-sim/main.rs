@@ -92,7 +92,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Simulates a whole cluster with the example broker on top.
+/// Simulates a whole cluster with `rivven-log` on top.
 fn simulate_cluster<F, Fut>(seed: u64, program: F, trace: Option<String>) -> ExitCode
 where
     F: FnOnce(World) -> Fut + Send + 'static,
