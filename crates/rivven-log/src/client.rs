@@ -40,7 +40,7 @@ impl From<&Client> for LogClient {
     }
 }
 
-/// The client does not keep its node running.
+/// The client keeps its node running only during a call.
 impl From<&Cluster> for LogClient {
     fn from(cluster: &Cluster) -> Self {
         Self::over(Route::Node(cluster.downgrade()))

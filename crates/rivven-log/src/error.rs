@@ -41,7 +41,7 @@ pub enum LogError {
         /// Number of the next batch; 0 for an unknown producer.
         expected: u64,
     },
-    /// The disk of the leader is full. Reads and retention continue.
+    /// The disk of the leader is full, and no other replica can take over. Reads and retention continue.
     #[error("the disk of node {node} is full; free space there, or lower the retention of its topics")]
     DiskFull {
         /// Leader of the partition.

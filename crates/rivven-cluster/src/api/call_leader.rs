@@ -57,7 +57,7 @@ impl Cluster {
                 Err(error @ LeaderError::Leaderless { .. }) => not_called(error),
                 Err(error) => return Err(not_called(error)),
             };
-            if Instant::now() + pause >= ctx.deadline {
+            if Instant::now() + pause >= ctx.deadline || self.0.tasks.is_aborted() {
                 return Err(error);
             }
             let _ = timeout(pause, until_other()).await;

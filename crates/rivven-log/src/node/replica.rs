@@ -178,6 +178,8 @@ pub(super) struct State {
     /// State of the storage after its last synced change.
     pub(super) summary: Option<Summary>,
     pub(super) leading: Option<Leading>,
+    /// Last leadership that was given up because of a full disk, and the time of that.
+    pub(super) resigned: Option<(LeaderEpoch, Instant)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -31,6 +31,9 @@ use crate::{
 /// Time for which a call waits until a new leader is confirmed. The client then calls again, perhaps another node.
 const NEW_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 
+/// Time in which a replica resigns only once because of a full disk. If all disks are full, they would take turns.
+const RESIGNATION_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Bytes that an append counts besides its records, so that the number of small ones is bounded too.
 const APPEND_OVERHEAD: usize = 512;
 
@@ -194,18 +197,31 @@ async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
     let offset = match accepted.await.map_err(|_| unknown(Lapsed::Superseded))? {
         Accepted::At(offset) => offset,
         Accepted::OutOfSequence { expected } => return Err(Refusal::OutOfSequence { expected }.into()),
-        Accepted::DiskFull => {
-            return Err(Refusal::DiskFull {
-                node: led.lead.me().node,
-            }
-            .into());
-        }
+        Accepted::DiskFull => return Err(give_way(node, &led)),
     };
     let end = offset + u64::from(count);
     led.until(|watermark| watermark.offset >= end)
         .await
         .map_err(unknown)?;
     Ok(offset)
+}
+
+/// Handles a full disk: resigns if the other replicas can continue without this one, and refuses the append otherwise.
+fn give_way(node: &Node, led: &Led) -> Stop {
+    let (map, lead, now) = (node.partitions.assignments(), led.lead.clone(), Instant::now());
+    let topic = map.topic_of(lead.replica().topic_id);
+    let is_spare = topic.is_some_and(|topic| lead.in_sync().len() > topic.effective().min_in_sync());
+    let mut state = lock(&led.replica.state);
+    let earlier = state.resigned.filter(|(_, at)| now < *at + RESIGNATION_INTERVAL);
+    match earlier {
+        Some((epoch, at)) if epoch == lead.epoch() && now < at + NEW_LEADER_PATIENCE => {}
+        None if is_spare => {
+            state.resigned = Some((lead.epoch(), now));
+            node.tasks.spawn(async move { lead.resign().await });
+        }
+        Some(_) | None => return Refusal::DiskFull { node: lead.me().node }.into(),
+    }
+    Lapsed::Released.into()
 }
 
 /// Waits until the partition and the node have room for an append of `bytes`.

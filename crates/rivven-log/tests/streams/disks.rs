@@ -76,6 +76,31 @@ async fn full_disks_refuse_appends_and_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_with_a_full_disk_gives_way_but_not_for_ever() {
+    let rig = Rig::start(3).await;
+    let log = rig.create(&[]).await;
+    let set_full = |node, is_full| rig.nodes[&node].disk.is_full.store(is_full, SeqCst);
+    append(&log, 0..10).await;
+    let [leader, other, _] = rig.whole(10).await;
+    set_full(leader, true);
+    append(&log, 10..20).await;
+    until("it is not in sync", || {
+        (!rig.in_sync().contains(&leader)).then_some(())
+    })
+    .await;
+    assert!(!is_healthy(&rig, other).await);
+
+    set_full(leader, false);
+    rig.whole(20).await;
+    (1..=3).for_each(|node| set_full(node, true));
+    assert_eq!(
+        log.append("refused").await.unwrap_err().code(),
+        "replica-disk-full"
+    );
+    check(&log, 0..20).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_replica_fails_and_is_filled_again() {
     let mut rig = Rig::start(3).await;
     let log = rig.create(&[]).await;
