@@ -96,9 +96,9 @@ impl Run {
                 continue;
             };
             let operation = match extremes.next() {
-                Some(0) => Operation::largest_append(model),
+                Some(0) => Operation::largest_append(model.offsets().end),
                 Some(_) => Operation::largest_checkpoint(),
-                None => Operation::random(model, &mut self.random),
+                None => model.random_operation(&mut self.random),
             };
             self.doing = format!("{operation} on {replica:?}");
             step(store, replica, log, model, &operation)?;

@@ -117,8 +117,8 @@ impl Model {
         self.offsets.clone()
     }
 
-    pub(super) fn batches(&self) -> &[Batch] {
-        self.batches_from(self.offsets.start)
+    pub(crate) fn random_operation(&self, random: &mut SplitMix64) -> Operation {
+        Operation::random(self.batches(), self.offsets.end, random)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -192,6 +192,10 @@ impl Model {
         )?;
         let fits = batches.len() == 1 || bytes(batches) <= max_bytes;
         require(fits, "must not exceed max_bytes with more than one batch")
+    }
+
+    fn batches(&self) -> &[Batch] {
+        self.batches_from(self.offsets.start)
     }
 
     fn batches_from(&self, offset: u64) -> &[Batch] {

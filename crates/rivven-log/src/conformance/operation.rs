@@ -6,7 +6,6 @@ use bytes::BytesMut;
 use rivven_cluster::{LeaderEpoch, TopicId};
 use rivven_types::SplitMix64;
 
-use super::model::Model;
 use crate::{
     Batch, LogStore, MAX_RECORD_BYTES, Retention, StoredLog,
     batch::{self, Header},
@@ -29,8 +28,9 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    pub(crate) fn random(model: &Model, random: &mut SplitMix64) -> Self {
-        let end = model.offsets().end;
+    /// Operation for a replica with these batches, which ends at `end`.
+    pub(super) fn random(stored: &[Batch], end: u64, random: &mut SplitMix64) -> Self {
+        let start = stored.first().map_or(end, Batch::offset);
         match random.below(50) {
             0..24 => {
                 let mut batches: Vec<Batch> = Vec::new();
@@ -41,11 +41,11 @@ impl Operation {
             }
             24..32 => Self::Sync,
             32..36 => {
-                let batch = model.batches().get(below(random, model.batches().len()));
+                let batch = stored.get(below(random, stored.len()));
                 Self::Truncate(batch.map_or(end, Batch::offset))
             }
             36..41 => Self::Trim(Retention {
-                up_to: end - random.below(2) * random.below(end - model.offsets().start + 1),
+                up_to: end - random.below(2) * random.below(end - start + 1),
                 keep_bytes: if random.happens(0.5) {
                     u64::MAX
                 } else {
@@ -63,9 +63,9 @@ impl Operation {
         }
     }
 
-    pub(super) fn largest_append(model: &Model) -> Self {
+    pub(super) fn largest_append(end: u64) -> Self {
         let record = vec![1; MAX_RECORD_BYTES];
-        Self::Append(vec![batch(model.offsets().end, 0, &[record])])
+        Self::Append(vec![batch(end, 0, &[record])])
     }
 
     pub(super) fn largest_checkpoint() -> Self {

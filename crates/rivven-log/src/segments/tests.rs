@@ -1,3 +1,5 @@
+//! Tests of the contract, and helpers for all tests of [`SegmentStore`].
+
 mod crashes;
 mod damage;
 mod golden;

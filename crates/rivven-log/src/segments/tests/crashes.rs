@@ -80,7 +80,7 @@ impl Run {
 
     /// Runs one operation, and returns it if the replica must be opened again.
     fn step(&mut self) -> Option<Operation> {
-        let operation = Operation::random(&self.model, &mut self.random);
+        let operation = self.model.random_operation(&mut self.random);
         let size = self.log.as_ref().unwrap().size();
         let result = operation.run(self.store.as_ref().unwrap(), REPLICA, &mut self.log);
         let verdict = match (result, &operation) {
