@@ -49,7 +49,11 @@ fn make_dir(path: &Path) -> io::Result<()> {
     builder.create(path)
 }
 
-fn remove_dir(path: &Path) -> io::Result<()> {
+/// Removes an empty directory. It may return after a power cut, until [`sync_dir`] of its parent.
+///
+/// # Errors
+/// It is missing or not empty, or disk I/O errors.
+pub fn remove_dir(path: &Path) -> io::Result<()> {
     match simulated::disk_of(path) {
         Some(disk) => disk?.remove_dir(path),
         None => fs::remove_dir(path),

@@ -9,6 +9,19 @@ fn rounds() -> u64 {
     std::env::var_os("RIVVEN_SWEEPS").map_or(500, |_| 10_000)
 }
 
+#[test]
+fn a_directory_whose_removal_is_lost_can_be_used_again() {
+    for seed in 0..20 {
+        let disk = SimulatedFiles::mount(seed);
+        let dir = disk.path().join("data");
+        create_dir(&dir).unwrap();
+        remove_dir(&dir).unwrap();
+        disk.cut_power();
+        create_dir(&dir).unwrap();
+        replace(&dir.join("file"), b"content", 0o600).unwrap();
+    }
+}
+
 /// Increments a number in a file, as for a boot epoch; rewrites numbers of earlier processes before it trusts them.
 #[test]
 fn a_number_that_was_acknowledged_is_never_forgotten() {

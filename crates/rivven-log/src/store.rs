@@ -26,7 +26,8 @@ pub trait LogStore: Send + Sync + 'static {
     /// The replica is damaged or cannot be read. Its data is kept.
     fn open(&self, replica: (TopicId, u32)) -> io::Result<Box<dyn StoredLog>>;
 
-    /// Deletes a replica durably, also a damaged or missing one. A crash leaves what [`StoredLog::clear`] may leave.
+    /// Deletes a replica durably, also a damaged or missing one, so that it opens empty at offset 0.
+    /// A crash leaves what [`StoredLog::clear`] may leave.
     ///
     /// # Errors
     /// The storage cannot be changed.
@@ -78,7 +79,8 @@ pub trait StoredLog: Send + Sync {
     /// The storage cannot be changed.
     fn clear(&mut self, offset: u64) -> io::Result<()>;
 
-    /// Removes the oldest batches as far as `retention` allows, or fewer. The end of [`Self::offsets`] stays.
+    /// Removes the oldest batches as far as `retention` allows, or fewer. The end of [`Self::offsets`] stays. They
+    /// may return after a crash.
     ///
     /// # Errors
     /// The storage cannot be changed. Must work on a full disk.

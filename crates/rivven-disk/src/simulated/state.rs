@@ -345,6 +345,14 @@ impl State {
                 self.dirs.remove(&path);
             }
         }
+        // A directory whose removal is lost returns, and it was empty.
+        let listed = self.dirs.iter().flat_map(|(path, dir)| {
+            let subdirs = dir.cached.iter().filter(|(_, file)| file.is_none());
+            subdirs.map(|(name, _)| path.join(name))
+        });
+        for path in listed.collect::<Vec<_>>() {
+            self.dirs.entry(path).or_default();
+        }
         let names = self.dirs.values().flat_map(|dir| dir.cached.values());
         let named: BTreeSet<u64> = names.copied().flatten().collect();
         self.files.retain(|file, _| named.contains(file));

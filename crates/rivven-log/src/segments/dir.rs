@@ -173,10 +173,8 @@ impl Dir {
         }
         renew_names(&self.path)?;
         self.remove_all(&[Name::State])?;
-        // An empty directory means the same as none. The simulated disk keeps it.
-        if !disk::is_simulated(&self.path) {
-            drop(std::fs::remove_dir(&self.path));
-        }
+        // An empty directory means the same as none.
+        drop(disk::remove_dir(&self.path));
         Ok(())
     }
 
