@@ -2,6 +2,8 @@
 
 #[path = "world/checks.rs"]
 mod checks;
+#[path = "world/groups.rs"]
+mod groups;
 #[path = "../examples/simulate.rs"]
 mod simulate;
 

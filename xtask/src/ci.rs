@@ -305,6 +305,7 @@ const LONG: &[Step] = &[
     bench!("raft"),
     bench!("ring"),
     bench!("plan"),
+    bench!("group"),
     bench!("store"),
     bench!("swim"),
     bench!("scale"),

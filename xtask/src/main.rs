@@ -96,6 +96,8 @@ enum Bench {
     Ring(bench::CommonArgs),
     /// Rebalance plans, failover and lookups with a million partitions.
     Plan(bench::CommonArgs),
+    /// The assignor of groups, and the time until a worker's partitions have moved.
+    Group(bench::CommonArgs),
     /// Cost of members, clients, watches, locks and partitions on rivven-node processes, against etcd.
     Scale(bench::ScaleArgs),
     /// The Raft log, against bare redb and plain append + fdatasync.
@@ -134,6 +136,7 @@ fn main() -> ExitCode {
         Command::Bench(Bench::Raft(args)) => bench::raft(root, &args),
         Command::Bench(Bench::Ring(args)) => bench::ring(root, &args),
         Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
+        Command::Bench(Bench::Group(args)) => bench::group(root, &args),
         Command::Bench(Bench::Scale(args)) => bench::scale(root, &args),
         Command::Bench(Bench::Store(args)) => bench::store(root, &args),
         Command::Bench(Bench::Swim(args)) => bench::swim(root, &args),

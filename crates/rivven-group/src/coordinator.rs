@@ -185,12 +185,16 @@ impl Coordinator {
         written
     }
 
-    /// Current answer to an accepted request. `None` until the last change of its member is stored.
-    pub(crate) fn answer(&self, request: &Request) -> Option<Answer> {
-        match self.groups.get(&request.group) {
+    /// Answer to an accepted request, whose wait may be over. `None` until then, or until its member is written.
+    pub(crate) fn answer(&self, request: &Request, has_waited: bool) -> Option<Answer> {
+        let answer = match self.groups.get(&request.group) {
             Some(group) => group.answer(request),
             None => Some(Group::without_member(request)),
-        }
+        };
+        // A worker repeats its confirmations, so it need not wait for a slow write, which would cost it its session.
+        let needs_no_write = matches!(request.step, Step::Renew { .. }) && !request.wait.is_zero();
+        let answer = answer.or(needs_no_write.then_some(Answer::Unchanged));
+        answer.filter(|answer| has_waited || *answer != Answer::Unchanged)
     }
 
     /// Time of the next call of [`Self::handle_timeout`].

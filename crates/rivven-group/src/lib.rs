@@ -19,6 +19,8 @@ mod offsets;
 mod planted;
 mod record;
 mod service;
+#[cfg(test)]
+mod tests;
 mod types;
 mod wire;
 mod worker;

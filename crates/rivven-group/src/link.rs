@@ -1,20 +1,21 @@
 //! [`Link`]: the way from a client or a node to the coordinator.
 
-use std::{sync::Mutex, time::Duration};
+use std::{convert::Infallible, sync::Mutex, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{
-    Client, Kv, NodeId, WeakCluster,
+    Client, Consistency, Kv, NodeId, WeakCluster,
     transport::{CallCtx, CallError, TaskGroup},
 };
 use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep_until},
+    sync::{Semaphore, watch},
+    time::{Instant, sleep, sleep_until},
 };
 
 use crate::{
     error::GroupError,
     lock,
+    record::HEAD,
     wire::{Answer, Heartbeat, Request},
 };
 
@@ -27,6 +28,12 @@ const MAX_ATTEMPTS: usize = 8;
 
 /// First pause after a failed attempt. It doubles up to the patience of the request.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+/// Pause between two reads that probe a node.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Time limit of such a read. It is long, so that workers go on if all nodes are slow.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Process that calls.
 #[derive(Debug)]
@@ -66,6 +73,17 @@ impl Link {
             Origin::Client(_) => TaskGroup::current(),
             Origin::Node(node) => node.tasks(),
         }
+    }
+
+    /// Keeps `can_read` up to date on a node. A node with a hung disk still sends heartbeats, but its workers can
+    /// neither read nor commit offsets. A client needs no such check, because it changes nodes.
+    pub(crate) async fn probe(&self, can_read: &watch::Sender<bool>) -> Infallible {
+        let kv = self.kv.clone().with_timeout(PROBE_TIMEOUT);
+        while matches!(self.origin, Origin::Node(_)) {
+            sleep(PROBE_PAUSE).await;
+            can_read.send_replace(kv.get(HEAD, Consistency::Linearizable).await.is_ok());
+        }
+        std::future::pending().await
     }
 
     /// Sends `request` until it is answered or `timeout` is over.

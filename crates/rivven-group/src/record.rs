@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     error::GroupError,
     planted::is_planted,
-    types::{Assignment, Grants, PartitionId, Sources, check_timeout},
+    types::{Assignment, Grants, MAX_NAME_BYTES, MAX_SHARE, PartitionId, Sources, TIMEOUTS, check_topics},
 };
 
 /// Prefix of the keys of all groups.
@@ -51,13 +51,17 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Decodes a record, and checks the numbers that the coordinator computes with.
+    /// Decodes a record, and checks its limits: clients may write these keys, and a record that outgrew a value would
+    /// block the writes of all groups.
     pub(crate) fn decode(key: &str, value: &[u8]) -> Result<Self, GroupError> {
         let record: Self = decode(key, value)?;
-        let valid = check_timeout("session", record.session)
-            .and(check_timeout("revoke timeout", record.revoke_timeout))
-            .and(record.sources.check());
-        valid.map(|()| record).map_err(|_| unreadable(key))
+        let is_valid = TIMEOUTS.contains(&record.session)
+            && TIMEOUTS.contains(&record.revoke_timeout)
+            && record.id.as_ref().is_none_or(|id| id.len() <= MAX_NAME_BYTES)
+            && record.assigned.len() + record.revoking.len() <= MAX_SHARE
+            && record.sources.check().is_ok()
+            && check_topics(record.topics.values()).is_ok();
+        is_valid.then_some(record).ok_or_else(|| unreadable(key))
     }
 
     pub(crate) fn assignment(&self) -> Assignment {

@@ -24,7 +24,7 @@ use crate::{
     lock,
     record::{HEAD, Head, decode, group_prefix},
     types::TIMEOUTS,
-    wire::{Answer, Heartbeat, NO_COORDINATOR, Reply, Request, Step},
+    wire::{Answer, Heartbeat, NO_COORDINATOR, Reply, Request},
 };
 
 rivven_types::define_metrics! {
@@ -154,17 +154,15 @@ impl Active {
             return Ok(refusal);
         }
         let until = now + request.wait.min(*TIMEOUTS.end());
-        // A worker repeats its confirmations, so it need not wait for a slow write, which would cost it its session.
-        let needs_no_write = matches!(request.step, Step::Renew { .. }) && !request.wait.is_zero();
         loop {
             let is_over = Instant::now() >= until;
             let mut written = {
                 let mut state = lock(&self.state);
-                match state.core.answer(request) {
-                    _ if state.has_ended => return Err(ended()),
-                    Some(answer) if is_over || answer != Answer::Unchanged => return Ok(answer),
-                    None if is_over && needs_no_write => return Ok(Answer::Unchanged),
-                    Some(_) | None => {}
+                if state.has_ended {
+                    return Err(ended());
+                }
+                if let Some(answer) = state.core.answer(request, is_over) {
+                    return Ok(answer);
                 }
                 let key = (request.group.clone(), request.member.name.clone());
                 state.waiting.entry(key).or_default().subscribe()

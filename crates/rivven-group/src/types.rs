@@ -16,7 +16,7 @@ use crate::error::{GroupError, require};
 pub(crate) const MAX_SHARE: usize = 40_000;
 
 /// Longest name of a group or a member, and longest id, in bytes.
-const MAX_NAME_BYTES: usize = 200;
+pub(crate) const MAX_NAME_BYTES: usize = 200;
 
 /// Most shards of a group.
 const MAX_SHARDS: u32 = 1_000_000;
@@ -83,17 +83,19 @@ impl Sources {
             Self::Shards(count) => require((1..=MAX_SHARDS).contains(count), || {
                 format!("a group cannot have {count} shards; choose 1 to {MAX_SHARDS}")
             }),
-            Self::Topics(topics) => {
-                let (count, bytes) = (topics.len(), topics.iter().map(String::len).sum::<usize>());
-                require(count <= MAX_TOPICS && bytes <= MAX_TOPIC_BYTES, || {
-                    format!(
-                        "the subscription has {count} topics with {bytes} bytes of names, the fixed limits are \
-                         {MAX_TOPICS} and {MAX_TOPIC_BYTES}; use several groups"
-                    )
-                })
-            }
+            Self::Topics(topics) => check_topics(topics.iter()),
         }
     }
+}
+
+pub(crate) fn check_topics<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> Result<(), GroupError> {
+    let (count, bytes) = (names.len(), names.map(String::len).sum::<usize>());
+    require(count <= MAX_TOPICS && bytes <= MAX_TOPIC_BYTES, || {
+        format!(
+            "the subscription has {count} topics with {bytes} bytes of names, the fixed limits are {MAX_TOPICS} and \
+             {MAX_TOPIC_BYTES}; use several groups"
+        )
+    })
 }
 
 /// Partitions that a member wants a share of, and its timeouts.
@@ -151,7 +153,7 @@ impl Subscription {
     }
 }
 
-pub(crate) fn check_timeout(what: &str, time: Duration) -> Result<(), GroupError> {
+fn check_timeout(what: &str, time: Duration) -> Result<(), GroupError> {
     require(TIMEOUTS.contains(&time), || {
         format!("a {what} of {time:?} is not within {TIMEOUTS:?}; choose one that is")
     })

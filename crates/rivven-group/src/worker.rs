@@ -60,6 +60,8 @@ struct Shared {
     changes: watch::Sender<u64>,
     /// Wakes the task.
     wake: Notify,
+    /// Whether this process can read keys. While it cannot, the worker lets its session end.
+    can_read: watch::Sender<bool>,
 }
 
 impl Group {
@@ -106,6 +108,7 @@ impl Worker {
             changes: watch::Sender::new(state.version()),
             state: Mutex::new(state),
             wake: Notify::new(),
+            can_read: watch::Sender::new(true),
         });
         let task = group.link.tasks().spawn(Driver(Arc::clone(&shared)).run());
         Ok(Self { shared, task })
@@ -192,6 +195,15 @@ impl Drop for Driver {
 
 impl Driver {
     async fn run(self) -> Result<(), GroupError> {
+        tokio::select! {
+            biased;
+            left = self.send_requests() => left,
+            never = self.0.group.link.probe(&self.0.can_read) => match never {},
+        }
+    }
+
+    /// Sends requests until the worker has left.
+    async fn send_requests(&self) -> Result<(), GroupError> {
         let shared = &*self.0;
         loop {
             while let Some(due) = self.due().filter(|due| *due > Instant::now()) {
@@ -222,7 +234,18 @@ impl Driver {
             Step::Renew { .. } => (interval / 2, interval * HEARTBEATS),
             Step::Join { .. } | Step::Leave { .. } => (PATIENCE, STEP_TIMEOUT),
         };
-        let mut answer = pin!(self.0.group.link.send(request, patience, timeout));
+        let mut answer = pin!(async {
+            let mut can_read = self.0.can_read.subscribe();
+            let may_send = |can_read: &bool| *can_read || matches!(request.step, Step::Leave { .. });
+            if timeout_at(Instant::now() + timeout, can_read.wait_for(may_send))
+                .await
+                .is_err()
+            {
+                let cause = "the node of this worker cannot read keys".into();
+                return Err(GroupError::NoCoordinator { cause });
+            }
+            self.0.group.link.send(request, patience, timeout).await
+        });
         loop {
             tokio::select! {
                 biased;

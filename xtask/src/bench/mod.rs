@@ -1,5 +1,6 @@
 //! `cargo xtask bench`: benchmarks that measure a reference in the same run. See `docs/design/bench.md`.
 
+mod group;
 mod load;
 mod peer;
 mod plan;
@@ -74,6 +75,11 @@ pub(crate) fn swim(root: &Path, args: &SwimArgs) -> Result<bool> {
 /// Runs `cargo xtask bench plan`.
 pub(crate) fn plan(root: &Path, args: &CommonArgs) -> Result<bool> {
     optimized(root, || plan::main(args))
+}
+
+/// Runs `cargo xtask bench group`.
+pub(crate) fn group(root: &Path, args: &CommonArgs) -> Result<bool> {
+    optimized(root, || runtime()?.block_on(group::main(args)))
 }
 
 /// Runs `cargo xtask bench raft`.

@@ -163,10 +163,11 @@ impl Group {
         mem::take(&mut self.writing).into_keys()
     }
 
+    /// Current answer to an accepted request. `None` until the last change of its member is stored.
     pub(super) fn answer(&self, request: &Request) -> Option<Answer> {
         let MemberId { name, id } = &request.member;
         let is_stored = !self.changed.contains_key(name) && !self.writing.contains_key(name);
-        if !is_stored && !is_planted("group-early-answer") {
+        if !is_stored && !(is_planted("group-early-answer") && matches!(request.step, Step::Renew { .. })) {
             return None;
         }
         let Some(member) = self.members.get(name) else {

@@ -133,12 +133,15 @@ impl Member {
         if !self.is_current && !is_vacant {
             return None;
         }
-        let mut revoked = Grants::new();
+        let is_kept = |partition: &PartitionId| target.binary_search(partition).is_ok();
         // One revocation at a time, so that each has a deadline of its own.
-        if record.revoking.is_empty() {
-            let is_kept = |(partition, _): &(PartitionId, u64)| target.binary_search(partition).is_ok();
-            (record.assigned, revoked) = mem::take(&mut record.assigned).into_iter().partition(is_kept);
+        if !record.revoking.is_empty() && !record.assigned.keys().all(is_kept) {
+            return None;
         }
+        let revoked: Grants;
+        (record.assigned, revoked) = mem::take(&mut record.assigned)
+            .into_iter()
+            .partition(|grant| is_kept(&grant.0));
         if is_vacant {
             return Some(revoked.into_keys().collect()).filter(|released: &Vec<_>| !released.is_empty());
         }

@@ -29,9 +29,6 @@ use crate::{
 /// Length of the default session in leases of a partition's leader, which follow the profile of the cluster.
 const SESSION_LEASES: u32 = 5;
 
-/// Time after which a write of unknown outcome is repeated.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// Pause before a failed write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -63,7 +60,7 @@ async fn take_over(
     partitions: &PartitionManager,
     run: &SingletonRun,
 ) -> Result<Infallible, Ended> {
-    let kv = service.kv.clone().with_timeout(WRITE_TIMEOUT);
+    let kv = &service.kv;
     let mut head = Head {
         node: service.cluster.me().node,
         token: run.token(),
@@ -80,11 +77,11 @@ async fn take_over(
         }
         head.after = entry.mod_revision;
     }
-    head.after = store(&kv, head, Vec::new()).await?;
+    head.after = store(kv, head, Vec::new()).await?;
 
     let session = default_session(&partitions.assignments());
     let state = State {
-        core: load(&kv, Coordinator::new(head.after, session)).await?,
+        core: load(kv, Coordinator::new(head.after, session)).await?,
         waiting: BTreeMap::new(),
         nodes: Vec::new(),
         has_ended: false,
@@ -96,7 +93,7 @@ async fn take_over(
     });
     *lock(&service.active) = Some(Arc::clone(&active));
     let _serving = Serving(service);
-    write_changes(&active, &kv, partitions, head).await
+    write_changes(&active, kv, partitions, head).await
 }
 
 /// Stops serving when the job ends or is dropped.

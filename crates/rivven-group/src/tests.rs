@@ -1,0 +1,6 @@
+//! Tests of the pure cores.
+
+mod assignor;
+mod formats;
+mod model;
+mod rules;

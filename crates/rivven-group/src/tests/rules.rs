@@ -1,0 +1,296 @@
+//! Rules of the protocol, and traps that other projects have met, as transcripts.
+
+use std::time::Duration;
+
+use rivven_cluster::{KvCommand, KvResponse, KvStore, TopicId};
+use tokio::time::Instant;
+
+use crate::{
+    coordinator::Coordinator,
+    record::{Head, Record, active_key, member_key},
+    types::{MemberId, PartitionId, Subscription},
+    wire::{Answer, Request, Step},
+    worker::state::{Standing, WorkerState},
+};
+
+const SESSION: Duration = Duration::from_secs(8);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Coordinator whose writes succeed at once. The topic `t` has `partitions` partitions.
+struct Rig {
+    core: Coordinator,
+    store: KvStore,
+    now: Instant,
+    partitions: u32,
+}
+
+/// Epoch and numbers of the partitions.
+type Seen = (u32, Vec<u32>);
+
+fn partition(number: u32) -> PartitionId {
+    PartitionId::of(TopicId(1), number)
+}
+
+fn member(name: &str) -> MemberId {
+    name.split_once('/')
+        .map_or(MemberId::new(name), |(stable, _)| MemberId::named(stable, name))
+}
+
+fn join(replaces: Option<&str>) -> Step {
+    Step::Join {
+        attempt: 1,
+        replaces: replaces.map(str::to_owned),
+        subscription: Subscription::topics(["t"]).revoke_timeout(SECOND),
+    }
+}
+
+fn renew(epoch: u32, owned: &[u32]) -> Step {
+    Step::Renew {
+        epoch,
+        owned: Some(owned.iter().copied().map(partition).collect()),
+        sources: None,
+        wants_assignment: true,
+    }
+}
+
+impl Rig {
+    fn new(partitions: u32) -> Self {
+        Self {
+            core: Coordinator::new(0, SESSION),
+            store: KvStore::new(),
+            now: Instant::now(),
+            partitions,
+        }
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.now += time;
+        let partitions = self.partitions;
+        let lookup = |_: &str| Some((TopicId(1), partitions));
+        self.core.handle_topics(&lookup);
+        self.core.handle_timeout(self.now);
+        while let Some(ops) = self.core.poll_write(self.now, &lookup) {
+            let (node, token, after) = (1, 1, self.store.revision());
+            let response = self
+                .store
+                .execute(KvCommand::Txn(Head { node, token, after }.txn(ops)));
+            assert!(
+                matches!(response, KvResponse::Txn { succeeded: true, .. }),
+                "{response:?}"
+            );
+            self.core.handle_written(self.store.revision());
+        }
+    }
+
+    fn send(&mut self, request: &Request) -> Answer {
+        let handled = self.core.handle_request(self.now, request);
+        self.pass(Duration::ZERO);
+        handled.map_or_else(|refusal| refusal, |()| self.core.answer(request, true).unwrap())
+    }
+
+    fn ask(&mut self, name: &str, step: Step) -> Answer {
+        self.send(&Request::new("g", &member(name), step))
+    }
+
+    #[track_caller]
+    fn sees(&mut self, name: &str, step: Step) -> Seen {
+        match self.ask(name, step) {
+            Answer::Assigned(seen) => (seen.epoch, seen.partitions.keys().map(|at| at.number).collect()),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn record(&self, name: &str) -> Record {
+        Record::decode("", &self.store.get(&member_key("g", name)).unwrap().value).unwrap()
+    }
+
+    /// `a` owns two partitions and was told to give up the second for `b`. Returns `a`'s two epochs, and that of `b`.
+    fn revoking() -> (Self, [u32; 3]) {
+        let mut rig = Self::new(2);
+        let (first, all) = rig.sees("a", join(None));
+        let (b, none) = rig.sees("b", join(None));
+        let (second, kept) = rig.sees("a", renew(first, &all));
+        assert_eq!((all, none, kept), (vec![0, 1], vec![], vec![0]));
+        (rig, [first, second, b])
+    }
+}
+
+#[test]
+fn a_partition_is_granted_only_after_its_owner_has_confirmed() {
+    let (mut rig, [first, second, b]) = Rig::revoking();
+    rig.sees("a", renew(second, &[0, 1]));
+    // Sent before `a` knew of the revocation.
+    rig.sees("a", renew(first, &[0]));
+    assert_eq!(rig.sees("b", renew(b, &[])).1, [0; 0]);
+    rig.sees("a", renew(second, &[0]));
+    assert_eq!(rig.sees("b", renew(b, &[])).1, [1]);
+}
+
+/// kafka#15212.
+#[test]
+fn a_partition_that_returns_during_its_revocation_is_granted_anew() {
+    let (mut rig, [_, second, _]) = Rig::revoking();
+    let token = rig.record("a").token(&partition(1));
+    rig.ask("b", Step::Leave { keeps_share: false });
+    assert_eq!(rig.sees("a", renew(second, &[0, 1])).1, [0]);
+    assert_eq!(rig.sees("a", renew(second, &[0])).1, [0, 1]);
+    assert!(rig.record("a").token(&partition(1)) > token);
+}
+
+#[test]
+fn a_stuck_member_keeps_its_session_but_cannot_extend_it() {
+    let (mut rig, [_, second, b]) = Rig::revoking();
+    let mut stuck = Vec::new();
+    while rig.sees("b", renew(b, &[])).1.is_empty() {
+        stuck.push(rig.ask("a", renew(second, &[0, 1])) == Answer::Fenced);
+        rig.pass(SECOND);
+    }
+    // One second and a session for the revocation, then a session from the last extension.
+    assert_eq!(stuck, [vec![false; 9], vec![true; 7]].concat());
+}
+
+/// KIP-1251.
+#[test]
+fn a_commit_is_fenced_by_its_own_partition_only() {
+    let (mut rig, [first, second, b]) = Rig::revoking();
+    let may_commit = |rig: &Rig, name, epoch, number| {
+        let record = rig.record(name);
+        record
+            .stamp_of(epoch)
+            .is_some_and(|stamp| record.may_commit(name, stamp, &partition(number)))
+    };
+    assert!(may_commit(&rig, "a", first, 0) && may_commit(&rig, "a", first, 1));
+    assert!(!may_commit(&rig, "a", second + 1, 0));
+    rig.sees("a", renew(second, &[0]));
+    let (granted, _) = rig.sees("b", renew(b, &[]));
+    assert!(may_commit(&rig, "a", first, 0) && !may_commit(&rig, "a", second, 1));
+    assert!(may_commit(&rig, "b", granted, 1) && !may_commit(&rig, "b", b, 1));
+}
+
+#[test]
+fn a_lost_answer_is_repeated_unless_the_member_claims_too_much() {
+    let (mut rig, [first, second, _]) = Rig::revoking();
+    assert_eq!(rig.sees("a", renew(first, &[0, 1])), (second, vec![0]));
+    assert_eq!(rig.ask("a", renew(first, &[0, 2])), Answer::Fenced);
+    assert_eq!(rig.ask("a", renew(second + 1, &[0])), Answer::Fenced);
+}
+
+/// librdkafka#4672.
+#[test]
+fn a_heartbeat_in_flight_neither_prevents_nor_undoes_a_leave() {
+    let (mut rig, [first, _, b]) = Rig::revoking();
+    assert_eq!(rig.ask("a", Step::Leave { keeps_share: false }), Answer::Left);
+    assert_eq!(rig.ask("a", renew(first, &[0, 1])), Answer::Unknown);
+    assert_eq!(rig.sees("b", renew(b, &[])).1, [0, 1]);
+    rig.pass(SESSION);
+    assert!(rig.store.get(&active_key("g")).is_none() && rig.core.members() == 0);
+}
+
+/// KIP-345.
+#[test]
+fn a_successor_inherits_the_share_when_its_predecessor_cannot_act() {
+    let mut rig = Rig::new(0);
+    let (b, _) = rig.sees("b", join(None));
+    let (old, _) = rig.sees("a/1", join(None));
+    rig.partitions = 4;
+    rig.pass(Duration::ZERO);
+    let (old, share) = rig.sees("a/1", renew(old, &[]));
+    let others = rig.sees("b", renew(b, &[]));
+
+    assert_eq!(rig.ask("a/2", join(None)), Answer::Taken("a/1".into()));
+    rig.sees("a/1", renew(old, &share));
+    for _ in 0..8 {
+        assert_eq!(rig.ask("a/2", join(Some("a/1"))), Answer::Taken("a/1".into()));
+        assert_eq!(rig.ask("a/1", renew(old, &share)), Answer::Replaced);
+        assert_eq!(rig.sees("b", renew(others.0, &others.1)), others);
+        rig.pass(SECOND);
+    }
+    let (new, _) = rig.sees("a/2", join(Some("a/1")));
+    assert_eq!(rig.sees("a/2", renew(new, &[])).1, share);
+    assert_eq!(rig.sees("b", renew(others.0, &others.1)), others);
+}
+
+#[test]
+fn a_stored_member_that_cannot_be_decoded_is_deleted() {
+    let mut rig = Rig::new(1);
+    rig.store.execute(KvCommand::put(member_key("g", "a"), "garbage"));
+    rig.core.load(rig.now, "g", "a", None);
+    rig.store.execute(KvCommand::put(crate::record::HEAD, ""));
+    assert_eq!(rig.sees("b", join(None)).1, [0]);
+    assert!(rig.store.get(&member_key("g", "a")).is_none());
+}
+
+#[test]
+fn a_member_changes_its_subscription_without_a_new_session() {
+    let mut rig = Rig::new(1);
+    let (epoch, _) = rig.sees("a", join(None));
+    let change = Step::Renew {
+        epoch,
+        owned: None,
+        sources: Some(Subscription::shards(3).sources),
+        wants_assignment: true,
+    };
+    assert_eq!(rig.sees("a", change).1, [0, 1, 2]);
+    let record = rig.record("a");
+    assert!(record.revoking.contains_key(&partition(0)) && record.topics.is_empty());
+}
+
+#[test]
+fn heartbeats_write_nothing() {
+    let mut rig = Rig::new(2);
+    let (epoch, all) = rig.sees("a", join(None));
+    let revision = rig.store.revision();
+    for _ in 0..20 {
+        rig.pass(SECOND);
+        rig.sees("a", renew(epoch, &all));
+    }
+    assert_eq!(rig.store.revision(), revision);
+}
+
+#[test]
+fn a_hanging_write_costs_no_worker_its_session() {
+    let mut rig = Rig::new(1);
+    let mut heartbeat = Request::new("g", &member("a"), renew(rig.sees("a", join(None)).0, &[0]));
+    heartbeat.wait = SECOND;
+    rig.send(&heartbeat);
+    let grown = |_: &str| Some((TopicId(1), 2));
+    rig.core.handle_topics(&grown);
+    rig.core.poll_write(rig.now, &grown).unwrap();
+    assert_eq!(rig.core.handle_request(rig.now, &heartbeat), Ok(()));
+    assert_eq!(rig.core.answer(&heartbeat, true), Some(Answer::Unchanged));
+}
+
+#[test]
+fn a_worker_that_confirms_all_the_time_still_extends_its_session() {
+    let mut rig = Rig::new(40);
+    let mut worker = WorkerState::new(rig.now, "g", member("a"), Subscription::topics(["t"]));
+    let answer = rig.send(&worker.poll_request(rig.now).unwrap());
+    worker.handle_answer(rig.now, answer);
+    let claims: Vec<_> = std::iter::from_fn(|| worker.poll_claim(rig.now)).collect();
+    worker.stop(rig.now, None);
+    // Confirmations follow each other sooner than a heartbeat that waits is answered.
+    let mut in_flight = None;
+    for (partition, token, _) in claims {
+        assert_eq!(worker.standing(rig.now, partition, token), Standing::Revoked);
+        worker.handle_drop(rig.now, partition, token);
+        if worker.due(rig.now).is_some() {
+            in_flight = worker.poll_request(rig.now);
+        }
+        rig.pass(SECOND / 2);
+        if let Some(request) = in_flight.take_if(|request| request.wait < SECOND / 2) {
+            worker.handle_answer(rig.now, rig.send(&request));
+        }
+    }
+}
+
+#[test]
+fn the_largest_group_is_stored_in_valid_transactions_and_admits_no_more() {
+    let mut rig = Rig::new(100_000);
+    for name in 0..20_000 {
+        let request = Request::new("g", &member(&name.to_string()), join(None));
+        rig.core.handle_request(rig.now, &request).unwrap();
+    }
+    assert!(matches!(rig.ask("more", join(None)), Answer::Full(text) if text.contains("20000 members")));
+    assert_eq!(rig.record("19999").assigned.len(), 5);
+    assert_eq!(rig.store.revision(), 20_000_u64.div_ceil(126));
+}

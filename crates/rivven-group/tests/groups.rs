@@ -1,0 +1,236 @@
+//! Groups on real sockets, with certificates.
+#![allow(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
+
+#[path = "../examples/workers.rs"]
+mod workers;
+
+use std::{path::Path, time::Duration};
+
+use rivven_cluster::{
+    Client, ClientConfig, Cluster, ClusterConfig, TopicChange, TopicSpec,
+    identity::{KeyGrant, KeyGrants, Label, SanTemplate, issue_client},
+};
+use rivven_group::{
+    Assignment, Claim, Group, GroupError, Groups, MemberId, Offset, PartitionId, Subscription, Worker,
+};
+use tempfile::TempDir;
+use tokio::time::{sleep, timeout};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+async fn start() -> (TempDir, Cluster) {
+    let dir = tempfile::tempdir().unwrap();
+    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let node = Cluster::start(config).await.unwrap();
+    rivven_group::serve(&node).unwrap();
+    node.wait_ready(PATIENCE).await.unwrap();
+    (dir, node)
+}
+
+/// Client whose certificate grants only the keys of the group `billing`.
+async fn client(dir: &Path, name: &str, may_write: bool) -> Client {
+    let (certs, prefix) = (dir.join("certs"), "rivven/groups/billing/".into());
+    let grants = KeyGrants::new(vec![KeyGrant { prefix, may_write }]).unwrap();
+    issue_client(&certs, Label::new(name).unwrap(), &SanTemplate::default(), grants).unwrap();
+    let mut config = ClientConfig::dev(dir).unwrap();
+    config.tls_dir = certs.join(format!("client-{name}"));
+    Client::connect(config).await.unwrap()
+}
+
+/// A session that a busy machine does not end.
+fn patient(subscription: Subscription) -> Subscription {
+    subscription.session(PATIENCE)
+}
+
+async fn next(worker: &mut Worker) -> Claim {
+    timeout(PATIENCE, worker.next()).await.unwrap().unwrap()
+}
+
+#[track_caller]
+fn code<T: std::fmt::Debug>(result: Result<T, GroupError>) -> String {
+    result.unwrap_err().code().to_owned()
+}
+
+#[test]
+fn the_example_runs() {
+    workers::main().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_opens_only_its_own_group() {
+    let (dir, node) = start().await;
+    let (writer, reader) = (
+        client(dir.path(), "writer", true).await,
+        client(dir.path(), "reader", false).await,
+    );
+    let (writer, reader) = (Groups::from(&writer), Groups::from(&reader));
+    let shards = || patient(Subscription::shards(1));
+    let mut worker = writer.group("billing").unwrap().join(shards()).await.unwrap();
+    let claim = next(&mut worker).await;
+    claim.commit(7).await.unwrap();
+
+    let other = writer.group("billing-2").unwrap();
+    assert_eq!(code(other.join(shards()).await), "group-not-allowed");
+    assert!(other.offsets().await.is_err() && other.delete().await.is_err() && writer.list().await.is_err());
+    let watched = reader.group("billing").unwrap();
+    assert_eq!(code(watched.join(shards()).await), "group-not-allowed");
+    let member = watched.describe().await.unwrap().remove(0);
+    let (id, offsets) = (MemberId::new(member.name), [(claim.partition(), 9.into())]);
+    assert_eq!(code(watched.leave(&id, false).await), "group-not-allowed");
+    assert!(
+        watched
+            .commit(&id, member.assignment.epoch, &offsets)
+            .await
+            .is_err()
+    );
+    assert_eq!(watched.offset(claim.partition()).await.unwrap(), Some(7.into()));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_follows_its_topic_and_hands_over_to_its_successor() {
+    let (_dir, node) = start().await;
+    let (topics, group) = (node.partitions(), Groups::from(&node).group("billing").unwrap());
+    let orders = || patient(Subscription::topics(["orders"]));
+    let mut old = group.join_as("ann", orders()).await.unwrap();
+    let id = topics.create_topic("orders", TopicSpec::new(1)).await.unwrap();
+    let first = next(&mut old).await;
+    assert_eq!(
+        (first.topic(), first.partition()),
+        (Some("orders"), PartitionId::of(id, 0))
+    );
+    first.commit(Offset::new(5, "half")).await.unwrap();
+    let grow = TopicChange {
+        partitions: Some(2),
+        ..TopicChange::default()
+    };
+    topics.change_topic("orders", grow).await.unwrap();
+    // A claim that is dropped unasked comes again.
+    drop(next(&mut old).await);
+    assert_eq!(next(&mut old).await.partition().number, 1);
+
+    let mut new = group.join_as("ann", orders()).await.unwrap();
+    timeout(PATIENCE, first.revoked()).await.unwrap();
+    assert_eq!(code(old.next().await), "member-replaced");
+    first.commit(6).await.unwrap();
+    let token = first.token();
+    drop(first);
+    let claims = [next(&mut new).await, next(&mut new).await];
+    assert!(claims[0].token() > token);
+    assert_eq!(claims[0].offset().await.unwrap(), Some(6.into()));
+
+    topics.delete_topic("orders").await.unwrap();
+    topics.create_topic("orders", TopicSpec::new(1)).await.unwrap();
+    assert_eq!(next(&mut new).await.offset().await.unwrap(), None);
+    timeout(PATIENCE, claims[0].revoked()).await.unwrap();
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_claim_that_is_never_given_up_is_taken_away() {
+    let (_dir, node) = start().await;
+    let group = Groups::from(&node).group("billing").unwrap();
+    let shards = || patient(Subscription::shards(2)).revoke_timeout(Duration::from_millis(500));
+    let mut stuck = group.join(shards()).await.unwrap();
+    let claims = [next(&mut stuck).await, next(&mut stuck).await];
+    let taken = next(&mut group.join(shards()).await.unwrap()).await;
+    assert_eq!(taken.partition(), claims[1].partition());
+    assert_eq!(code(claims[1].commit(1).await), "member-fenced");
+    claims[0].commit(1).await.unwrap();
+    node.shutdown().await;
+}
+
+/// Joins as a protocol front would. Returns the epoch, and the offset 1 for each partition.
+async fn join(group: &Group, member: &MemberId, shards: u32) -> (u32, Vec<(PartitionId, Offset)>) {
+    let subscription = patient(Subscription::shards(shards));
+    let assignment = group
+        .heartbeat(member, 0, Some(&subscription), None)
+        .await
+        .unwrap();
+    let offsets = assignment
+        .partitions
+        .into_keys()
+        .map(|partition| (partition, 1.into()));
+    (assignment.epoch, offsets.collect())
+}
+
+/// Sends heartbeats until the member has `count` partitions.
+async fn poll(group: &Group, member: &MemberId, epoch: u32, count: usize) -> Assignment {
+    let polling = async {
+        loop {
+            match group.heartbeat(member, epoch, None, None).await.unwrap() {
+                assignment if assignment.partitions.len() == count => return assignment,
+                _ => sleep(Duration::from_millis(10)).await,
+            }
+        }
+    };
+    timeout(PATIENCE, polling).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_front_serves_consumers_step_by_step() {
+    let (_dir, node) = start().await;
+    let group = Groups::from(&node).group("billing").unwrap();
+    let (ann, bob) = (MemberId::named("ann", "1"), MemberId::new("2"));
+    let (first, offsets) = join(&group, &ann, 200).await;
+    let (waiting, _) = join(&group, &bob, 200).await;
+    let kept = poll(&group, &ann, first, 100).await;
+    assert_eq!(group.describe().await.unwrap()[1].revoking.len(), 100);
+    group.commit(&ann, first, &offsets).await.unwrap();
+    assert_eq!(group.offsets().await.unwrap().len(), 200);
+    assert_eq!(
+        code(group.commit(&bob, waiting, &offsets[199..]).await),
+        "member-fenced"
+    );
+
+    let owned: Vec<_> = kept.partitions.into_keys().collect();
+    group
+        .heartbeat(&ann, kept.epoch, None, Some(&owned))
+        .await
+        .unwrap();
+    poll(&group, &bob, waiting, 100).await;
+    assert_eq!(
+        code(group.commit(&ann, kept.epoch, &offsets).await),
+        "member-fenced"
+    );
+    let (successor, shards) = (MemberId::named("ann", "3"), Subscription::shards(200));
+    assert_eq!(
+        code(group.heartbeat(&successor, 0, Some(&shards), None).await),
+        "member-name-in-use"
+    );
+    assert_eq!(
+        code(group.heartbeat(&bob, 0, None, None).await),
+        "invalid-group-request"
+    );
+    group.leave(&bob, false).await.unwrap();
+    assert_eq!(
+        code(group.heartbeat(&bob, waiting, None, None).await),
+        "unknown-group-member"
+    );
+    node.shutdown().await;
+}
+
+/// iggy#2352: offsets must not outlive their group.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_group_without_members_is_reset_or_deleted() {
+    let (_dir, node) = start().await;
+    let groups = Groups::from(&node);
+    let (group, member) = (groups.group("a").unwrap(), MemberId::new("1"));
+    let (epoch, offsets) = join(&group, &member, 10_001).await;
+    groups.group("a-1").unwrap().reset(&offsets[..1]).await.unwrap();
+    assert_eq!(groups.list().await.unwrap(), ["a", "a-1"]);
+    assert_eq!(code(group.reset(&offsets).await), "group-not-empty");
+    assert_eq!(code(group.delete().await), "group-not-empty");
+
+    group.leave(&member, false).await.unwrap();
+    group.reset(&offsets).await.unwrap();
+    group.delete().await.unwrap();
+    assert_eq!(
+        code(group.commit(&member, epoch, &offsets[..1]).await),
+        "unknown-group-member"
+    );
+    assert_eq!(groups.list().await.unwrap(), ["a-1"]);
+    assert!(join(&group, &member, 1).await.0 > epoch && group.offsets().await.unwrap().is_empty());
+    assert_eq!(code(groups.group("a/b")), "invalid-group-request");
+    node.shutdown().await;
+}

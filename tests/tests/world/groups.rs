@@ -1,0 +1,229 @@
+//! Groups of workers on whole clusters with faults.
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::disallowed_methods,
+    reason = "written like a program of a user, which fails by panicking"
+)]
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster::{Cluster, Consistency, StartError, TopicSpec};
+use rivven_group::{Claim, GroupError, Groups, Subscription};
+use rivven_sim::{Faults, Host, World, run};
+use tokio::time::{Instant, sleep, timeout};
+
+const SECOND: Duration = Duration::from_secs(1);
+const PARTITIONS: u32 = 4;
+
+/// Last claim of a partition, and its last acknowledged offset.
+#[derive(Default)]
+struct Entry {
+    claim: Weak<Claim>,
+    token: u64,
+    acknowledged: u64,
+}
+
+/// Observer of all workers.
+#[derive(Clone, Default)]
+struct Ledger(Arc<Mutex<BTreeMap<u32, Entry>>>);
+
+impl Ledger {
+    fn entry<T>(&self, number: u32, with: impl FnOnce(&mut Entry) -> T) -> T {
+        with(self.0.lock().unwrap().entry(number).or_default())
+    }
+
+    fn tokens(&self) -> Vec<u64> {
+        self.0.lock().unwrap().values().map(|entry| entry.token).collect()
+    }
+
+    /// Waits for further commits to a partition.
+    async fn advances(&self, number: u32, commits: u64) {
+        let before = self.entry(number, |entry| entry.acknowledged);
+        while self.entry(number, |entry| entry.acknowledged) < before + commits {
+            sleep(SECOND / 20).await;
+        }
+    }
+
+    async fn all_advance(&self, within: Duration) {
+        let all = futures_util::future::join_all((0..PARTITIONS).map(|number| self.advances(number, 2)));
+        timeout(within, all).await.expect("a partition is idle");
+    }
+
+    async fn work(self, groups: Groups, name: String) {
+        let (group, subscription) = (groups.group("count").unwrap(), Subscription::topics(["jobs"]));
+        loop {
+            let Ok(mut worker) = group.join_as(&name, subscription.clone()).await else {
+                continue;
+            };
+            let mut claims = FuturesUnordered::new();
+            loop {
+                tokio::select! {
+                    biased;
+                    claim = worker.next() => match claim {
+                        Ok(claim) => claims.push(self.count(Arc::new(claim))),
+                        Err(_) => return,
+                    },
+                    Some(_) = claims.next() => {}
+                }
+            }
+        }
+    }
+
+    async fn count(&self, claim: Arc<Claim>) -> Result<(), GroupError> {
+        let number = claim.partition().number;
+        let acknowledged = self.entry(number, |entry| {
+            assert!(
+                entry.claim.upgrade().is_none_or(|other| other.check().is_err()),
+                "two owners"
+            );
+            assert!(claim.token() >= entry.token, "a token went back");
+            (entry.claim, entry.token) = (Arc::downgrade(&claim), claim.token());
+            entry.acknowledged
+        });
+        let mut next = claim.offset().await?.unwrap_or_default().position;
+        assert!(next >= acknowledged, "an offset went back");
+        while timeout(SECOND / 4, claim.revoked()).await.is_err() {
+            next += 1;
+            claim.commit(next).await?;
+            self.entry(number, |entry| entry.acknowledged = entry.acknowledged.max(next));
+        }
+        Ok(())
+    }
+}
+
+/// Three nodes with a worker each, and a fourth worker on a client.
+async fn start(world: &World) -> (Vec<Host<Cluster>>, Ledger) {
+    let ledger = Ledger::default();
+    let shared = ledger.clone();
+    let nodes = world.cluster(3, move |node| {
+        let ledger = shared.clone();
+        async move {
+            let cluster = Cluster::start(node.config()).await?;
+            rivven_group::serve(&cluster).unwrap();
+            node.spawn(ledger.work(Groups::from(&cluster), format!("node-{}", node.id())));
+            Ok::<_, StartError>(cluster)
+        }
+    });
+    let nodes = nodes.await;
+    let topics = nodes[0].cluster().unwrap().partitions();
+    topics
+        .create_topic("jobs", TopicSpec::new(PARTITIONS))
+        .await
+        .unwrap();
+    tokio::spawn(
+        ledger
+            .clone()
+            .work(Groups::from(&world.client().await), "client".into()),
+    );
+    ledger.all_advance(10 * SECOND).await;
+    (nodes, ledger)
+}
+
+/// Position of the coordinator among the nodes, which is the second byte of its key.
+async fn coordinator(nodes: &[Host<Cluster>]) -> usize {
+    let kv = nodes[0].cluster().unwrap().kv();
+    let head = kv
+        .get("rivven/group-coordinator", Consistency::Linearizable)
+        .await;
+    usize::from(head.unwrap().unwrap().value[1]) - 1
+}
+
+async fn survive_everything(world: World) {
+    let (_, ledger) = start(&world).await;
+    world
+        .faults(Faults::everything().every(SECOND))
+        .during(12 * SECOND)
+        .await;
+    ledger.all_advance(15 * SECOND).await;
+}
+
+async fn serve_while_sick(world: World) {
+    let (_, ledger) = start(&world).await;
+    let commit = move |_, _, number| {
+        let ledger = ledger.clone();
+        async move { timeout(10 * SECOND, ledger.advances(number, 1)).await }
+    };
+    world.faults(Faults::sick()).rounds(1, commit).await;
+}
+
+#[test]
+fn a_partition_has_one_owner_and_keeps_its_offset_through_every_fault() {
+    run(0..2, survive_everything);
+}
+
+#[test]
+fn every_partition_is_worked_on_while_nodes_are_sick() {
+    run(0..2, serve_while_sick);
+}
+
+#[test]
+#[ignore = "takes many minutes without optimisation"]
+fn groups_pass_more_seeds() {
+    run(2..12, survive_everything);
+    run(2..12, serve_while_sick);
+}
+
+#[test]
+fn a_cut_link_to_the_coordinator_interrupts_no_claim() {
+    run(0, |world| async move {
+        let (nodes, ledger) = start(&world).await;
+        sleep(SECOND).await;
+        let tokens = ledger.tokens();
+        // Clients have the id 0.
+        world
+            .network()
+            .partition(&[0], &[nodes[coordinator(&nodes).await].id()]);
+        sleep(4 * SECOND).await;
+        assert_eq!(ledger.tokens(), tokens);
+        ledger.all_advance(10 * SECOND).await;
+    });
+}
+
+#[test]
+fn the_death_of_the_coordinator_moves_only_the_partition_of_its_own_worker() {
+    run(0..2, |world| async move {
+        let (nodes, ledger) = start(&world).await;
+        sleep(SECOND).await;
+        let (before, index) = (ledger.tokens(), coordinator(&nodes).await);
+        let killed = Instant::now();
+        nodes[index].kill().await;
+        ledger.all_advance(15 * SECOND).await;
+        let moved = ledger
+            .tokens()
+            .into_iter()
+            .zip(before)
+            .filter(|(now, before)| now != before);
+        assert_eq!(moved.count(), 1, "after {:?}", killed.elapsed());
+    });
+}
+
+#[test]
+fn the_worker_of_a_node_with_a_hung_disk_gives_way() {
+    run(0, |world| async move {
+        let (nodes, ledger) = start(&world).await;
+        let index = (coordinator(&nodes).await + 1) % 3;
+        nodes[index].hang_disk();
+        let client = world.client().await;
+        let group = Groups::from(&client).group("count").unwrap();
+        let name = format!("node-{}", nodes[index].id());
+        let gives_way = async {
+            while group
+                .describe()
+                .await
+                .unwrap()
+                .iter()
+                .any(|member| member.name == name)
+            {
+                sleep(SECOND / 4).await;
+            }
+        };
+        timeout(15 * SECOND, gives_way).await.expect("the worker stays");
+        ledger.all_advance(10 * SECOND).await;
+    });
+}
