@@ -3,7 +3,7 @@
 //! Topics with the same subscribers form a pool. Each pool is divided among its subscribers, whose parts differ by one
 //! at most. So the shares are even if all members subscribe alike, and nearly even for each pool otherwise.
 
-use std::{collections::BTreeMap, mem};
+use std::collections::BTreeMap;
 
 use rivven_cluster::TopicId;
 
@@ -15,17 +15,23 @@ use crate::{
 /// Id and number of partitions of each subscribed topic; `None` if it does not exist.
 pub(crate) type Topics = BTreeMap<String, Option<(TopicId, u32)>>;
 
+/// Returns the id and the number of partitions of a topic.
+pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<(TopicId, u32)>;
+
 /// One member, as the assignor sees it.
 pub(crate) struct Share<'a> {
     pub(crate) sources: &'a Sources,
-    /// Partitions that the member works on. They are the last to move.
-    pub(crate) granted: &'a Grants,
+    /// Partitions that the member works on, which are the last to move. `None` if that is its whole target.
+    pub(crate) granted: Option<&'a Grants>,
     /// Partitions that the member should own, sorted: the previous result, replaced by the new one.
     pub(crate) target: &'a mut Vec<PartitionId>,
 }
 
-/// Partition with its position in its pool.
-type Entry = (PartitionId, usize);
+impl Share<'_> {
+    fn works_on(&self, partition: &PartitionId) -> bool {
+        self.granted.is_none_or(|granted| granted.contains_key(partition))
+    }
+}
 
 /// Partitions with the same subscribers.
 #[derive(Default)]
@@ -34,12 +40,13 @@ struct Pool {
     members: Vec<usize>,
     /// Partitions; `None` once given to a member.
     free: Vec<Option<PartitionId>>,
-    /// Previous targets, by ascending member.
-    previous: Vec<(usize, Entry)>,
+    /// Previous targets, as members in ascending order with positions in `free`.
+    previous: Vec<(usize, usize)>,
 }
 
 /// Position of the partitions of a topic, or of the shards.
 struct Span {
+    topic: Option<TopicId>,
     pool: usize,
     first: usize,
     count: u32,
@@ -50,14 +57,13 @@ pub(crate) fn assign(shares: &mut [Share<'_>], topics: &Topics) {
     let (mut pools, spans) = pools(shares, topics);
     for (member, share) in shares.iter_mut().enumerate() {
         for partition in share.target.drain(..) {
-            if let Some(span) = spans
-                .get(&partition.topic)
-                .filter(|span| partition.number < span.count)
+            if let Ok(found) = spans.binary_search_by_key(&partition.topic, |span| span.topic)
+                && let Some(span) = spans.get(found).filter(|span| partition.number < span.count)
                 && let Some(pool) = pools.get_mut(span.pool)
                 && !is_planted("group-not-sticky")
             {
                 let position = span.first + partition.number as usize;
-                pool.previous.push((member, (partition, position)));
+                pool.previous.push((member, position));
             }
         }
     }
@@ -69,8 +75,8 @@ pub(crate) fn assign(shares: &mut [Share<'_>], topics: &Topics) {
     }
 }
 
-/// Forms the pools, with all partitions free.
-fn pools(shares: &[Share<'_>], topics: &Topics) -> (Vec<Pool>, BTreeMap<Option<TopicId>, Span>) {
+/// Forms the pools, with all partitions free. The spans are sorted by topic.
+fn pools(shares: &[Share<'_>], topics: &Topics) -> (Vec<Pool>, Vec<Span>) {
     let mut classes: BTreeMap<&Sources, Vec<usize>> = BTreeMap::new();
     for (member, share) in shares.iter().enumerate() {
         classes.entry(share.sources).or_default().push(member);
@@ -82,13 +88,13 @@ fn pools(shares: &[Share<'_>], topics: &Topics) -> (Vec<Pool>, BTreeMap<Option<T
         match class {
             // Classes are sorted, so the smallest count comes first.
             Sources::Shards(count) => want(None, *count),
-            Sources::Topics(names) => {
-                let existing = names.iter().filter_map(|name| *topics.get(name)?);
+            Sources::Topics(_) => {
+                let existing = class.topics().filter_map(|name| *topics.get(name)?);
                 existing.for_each(|(id, count)| want(Some(id), count));
             }
         }
     }
-    let (mut pools, mut spans) = (Vec::<Pool>::new(), BTreeMap::new());
+    let (mut pools, mut spans) = (Vec::<Pool>::new(), Vec::new());
     let mut known = BTreeMap::new();
     for (topic, (count, subscribers)) in wanted {
         // Classes are compared by address, which is cheap. The order of this map has no effect.
@@ -101,12 +107,18 @@ fn pools(shares: &[Share<'_>], topics: &Topics) -> (Vec<Pool>, BTreeMap<Option<T
             let members = subscribers.iter().filter_map(|class| classes.get(class));
             pool.members.extend(members.flatten());
             pool.members.sort_unstable();
+            pool.members.dedup();
             pools.push(pool);
             pools.len() - 1
         });
         if let Some(Pool { free, .. }) = pools.get_mut(index) {
             let (pool, first) = (index, free.len());
-            spans.insert(topic, Span { pool, first, count });
+            spans.push(Span {
+                topic,
+                pool,
+                first,
+                count,
+            });
             free.extend((0..count).map(|number| Some(PartitionId { topic, number })));
         }
     }
@@ -123,7 +135,7 @@ impl Pool {
         let mut previous = self.previous.chunk_by_mut(|a, b| a.0 == b.0).peekable();
         let mut parts = Vec::with_capacity(self.members.len());
         for &member in &self.members {
-            let mut had: &mut [(usize, Entry)] = &mut [];
+            let mut had: &mut [(usize, usize)] = &mut [];
             // Skips members that no longer subscribe.
             while let Some(next) =
                 previous.next_if(|next| next.first().is_some_and(|first| first.0 <= member))
@@ -133,16 +145,14 @@ impl Pool {
                 }
             }
             let Some(share) = shares.get(member) else { continue };
-            let is_granted = |(_, (partition, _)): &(usize, Entry)| share.granted.contains_key(partition);
-            let mut works_on_more = false;
-            if had.len() > least {
-                // The last ones move: those not granted yet, then the highest numbers of all topics.
-                had.sort_by_cached_key(|entry| (!is_granted(entry), entry.1.0.number));
-                works_on_more = had.get(least).is_some_and(is_granted);
-            }
+            let partitions = had.iter().filter_map(|(_, at)| self.free.get(*at)?.as_ref());
+            let works_on_more = partitions
+                .filter(|partition| share.works_on(partition))
+                .nth(least)
+                .is_some();
             // An extra partition stays where it is, or else goes to the member with the fewest of other pools.
             let rank = (!works_on_more, had.len() <= least, share.target.len());
-            parts.push((rank, member, &*had));
+            parts.push((rank, member, had));
         }
         parts.sort_by_key(|(rank, ..)| *rank);
 
@@ -152,16 +162,21 @@ impl Pool {
                 continue;
             };
             let goal = MAX_SHARE.min(share.target.len() + least + usize::from(place < extras));
-            let kept = had
-                .iter()
-                .filter_map(|(_, (_, at))| self.free.get_mut(*at)?.take());
+            if had.len() > goal - share.target.len() {
+                // The last ones move: those not granted yet, then the highest numbers of all topics.
+                had.sort_by_cached_key(|(_, at)| {
+                    let partition = self.free.get(*at).copied().flatten();
+                    partition.map(|partition| (!share.works_on(&partition), partition.number))
+                });
+            }
+            let kept = had.iter().filter_map(|(_, at)| self.free.get_mut(*at)?.take());
             share.target.extend(kept.take(goal - share.target.len()));
             if share.target.len() < goal {
                 hungry.push((member, goal));
             }
         }
         // Dealt in turns, so that the partitions of one topic spread over the members.
-        let mut free = mem::take(&mut self.free).into_iter().flatten();
+        let mut free = self.free.into_iter().flatten();
         while !hungry.is_empty() {
             hungry.retain(|&(member, goal)| {
                 let dealt = shares.get_mut(member).zip(free.next());
@@ -174,16 +189,16 @@ impl Pool {
     }
 }
 
-/// Runs the assignor for members that all subscribe to `topics` topics of `partitions` partitions, with their grants
-/// and targets. For benchmarks; not part of the API.
-pub fn assign_alike(members: &mut [(Grants, Vec<PartitionId>)], topics: u64, partitions: u32) {
+/// Runs the assignor on the shares of members that all subscribe to `topics` topics of `partitions` partitions. For
+/// benchmarks; not part of the API.
+pub fn assign_alike(targets: &mut [Vec<PartitionId>], topics: u64, partitions: u32) {
     let topics: Topics = (0..topics)
         .map(|id| (format!("topic-{id}"), Some((TopicId(id), partitions))))
         .collect();
-    let sources = &Sources::Topics(topics.keys().cloned().collect());
-    let shares = members.iter_mut().map(|(granted, target)| Share {
+    let sources = &Sources::of_topics(topics.keys());
+    let shares = targets.iter_mut().map(|target| Share {
         sources,
-        granted,
+        granted: None,
         target,
     });
     assign(&mut shares.collect::<Vec<_>>(), &topics);

@@ -15,11 +15,12 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{KvOp, TopicId};
+use rivven_cluster::KvOp;
 use tokio::time::Instant;
 
 use self::group::Group;
 use crate::{
+    assign::Lookup,
     record::{Record, active_key, encode, member_key},
     wire::{Answer, Request, Step},
 };
@@ -41,9 +42,6 @@ const MAX_WRITE_OPS: usize = 127;
 
 /// Bytes from which a write takes no further record. With one more of 1 MiB it still fits a command.
 const MAX_WRITE_BYTES: usize = 1 << 20;
-
-/// Returns the id and the number of partitions of a topic.
-pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<(TopicId, u32)>;
 
 /// State of the active coordinator.
 ///

@@ -117,7 +117,7 @@ impl Group {
             let record = Record::decode(key, &entry.value)?;
             Ok(MemberInfo {
                 name: key.strip_prefix(&prefix).unwrap_or_default().to_owned(),
-                topics: record.sources.topics().cloned().collect(),
+                topics: record.sources.topics().map(str::to_owned).collect(),
                 assignment: record.assignment(),
                 revoking: record.revoking.into_keys().collect(),
                 id: record.id,

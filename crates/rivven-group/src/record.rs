@@ -60,7 +60,7 @@ impl Record {
             && record.id.as_ref().is_none_or(|id| id.len() <= MAX_NAME_BYTES)
             && record.assigned.len() + record.revoking.len() <= MAX_SHARE
             && record.sources.check().is_ok()
-            && check_topics(record.topics.values()).is_ok();
+            && check_topics(record.topics.values().map(String::as_str)).is_ok();
         is_valid.then_some(record).ok_or_else(|| unreadable(key))
     }
 

@@ -65,17 +65,29 @@ pub(crate) type Grants = BTreeMap<PartitionId, u64>;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Sources {
     Shards(u32),
-    Topics(BTreeSet<String>),
+    /// Names, sorted and separated by commas. One text is compared far faster than a set, and the assignor compares those
+    /// of all members.
+    Topics(String),
 }
 
 impl Sources {
+    pub(crate) fn of_topics(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        // No topic has a comma in its name.
+        let names: BTreeSet<String> = names
+            .into_iter()
+            .map(Into::into)
+            .filter(|name| !name.contains(','))
+            .collect();
+        Self::Topics(Vec::from_iter(names).join(","))
+    }
+
     /// Names of the topics; none for shards.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &String> {
-        let topics = match self {
-            Self::Shards(_) => None,
-            Self::Topics(topics) => Some(topics),
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
+        let names = match self {
+            Self::Shards(_) => "",
+            Self::Topics(names) => names,
         };
-        topics.into_iter().flatten()
+        names.split_terminator(',')
     }
 
     pub(crate) fn check(&self) -> Result<(), GroupError> {
@@ -83,13 +95,13 @@ impl Sources {
             Self::Shards(count) => require((1..=MAX_SHARDS).contains(count), || {
                 format!("a group cannot have {count} shards; choose 1 to {MAX_SHARDS}")
             }),
-            Self::Topics(topics) => check_topics(topics.iter()),
+            Self::Topics(names) => check_topics(names.split(',')),
         }
     }
 }
 
-pub(crate) fn check_topics<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> Result<(), GroupError> {
-    let (count, bytes) = (names.len(), names.map(String::len).sum::<usize>());
+pub(crate) fn check_topics<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), GroupError> {
+    let (count, bytes) = names.fold((0, 0), |(count, bytes), name| (count + 1, bytes + name.len()));
     require(count <= MAX_TOPICS && bytes <= MAX_TOPIC_BYTES, || {
         format!(
             "the subscription has {count} topics with {bytes} bytes of names, the fixed limits are {MAX_TOPICS} and \
@@ -115,7 +127,7 @@ impl Subscription {
 
     /// All partitions of these topics, including those of topics that are created or grow later.
     pub fn topics(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        Self::of(Sources::Topics(names.into_iter().map(Into::into).collect()))
+        Self::of(Sources::of_topics(names))
     }
 
     /// Sets the time after which a silent member loses its partitions: 0.5 s to one hour.

@@ -170,6 +170,40 @@ fn groups_pass_more_seeds() {
 }
 
 #[test]
+fn a_partition_moves_within_a_few_writes_or_after_one_session() {
+    run(0, |world| async move {
+        let (nodes, _) = start(&world).await;
+        let join = async |groups: Groups| {
+            let group = groups.group("timed").unwrap();
+            group.join(Subscription::shards(2)).await.unwrap()
+        };
+        let mut stayer = join(Groups::from(&world.client().await)).await;
+        let _kept = stayer.next().await.unwrap();
+        let host = &nodes[(coordinator(&nodes).await + 1) % 3];
+        for dies in [false, true] {
+            let moving = stayer.next().await.unwrap();
+            sleep(SECOND / 3).await;
+            let began = Instant::now();
+            tokio::spawn(async move { moving.revoked().await });
+            let mut guest = join(Groups::from(&host.cluster().unwrap())).await;
+            let claim = guest.next().await.unwrap();
+            assert!(began.elapsed() < SECOND / 10, "joined in {:?}", began.elapsed());
+            let (began, limit) = (Instant::now(), if dies { 2 * SECOND } else { SECOND / 10 });
+            if dies {
+                host.kill().await;
+            } else {
+                tokio::spawn(async move { claim.revoked().await });
+                guest.leave().await.unwrap();
+            }
+            let back = stayer.next().await.unwrap();
+            assert!(began.elapsed() < limit, "replaced in {:?}", began.elapsed());
+            // It is offered again for the next round.
+            drop(back);
+        }
+    });
+}
+
+#[test]
 fn a_cut_link_to_the_coordinator_interrupts_no_claim() {
     run(0, |world| async move {
         let (nodes, ledger) = start(&world).await;

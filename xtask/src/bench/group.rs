@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig};
-use rivven_group::{Claim, Groups, PartitionId, Subscription, Worker, assign_alike};
+use rivven_group::{Claim, Groups, Subscription, Worker, assign_alike};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
@@ -45,15 +45,12 @@ pub(super) async fn main(args: &CommonArgs) -> Result<()> {
 fn assignor(rounds: u32, report: &mut Report) {
     let (mut fresh, mut sticky) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
-        let mut members = vec![Default::default(); 10_000];
+        let mut members = vec![Vec::new(); 10_000];
         for times in [&mut fresh, &mut sticky] {
             let began = Instant::now();
             assign_alike(&mut members, 100, 1_000);
             times.push(began.elapsed());
-            for (granted, target) in &mut members {
-                granted.extend(target.iter().map(|partition: &PartitionId| (*partition, 1)));
-            }
-            members.push(Default::default());
+            members.push(Vec::new());
         }
     }
     add(report, "assign 100,000 partitions to 10,000 workers", fresh, &[]);

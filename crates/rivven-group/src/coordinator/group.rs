@@ -8,9 +8,9 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{Lookup, member::Member};
+use super::member::Member;
 use crate::{
-    assign::{Share, Topics, assign},
+    assign::{Lookup, Share, Topics, assign},
     planted::is_planted,
     record::{Record, epoch},
     types::{MemberId, PartitionId},
@@ -279,12 +279,15 @@ impl Group {
             .map(|member| &member.record.sources)
             .collect();
         let names = distinct.into_iter().flat_map(|sources| sources.topics());
-        self.topics = names.map(|name| (name.clone(), lookup(name))).collect();
-        let shares = self.members.values_mut().map(|member| Share {
-            sources: &member.record.sources,
-            granted: &member.record.assigned,
-            target: &mut member.target,
-        });
+        self.topics = names.map(|name| (name.to_owned(), lookup(name))).collect();
+        let shares = self
+            .members
+            .iter_mut()
+            .map(|(name, Member { record, target, .. })| Share {
+                sources: &record.sources,
+                granted: (record.stamp == 0 || self.unsettled.contains(name)).then_some(&record.assigned),
+                target,
+            });
         assign(&mut shares.collect::<Vec<_>>(), &self.topics);
         let unsettled = self.members.iter().filter(|(_, member)| !member.is_settled());
         self.unsettled = unsettled.map(|(name, _)| name.clone()).collect();

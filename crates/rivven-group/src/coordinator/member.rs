@@ -169,7 +169,7 @@ impl Member {
         let existing = record
             .sources
             .topics()
-            .filter_map(|name| Some(((*topics.get(name)?)?.0, name.clone())));
+            .filter_map(|name| Some(((*topics.get(name)?)?.0, name.to_owned())));
         record.topics.extend(existing);
         let assigned: BTreeSet<_> = record
             .assigned

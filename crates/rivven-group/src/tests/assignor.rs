@@ -17,23 +17,18 @@ fn assigned(mut members: Members, counts: &[u32]) -> Members {
     let topics = (0..)
         .zip(counts)
         .map(|(id, count)| (id.to_string(), Some((TopicId(id), *count))));
-    let grants = |target: &Vec<PartitionId>| target.iter().map(|partition| (*partition, 1)).collect();
-    let granted: Vec<Grants> = members.iter().map(|(_, target)| grants(target)).collect();
-    let shares = members
-        .iter_mut()
-        .zip(&granted)
-        .map(|((sources, target), granted)| Share {
-            sources,
-            granted,
-            target,
-        });
+    let shares = members.iter_mut().map(|(sources, target)| Share {
+        sources,
+        granted: None,
+        target,
+    });
     assign(&mut shares.collect::<Vec<_>>(), &topics.collect::<Topics>());
     members
 }
 
 fn of_topics(ids: impl IntoIterator<Item = u64>) -> (Sources, Vec<PartitionId>) {
     (
-        Sources::Topics(ids.into_iter().map(|id| id.to_string()).collect()),
+        Sources::of_topics(ids.into_iter().map(|id| id.to_string())),
         Vec::new(),
     )
 }
@@ -55,6 +50,19 @@ fn the_smallest_number_of_shards_applies() {
         (Sources::Shards(4), Vec::new()),
     ];
     assert_eq!(sizes(&assigned(members, &[])), [2, 2]);
+}
+
+#[test]
+fn partitions_that_are_not_granted_yet_move_first() {
+    let (sources, granted) = (&Sources::Shards(2), Grants::from([(PartitionId::shard(1), 1)]));
+    let mut targets = [vec![PartitionId::shard(0), PartitionId::shard(1)], Vec::new()];
+    let mut shares = targets.each_mut().map(|target| Share {
+        sources,
+        granted: Some(&granted),
+        target,
+    });
+    assign(&mut shares, &Topics::new());
+    assert_eq!(targets, [[PartitionId::shard(1)], [PartitionId::shard(0)]]);
 }
 
 #[test]
@@ -97,7 +105,7 @@ fn any_subscriptions_get_a_complete_and_stable_assignment() {
                     assert!(
                         sources
                             .topics()
-                            .any(|name| *name == partition.topic.unwrap().0.to_string())
+                            .any(|name| name == partition.topic.unwrap().0.to_string())
                     );
                     assert!(owners.insert(*partition), "seed {seed}");
                 }

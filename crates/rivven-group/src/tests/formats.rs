@@ -17,7 +17,7 @@ fn record() -> Record {
     Record {
         id: Some("p".into()),
         attempt: 1,
-        sources: Sources::Topics(["t".into()].into()),
+        sources: Sources::of_topics(["t"]),
         session: Duration::from_secs(2),
         revoke_timeout: Duration::from_secs(30),
         stamp: 12,
@@ -42,7 +42,8 @@ fn check_sent(message: &impl Serialize, bytes: &[u8]) {
 
 #[test]
 fn keys_and_values_keep_their_bytes() {
-    let bytes = b"\x01\x01\x01p\x01\x01\x01\x01t\x02\0\x1e\0\x0c\x0a\x01\x01\x07\x03\x09\x01\0\x04\x08\x0c\x01\x07\x01t";
+    let bytes =
+        b"\x01\x01\x01p\x01\x01\x01t\x02\0\x1e\0\x0c\x0a\x01\x01\x07\x03\x09\x01\0\x04\x08\x0c\x01\x07\x01t";
     check_stored(&record(), bytes);
     check_stored(&Offset::new(300, "m"), b"\x01\xac\x02\x01m");
     let (node, token, after) = (2, 5, 9);
@@ -125,7 +126,7 @@ fn the_largest_record_fits_a_value_and_a_reply() {
     });
     let largest = Record {
         id: Some("p".repeat(200)),
-        sources: Sources::Topics(names.clone().collect()),
+        sources: Sources::of_topics(names.clone()),
         assigned: partitions.map(|partition| (partition, u64::MAX)).collect(),
         topics: ids.zip(names).collect(),
         ..record()
