@@ -11,6 +11,7 @@ mod held;
 mod lock;
 mod lock_error;
 mod node;
+mod queue_keys;
 mod renewal;
 mod watch;
 
@@ -30,12 +31,12 @@ use crate::{
     state::{ClusterState, Op, OpResponse},
 };
 
-pub use self::contender::check_name;
 pub use self::guards::Guards;
 pub use self::held::Held;
 pub use self::held::Holder;
 pub use self::held::validity;
 pub use self::node::KvNode;
+pub use self::queue_keys::{QueueKeys, QueueKind, check_name};
 pub use self::watch::Updates;
 pub use self::{
     election::{Election, ElectionGuard, ElectionLeader, ElectionWatch},

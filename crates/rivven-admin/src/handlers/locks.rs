@@ -11,10 +11,10 @@ use data_encoding::BASE64;
 use futures_util::stream;
 use hyper::StatusCode;
 use rivven_cluster::{
-    CompareTarget, Comparison, Consistency, ElectionWatch, KeyRange, Kv, KvCompare, KvListing, KvOp,
-    KvOpResult, KvTxn, KvUpdate, LeaseId, Lifetime, LockError, WatchFrom, WriteError, transport::FairPermit,
+    CompareTarget, Comparison, Consistency, ElectionWatch, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn,
+    KvUpdate, LeaseId, Lifetime, LockError, WatchFrom, WriteError, transport::FairPermit,
 };
-use rivven_cluster_client::kv::check_name;
+use rivven_cluster_client::kv::{QueueKeys, QueueKind};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
@@ -28,40 +28,35 @@ use crate::{
     error::{ApiError, ok},
 };
 
-/// Prefix of the keys of all locks.
-const LOCKS: &str = "rivven/locks/";
-/// Prefix of the keys of all elections.
-const ELECTIONS: &str = "rivven/elections/";
-
 /// Pause after a failed watch, before the queue is read again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) fn lock(params: &mut Params<'_>) -> Prepared<ContenderBody> {
-    acquire(params, LOCKS)
+    acquire(params, QueueKind::Lock)
 }
 
 pub(crate) fn unlock(params: &mut Params<'_>) -> Prepared<ChangedBody> {
-    release(params, LOCKS)
+    release(params, QueueKind::Lock)
 }
 
 pub(crate) fn holder(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
-    first(params, LOCKS)
+    first(params, QueueKind::Lock)
 }
 
 pub(crate) fn campaign(params: &mut Params<'_>) -> Prepared<ContenderBody, Raw> {
-    acquire(params, ELECTIONS)
+    acquire(params, QueueKind::Election)
 }
 
 pub(crate) fn resign(params: &mut Params<'_>) -> Prepared<ChangedBody> {
-    release(params, ELECTIONS)
+    release(params, QueueKind::Election)
 }
 
 /// Shows the leader, or follows it for a client that requests server-sent events.
 pub(crate) fn leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
     if !watch::is_requested(params) {
-        return first(params, ELECTIONS);
+        return first(params, QueueKind::Election);
     }
-    queue(params, ELECTIONS)?;
+    queue(params, QueueKind::Election)?;
     let name = params.name()?;
     respond(async move |api, _| {
         let permit = watch::acquire_permit(&api)?;
@@ -84,28 +79,20 @@ async fn next_leader(leaders: Option<ElectionWatch>) -> Option<(Bytes, Option<El
     Some((text.into(), Some(leaders)))
 }
 
-/// Prefix of the keys of the queue that the path names. The request needs the permission for them.
-fn queue(params: &mut Params<'_>, root: &str) -> Result<String, ApiError> {
-    let name = params.name()?;
-    check_name(&name)?;
-    params.rules.keys = format!("{root}{name}@");
-    Ok(params.rules.keys.clone())
+/// Keys of the queue that the path names. The request needs the permission for them.
+fn queue(params: &mut Params<'_>, kind: QueueKind) -> Result<QueueKeys, ApiError> {
+    let queue = QueueKeys::new(kind, &params.name()?)?;
+    params.rules.keys = queue.prefix().to_owned();
+    Ok(queue)
 }
 
-fn key_of(queue: &str, lease: u64) -> String {
-    format!("{queue}{lease:032x}")
-}
-
-fn first(params: &mut Params<'_>, root: &str) -> Prepared<LockHolderBody> {
-    let range = KeyRange::prefix(queue(params, root)?);
+fn first(params: &mut Params<'_>, kind: QueueKind) -> Prepared<LockHolderBody> {
+    let queue = queue(params, kind)?;
     answer(async move |api| {
-        let kv = api.cluster.kv();
-        let queue = kv
-            .range(&range, None, usize::MAX, Consistency::Linearizable)
-            .await?;
-        let contenders = queue.entries.iter();
-        let contenders = contenders.map(|(_, entry)| (entry.create_revision, &entry.value));
-        Ok(holder_body(contenders.min()))
+        let first = queue.first(&api.cluster.kv()).await?;
+        Ok(holder_body(
+            first.as_ref().map(|entry| (entry.create_revision, &entry.value)),
+        ))
     })
 }
 
@@ -116,23 +103,23 @@ fn holder_body(holder: Option<(u64, &Bytes)>) -> LockHolderBody {
     }
 }
 
-fn release(params: &mut Params<'_>, root: &str) -> Prepared<ChangedBody> {
-    let key = key_of(&queue(params, root)?, params.query.require_number("lease")?);
+fn release(params: &mut Params<'_>, kind: QueueKind) -> Prepared<ChangedBody> {
+    let key = queue(params, kind)?.key(params.query.require_number::<u64>("lease")?.into());
     params.record().set(vec![("key.delete", key.clone())]);
     answer(async move |api| Ok(changed(api.cluster.kv().delete(key).await?)))
 }
 
-fn acquire<Q: 'static>(params: &mut Params<'_>, root: &str) -> Prepared<ContenderBody, Q> {
-    let (queue, lease) = (queue(params, root)?, params.query.require_number("lease")?);
+fn acquire<Q: 'static>(params: &mut Params<'_>, kind: QueueKind) -> Prepared<ContenderBody, Q> {
+    let (queue, lease) = (queue(params, kind)?, params.query.require_number::<u64>("lease")?);
     let wait = params.query.take_time("wait_ms", Duration::ZERO)?;
-    let (stays, key) = (params.query.take_flag("stay")?, key_of(&queue, lease));
+    let (stays, key) = (params.query.take_flag("stay")?, queue.key(lease.into()));
     params.rules.waits = !wait.is_zero();
     params.record().set(vec![("key.put", key.clone())]);
     respond(async move |api, input| {
         let permit = (!wait.is_zero()).then(|| watch::acquire_permit(&api));
         let contender = Contender {
             kv: api.cluster.kv(),
-            queue: KeyRange::prefix(queue),
+            queue,
             key,
             permit: permit.transpose()?,
             deadline: Instant::now() + wait,
@@ -153,7 +140,7 @@ fn acquire<Q: 'static>(params: &mut Params<'_>, root: &str) -> Prepared<Contende
 /// Place of a caller in a queue, during one request.
 struct Contender {
     kv: Kv,
-    queue: KeyRange,
+    queue: QueueKeys,
     key: String,
     /// Permit of a request that waits. The wait ends early if another caller takes it.
     permit: Option<FairPermit>,
@@ -193,33 +180,25 @@ impl Contender {
     async fn wait(&self, token: u64) -> Result<Turn, ApiError> {
         let mut may_wait = self.permit.is_some();
         loop {
-            let queue = self
-                .kv
-                .range(&self.queue, None, usize::MAX, Consistency::Linearizable);
-            let KvListing {
-                revision, entries, ..
-            } = queue.await?;
-            if !entries
-                .iter()
-                .any(|(key, entry)| *key == self.key && entry.create_revision == token)
-            {
+            let found = self
+                .queue
+                .predecessor(&self.kv, token, Consistency::Linearizable)
+                .await?;
+            if !found.is_present {
                 return Ok(Turn::Lost);
             }
-            let contenders = entries
-                .into_iter()
-                .map(|(key, entry)| (entry.create_revision, key));
-            let Some((created, before)) = contenders.filter(|(created, _)| *created < token).max() else {
+            let Some(before) = found.key else {
                 return Ok(Turn::First);
             };
             if may_wait {
                 may_wait = tokio::select! {
                     biased;
                     () = self.time_is_up() => false,
-                    () = self.changed(before, revision + 1) => true,
+                    () = self.changed(before, found.revision + 1) => true,
                 };
             } else if self.stays {
                 return Ok(Turn::Waiting);
-            } else if self.leave_behind(before, created).await? {
+            } else if self.leave_behind(&before, token).await? {
                 return Ok(Turn::Left);
             }
         }
@@ -253,9 +232,13 @@ impl Contender {
 
     /// Deletes the key, unless the contender `before` has gone. Otherwise a repetition of this request on another node
     /// could just have told the caller that it holds the lock.
-    async fn leave_behind(&self, before: String, created: u64) -> Result<bool, WriteError> {
-        let is_there = KvCompare::new(before, CompareTarget::CreateRevision(Comparison::Equal, created));
-        let txn = KvTxn::new().when(is_there).then(KvOp::delete(&self.key));
+    async fn leave_behind(&self, before: &str, token: u64) -> Result<bool, WriteError> {
+        let created = |how, revision| KvCompare::new(before, CompareTarget::CreateRevision(how, revision));
+        // An absent key has the creation revision 0, and one that was created again is behind this one.
+        let txn = KvTxn::new()
+            .when(created(Comparison::Greater, 0))
+            .when(created(Comparison::Less, token))
+            .then(KvOp::delete(&self.key));
         Ok(self.kv.txn(txn).await?.succeeded)
     }
 }

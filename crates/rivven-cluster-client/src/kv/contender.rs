@@ -7,9 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rivven_kv::{
-    KeyRange, KvCompare, KvEntry, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime, Predecessor, PredecessorQuery,
-};
+use rivven_kv::{KeyRange, KvCompare, KvEntry, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime};
 use rivven_raft_proto::{Consistency, KvUpdate, WatchFrom};
 use rivven_transport::{Outcome, TaskGroup, random_bytes};
 use tokio::{
@@ -18,11 +16,11 @@ use tokio::{
 };
 
 use super::{
-    Backend, Kv,
+    Kv,
     guards::Awaited,
     held::{Held, Holder, validity},
-    lock_error::{LockError, LockLost, MAX_LOCK_NAME_BYTES},
-    read_on,
+    lock_error::{LockError, LockLost},
+    queue_keys::{QueueKeys, QueueKind},
 };
 use crate::WriteError;
 
@@ -32,9 +30,6 @@ const DEFAULT_TTL: Duration = Duration::from_secs(10);
 /// Delay before a failed read or watch of the queue, or a write with an unknown outcome, is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Characters of a name besides ASCII letters and digits. The separator between the name and the id is not among them.
-const NAME_PUNCTUATION: &str = ".-_:/";
-
 /// Receives the result of the release.
 type ReleaseReply = oneshot::Sender<Result<(), WriteError>>;
 
@@ -42,36 +37,33 @@ type ReleaseReply = oneshot::Sender<Result<(), WriteError>>;
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
     pub(super) kv: Kv,
-    /// Prefix of the keys of all queues of this kind.
-    root: &'static str,
+    kind: QueueKind,
     name: String,
     pub(super) ttl: Duration,
 }
 
 impl Queue {
-    pub(super) fn new(kv: &Kv, root: &'static str, name: String) -> Self {
+    pub(super) fn new(kv: &Kv, kind: QueueKind, name: String) -> Self {
         let mut kv = kv.clone();
         // The id belongs to a single write of the caller.
         kv.id = None;
         Self {
             kv,
-            root,
+            kind,
             name,
             ttl: DEFAULT_TTL,
         }
     }
 
-    /// Range of the contenders' keys. Fails if the name is invalid.
-    pub(super) fn range(&self) -> Result<KeyRange, LockError> {
-        check_name(&self.name)?;
-        Ok(KeyRange::prefix(format!("{}{}@", self.root, self.name)))
+    /// Keys of the contenders. Fails if the name is invalid.
+    pub(super) fn keys(&self) -> Result<QueueKeys, LockError> {
+        QueueKeys::new(self.kind, &self.name)
     }
 
-    /// Contenders in key order, at most `limit`.
-    pub(super) async fn contenders(&self, limit: usize) -> Result<Vec<(String, KvEntry)>, LockError> {
-        let range = self.range()?;
-        let listing = self.kv.range(&range, None, limit, Consistency::Linearizable);
-        Ok(listing.await?.entries)
+    pub(super) async fn is_empty(&self) -> Result<bool, LockError> {
+        let range = self.keys()?.range();
+        let listing = self.kv.range(&range, None, 1, Consistency::Linearizable);
+        Ok(listing.await?.entries.is_empty())
     }
 
     /// Joins the queue, and waits until the contender is first.
@@ -89,12 +81,12 @@ impl Queue {
 
     /// Joins the end of the queue.
     pub(super) async fn join(&self, value: Bytes) -> Result<Contender, LockError> {
-        let range = self.range()?;
+        let keys = self.keys()?;
         let id = u128::from_be_bytes(random_bytes()?);
         let place = Place {
             kv: self.kv.clone(),
-            key: format!("{}{id:032x}", range.start()),
-            range: range.clone(),
+            key: keys.key(id),
+            range: keys.range(),
             ttl: self.ttl,
         };
         let (joined, joining) = oneshot::channel();
@@ -105,28 +97,13 @@ impl Queue {
         let joined = joining.await.unwrap_or_else(|_| Err(runtime_ended()))?;
         Ok(Contender {
             kv: self.kv.clone(),
-            range,
+            keys,
             token: joined.token,
             joined_first: joined.first,
             held: joined.held,
             release,
         })
     }
-}
-
-/// Checks the name of a lock, an election or a singleton.
-pub fn check_name(name: &str) -> Result<(), LockError> {
-    let found = match name.chars().find(|char| !is_name_char(*char)) {
-        Some(char) => format!("contains {char:?}"),
-        None if name.is_empty() => "is empty".into(),
-        None if name.len() > MAX_LOCK_NAME_BYTES => format!("has {}", name.len()),
-        None => return Ok(()),
-    };
-    Err(LockError::InvalidName { found })
-}
-
-fn is_name_char(char: char) -> bool {
-    char.is_ascii_alphanumeric() || NAME_PUNCTUATION.contains(char)
 }
 
 fn runtime_ended() -> WriteError {
@@ -138,7 +115,7 @@ fn runtime_ended() -> WriteError {
 #[derive(Debug)]
 pub(super) struct Contender {
     kv: Kv,
-    range: KeyRange,
+    keys: QueueKeys,
     /// Creation revision of the key.
     pub(super) token: u64,
     /// Whether the queue was empty.
@@ -185,14 +162,11 @@ impl Contender {
     /// Position at revision `seen` or later. `None` if the queue cannot be read, or does not contain this contender any
     /// more, which the next renewal notices too.
     async fn position(&self, seen: u64) -> Option<Position> {
-        let query = PredecessorQuery {
-            range: self.range.clone(),
-            created: self.token,
-        };
+        let predecessor = |consistency| self.keys.predecessor(&self.kv, self.token, consistency);
         // A node has applied what its watches deliver, so the read usually needs no quorum.
-        let mut found = predecessor(&self.kv, &query, Consistency::Stale).await?;
+        let mut found = predecessor(Consistency::Stale).await.ok()?;
         if found.revision < seen {
-            found = predecessor(&self.kv, &query, Consistency::Linearizable).await?;
+            found = predecessor(Consistency::Linearizable).await.ok()?;
         }
         let revision = found.revision;
         let position = found
@@ -213,27 +187,6 @@ impl Contender {
             }
         }
     }
-}
-
-/// Finds the contender before another one. `None` if the queue cannot be read.
-async fn predecessor(kv: &Kv, query: &PredecessorQuery, consistency: Consistency) -> Option<Predecessor> {
-    match &kv.backend {
-        Backend::Node(node) => {
-            let read = read_on(node, consistency, kv.timeout, |state| query.answer(&state.kv));
-            if let Ok(found) = read.await.ok()?.value {
-                return Some(found);
-            }
-        }
-        Backend::Client(client) => match client.query(consistency, query.encode(), kv.timeout).await {
-            Ok(answer) => return postcard::from_bytes(&answer.value).ok(),
-            // Nodes of commit 210dbfa do not know the query.
-            Err(rivven_raft_proto::ReadError::Refused(_)) => {}
-            Err(_) => return None,
-        },
-    }
-    let listing = kv.range(&query.range, None, usize::MAX, consistency).await.ok()?;
-    let entries = listing.entries.iter().map(|(key, entry)| (key.as_str(), entry));
-    Some(query.search(listing.revision, entries))
 }
 
 /// Position of a contender in its queue.

@@ -10,11 +10,9 @@ use super::{
     Kv, KvWatch,
     contender::{Contender, Queue},
     lock_error::{LockError, LockLost},
+    queue_keys::QueueKind,
 };
 use crate::WriteError;
-
-/// Prefix of the keys of all elections.
-const ELECTIONS: &str = "rivven/elections/";
 
 /// Election of one leader among programs: a [`Lock`](crate::Lock) whose holder publishes a value, such as its address.
 /// From `Cluster::election`, [`Client::election`](crate::Client::election) and
@@ -63,7 +61,7 @@ impl Kv {
     /// name are independent.
     #[must_use]
     pub fn election(&self, name: impl Into<String>) -> Election {
-        Election(Queue::new(self, ELECTIONS, name.into()))
+        Election(Queue::new(self, QueueKind::Election, name.into()))
     }
 }
 
@@ -91,9 +89,7 @@ impl Election {
     /// # Errors
     /// [`LockError::InvalidName`] and [`LockError::Read`].
     pub async fn leader(&self) -> Result<Option<ElectionLeader>, LockError> {
-        let candidates = self.0.contenders(usize::MAX).await?;
-        let candidates = candidates.into_iter().map(|(_, entry)| leader(entry));
-        Ok(candidates.min_by_key(|candidate| candidate.token))
+        Ok(self.0.keys()?.first(&self.0.kv).await?.map(leader))
     }
 
     /// Watches the leader.
@@ -101,7 +97,7 @@ impl Election {
     /// # Errors
     /// [`LockError::InvalidName`] and [`LockError::Read`].
     pub fn watch(&self) -> Result<ElectionWatch, LockError> {
-        let range = self.0.range()?;
+        let range = self.0.keys()?.range();
         Ok(ElectionWatch {
             watch: self.0.kv.watch(range, WatchFrom::Current)?,
             election: self.clone(),

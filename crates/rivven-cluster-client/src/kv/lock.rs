@@ -8,11 +8,9 @@ use super::{
     Kv,
     contender::{Contender, Queue},
     lock_error::{LockError, LockLost},
+    queue_keys::QueueKind,
 };
 use crate::WriteError;
-
-/// Prefix of the keys of all locks.
-const LOCKS: &str = "rivven/locks/";
 
 /// Lock that one contender in the cluster holds at a time. From `Cluster::lock`,
 /// [`Client::lock`](crate::Client::lock) and [`Kv::lock`].
@@ -52,7 +50,7 @@ impl Kv {
     /// of `.-_:/`. Other names fail when the lock is acquired.
     #[must_use]
     pub fn lock(&self, name: impl Into<String>) -> Lock {
-        Lock(Queue::new(self, LOCKS, name.into()))
+        Lock(Queue::new(self, QueueKind::Lock, name.into()))
     }
 }
 
@@ -83,7 +81,7 @@ impl Lock {
     /// # Errors
     /// [`LockError`].
     pub async fn try_lock(&self) -> Result<Option<LockGuard>, LockError> {
-        if !self.0.contenders(1).await?.is_empty() {
+        if !self.0.is_empty().await? {
             return Ok(None);
         }
         let contender = self.0.join(Bytes::new()).await?;
