@@ -80,9 +80,74 @@ fn next_renewal(origin: Instant, asked: Instant, ttl: Duration) -> Instant {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::{
+        collections::BTreeSet,
+        sync::{Arc, Mutex},
+    };
+
+    use futures_util::future::BoxFuture;
+    use rivven_kv::{KeyRange, Refusal};
+    use rivven_raft_client::ProposeOptions;
+    use rivven_raft_proto::{Consistency, SessionId, WatchFrom};
 
     use super::*;
+    use crate::{
+        ReadError,
+        kv::{Guards, KvNode, Updates},
+        state::{ClusterState, Op, OpResponse},
+    };
+
+    /// Node that fails its writes with these errors, and then with an unknown outcome.
+    #[derive(Debug)]
+    struct Failing(Mutex<Vec<WriteError>>);
+
+    fn unknown() -> WriteError {
+        let cause = "the leader was replaced".into();
+        WriteError::Unknown { cause }
+    }
+
+    impl KvNode for Failing {
+        fn propose(&self, _: Op, _: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>> {
+            Box::pin(async { Err(self.0.lock().unwrap().pop().unwrap_or_else(unknown)) })
+        }
+
+        fn read<'a>(
+            &'a self,
+            _: Consistency,
+            _: Duration,
+            _: &'a mut (dyn FnMut(&ClusterState) + Send),
+        ) -> BoxFuture<'a, Result<Option<u64>, ReadError>> {
+            Box::pin(async { Err(ReadError::dropped()) })
+        }
+
+        fn watch(&self, _: KeyRange, _: WatchFrom) -> Result<Box<dyn Updates>, ReadError> {
+            Err(ReadError::dropped())
+        }
+
+        fn open_session(&self, _: Duration) -> BoxFuture<'_, Result<SessionId, WriteError>> {
+            Box::pin(async { Err(WriteError::dropped()) })
+        }
+
+        fn renew_session(&self, _: SessionId) -> BoxFuture<'_, Result<(), WriteError>> {
+            Box::pin(async { Err(WriteError::dropped()) })
+        }
+
+        fn close_session(&self, _: SessionId) -> BoxFuture<'_, Result<(), WriteError>> {
+            Box::pin(async { Err(WriteError::dropped()) })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_renewal_is_repeated_until_its_outcome_is_known_or_the_time_is_up() {
+        let ended = WriteError::Refused(Refusal::new("lease-not-found", "it has ended"));
+        let node: Arc<dyn KvNode> = Arc::new(Failing(Mutex::new(vec![ended, unknown(), unknown()])));
+        let timeout = Duration::from_secs(10);
+        let kv = Kv::new(Arc::downgrade(&node), &Guards::default(), timeout);
+        assert_eq!(kv.keep_alive(LeaseId(1)).await.code(), "lease-not-found");
+        let began = Instant::now();
+        assert_eq!(kv.keep_alive(LeaseId(1)).await.code(), "unknown-outcome");
+        assert!((timeout..2 * timeout).contains(&began.elapsed()));
+    }
 
     #[test]
     fn leases_are_renewed_together_and_never_late() {
