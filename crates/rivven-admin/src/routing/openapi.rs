@@ -37,6 +37,7 @@ fn make() -> Result<Value, String> {
         let methods = paths.entry(route.path.replace("{*", "{")).or_default();
         methods.insert(route.method.to_lowercase(), operation);
     }
+    add_topic_settings(&mut schemas)?;
     Ok(json!({
         "openapi": "3.1.0",
         "info": {
@@ -53,6 +54,23 @@ fn make() -> Result<Value, String> {
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
     }))
+}
+
+/// Adds the field that the handlers of topics write beside those of their bodies, which can get no new fields.
+fn add_topic_settings(schemas: &mut Schemas) -> Result<(), String> {
+    let settings = json!({
+        "description": "Settings of the topic itself, if it has any. Only below /v1/topics.",
+        "type": "object",
+        "additionalProperties": { "type": "string" },
+    });
+    for name in ["TopicBody", "AssignmentsBody"] {
+        let fields = schemas
+            .get_mut(name)
+            .and_then(|schema| schema.get_mut("properties")?.as_object_mut());
+        let fields = fields.ok_or_else(|| format!("{name} has no schema"))?;
+        fields.insert("settings".to_owned(), settings.clone());
+    }
+    Ok(())
 }
 
 fn operation(route: &Route, schemas: &mut Schemas) -> Result<Value, Error> {

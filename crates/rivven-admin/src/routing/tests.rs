@@ -204,3 +204,12 @@ fn the_openapi_document_has_what_handlers_and_bodies_ask_for() {
         );
     }
 }
+
+#[test]
+fn the_openapi_document_has_the_settings_of_topics() {
+    let document: serde_json::Value = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
+    for body in ["TopicBody", "AssignmentsBody"] {
+        let settings = &document["components"]["schemas"][body]["properties"]["settings"];
+        assert_eq!(settings["additionalProperties"]["type"], "string", "{body}");
+    }
+}
