@@ -17,7 +17,10 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use self::led_partitions::Led;
-use crate::{PartitionManager, singleton};
+use crate::{
+    PartitionManager, singleton,
+    successors::{as_well_connected, best_first},
+};
 
 pub use self::local::run;
 pub use self::status::{DrainBlocker, DrainStatus};
@@ -57,17 +60,35 @@ pub async fn drain<F: Future<Output = BTreeSet<NodeId>>>(
             status = drain_status(raft, partitions, node, &survey().await).await?;
             pause = SURVEY_INTERVAL.min(wait.saturating_sub(started.elapsed()));
         }
+        let only_raft = status.blockers == [DrainBlocker::RaftLeader { replaceable: true }];
+        let mut successors = Vec::new();
+        if only_raft && !transferred && started.elapsed() >= TRANSFER_AFTER {
+            match harmless_successors(raft, node).await {
+                Some(found) => successors = found,
+                None => status.blockers = vec![DrainBlocker::LinksCut],
+            }
+        }
         if status.is_safe_to_stop() || started.elapsed() >= wait {
             return Ok(status);
         }
-        let only_raft = status.blockers == [DrainBlocker::RaftLeader { replaceable: true }];
-        if only_raft && !transferred && started.elapsed() >= TRANSFER_AFTER {
+        if !successors.is_empty() {
             transferred = true;
             // The next check shows whether it has worked.
-            let _ = replace_leader(raft).await;
+            let _ = transfer_to_any(raft, successors).await;
         }
         tokio::time::sleep(pause).await;
     }
+}
+
+/// Voters that can take over from `leader` without cutting off a node. `None` if only their links are in the way.
+async fn harmless_successors(raft: &LocalRaft, leader: NodeId) -> Option<Vec<NodeId>> {
+    let voters = raft
+        .get()
+        .map(|node| raft.successors(leader, &node.status().voters));
+    let Some(voters) = voters.filter(|voters| !voters.is_empty()) else {
+        return Some(Vec::new());
+    };
+    Some(as_well_connected(raft, leader, voters).await).filter(|found| !found.is_empty())
 }
 
 /// Lets a drained node lead again.
@@ -175,25 +196,29 @@ fn unreliable(map: &PartitionMap, impaired: &BTreeSet<NodeId>) -> BTreeSet<NodeI
         .collect()
 }
 
-/// Transfers Raft leadership to any other voter that is alive and not drained, and returns it.
+/// Transfers Raft leadership to the best connected other voter that is alive and not drained, and returns it.
 ///
 /// # Errors
 /// No leader is known, or no other voter has taken over.
 pub async fn replace_leader(raft: &LocalRaft) -> Result<NodeId, TransferError> {
-    let node = raft
-        .running()
-        .map_err(|cause| TransferError::NotReady { cause })?;
-    let status = node.status();
-    let no_leader = |cause: &str| TransferError::NotReady {
-        cause: cause.to_owned(),
-    };
+    let status = raft.running().map_err(not_ready)?.status();
     let leader = status
         .leader
-        .ok_or_else(|| no_leader("no leader is known; repeat it in a moment"))?;
-    let mut result = Err(no_leader(
+        .ok_or_else(|| not_ready("no leader is known; repeat it in a moment"))?;
+    let voters = best_first(raft, raft.successors(leader, &status.voters)).await;
+    transfer_to_any(raft, voters).await
+}
+
+fn not_ready(cause: impl Into<String>) -> TransferError {
+    TransferError::NotReady { cause: cause.into() }
+}
+
+async fn transfer_to_any(raft: &LocalRaft, voters: Vec<NodeId>) -> Result<NodeId, TransferError> {
+    let node = raft.running().map_err(not_ready)?;
+    let mut result = Err(not_ready(
         "no other voter can lead; start another one, or resume a drained one",
     ));
-    for to in raft.successors(leader, &status.voters) {
+    for to in voters {
         result = node.transfer_leader(to).await.map(|()| to).map_err(Into::into);
         if result.is_ok() {
             break;

@@ -14,6 +14,7 @@ mod partitions;
 pub mod registration;
 pub mod shutdown;
 pub mod singleton;
+mod successors;
 
 pub use drain::{DrainBlocker, DrainStatus};
 pub use duty::{

@@ -9,7 +9,7 @@ use rivven_types::NodeId;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::{data_plane::host::PlaneHost, drain::local::movable};
+use crate::{data_plane::host::PlaneHost, drain::local::movable, successors::best_first};
 
 /// Timeout for moving partition leaderships.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -127,13 +127,14 @@ async fn drained(local: &LocalRaft) -> Result<(), String> {
     Ok(())
 }
 
-/// Transfers Raft leadership to the first live voter that accepts it. Drained voters come last.
+/// Transfers Raft leadership to the live voter with most links that accepts it. Drained voters come last.
 async fn transfer(local: &LocalRaft, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
     let status = raft.status();
     if status.role != Role::Leader {
         return;
     }
-    let mut voters = local.successors(local.context.local.node, &status.voters);
+    let voters = local.successors(local.context.local.node, &status.voters);
+    let mut voters = best_first(local, voters).await;
     let drained = live_voters(local, &status.voters).into_iter();
     voters.extend(
         drained

@@ -9,6 +9,7 @@ use rivven_raft::{RaftNode, Role};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::led_partitions::Led;
+use crate::successors::as_well_connected;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::drain::local";
@@ -45,13 +46,15 @@ pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
     }
 }
 
-/// Transfers Raft leadership to a voter that is not drained, once the partition leaders have moved.
+/// Transfers Raft leadership to a voter that is not drained, once the partition leaders have moved. Keeps it if
+/// every successor would cut off a node.
 async fn hand_over(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
     let local = raft.context.local.node;
     if movable(raft) > 0 {
         return;
     }
-    for to in raft.successors(local, &node.status().voters) {
+    let voters = raft.successors(local, &node.status().voters);
+    for to in as_well_connected(raft, local, voters).await {
         match node.transfer_leader(to).await {
             Ok(()) => {
                 tracing::info!(

@@ -84,6 +84,8 @@ pub enum DrainBlocker {
         /// Id of the other node.
         node: NodeId,
     },
+    /// The node leads Raft, and no other voter reaches as many nodes.
+    LinksCut,
 }
 
 impl DrainBlocker {
@@ -101,6 +103,7 @@ impl DrainBlocker {
             Self::NoLeader { .. } => "no-leader",
             Self::OtherDrained { .. } => "other-drained",
             Self::OtherImpaired { .. } => "other-impaired",
+            Self::LinksCut => "links-cut",
         }
     }
 }
@@ -143,6 +146,10 @@ impl fmt::Display for DrainBlocker {
             Self::OtherImpaired { node } => write!(
                 f,
                 "node {node} is sick or does not answer: `rivven-node status` names the cause"
+            ),
+            Self::LinksCut => f.write_str(
+                "the node leads Raft, and no other voter reaches as many nodes: repair the links that `rivven-node \
+                 status` names",
             ),
         }
     }

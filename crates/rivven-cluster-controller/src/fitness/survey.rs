@@ -22,9 +22,10 @@ use tokio::{
 
 use super::{
     Verdict, Verdicts,
-    give_way::{self, Reason, registered},
+    give_way::{self, Reason},
     judge::{Judge, Report},
 };
+use crate::successors::registered;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::fitness::survey";

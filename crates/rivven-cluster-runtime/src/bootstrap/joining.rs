@@ -61,7 +61,7 @@ pub(crate) async fn join(context: &Context, contacts: Vec<(NodeId, Founding)>) -
 /// Also makes members of founders beyond the voter target, and of admitted nodes that restarted before the change
 /// was committed.
 ///
-/// A drained node has the leadership priority 0, so that a leader with a lower priority than the configured one does
+/// A drained follower has the leadership priority 0, so that a leader with a lower priority than the configured one does
 /// not transfer leadership to it. So has a follower that is too far from a quorum.
 pub async fn announce(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
     let context = &local.context;
@@ -76,9 +76,10 @@ pub async fn announce(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
             continue;
         }
         let mut request = request(context).await;
-        // A leader finds a nearer successor itself. If all links are slow there is none, and leadership stays.
-        let is_far = context.problems.has(ProblemKind::LinkTooSlow) && status.leader != Some(request.node);
-        if is_far || (local.is_draining() && context.stage() == Stage::Up) {
+        let is_far = context.problems.has(ProblemKind::LinkTooSlow);
+        let is_drained = local.is_draining() && context.stage() == Stage::Up;
+        // A leader chooses its successor itself, by the links. If all are slow or cut there is none, and leadership stays.
+        if (is_far || is_drained) && status.leader != Some(request.node) {
             request.priority = 0;
         }
         let member = status.initialized;

@@ -63,3 +63,36 @@ async fn a_drained_replica_does_not_count_towards_the_minimum() {
     let names: Vec<&str> = blockers(&lab, 3).await.iter().map(DrainBlocker::name).collect();
     assert_eq!(names, ["below-minimum", "other-drained"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_drained_leader_stays_while_only_it_reaches_both_followers() {
+    let lab = Lab::cluster(3).await;
+    let term = lab.node(1).status().term;
+    lab.network.partition(&[2], &[3]);
+    // Longer than a leader waits before it follows the priorities.
+    let drained = lab.node(2).drain(1, Duration::from_secs(40)).await.unwrap();
+    assert_eq!(drained.blockers, [DrainBlocker::LinksCut]);
+    assert_eq!(lab.node(1).status().term, term);
+    lab.node(3).kv().put("k", "v").await.unwrap();
+    lab.network.heal();
+    let drained = lab.node(2).drain(1, Duration::from_secs(40)).await.unwrap();
+    assert_eq!(drained.blockers, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_voter_with_most_links_takes_over() {
+    for how in ["drain", "replace", "shutdown"] {
+        let lab = Lab::cluster(5).await;
+        lab.network.partition(&[2], &[3]);
+        match how {
+            "drain" => drop(blockers(&lab, 1).await),
+            "replace" => assert_eq!(lab.node(5).replace_leader().await.unwrap(), 4),
+            _ => assert_eq!(lab.node(1).shutdown().await.leadership_to, Some(4)),
+        }
+        let term = lab.node(4).status().term;
+        lab.node(2).kv().put("k", "v").await.unwrap();
+        lab.node(3).kv().put("k", "v").await.unwrap();
+        let status = lab.node(4).status();
+        assert_eq!((status.controller, status.term), (Some(4), term), "{how}");
+    }
+}
