@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{DataPlane, HealthState, Lead, ProblemKind, Release, Replica, TopicChange};
+use rivven_cluster::{
+    DataPlane, HealthState, Lead, MemberChange, MemberOptions, ProblemKind, Release, Replica, TopicChange,
+};
 use tokio::time::sleep;
 
 use crate::lab::{Lab, NAMED_WITHIN, link, mentions};
@@ -115,4 +117,26 @@ async fn a_topic_waits_for_a_voter_that_is_still_starting() {
     let registered = lab.node(1).partitions().assignments().nodes().count();
     assert!(registered < 3, "the test needs a voter that is late");
     lab.topic(3, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_advice_for_a_lost_single_replica_gives_it_a_leader() {
+    let mut lab = Lab::cluster(3).await;
+    lab.topic(1, 1).await;
+    lab.kill(3).await;
+    sleep(NAMED_WITHIN).await;
+    let said = format!("{:?}", lab.node(1).health().await.findings);
+    assert!(
+        said.contains("member remove 3 --force WHY") && !said.contains("topic elect"),
+        "{said}"
+    );
+    let force = MemberOptions {
+        force: Some("lost".into()),
+        ..MemberOptions::default()
+    };
+    let removed = lab
+        .node(1)
+        .change_membership(MemberChange::Remove { node: 3 }, force);
+    removed.await.unwrap();
+    lab.finds(1, ProblemKind::SingleReplica).await;
 }

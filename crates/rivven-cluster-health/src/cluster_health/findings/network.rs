@@ -28,7 +28,7 @@ fn cut_links(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let mut findings = Vec::new();
     loop {
         // Among equals, the node that is less useful: its state is unknown, it does not vote, it does not lead.
-        let blame = |(node, peers): &(&NodeId, &BTreeMap<NodeId, &str>)| {
+        let blame = |(node, peers): &(&NodeId, &BTreeMap<NodeId, Failed<'_>>)| {
             let votes = group.voters.contains(node);
             (
                 peers.len(),
@@ -48,7 +48,12 @@ fn cut_links(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
         for others in cuts.values_mut() {
             others.remove(&node);
         }
-        let cause = peers.values().next().copied().unwrap_or_default();
+        // A cause names the address of the node that was called.
+        let calls = peers.iter().map(|(peer, &(caller, cause))| match caller == node {
+            true => (false, node, *peer, cause),
+            false => (true, caller, node, cause),
+        });
+        let (_, caller, called, cause) = calls.min().unwrap_or_default();
         let peers: Vec<NodeId> = peers.into_keys().collect();
         let finding = survey
             .finding(
@@ -57,14 +62,18 @@ fn cut_links(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
             )
             .title(format!("node {node} does not reach {}", nodes(&peers)))
             .message(format!(
-                "{cause}. These nodes run: let UDP pass between them in both directions."
+                "Calls of node {caller} to node {called} fail: {cause}. These nodes run: let UDP pass between them in both directions."
             ));
         findings.push(finding.command("rivven-node doctor"));
     }
 }
 
-/// Peers that each running node exchanges no calls with, and the causes. A call needs both directions of a link.
-fn cuts(survey: &Survey) -> BTreeMap<NodeId, BTreeMap<NodeId, &str>> {
+/// Node whose calls fail, and the cause.
+type Failed<'a> = (NodeId, &'a str);
+
+/// Peers that each running node exchanges no calls with, and a failed call, preferably its own. A call needs both
+/// directions of a link.
+fn cuts(survey: &Survey) -> BTreeMap<NodeId, BTreeMap<NodeId, Failed<'_>>> {
     let reported = survey.reports().flat_map(|(node, report)| {
         let silent = report.silent.iter();
         silent.map(move |(peer, cause)| (node, *peer, cause))
@@ -76,12 +85,12 @@ fn cuts(survey: &Survey) -> BTreeMap<NodeId, BTreeMap<NodeId, &str>> {
             Err(NoReport::CutOff(cause)) => Some((survey.asked, *peer, cause)),
             Ok(_) | Err(NoReport::EarlierRelease | NoReport::Removed(_) | NoReport::Silent(_)) => None,
         });
-    let mut cuts: BTreeMap<NodeId, BTreeMap<NodeId, &str>> = BTreeMap::new();
+    let mut cuts: BTreeMap<NodeId, BTreeMap<NodeId, Failed<'_>>> = BTreeMap::new();
     for (node, peer, cause) in reported.chain(surveyed) {
         // The members refuse a node that is shut out, which it reports itself.
         if survey.takes_part(node) && survey.takes_part(peer) {
-            cuts.entry(node).or_default().insert(peer, cause);
-            cuts.entry(peer).or_default().insert(node, cause);
+            cuts.entry(node).or_default().insert(peer, (node, cause));
+            cuts.entry(peer).or_default().entry(node).or_insert((node, cause));
         }
     }
     cuts

@@ -47,8 +47,11 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
     {
         let message = format!(
             "The data directories that had {} in sync are gone, as after a restore. If the same nodes run again and still \
-             have the partition data, elect them. Otherwise name the replica with the most data with `--node`.",
-            first.name()
+             have the partition data, elect them. Otherwise name the running replica with the most data, \
+             even an empty one: `rivven-node topic list {topic}`, then `rivven-node topic elect {topic} --node ID --reason \
+             WHY`.",
+            first.name(),
+            topic = first.topic
         );
         return Some(
             finding(&[])
@@ -62,10 +65,10 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         .filter(|first| first.complete == 0);
     if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
         let finding = finding(&[holder]).message(format!(
-            "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it, or \
-             elect another replica, which loses data: `rivven-node topic elect {} --node ID --reason WHY`.",
+            "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it. \
+             If it is lost for good, {}",
             first.name(),
-            first.topic
+            do_without(first, &[holder], "loses")
         ));
         return Some(survey.with_remedy(finding, ProblemKind::ReplicaFailed, holder));
     }
@@ -79,11 +82,24 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         None => ("no other replica has all".to_owned(), "loses"),
     };
     let finding = finding(&first.candidates).message(format!(
-        "Only {holders} may lead {name}, since {others} acknowledged data. Start it. If its disk is lost for good, elect \
-         another replica, which {loses} data: `rivven-node topic elect {} --node ID --reason WHY`.",
-        first.topic
+        "Only {holders} may lead {name}, since {others} acknowledged data. Start it. If its disk is lost for good, {}",
+        do_without(first, &first.candidates, loses)
     ));
     Some(survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder))
+}
+
+/// Advice on how a partition gets a leader without the replicas on `holders`, as the rest of a sentence.
+fn do_without(partition: &ReplicaReport, holders: &[NodeId], loses: &str) -> String {
+    match holders {
+        [holder, ..] if partition.replicas <= holders.len() as u64 => format!(
+            "no other replica can be elected: `rivven-node member remove {holder} --force WHY` gives the partition an \
+             empty one. Then follow `rivven-node status`."
+        ),
+        _ => format!(
+            "elect another replica, which {loses} data: `rivven-node topic elect {} --node ID --reason WHY`.",
+            partition.topic
+        ),
+    }
 }
 
 fn below_minimum(survey: &Survey, group: &Group) -> Option<HealthFinding> {

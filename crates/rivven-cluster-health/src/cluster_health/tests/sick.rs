@@ -225,3 +225,24 @@ fn a_problem_of_a_later_release_is_shown_with_its_own_words() {
         &["fan-broken"],
     );
 }
+
+#[test]
+fn a_cut_link_is_explained_with_the_address_of_the_called_node() {
+    for (calls, expected) in [
+        (
+            &[(1, 3), (3, 1)][..],
+            "Calls of node 3 to node 1 fail: address 1.",
+        ),
+        (&[(1, 3)], "Calls of node 1 to node 3 fail: address 3."),
+    ] {
+        let mut survey = healthy();
+        for (node, peer) in calls {
+            survey.change(*node, |report| {
+                drop(report.silent.insert(*peer, format!("address {peer}")))
+            });
+        }
+        let found = judge(&survey, NOW_S).findings.remove(0);
+        assert_eq!(found.title, "node 3 does not reach node 1");
+        assert!(found.message.starts_with(expected), "{found:?}");
+    }
+}
