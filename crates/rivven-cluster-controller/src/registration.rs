@@ -48,7 +48,7 @@ pub async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneKind) {
     let mut failures = 0;
     loop {
         let status = node.status();
-        if status.leader.is_some() {
+        if status.leader.is_some() && raft.context.abandonment().is_none() {
             // Must precede readiness, so that a ready node names the leader through an election.
             contacts.steady_leader(&status);
             register(raft, &plane, &mut failures).await;

@@ -172,7 +172,11 @@ impl Monitor {
             stage: context.stage(),
             founding: founding.map_or_else(
                 || Err(context.waiting_for()),
-                |founding| Ok(founding.id.to_string()),
+                |founding| {
+                    context
+                        .abandonment()
+                        .map_or_else(|| Ok(founding.id.to_string()), Err)
+                },
             ),
             raft: raft.map(Into::into),
             registered,

@@ -80,6 +80,12 @@ impl Context {
         problems
     }
 
+    /// Cause and remedy while this node serves no programs, because a recovery has given up its history.
+    pub fn abandonment(&self) -> Option<String> {
+        let cause = self.founders.sides().abandonment()?;
+        Some(format!("this node {cause}"))
+    }
+
     /// Records that this node asks to join through `contact`, with the latest answer.
     pub(crate) fn wait_to_join(&self, contact: NodeId, cause: impl fmt::Display) {
         let waits = format!("this node asks to join the cluster through node {contact}: {cause}");

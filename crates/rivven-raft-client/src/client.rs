@@ -13,7 +13,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use rivven_kv::Refusal;
 use rivven_raft_proto::{
     Consistency, ProposeError, Read, ReadError, StateMachine,
-    error::{leader_replaced, not_leader},
+    error::{CLUSTER_RECOVERED, leader_replaced, not_leader},
     wire::{ProposeResponse, Query, RelayQuery, WireQuery, WireQueryResponse, WireWait},
 };
 use rivven_transport_rpc::{CallCtx, CallError, Method, TaskGroup, Transport};
@@ -391,9 +391,12 @@ impl Inner {
                     break cause;
                 }
             };
-            Err(ReadError::NoLeader {
-                waited: within,
-                cause,
+            Err(match self.search.abandonment() {
+                Some(cause) => ReadError::Abandoned { cause },
+                None => ReadError::NoLeader {
+                    waited: within,
+                    cause,
+                },
             })
         }
         .boxed()
@@ -458,7 +461,12 @@ impl Proposer for Inner {
         async move {
             let route = match self.search.find(Need::Leader, deadline).await {
                 Ok(route) => route,
-                Err(NoRoute::Late(cause)) => return Ok(Attempt::Retry(cause)),
+                Err(NoRoute::Late(cause)) => {
+                    return Ok(self.search.abandonment().map_or(Attempt::Retry(cause), |cause| {
+                        let refused = ProposeError::Refused(Refusal::new(CLUSTER_RECOVERED, cause));
+                        Attempt::Ended(vec![Err(refused); proposals.len()])
+                    }));
+                }
                 Err(revoked) => return Ok(answered(0, proposals.len(), Err(revoked.into()))),
             };
             let node = route.node;

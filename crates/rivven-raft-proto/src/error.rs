@@ -16,6 +16,9 @@ pub const MAX_PROPOSALS: usize = 65_536;
 /// Size limit in bytes of proposals that wait for their outcome at one time.
 pub const MAX_PROPOSAL_BYTES: usize = 64 << 20;
 
+/// Code of a request that a node refuses because a recovery has given up its history.
+pub const CLUSTER_RECOVERED: &str = "cluster-recovered";
+
 /// Reason why `node` did not answer as the leader, with the leader that it follows.
 pub fn not_leader(node: NodeId, leader: Option<NodeId>) -> String {
     match leader {
@@ -155,6 +158,12 @@ pub enum ReadError {
         /// The write that failed.
         cause: String,
     },
+    /// A recovery has given up the history of the node. Read on the recovered nodes, or use a stale read.
+    #[error("{cause}")]
+    Abandoned {
+        /// Nodes concerned, and the remedy.
+        cause: String,
+    },
     /// The node has stopped.
     #[error("the node has stopped: {cause}")]
     Stopped {
@@ -172,6 +181,7 @@ impl ReadError {
             Self::Behind { .. } => "behind",
             Self::Refused(_) => "query-refused",
             Self::Revision(error) => error.code(),
+            Self::Abandoned { .. } => CLUSTER_RECOVERED,
             Self::DiskFull { .. } => "disk-full",
             Self::Stopped { .. } => "stopped",
         }

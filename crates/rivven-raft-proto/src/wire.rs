@@ -111,10 +111,22 @@ pub struct WireMembers {
     /// it.
     #[serde(deserialize_with = "appended")]
     pub cause: Option<String>,
+    /// History of the node. Earlier releases neither write nor read it.
+    #[serde(deserialize_with = "appended")]
+    pub history: Option<WireHistory>,
+}
+
+/// History that a node has. After a recovery, nodes with the same certificates may have different ones.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct WireHistory {
+    /// Number of restores and recoveries in it.
+    pub refoundings: u64,
+    /// Whether the node knows of a running recovery that has given it up.
+    pub is_abandoned: bool,
 }
 
 /// Reads a field that the message may end before.
-fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     Ok(Option::deserialize(deserializer).unwrap_or_default())
 }
 
@@ -183,14 +195,20 @@ mod tests {
 
     /// The bytes are part of the wire format, see `docs/formats/raft.md`.
     #[test]
-    fn the_cause_follows_the_members_and_may_be_missing() {
+    fn cause_and_history_follow_the_members_and_may_be_missing() {
         let members = WireMembers {
             leader: None,
             nodes: BTreeMap::new(),
             cause: Some("why".into()),
+            history: Some(WireHistory {
+                refoundings: 2,
+                is_abandoned: true,
+            }),
         };
         let bytes = postcard::to_allocvec(&members).unwrap();
-        assert_eq!(bytes, b"\0\0\x01\x03why");
+        assert_eq!(bytes, b"\0\0\x01\x03why\x01\x02\x01");
+        let earlier = postcard::from_bytes::<WireMembers>(b"\0\0\x01\x03why").unwrap();
+        assert!(earlier.cause.is_some() && earlier.history.is_none());
         let cause = |bytes| postcard::from_bytes::<WireMembers>(bytes).unwrap().cause;
         assert_eq!((cause(&bytes), cause(b"\x01\x02\0")), (members.cause, None));
         postcard::from_bytes::<(Option<NodeId>, BTreeMap<NodeId, PeerAddr>)>(&bytes).unwrap();

@@ -32,7 +32,7 @@ use openraft::{async_runtime::watch::WatchReceiver, errors::RaftError};
 use rivven_raft_client::submit::{BatchForwarder, ProposalLimits};
 use rivven_raft_proto::{
     CommandObserver, InitializeError, StartError, StateMachine, TransferError,
-    clients::{load::ClientLoads, reply_cache::ReplyCache},
+    clients::{abandonment::Abandonment, load::ClientLoads, reply_cache::ReplyCache},
     config::Timing,
     error::Down,
     snapshots::rate::SnapshotRate,
@@ -137,6 +137,7 @@ pub(crate) struct Inner {
     /// `None` while lease reads are off.
     pub(crate) vote_lease: Option<Arc<VoteLease>>,
     pub(crate) snapshot_rate: Arc<SnapshotRate>,
+    pub(crate) abandoned: Abandonment,
     /// Lock of the data directory, released once all writes to it have ended.
     dir: Mutex<Option<Arc<NodeDir>>>,
     /// True once all tasks of the node have ended.
@@ -351,6 +352,7 @@ impl Inner {
             write_metrics: Arc::clone(&factory.write_metrics),
             vote_lease: factory.vote_lease.clone(),
             snapshot_rate: Arc::clone(&factory.snapshot_rate),
+            abandoned: Abandonment::new(factory.node_id),
             dir: Mutex::new(match &factory.disk {
                 Disk::Dir { log, .. } => Some(Arc::clone(&log.dir)),
                 Disk::Memory(_) => None,

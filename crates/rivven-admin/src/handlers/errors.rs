@@ -107,6 +107,9 @@ impl From<WriteError> for ApiError {
                 StatusCode::PAYLOAD_TOO_LARGE
             }
             WriteError::Refused(refusal) if refusal.code == "request-quota" => StatusCode::TOO_MANY_REQUESTS,
+            WriteError::Refused(refusal) if refusal.code == "cluster-recovered" => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             WriteError::Refused(refusal) if refusal.code == "lease-not-found" => StatusCode::NOT_FOUND,
             WriteError::Refused(refusal) if refusal.code == "lease-not-owned" => StatusCode::FORBIDDEN,
             WriteError::Refused(refusal) if CONFLICTS.contains(&refusal.code.as_str()) => {

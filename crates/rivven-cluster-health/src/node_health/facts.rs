@@ -17,7 +17,7 @@ pub(crate) const GOSSIP_GRACE: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug)]
 pub struct Facts {
     pub(crate) stage: Stage,
-    /// Founding of this node, or the condition that it waits for.
+    /// Founding of this node, or the reason why it has none that is valid.
     pub(crate) founding: Result<String, String>,
     /// `None` before Raft has started.
     pub(crate) raft: Option<RaftFacts>,

@@ -51,6 +51,8 @@ pub struct Founders {
     /// Notifies the bootstrap loop of changes on this node or a caller.
     news: Notify,
     other_side: Mutex<OtherSide>,
+    /// Notified after each comparison with a peer.
+    pub(crate) compared: Notify,
     /// Whether Raft has no other member, as after a restore or a recovery.
     is_sole_member: AtomicBool,
 }
@@ -79,6 +81,7 @@ impl Founders {
             callers: Mutex::default(),
             news: Notify::new(),
             other_side: Mutex::default(),
+            compared: Notify::new(),
             is_sole_member: AtomicBool::new(false),
         })
     }
@@ -106,15 +109,20 @@ impl Founders {
         self.accepted.borrow().clone()
     }
 
-    pub(crate) fn problems(&self) -> Vec<Problem> {
+    fn forget_stopped(&self) {
         for peer in lock(&self.other_side).take_stopped(Instant::now()) {
             self.note(peer, None);
         }
+    }
+
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        self.forget_stopped();
         self.problems.list()
     }
 
     /// Peers on the other side of a recovery.
     pub fn sides(&self) -> Sides {
+        self.forget_stopped();
         lock(&self.other_side).sides()
     }
 
@@ -122,6 +130,7 @@ impl Founders {
     pub(crate) fn compare(&self, mine: &View, peer: NodeId, theirs: &View) {
         lock(&self.other_side).note(peer, (mine, theirs), Instant::now());
         self.note(peer, judge(&self.local, mine, peer, theirs));
+        self.compared.notify_one();
     }
 
     pub(crate) fn is_sole_member(&self) -> bool {

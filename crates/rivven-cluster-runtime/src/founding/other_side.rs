@@ -9,9 +9,9 @@ use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::View;
+use super::{View, accept::names};
 
-/// Silence after which an abandoned peer counts as stopped: three comparisons of the foundings.
+/// Silence after which a peer counts as stopped: three comparisons of the foundings.
 const STOPPED_AFTER: Duration = Duration::from_secs(30);
 
 /// Peers on the other side of a recovery. Part of a node's health report.
@@ -20,8 +20,25 @@ const STOPPED_AFTER: Duration = Duration::from_secs(30);
 pub struct Sides {
     /// Running peers with a history that the recovery of this node's cluster gave up.
     pub abandoned: BTreeSet<NodeId>,
-    /// Peers of a recovered cluster that gave up the history of this node.
+    /// Running peers of a recovered cluster that gave up the history of this node.
     pub recovered: BTreeSet<NodeId>,
+}
+
+impl Sides {
+    /// Reason why this node serves no programs, and the remedy, as the rest of a sentence about the node.
+    pub fn abandonment(&self) -> Option<String> {
+        let noun = match self.recovered.len() {
+            0 => return None,
+            1 => "node",
+            _ => "nodes",
+        };
+        let recovered = format!("{noun} {}", names(&self.recovered));
+        Some(format!(
+            "has the old history of a cluster that was recovered on {recovered}; use {recovered}, and start the old \
+             nodes with empty data directories. To keep the old history instead, stop {recovered} and wait {} s",
+            STOPPED_AFTER.as_secs()
+        ))
+    }
 }
 
 /// Peers on the other side of a recovery; each has a certificate of this cluster.
@@ -29,8 +46,8 @@ pub struct Sides {
 pub(super) struct OtherSide {
     /// Abandoned peers, with their last contact.
     abandoned: BTreeMap<NodeId, Instant>,
-    /// Kept through any silence: the history of this node stays abandoned.
-    recovered: BTreeSet<NodeId>,
+    /// Recovered peers, with their last contact. Stopping them undoes a recovery.
+    recovered: BTreeMap<NodeId, Instant>,
 }
 
 impl OtherSide {
@@ -44,25 +61,27 @@ impl OtherSide {
         if mine.succeeds(theirs) {
             self.abandoned.insert(peer, now);
         } else if theirs.succeeds(mine) {
-            self.recovered.insert(peer);
+            self.recovered.insert(peer, now);
         }
     }
 
-    /// Removes and returns the abandoned peers that have stopped.
+    /// Removes and returns the peers that have stopped.
     pub(super) fn take_stopped(&mut self, now: Instant) -> Vec<NodeId> {
         let silent = self
             .abandoned
             .iter()
+            .chain(&self.recovered)
             .filter(|(_, heard)| now - **heard >= STOPPED_AFTER);
         let stopped: Vec<NodeId> = silent.map(|(peer, _)| *peer).collect();
         self.abandoned.retain(|peer, _| !stopped.contains(peer));
+        self.recovered.retain(|peer, _| !stopped.contains(peer));
         stopped
     }
 
     pub(super) fn sides(&self) -> Sides {
         Sides {
             abandoned: self.abandoned.keys().copied().collect(),
-            recovered: self.recovered.clone(),
+            recovered: self.recovered.keys().copied().collect(),
         }
     }
 }

@@ -79,7 +79,7 @@ fn a_founder_is_a_data_directory_and_not_a_number() {
 }
 
 #[test]
-fn an_abandoned_peer_is_forgotten_once_it_stops_and_a_recovered_one_is_not() {
+fn a_peer_on_the_other_side_of_a_recovery_is_forgotten_once_it_stops() {
     let old = founding(7, THREE);
     let (new, old) = (View::Accepted(recovered(8, &old)), View::Accepted(old));
     let now = tokio::time::Instant::now();
@@ -88,9 +88,11 @@ fn an_abandoned_peer_is_forgotten_once_it_stops_and_a_recovered_one_is_not() {
     peers.note(1, (&new, &old), now);
     peers.note(2, (&new, &old), now);
     peers.note(2, (&new, &View::Looking), now);
-    peers.note(3, (&old, &new), now);
+    peers.note(3, (&old, &new), later(1));
     assert!(peers.take_stopped(later(29)).is_empty());
     assert_eq!(peers.take_stopped(later(30)), [1]);
     let Sides { abandoned, recovered } = peers.sides();
     assert_eq!((abandoned, recovered), ([].into(), [3].into()));
+    assert_eq!(peers.take_stopped(later(31)), [3]);
+    assert_eq!(peers.sides().abandonment(), None);
 }

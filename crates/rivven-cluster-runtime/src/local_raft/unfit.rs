@@ -27,7 +27,8 @@ impl LocalRaft {
         let is_lapsed = self.fitness.renewals.age()? >= limit + PROBLEM_DELAY;
         // A node names no leader while it has no quorum, or takes no part.
         let leader = self.get().filter(|_| is_lapsed)?.status().leader?;
-        self.hung_disk().is_none().then(|| {
+        let is_explained = self.hung_disk().is_some() || self.context.abandonment().is_some();
+        (!is_explained).then(|| {
         format!(
             "this node has not renewed its lease within {limit:.1?}, so it can lead no partition: it does not get or \
              apply the log of node {leader} in time; check the link between the two, and the load of this machine"

@@ -1,13 +1,17 @@
 //! Keeps gossip and connections up to date with the membership, and reports conflicts with other nodes.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use rivven_raft::RaftNode;
 use rivven_swim::{MemberEvent, MemberState};
 use rivven_transport::{LocalIdentity, PeerStatus};
-use rivven_types::{InstanceId, NodeId, PeerAddr};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use rivven_types::{Backoff, InstanceId, NodeId, PeerAddr};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 
 use super::ring_meta::RingMeta;
 use crate::{
@@ -24,8 +28,9 @@ const CONFLICT_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which a conflict about the node id counts as resolved. Gossip repeats it every minute while it lasts.
 const CONFLICT_LIFE: Duration = Duration::from_secs(130);
 
-/// Interval at which nodes compare their foundings.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
+/// Intervals at which nodes compare their foundings. The first are short, because an old node that returns after a
+/// recovery serves until it has met a recovered one.
+const COMPARE_INTERVALS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
 /// Follows the registered nodes and the membership. Never returns.
 pub async fn run(raft: &LocalRaft) {
@@ -147,31 +152,52 @@ fn other_ring(context: &Context) -> Option<String> {
 }
 
 /// Compares the founding with that of the other nodes, so that both detect two clusters under one certificate
-/// authority. In a large cluster only the leader calls all, and the others call the voters. Never returns.
+/// authority. Makes this node refuse requests while a recovered one runs. Never returns.
 pub async fn compare_foundings(raft: &LocalRaft) {
+    tokio::join!(introduce_regularly(raft), refuse_while_abandoned(raft));
+}
+
+async fn refuse_while_abandoned(raft: &LocalRaft) {
+    let (node, founders) = (raft.started().await, &raft.context.founders);
+    loop {
+        let cause = founders.sides().abandonment();
+        let may_end = cause.is_some();
+        node.set_abandoned(cause);
+        tokio::select! {
+            biased;
+            () = founders.compared.notified() => {}
+            () = sleep(TICK), if may_end => {}
+        }
+    }
+}
+
+/// In a large cluster only the leader calls all nodes, and the others call the voters.
+async fn introduce_regularly(raft: &LocalRaft) {
     let Context {
         local,
         founders,
         transport,
         ..
     } = &raft.context;
-    let mut tick = ticker(COMPARE_INTERVAL);
+    let mut intervals = COMPARE_INTERVALS;
     loop {
-        tick.tick().await;
-        let mut nodes: Vec<NodeId> = raft.published.read(|state| {
+        let next = Instant::now() + intervals.advance();
+        let mut nodes: BTreeSet<NodeId> = raft.published.read(|state| {
             let nodes = state.map().nodes().map(|node| node.registration.node);
             nodes.filter(|node| *node != local.node).collect()
         });
-        if let Some(status) = raft.get().map(RaftNode::status)
-            && nodes.len() >= MAX_CALLING_MEMBERS
-            && status.leader != Some(local.node)
-        {
-            nodes.retain(|node| status.voters.contains(node));
+        if let Some(status) = raft.get().map(RaftNode::status) {
+            if nodes.len() >= MAX_CALLING_MEMBERS && status.leader != Some(local.node) {
+                nodes.clear();
+            }
+            // The log names the voters before its entries are applied.
+            nodes.extend(status.voters.into_iter().filter(|node| *node != local.node));
         }
         let compared = nodes
             .into_iter()
             .map(|node| introduce_to(founders, transport, node));
         join_all(compared).await;
+        sleep_until(next).await;
     }
 }
 

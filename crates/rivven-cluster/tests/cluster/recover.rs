@@ -1,9 +1,9 @@
-//! Interrupted recoveries: undone, or completed by the next start.
+//! Recoveries that were interrupted, and recoveries beside an old majority.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, time::Duration};
 
 use crate::common::*;
-use rivven_cluster::{Cluster, Consistency, offline};
+use rivven_cluster::{Client, ClientConfig, Cluster, Consistency, offline, simulation};
 
 /// Copies a data directory that is not in use.
 fn copy(from: &Path, to: &Path) {
@@ -81,4 +81,86 @@ async fn a_recovery_that_was_interrupted_was_never_begun_or_is_ended_by_the_next
     let refused = offline::recover(&data).await.unwrap_err();
     assert_eq!(refused.code(), "recover-not-needed");
     assert!(fs::read(&founding).unwrap() == again && !next.exists());
+}
+
+/// Time for requests that are to fail. A client looks for a recovered node for so long.
+const BRIEFLY: Duration = Duration::from_secs(2);
+
+fn is_ready(node: &Cluster) -> bool {
+    node.readiness().iter().all(|check| check.ok)
+}
+
+/// Client that makes no connection to node 1.
+async fn client_of_old_nodes(nodes: &Nodes) -> Client {
+    let config = ClientConfig::new(nodes.path().join("certs/client-app"), [nodes.quic(2).into()]);
+    let transport = config.open_transport().unwrap();
+    transport.deny(1);
+    simulation::connect(transport, &config.nodes).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_majority_serves_no_programs_while_the_recovered_node_runs() {
+    let nodes = Nodes::new(3);
+    let mut old = nodes.start_all().await;
+    old[0].kv().put("side", "both").await.unwrap();
+    old.remove(0).shutdown().await;
+    let (client, stuck) = (nodes.client(2).await, client_of_old_nodes(&nodes).await);
+    client.kv().put("side", "old").await.unwrap();
+    let lock = |kv: rivven_cluster::Kv, name| kv.lock(name).with_ttl(Duration::from_secs(5));
+    let remote = lock(client.kv(), "remote").lock().await.unwrap();
+    let embedded = lock(old[0].kv(), "embedded").lock().await.unwrap();
+
+    let data = nodes.path().join("data-1");
+    offline::recover(&data).await.unwrap();
+    let recovered = nodes.start(1).await;
+    eventually(&old, "the old nodes are not ready", || !old.iter().any(is_ready)).await;
+    for kv in [old[0].kv(), old[1].kv(), stuck.kv()] {
+        let brief = kv.clone().with_timeout(BRIEFLY);
+        let (put, get) = tokio::join!(brief.put("side", "lost"), brief.get("side", Consistency::Lease));
+        let (put, get) = (put.unwrap_err(), get.unwrap_err());
+        assert_eq!([put.code(), get.code()], ["cluster-recovered"; 2], "{put}, {get}");
+        assert!(
+            put.to_string().contains("recovered on node 1; use node 1"),
+            "{put}"
+        );
+        let stale = kv.get("side", Consistency::Stale).await.unwrap();
+        assert_eq!(stale.unwrap().value, "old");
+    }
+    old[0].backup(PATIENCE).await.unwrap();
+    eventually(&old, "the locks lapse", || {
+        remote.check().is_err() && embedded.check().is_err()
+    })
+    .await;
+    client
+        .kv()
+        .with_timeout(PATIENCE)
+        .put("side", "new")
+        .await
+        .unwrap();
+    let entry = recovered.kv().get("side", Consistency::Linearizable).await;
+    assert_eq!(entry.unwrap().unwrap().value, "new");
+
+    // The recovery was the mistake. A node that comes back empty is forgotten sooner than one that stays away.
+    recovered.shutdown().await;
+    fs::remove_dir_all(&data).unwrap();
+    let empty = nodes.start(1).await;
+    ready(&old).await;
+    stuck
+        .kv()
+        .with_timeout(PATIENCE)
+        .put("side", "old again")
+        .await
+        .unwrap();
+    let refused = client
+        .kv()
+        .with_timeout(BRIEFLY)
+        .put("side", "back")
+        .await
+        .unwrap_err();
+    assert!(
+        refused.to_string().contains("has used the recovered one"),
+        "{refused}"
+    );
+    old.push(empty);
+    stop(old).await;
 }

@@ -1,8 +1,10 @@
 //! Choice of the node that a client sends its requests to, and of the questions that find it. Sends nothing itself.
 //!
 //! A node counts as the leader only on its own word. A follower serves as a relay only after it has proven that it
-//! reaches the leader and applies its entries.
+//! reaches the leader and applies its entries. A client that has seen a recovered cluster serve uses no node of an
+//! earlier history.
 
+mod history;
 mod question;
 mod seeds;
 #[cfg(test)]
@@ -90,6 +92,8 @@ enum Standing {
 struct Member {
     addr: Option<PeerAddr>,
     standing: Standing,
+    /// Whether its latest answer came from a history that a recovery has given up.
+    is_abandoned: bool,
     asked: Asked,
     relay_asked: Asked,
     /// Start of the first question since its last answer.
@@ -134,6 +138,8 @@ pub(super) struct Routes {
     last_round: Option<Instant>,
     /// Whether any member has ever named a leader. Until then the known members may be those of a long outdated node.
     has_seen_leader: bool,
+    /// Most restores and recoveries in the history of a member that has named a leader.
+    refoundings: u64,
     /// Shortest round trip to any member.
     round_trip: Option<Duration>,
     /// Latest refusal of the client's certificate as revoked.
@@ -223,7 +229,12 @@ impl Routes {
         now: Instant,
     ) -> Vec<(NodeId, PeerAddr)> {
         self.round_trip = Some(self.round_trip.map_or(round_trip, |known| known.min(round_trip)));
-        let WireMembers { leader, nodes, cause } = answer;
+        let WireMembers {
+            leader,
+            nodes,
+            cause,
+            history,
+        } = self.check_history(answer);
         self.has_seen_leader |= leader.is_some();
         if leader == Some(node) {
             self.members.retain(|known, _| nodes.contains_key(known));
@@ -236,6 +247,7 @@ impl Routes {
         };
         if let Some(member) = self.add(node) {
             (member.asked, member.silent_since) = (Asked::Ended(now), None);
+            member.is_abandoned = history.is_some_and(|history| history.is_abandoned);
         }
         self.set(node, standing);
         self.learn(nodes, leader.is_some())
@@ -244,7 +256,7 @@ impl Routes {
     /// Records that [`Question::Leader`] has failed.
     pub(super) fn unanswered(&mut self, node: NodeId, cause: String, now: Instant) {
         if let Some(member) = self.members.get_mut(&node) {
-            member.asked = Asked::Ended(now);
+            (member.asked, member.is_abandoned) = (Asked::Ended(now), false);
         }
         self.failed(node, cause);
     }

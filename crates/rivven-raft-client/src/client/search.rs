@@ -205,6 +205,11 @@ impl Search {
         }
     }
 
+    /// Cause and remedy if all members that answer have a history that a recovery has given up.
+    pub(super) fn abandonment(&self) -> Option<String> {
+        self.routes.borrow().abandonment()
+    }
+
     /// Leader that the client last heard of.
     pub(super) fn leader(&self) -> Option<NodeId> {
         self.routes.borrow().leader()

@@ -14,6 +14,8 @@ pub struct Numbers {
     pub sessions: usize,
     /// Number of members, including those that were added and have not joined.
     pub members: usize,
+    /// Number of restores and recoveries in this history.
+    pub refoundings: u64,
     /// Limits of each client.
     pub client_limits: ClientLimits,
 }
@@ -29,6 +31,7 @@ impl Published {
             rivven_level: system.features.rivven_level(),
             sessions: system.sessions.lens().0,
             members: system.members.len(),
+            refoundings: system.refoundings.count(),
             client_limits,
         };
     }

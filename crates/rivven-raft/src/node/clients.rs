@@ -66,6 +66,13 @@ impl Inner {
 }
 
 impl<S: StateMachine> RaftNode<S> {
+    /// Makes the node refuse programs after a recovery, or serve again with `None`. `cause` is the rest of a sentence about
+    /// the node.
+    #[doc(hidden)]
+    pub fn set_abandoned(&self, cause: Option<String>) {
+        self.inner().abandoned.set(cause);
+    }
+
     /// Whether commands contain the client that they come from, so that quotas apply. Needs level 4 of the feature
     /// `rivven`.
     #[must_use]

@@ -97,11 +97,14 @@ impl Proposer for Inner {
 
     fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a> {
         async move {
+            let count = proposals.len();
+            if let Some(refused) = self.abandoned.refusal() {
+                return Ok(answered(self.node_id, count, Ok(vec![refused; count])));
+            }
             let Some(leader) = self.leader()? else {
                 let cause = self.no_quorum().unwrap_or_else(|| "no leader is known".into());
                 return Ok(Attempt::Retry(cause));
             };
-            let count = proposals.len();
             let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
             let load = match self.admit_proposals((count, bytes), deadline).await {
                 Ok(load) => load,

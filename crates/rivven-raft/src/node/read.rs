@@ -50,6 +50,9 @@ impl<S: StateMachine> RaftNode<S> {
         within: Duration,
         read: impl FnOnce(&S) -> T,
     ) -> Result<Read<T>, ReadError> {
+        if consistency != Consistency::Stale {
+            self.inner().abandoned.check_read()?;
+        }
         let admitted = self.inner().admit_read(Instant::now() + within).await;
         admitted.map_err(ReadError::Refused)?;
         let read = |machine: &dyn ErasedMachine| read(typed(machine));

@@ -52,6 +52,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// # Errors
     /// Like [`Self::read`].
     pub async fn read_barrier(&self, within: Duration) -> Result<(), ReadError> {
+        self.inner().abandoned.check_read()?;
         self.inner().barrier(Proof::Round, within).await
     }
 

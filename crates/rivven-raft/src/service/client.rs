@@ -13,8 +13,8 @@ use rivven_raft_proto::{
     observer::Observer,
     system::{SessionTag, SystemCommand},
     wire::{
-        ANSWER_BYTES, MAX_BATCH, MAX_QUERY_WAIT_MS, ProposeResponse, WireMembers, WireProposal, WireQuery,
-        WireQueryResponse, WireWait,
+        ANSWER_BYTES, MAX_BATCH, MAX_QUERY_WAIT_MS, ProposeResponse, WireHistory, WireMembers, WireProposal,
+        WireQuery, WireQueryResponse, WireWait,
     },
 };
 use rivven_transport_rpc::{
@@ -55,6 +55,9 @@ pub(super) async fn propose_many(
             "{} proposals, the limit is {MAX_BATCH}",
             proposals.len()
         )));
+    }
+    if let Some(refused) = node.abandoned.response_to(caller.role) {
+        return Ok(vec![refused; proposals.len()]);
     }
     let observer = Observer::of(node.driver.observer.get(), caller.role);
     let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
@@ -207,12 +210,8 @@ pub(super) async fn query(
     let sender = Principal::current();
     let keys = sender.as_ref().and_then(|sender| sender.access.keys());
     let observer = Observer::of(node.driver.observer.get(), caller.role);
-    let leader = node.leader().ok().flatten();
-    let needs_leader = via == Via::Leader && query.consistency != Consistency::Stale;
-    // A node with an empty disk would answer that nothing exists.
-    let is_empty = leader.is_none() && node.source.addresses().is_empty();
-    if is_empty || (needs_leader && leader != Some(node.node_id)) {
-        return Ok(WireQueryResponse::NotLeader { leader });
+    if let Some(elsewhere) = send_elsewhere(&node, &query, via) {
+        return Ok(elsewhere);
     }
     let (limits, loads) = (
         node.shared.numbers().client_limits,
@@ -269,6 +268,21 @@ pub(super) async fn query(
     })
 }
 
+/// Response that makes the client ask another node, if this one must not answer `query`.
+fn send_elsewhere(node: &Inner, query: &WireQuery, via: Via) -> Option<WireQueryResponse> {
+    let is_stale = query.consistency == Consistency::Stale;
+    let abandoned = node.abandoned.message();
+    if let Some(cause) = abandoned.filter(|_| !is_stale || query.wait.is_some()) {
+        return Some(WireQueryResponse::Failed { cause });
+    }
+    let leader = node.leader().ok().flatten();
+    let needs_leader = via == Via::Leader && !is_stale;
+    // A node with an empty disk would answer that nothing exists.
+    let is_empty = leader.is_none() && node.source.addresses().is_empty();
+    (is_empty || (needs_leader && leader != Some(node.node_id)))
+        .then_some(WireQueryResponse::NotLeader { leader })
+}
+
 /// Waits until `node` has applied more entries or stops, or until the time is over. Holds the node only weakly
 /// meanwhile.
 async fn applied_beyond(node: Arc<Inner>, wait: Option<WireWait>) -> Option<Arc<Inner>> {
@@ -291,10 +305,17 @@ async fn applied_beyond(node: Arc<Inner>, wait: Option<WireWait>) -> Option<Arc<
 
 /// Returns the members and the leader that this node knows.
 pub(super) async fn members(node: Arc<Inner>, _caller: Caller, (): ()) -> Result<WireMembers, Rejection> {
+    let abandoned = node.abandoned.cause();
+    let history = WireHistory {
+        refoundings: node.shared.numbers().refoundings,
+        is_abandoned: abandoned.is_some(),
+    };
     let leader = node.source.confirmed_leader().ok().flatten();
+    let leader = leader.filter(|_| !history.is_abandoned);
     Ok(WireMembers {
         leader,
         nodes: node.source.addresses(),
-        cause: leader.is_none().then(|| without_leader(&node.status())).flatten(),
+        cause: abandoned.or_else(|| leader.is_none().then(|| without_leader(&node.status())).flatten()),
+        history: Some(history),
     })
 }

@@ -52,6 +52,7 @@ pub(super) async fn propose(node: &Inner, proposals: &[Proposal], deadline: Inst
 }
 
 async fn catch_up(node: &Inner, deadline: Instant) -> Result<(), ReadError> {
+    node.abandoned.check_read()?;
     let within = READ_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
     let read = node.read_erased(Consistency::Linearizable, within, |_| ());
     read.await.map(drop)

@@ -39,6 +39,9 @@ pub(super) async fn poll(
     if poll.wanted.len().max(poll.ended.len()) > MAX_PER_CALL {
         return Err(malformed(format!("more than {MAX_PER_CALL} watches in one call")));
     }
+    if let Some(cause) = node.abandoned.message() {
+        return Ok(WatchAnswer::Failed(cause));
+    }
     let (shared, loads) = (Arc::clone(&node.shared), Arc::clone(&node.client_loads));
     let (client, limits) = (Principal::current(), shared.numbers().client_limits);
     if let Err(refusal) = node.admit_read(caller.deadline).await {

@@ -49,6 +49,29 @@ kv put rollout waits
 kubectl uncordon machine
 healthy
 [ "$(others)" != "$before" ]"#;
+/// Recovers the last pod, and starts the others with their old volumes. They serve nobody until those are deleted.
+const OLD_MAJORITY: &str = r#"
+stop() {
+    kubectl scale statefulset rivven --replicas 0
+    kubectl wait --for=delete pods -l app.kubernetes.io/name=rivven --timeout 90s
+}
+stop
+kubectl patch statefulset rivven --patch-file docs/kubernetes/idle.yaml
+kubectl scale statefulset rivven --replicas 3
+kubectl rollout status statefulset/rivven
+kubectl exec rivven-2 -- rivven-node recover --config /etc/rivven/rivven.yaml --yes-data-may-be-lost
+stop
+kubectl apply -f docs/kubernetes/rivven.yaml
+for pod in rivven-0 rivven-1; do
+    timeout 60 sh -c "until kubectl exec $pod -- rivven-node status | grep 'this is the old one'; do sleep 0.2; done"
+done
+kubectl wait --for=condition=Ready pod/rivven-2 --timeout 60s
+kubectl wait --for=condition=Ready=false pod/rivven-0 pod/rivven-1 --timeout 60s
+kv put side recovered
+kubectl delete pvc data-rivven-0 data-rivven-1 --wait=false
+kubectl delete pod rivven-0 rivven-1
+healthy
+[ "$(kv get side)" = recovered ]"#;
 /// Steps after the start of the machine.
 const STEPS: &[Step] = &[
     Page("install", &[]),
@@ -76,6 +99,7 @@ const STEPS: &[Step] = &[
     Page("plan the recovery", &["survivor  node 3", "valid again"]),
     Page("recover", &["node 3 is the only voter"]),
     Script("the key is recovered", "healthy"),
+    Script("an old majority returns", OLD_MAJORITY),
     Inline("kubectl scale statefulset rivven --replicas 5"),
     Script("five pods are healthy", "healthy"),
     Inline("kubectl delete pvc data-rivven-2 --wait=false`, `kubectl delete pod rivven-2"),

@@ -62,7 +62,12 @@ const STEPS: &[Step] = &[
     Script("the key is recovered", "intact node3"),
     Page(
         "the old majority returns",
-        &["this is the old one", "before the recovery"],
+        &["this is the old one", "before the recovery", "[-]founded"],
+    ),
+    Script(
+        "clients leave the old majority",
+        "rivven-node kv put side recovered --server node1:9093 --tls-dir client
+        [ \"$(rivven-node kv get side --server node3:9093 --tls-dir client)\" = recovered ]",
     ),
     Page("the others join", &["survives 1 more"]),
     Script("the key is kept", "intact node1 node2 node3"),

@@ -1,4 +1,4 @@
-//! Findings about nodes that run on both sides of a recovery. Each side may accept writes that the other never sees.
+//! Findings about nodes that run on both sides of a recovery. The old side refuses writes while it reaches the other.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,9 @@ pub(super) fn abandoned(survey: &Survey) -> Option<HealthFinding> {
         .finding(ProblemKind::ClusterRecovered, &[survey.asked])
         .title(format!("two histories: the cluster was recovered on {recovered}, and this is the old one"))
         .message(format!(
-            "Writes to this side never reach {recovered}. Stop the nodes of this side, empty their data directories, and \
-             start them. To keep this side instead, do that with {recovered}, and run `rivven-node member replace ID`."
+            "This side serves only stale reads and backups while {recovered} can be reached. Stop its nodes, empty their \
+             data directories, and start them. To keep this side instead, do that with {recovered}, wait 30 s, and run \
+             `rivven-node member replace ID`."
         ));
     Some(HealthFinding {
         state: HealthState::Unhealthy,
@@ -34,8 +35,8 @@ pub(super) fn name_returned(survey: &Survey, causes: &mut Vec<HealthFinding>) {
         .finding(ProblemKind::ClusterRecovered, &returned)
         .title(format!("two histories: {old} {verb} with data from before the recovery"))
         .message(format!(
-            "A majority of the old voters accepts writes, which never reach this cluster. Stop {old}, and start again \
-             with an empty data directory."
+            "Old nodes accept writes if they lose contact with this cluster, or run an earlier release. Stop {old}, and \
+             start again with an empty data directory."
         ));
     causes.retain(|cause| !is_recovery(cause));
     causes.insert(0, finding);

@@ -1,5 +1,7 @@
 //! Tests of the choice of nodes and questions.
 
+use rivven_raft_proto::wire::WireHistory;
+
 use super::*;
 
 const fn ms(count: u64) -> Duration {
@@ -15,8 +17,13 @@ fn nodes(count: NodeId) -> BTreeMap<NodeId, PeerAddr> {
 }
 
 fn names(leader: Option<NodeId>, count: NodeId) -> WireMembers {
-    let (nodes, cause) = (nodes(count), None);
-    WireMembers { leader, nodes, cause }
+    let (nodes, cause, history) = (nodes(count), None, None);
+    WireMembers {
+        leader,
+        nodes,
+        cause,
+        history,
+    }
 }
 
 #[test]
@@ -67,4 +74,36 @@ fn a_member_without_a_leader_serves_stale_reads_and_no_watch() {
     assert_eq!(picked(&routes, now + PATIENCE), [None, Some(3), Some(3)]);
     let causes = "node 1 knows no leader, node 2 does not answer, node 3 follows node 2";
     assert_eq!(routes.explain(), causes);
+}
+
+#[test]
+fn a_client_follows_a_recovery_and_never_goes_back() {
+    let (mut routes, now) = (Routes::new(&[]), Instant::now());
+    let leads = |node, refoundings| WireMembers {
+        history: Some(WireHistory {
+            refoundings,
+            is_abandoned: false,
+        }),
+        ..names(Some(node), 3)
+    };
+    routes.answered(1, leads(1, 0), ms(0), now);
+    assert_eq!(routes.route(), Some(Route::to(1)));
+    routes.answered(2, leads(3, 1), ms(0), now);
+    assert_eq!(routes.route(), None, "a recovered follower suffices to leave");
+    routes.answered(3, leads(3, 1), ms(0), now);
+    routes.answered(1, leads(1, 0), ms(0), now);
+    assert_eq!((routes.route(), routes.abandonment()), (Some(Route::to(3)), None));
+    for node in [2, 3] {
+        routes.unanswered(node, "stopped".into(), now);
+    }
+    routes.questions(now);
+    routes.answered(1, leads(1, 0), ms(0), now);
+    assert_eq!(routes.pick(Need::Member, now + 2 * PATIENCE), None);
+    assert!(routes.abandonment().unwrap().contains("restart this program"));
+    routes.answered(2, names(Some(2), 3), ms(0), now);
+    assert_eq!(
+        routes.route(),
+        Some(Route::to(2)),
+        "earlier releases name no history"
+    );
 }
