@@ -70,6 +70,15 @@ pub enum OfflineError {
         /// Description of the damage.
         detail: String,
     },
+    /// The backup is compressed. Decompress it.
+    #[error("the backup {} is compressed with {program}; decompress it, or pipe it in: `{program} -dc FILE | rivven-node snapshot verify -`", path.display())]
+    #[non_exhaustive]
+    BackupCompressed {
+        /// Path of the backup.
+        path: PathBuf,
+        /// Name of the program that reads the format.
+        program: &'static str,
+    },
     /// The signature of the backup does not prove that a node of its cluster wrote it. Use another copy, or the
     /// `ca.pem` of that cluster.
     #[error("the backup {} is not authentic: {cause}; use another copy of it, or the ca.pem of the cluster that it is from", path.display())]
@@ -159,6 +168,7 @@ impl OfflineError {
         match self {
             Self::BackupUnreadable { .. } => "backup-unreadable",
             Self::BackupDamaged { .. } => "backup-damaged",
+            Self::BackupCompressed { .. } => "backup-compressed",
             #[cfg(feature = "signed-backups")]
             Self::BackupNotAuthentic { .. } => "backup-not-authentic",
             Self::BackupNotSigned { .. } => "backup-not-signed",

@@ -81,6 +81,12 @@ impl Failure {
         }
     }
 
+    /// Replaces a name in the cause.
+    pub(crate) fn renaming(mut self, name: &str, by: &str) -> Self {
+        self.cause = self.cause.replace(name, by);
+        self
+    }
+
     /// Whether there is nothing to report.
     pub(crate) const fn is_silent(&self) -> bool {
         matches!(self.kind, FailureKind::Command(_))

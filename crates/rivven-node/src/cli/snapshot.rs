@@ -93,12 +93,12 @@ pub(crate) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Fail
         SnapshotCommand::Save { file, ask, .. } if pipe::is_standard(&file) => pipe::save(&ask),
         SnapshotCommand::Save { file, force, ask } => save(&file, force, &ask, out),
         SnapshotCommand::Verify { file, origin } => {
-            let copy = pipe::copy_if_stream(&file, pipe::temporary_file)?;
-            let path = copy.as_ref().map_or(&*file, NamedTempFile::path);
-            let report = match &origin.ca {
-                Some(ca) => offline::verify_backup_from(path, ca)?,
-                None => offline::verify_backup(path).map_err(OfflineError::from)?,
-            };
+            let report = pipe::read_backup(&file, pipe::temporary_file, |path| {
+                Ok(match &origin.ca {
+                    Some(ca) => offline::verify_backup_from(path, ca)?,
+                    None => offline::verify_backup(path).map_err(OfflineError::from)?,
+                })
+            })?;
             show(&file, &report, out);
             Ok(())
         }
@@ -200,9 +200,8 @@ fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     })?;
     let data_dir = config.effective().data_dir.unwrap_or_default();
     let handover = owner::Handover::before_restore(&config.effective());
-    let copy = pipe::copy_if_stream(&file, || file_near(&data_dir));
-    let restored = copy.and_then(|copy| {
-        let file = copy.as_ref().map_or(&*file, NamedTempFile::path);
+    let create_copy = || file_near(&data_dir);
+    let restored = pipe::read_backup(&file, create_copy, |file| {
         block_on(async {
             Ok(match &origin.ca {
                 Some(ca) => offline::restore_from(config.effective(), file, ca).await?,
@@ -290,10 +289,27 @@ struct BackupBody<'a> {
     cluster_id: String,
     last_index: u64,
     last_term: u64,
-    members: &'a [MemberEntry],
+    members: Vec<MemberBody<'a>>,
     levels: &'a BTreeMap<String, u32>,
     sessions: usize,
     signature: Option<SignatureBody<'a>>,
+}
+
+/// Member of a backup or a log, for `-o json`.
+#[derive(Serialize)]
+struct MemberBody<'a> {
+    #[serde(flatten)]
+    entry: &'a MemberEntry,
+    /// Id of the data directory as text. Scripts may rely on the 16 numbers in `instance`.
+    instance_id: Option<String>,
+}
+
+fn member_bodies(members: &[MemberEntry]) -> Vec<MemberBody<'_>> {
+    let bodies = members.iter().map(|entry| MemberBody {
+        entry,
+        instance_id: entry.instance.map(|instance| instance.to_string()),
+    });
+    bodies.collect()
 }
 
 #[derive(Serialize)]
@@ -312,7 +328,7 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
         cluster_id: report.cluster.to_string(),
         last_index: report.last.index,
         last_term: report.last.term,
-        members: &report.members,
+        members: member_bodies(&report.members),
         levels: &report.levels,
         sessions: report.sessions,
         signature: report.signature.as_ref().map(|signature| SignatureBody {

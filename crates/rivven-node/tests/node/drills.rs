@@ -67,6 +67,20 @@ fn restore_from_pipes(dir: &Path, config: &Path, backup: &[u8]) {
         command
     };
     assert!(prints(&mut with_input("snapshot verify -", backup)).contains("all checked"));
+    let report = prints(&mut with_input("snapshot verify - -o json", backup));
+    let member = &serde_json::from_str::<serde_json::Value>(&report).unwrap()["members"][0];
+    assert!(member["instance"].is_array(), "{report}");
+    assert_eq!(member["instance_id"].as_str().map(str::len), Some(36), "{report}");
+    let gzip = [&[0x1f, 0x8b, 8, 0], backup].concat();
+    let said = fails(
+        &mut with_input("snapshot verify -", &gzip),
+        1,
+        "backup-compressed",
+    );
+    assert!(
+        said.contains("from standard input is compressed with gzip"),
+        "{said}"
+    );
     prints(&mut with_input("cert init --nodes 1 --out certs", b""));
     let restore = |target: &str, input: &[u8]| {
         let mut command = with_input("snapshot restore - --tls-dir certs/node-1 --data-dir", input);
@@ -77,10 +91,14 @@ fn restore_from_pipes(dir: &Path, config: &Path, backup: &[u8]) {
     fs::create_dir_all(volume.join("lost+found")).unwrap();
     // Neither a failure nor a look at the volume keeps it from being restored into.
     fails(&mut restore("volume", b""), 1, "backup-unreadable");
-    fails(
+    let said = fails(
         &mut restore("volume", &backup[..backup.len() / 2]),
         1,
         "backup-damaged",
+    );
+    assert!(
+        said.contains("the backup from standard input is damaged"),
+        "{said}"
     );
     fails(
         &mut with_input("check --data-dir volume", b""),

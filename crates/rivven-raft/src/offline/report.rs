@@ -1,6 +1,6 @@
 //! Verification of a backup, and a report of its content.
 
-use std::{collections::BTreeMap, fmt, path::Path};
+use std::{collections::BTreeMap, fmt, fs::File, io::Read as _, path::Path};
 
 use rivven_raft_proto::{
     Digest, Refounding,
@@ -169,8 +169,24 @@ fn of_backup(error: SnapshotError, path: &Path) -> OfflineError {
     let path = path.to_path_buf();
     match error {
         SnapshotError::Io { source, .. } => OfflineError::BackupUnreadable { path, source },
-        SnapshotError::Damaged { detail, .. } => OfflineError::BackupDamaged { path, detail },
+        SnapshotError::Damaged { detail, .. } => match compressor(&path) {
+            Some(program) => OfflineError::BackupCompressed { path, program },
+            None => OfflineError::BackupDamaged { path, detail },
+        },
         other => OfflineError::Snapshot(other),
+    }
+}
+
+/// Program that has compressed the file, by its first bytes.
+fn compressor(path: &Path) -> Option<&'static str> {
+    let mut start = [0; 4];
+    File::open(path).ok()?.read_exact(&mut start).ok()?;
+    match start {
+        [0x1f, 0x8b, ..] => Some("gzip"),
+        [0x28, 0xb5, 0x2f, 0xfd] => Some("zstd"),
+        [0xfd, b'7', b'z', b'X'] => Some("xz"),
+        [b'B', b'Z', b'h', _] => Some("bzip2"),
+        _ => None,
     }
 }
 

@@ -58,19 +58,38 @@ pub(super) fn save(ask: &ChangeArgs) -> Result<(), Failure> {
     })
 }
 
+/// Calls `read` with the path of the backup `file`, or of its copy if it is a stream. Errors name the stream.
+pub(super) fn read_backup<T>(
+    file: &Path,
+    create: impl FnOnce() -> Result<NamedTempFile, Failure>,
+    read: impl FnOnce(&Path) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let Some(copy) = copy_if_stream(file, create)? else {
+        return read(file);
+    };
+    let source = format!("from {}", name(file).display());
+    read(copy.path()).map_err(|failure| failure.renaming(&copy.path().display().to_string(), &source))
+}
+
+fn name(file: &Path) -> &Path {
+    if is_standard(file) {
+        Path::new("standard input")
+    } else {
+        file
+    }
+}
+
 /// Copies a backup from standard input or a named pipe into the file that `create` returns, because a backup is read
 /// more than once. `None` for any other `file`.
-pub(super) fn copy_if_stream(
+fn copy_if_stream(
     file: &Path,
     create: impl FnOnce() -> Result<NamedTempFile, Failure>,
 ) -> Result<Option<NamedTempFile>, Failure> {
     let unreadable = |cause: &dyn std::fmt::Display, remedy: &str| {
-        let name = if is_standard(file) {
-            Path::new("standard input")
-        } else {
-            file
-        };
-        let message = format!("cannot read a backup from {}: {cause}; {remedy}", name.display());
+        let message = format!(
+            "cannot read a backup from {}: {cause}; {remedy}",
+            name(file).display()
+        );
         Failure::runtime("backup-unreadable", message)
     };
     let redirect = "pipe the backup in, with `-i` and without `-t` for docker or kubectl";

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use rivven_cluster::offline::{self, RecoveryPlan};
 
-use super::describe_member;
+use super::{describe_member, member_bodies};
 use crate::cli::{
     args::{LogFormat, RunArgs},
     failure::Failure,
@@ -88,7 +88,7 @@ fn show(plan: &RecoveryPlan, out: &mut Output) {
         "committed": plan.committed,
         "uncertain_entries": plan.uncertain(),
         "is_incomplete": plan.is_incomplete,
-        "members": plan.members,
+        "members": member_bodies(&plan.members),
         "lost": plan.lost().map(|lost| lost.node).collect::<Vec<_>>(),
         "is_done": false,
     }));
