@@ -104,3 +104,14 @@ pub(crate) fn problem(identity: &IdentityWatch, config: &CheckedConfig) -> Optio
         Problem::new(ProblemKind::CertificateExpired, message)
     })
 }
+
+/// Problem to report while an authority above this node may not sign certificates. Earlier releases run with one, so it
+/// does not prevent a start.
+pub(crate) fn signing_problem(identity: &IdentityWatch) -> Option<Problem> {
+    let name = identity.current().authority_without_cert_sign()?;
+    let message = format!(
+        "the key usage of the authority `{name}` lacks keyCertSign, so other TLS software refuses the certificates below \
+         it; issue the certificate of the authority again with `keyUsage=keyCertSign`, and replace it in node.pem or ca.pem"
+    );
+    Some(Problem::new(ProblemKind::AuthorityMayNotSign, message))
+}

@@ -76,6 +76,7 @@ impl Context {
         problems.extend(self.founders.problems());
         problems.extend(self.resolver.rejection());
         problems.extend(certificates::problem(&self.identity, &self.config));
+        problems.extend(certificates::signing_problem(&self.identity));
         problems.extend(self.audit.problem());
         problems
     }

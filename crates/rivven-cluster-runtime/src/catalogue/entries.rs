@@ -383,6 +383,11 @@ catalogue! {
         remedy: "renew the certificate of the authority, or change the authority",
         command: OnAuthority(PLAN_ROTATION),
     }
+    /// The key usage of an authority above a node lacks `keyCertSign`, so other TLS software refuses its certificates.
+    AuthorityMayNotSign("authority-may-not-sign", Degraded, "its authority may not sign certificates") {
+        remedy: "issue the certificate of the authority again with that usage",
+        command: OnNode("rivven-node status --node"),
+    }
     /// The members do not trust the same certificate authorities, so they admit different certificates.
     AuthoritiesDiffer("authorities-differ", Degraded, "it trusts other certificate authorities") {
         remedy: "complete the change of the authority, or give all nodes the same `ca.pem`",

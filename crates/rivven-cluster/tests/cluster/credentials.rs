@@ -79,6 +79,39 @@ async fn an_authority_that_ends_is_named_until_it_is_renewed() {
     }
 }
 
+/// Provokes and resolves `authority-may-not-sign`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_intermediate_authority_that_may_not_sign_is_named_until_it_may() {
+    let nodes = Nodes::new(1);
+    let shell = |script: &str| {
+        let mut shell = Command::new("sh");
+        let done = shell
+            .args(["-ec", script])
+            .current_dir(nodes.tls_dir(1))
+            .output()
+            .unwrap();
+        assert!(done.status.success(), "{done:?}");
+    };
+    shell(
+        "cp node.pem own.pem
+         openssl req -x509 -newkey ed25519 -nodes -keyout root.key -subj /CN=Root -days 900 -out ca.pem
+         openssl x509 -x509toreq -in ../ca.pem -signkey ../ca.key -out request",
+    );
+    for (usage, codes) in [
+        ("digitalSignature", &["authority-may-not-sign"][..]),
+        ("keyCertSign", &[]),
+    ] {
+        shell(&format!(
+            "printf 'basicConstraints=CA:TRUE\\nkeyUsage=critical,{usage}' >extensions
+             openssl x509 -req -in request -CA ca.pem -CAkey root.key -set_serial 2 -days 900 -extfile extensions |
+                 cat own.pem - >node.pem"
+        ));
+        let node = nodes.start_all().await.remove(0);
+        findings(&node, codes).await;
+        node.shutdown().await;
+    }
+}
+
 /// Provokes and resolves `client-certificate-expiring`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_certificate_that_ends_is_named_until_it_is_renewed_or_revoked() {

@@ -53,6 +53,18 @@ impl NodeIdentity {
         trusted.chain(intermediates).collect()
     }
 
+    /// Name of an authority above this node whose key usage forbids signing certificates. `webpki` does not check that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn authority_without_cert_sign(&self) -> Option<String> {
+        let (chain, anchors) = (path::read(&self.0.chain), path::read(self.anchors()));
+        let (intermediates, top) = path::above(&chain, &anchors);
+        let mut above = intermediates.into_iter().chain(top);
+        above
+            .find(|authority| !authority.may_sign_certificates())
+            .map(Certificate::subject_name)
+    }
+
     /// Time until which a certificate can be valid that was issued up to `issued_s`; both in seconds since 1 January 1970.
     /// 0 if all trusted authorities are newer.
     ///

@@ -7,12 +7,16 @@ use der::{
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 const SUBJECT_KEY_ID: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.14");
+const KEY_USAGE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.15");
 const ALTERNATIVE_NAMES: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.17");
 const NAME_CONSTRAINTS: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.30");
 
 /// Tags of two kinds of names (RFC 5280, section 4.2.1.6).
 pub(super) const DIRECTORY_NAME: u8 = 0xa4;
 pub(super) const URI: u8 = 0x86;
+
+/// Bit `keyCertSign` in the first byte of the key usage (RFC 5280, section 4.2.1.3).
+const KEY_CERT_SIGN: u8 = 0x04;
 
 /// Positions of the names among the signed fields of a certificate with a version.
 const ISSUER_FIELD: usize = 3;
@@ -124,6 +128,16 @@ impl<'a> Certificate<'a> {
     /// Subject key identifier, which issued certificates repeat as their authority key identifier.
     pub(crate) fn subject_key_id(&self) -> Option<&'a [u8]> {
         of(Tag::OctetString, self.extension(SUBJECT_KEY_ID)?).ok()
+    }
+
+    /// Whether the key may sign certificates: it has that usage, or none is named.
+    pub(super) fn may_sign_certificates(&self) -> bool {
+        self.extension(KEY_USAGE).is_none_or(|usage| {
+            let first = BitStringRef::from_der(usage)
+                .ok()
+                .and_then(|bits| bits.raw_bytes().first().copied());
+            first.is_some_and(|bits| bits & KEY_CERT_SIGN != 0)
+        })
     }
 
     /// URIs among the subject's alternative names.

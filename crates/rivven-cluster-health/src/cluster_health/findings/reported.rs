@@ -17,7 +17,8 @@ const SURVEYED: [ProblemKind; 4] = [
 ];
 
 /// Problems between nodes: all that report one describe the same fault.
-const MUTUAL: [ProblemKind; 8] = [
+const MUTUAL: [ProblemKind; 9] = [
+    ProblemKind::AuthorityMayNotSign,
     ProblemKind::ClusterRecovered,
     ProblemKind::FoundersDiffer,
     ProblemKind::FoundersUnset,
