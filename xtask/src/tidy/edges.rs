@@ -12,7 +12,7 @@ use super::{Finding, crypto};
 
 const DOCUMENT: &str = "docs/architecture.md";
 /// Packages that may depend on every crate.
-const UNRESTRICTED: [&str; 2] = ["xtask", "rivven-tests"];
+const UNRESTRICTED: [&str; 3] = ["xtask", "rivven-tests", "kafka-front"];
 
 /// Package that replaces the C function `getrandom`, which needs unsafe code.
 const WITH_HOOK: &str = "rivven-tests";
