@@ -67,6 +67,10 @@ const STEPS: &[Step] = &[
     ),
     nemesis!("nemesis", "--nodes", "5", "--seed", "1"),
     cargo(
+        "kafka clients",
+        &["xtask", "cluster-test", "--require-hosts", "kafka-clients"],
+    ),
+    cargo(
         "simulation",
         &["xtask", "sim", "--seeds", "0..4", "--seconds", "20"],
     ),
@@ -102,6 +106,7 @@ const STEPS: &[Step] = &[
             "clippy",
             "--workspace",
             "--all-targets",
+            "--features=kafka",
             "--",
             "--deny",
             "warnings",
@@ -324,6 +329,7 @@ const REWRITES: &[Step] = &[
             "clippy",
             "--workspace",
             "--all-targets",
+            "--features=kafka",
             "--fix",
             "--allow-dirty",
             "--allow-staged",

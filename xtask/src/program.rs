@@ -19,8 +19,23 @@ pub(crate) fn build(root: &Path, name: &str, profile: Option<&str>) -> Result<Pa
     build_in(
         Command::new("cargo").current_dir(root),
         &target,
-        name,
+        (name, &[]),
         profile.unwrap_or("dev"),
+    )
+}
+
+/// Builds the program `name` like [`build`], with the feature of its package that it requires.
+pub(crate) fn build_with_feature(
+    root: &Path,
+    (name, feature): (&str, &str),
+    profile: Option<&str>,
+) -> Result<PathBuf> {
+    let (target, profile) = (target_directory(root)?, profile.unwrap_or("dev"));
+    build_in(
+        Command::new("cargo").current_dir(root),
+        &target,
+        (name, &["--features", feature]),
+        profile,
     )
 }
 
@@ -34,12 +49,18 @@ pub(crate) fn build_with_cfg(root: &Path, name: &str, profile: &str, cfg: &str) 
         .current_dir(root)
         .env("RUSTFLAGS", flags)
         .env("CARGO_TARGET_DIR", &target);
-    build_in(&mut cargo, &target, name, profile)
+    build_in(&mut cargo, &target, (name, &[]), profile)
 }
 
-fn build_in(cargo: &mut Command, target: &Path, name: &str, profile: &str) -> Result<PathBuf> {
+fn build_in(
+    cargo: &mut Command,
+    target: &Path,
+    (name, options): (&str, &[&str]),
+    profile: &str,
+) -> Result<PathBuf> {
     let status = cargo
         .args(["build", "--quiet", "--bin", name, "--profile", profile])
+        .args(options)
         .status()
         .context("cannot run cargo; is it in PATH?")?;
     ensure!(status.success(), "{name} does not build");

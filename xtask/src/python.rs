@@ -29,15 +29,26 @@ pub(crate) struct Package(PathBuf);
 impl Package {
     /// Installs `name==version`, unless it is there. `None` if that fails and the check may be skipped.
     pub(crate) fn install(root: &Path, package: &str, args: Args) -> Result<Option<Self>> {
-        let dir = program::target_directory(root)?.join(package.replace("==", "-"));
-        match install(package, &dir) {
-            Ok(()) => Ok(Some(Self(dir))),
+        match Self::require(root, package) {
+            Ok(package) => Ok(Some(package)),
             Err(error) if args.require => Err(error),
             Err(error) => {
                 println!("skipped: {error:#}");
                 Ok(None)
             }
         }
+    }
+
+    /// Installs `name==version`, unless it is there.
+    pub(crate) fn require(root: &Path, package: &str) -> Result<Self> {
+        let dir = program::target_directory(root)?.join(package.replace("==", "-"));
+        install(package, &dir)?;
+        Ok(Self(dir))
+    }
+
+    /// Directory of the package, for `PYTHONPATH`.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.0
     }
 
     /// Command that runs a module of the package.

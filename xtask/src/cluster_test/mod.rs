@@ -11,6 +11,7 @@ mod fail_over;
 mod foreign_nodes;
 pub(crate) mod hosts;
 mod idle_strangers;
+mod kafka;
 mod kill_leader;
 mod members;
 mod nemesis;
@@ -48,7 +49,8 @@ pub(crate) use self::nemesis::etcd::Etcd;
 /// Selection and settings of the scenarios.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios to run. Default: all except upgrades, `nemesis` and `beside-etcd`, which need further programs.
+    /// Scenarios to run. Default: all except upgrades, `nemesis`, `beside-etcd` and `kafka-clients`, which need
+    /// further programs.
     #[arg(value_name = "NAME")]
     names: Vec<Scenario>,
     /// List the scenarios with their descriptions.
@@ -194,6 +196,9 @@ async fn run(
     let mut facts = Facts::default();
     let first = match scenario.earlier_release() {
         Some(commit) => program::build_commit(root, commit, "rivven-node"),
+        None if scenario == Scenario::KafkaClients => {
+            program::build_with_feature(root, kafka::PROGRAM, args.release.then_some("sweep"))
+        }
         None => Ok(binary.to_owned()),
     };
     let prepared = first.and_then(|first| {

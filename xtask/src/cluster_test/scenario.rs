@@ -7,7 +7,7 @@ use super::{
     context::Context,
     cuts, disks, fail_over, foreign_nodes,
     hosts::{Capability, DISK_MB},
-    idle_strangers, kill_leader, members, nemesis, pods, restart, smoke, upgrade,
+    idle_strangers, kafka, kill_leader, members, nemesis, pods, restart, smoke, upgrade,
 };
 
 /// Scenario: a fault, and the properties that must hold despite it.
@@ -69,6 +69,9 @@ pub(super) enum Scenario {
     Nemesis,
     /// fixed faults, with etcd on the same hosts: prints how long each stops keys and partitions, and the verdict
     BesideEtcd,
+    /// kcat and confluent-kafka produce and consume through kills, a cut link, a hung disk and an added node: no
+    /// record is lost, doubled or reordered, and no partition has two consumers in a group
+    KafkaClients,
     /// nodes of the previous release restart one by one with this one, and back, under load: no write fails
     Upgrade,
     /// all nodes of commit 44a43d7 stop and start with this release: no acknowledged write is lost
@@ -89,7 +92,8 @@ impl Scenario {
 
     /// Returns `false` if the scenario runs only when it is named, because it builds or needs further programs.
     pub(super) const fn runs_by_default(self) -> bool {
-        self.earlier_release().is_none() && !matches!(self, Self::Nemesis | Self::BesideEtcd)
+        self.earlier_release().is_none()
+            && !matches!(self, Self::Nemesis | Self::BesideEtcd | Self::KafkaClients)
     }
 
     /// Size of each disk. Long runs write many large values, and etcd preallocates 128 MB.
@@ -117,7 +121,7 @@ impl Scenario {
         };
         if matches!(
             self,
-            PowerCut | FailedDisk | Pods | Self::Nemesis | Self::BesideEtcd
+            PowerCut | FailedDisk | Pods | Self::Nemesis | Self::BesideEtcd | Self::KafkaClients
         ) {
             Capability::Disks
         } else if matches!(
@@ -168,6 +172,7 @@ impl Scenario {
             Self::Pods => pods::run(context).await,
             Self::Nemesis => nemesis::random::run(context).await,
             Self::BesideEtcd => nemesis::comparison::run(context).await,
+            Self::KafkaClients => kafka::run(context).await,
             Self::Upgrade => upgrade::rolling(context).await,
             Self::UpgradeFromWire0 => upgrade::from_wire_version_0(context).await,
         }

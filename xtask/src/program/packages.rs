@@ -13,18 +13,20 @@ pub(crate) fn unpack(dir: &Path, conda: &[&str], debian: &[&str]) -> Result<()> 
     if dir.exists() {
         fs::remove_dir_all(dir)?;
     }
-    let mut micromamba = Command::new("micromamba");
-    micromamba.args([
-        "create",
-        "--yes",
-        "--quiet",
-        "--channel",
-        "conda-forge",
-        "--prefix",
-    ]);
-    run(micromamba.arg(dir).args(conda))?;
+    if !conda.is_empty() {
+        let mut micromamba = Command::new("micromamba");
+        micromamba.args([
+            "create",
+            "--yes",
+            "--quiet",
+            "--channel",
+            "conda-forge",
+            "--prefix",
+        ]);
+        run(micromamba.arg(dir).args(conda))?;
+    }
     let folder = dir.join("debian");
-    fs::create_dir(&folder)?;
+    fs::create_dir_all(&folder)?;
     let download = || {
         run(Command::new("apt-get")
             .arg("download")
