@@ -312,6 +312,7 @@ const LONG: &[Step] = &[
     bench!("plan"),
     bench!("group"),
     bench!("store"),
+    bench!("log"),
     bench!("swim"),
     bench!("scale"),
     cargo("openapi", &["xtask", "openapi", "--require"]),

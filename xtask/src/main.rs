@@ -81,6 +81,9 @@ enum Command {
     /// Process of the Raft benchmark's baseline.
     #[command(hide = true)]
     BenchRaftFloor(bench::FloorArgs),
+    /// Node of the benchmark of rivven-log.
+    #[command(hide = true)]
+    BenchLogNode(bench::LogNodeArgs),
     /// Measure one component against a reference, in the same run.
     #[command(subcommand)]
     Bench(Bench),
@@ -92,6 +95,8 @@ enum Bench {
     Rpc(bench::Args),
     /// Three Raft nodes under external load, against three processes that only sync and send.
     Raft(bench::RaftArgs),
+    /// Appends, reads and fail-over of rivven-log on three nodes, against NATS JetStream and three synced files.
+    Log(bench::LogArgs),
     /// Lookups, builds and balance of the hash ring, against two ring crates.
     Ring(bench::CommonArgs),
     /// Rebalance plans, failover and lookups with a million partitions.
@@ -134,6 +139,8 @@ fn main() -> ExitCode {
         Command::BenchRaftNode(args) => bench::raft_node(&args),
         Command::BenchRaftFloor(args) => bench::raft_floor(&args),
         Command::Bench(Bench::Raft(args)) => bench::raft(root, &args),
+        Command::BenchLogNode(args) => bench::log_node(&args),
+        Command::Bench(Bench::Log(args)) => bench::log(root, &args),
         Command::Bench(Bench::Ring(args)) => bench::ring(root, &args),
         Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
         Command::Bench(Bench::Group(args)) => bench::group(root, &args),

@@ -42,10 +42,15 @@ impl LoadResults {
     /// CPU time in microseconds and number of thread sleeps per request, for both processes together.
     pub(super) fn cost_per_request(&self) -> Option<(f64, f64)> {
         let (cpu_ns, sleeps) = self.cost?;
-        let whole = (self.took + self.took / WARM_UP).as_secs_f64();
-        let requests = (self.per_second() * whole).max(1.0);
+        let requests = self.requests();
         let as_float = |number: u64| Duration::from_nanos(number).as_secs_f64() * 1e9;
         Some((as_float(cpu_ns) / 1e3 / requests, as_float(sleeps) / requests))
+    }
+
+    /// Number of requests, with an estimate for those of the warm-up.
+    pub(super) fn requests(&self) -> f64 {
+        let whole = (self.took + self.took / WARM_UP).as_secs_f64();
+        (self.per_second() * whole).max(1.0)
     }
 
     pub(super) fn per_second(&self) -> f64 {

@@ -1,7 +1,9 @@
 //! `cargo xtask bench`: benchmarks that measure a reference in the same run. See `docs/design/bench.md`.
 
+mod cost;
 mod group;
 mod load;
+mod log;
 mod peer;
 mod plan;
 mod process;
@@ -22,6 +24,7 @@ use std::{path::Path, process::Command};
 
 use anyhow::{Context as _, Result};
 
+pub(crate) use log::{Args as LogArgs, NodeArgs as LogNodeArgs};
 pub(crate) use peer::PeerArgs;
 pub(crate) use raft::{Args as RaftArgs, FloorArgs, NodeArgs};
 pub(crate) use report::CommonArgs;
@@ -90,6 +93,16 @@ pub(crate) fn raft(root: &Path, args: &RaftArgs) -> Result<bool> {
 /// Runs `cargo xtask bench scale`.
 pub(crate) fn scale(root: &Path, args: &ScaleArgs) -> Result<bool> {
     optimized(root, || scale::main(root, args))
+}
+
+/// Runs `cargo xtask bench log`.
+pub(crate) fn log(root: &Path, args: &LogArgs) -> Result<bool> {
+    optimized(root, || log::main(root, args))
+}
+
+/// Runs a node of the benchmark of `rivven-log`.
+pub(crate) fn log_node(args: &LogNodeArgs) -> Result<bool> {
+    log::node(args).map(|()| true)
 }
 
 /// Runs a node of the Raft benchmark.

@@ -4,7 +4,7 @@
 pub(super) mod etcd;
 mod floor;
 mod group;
-mod node;
+pub(super) mod node;
 pub(super) mod reference;
 mod slow;
 mod zookeeper;

@@ -162,7 +162,7 @@ fn open(
 }
 
 /// Value of a series without labels, in the Prometheus text format.
-fn counted(text: &str, name: &str) -> u64 {
+pub(in crate::bench) fn counted(text: &str, name: &str) -> u64 {
     let values = text
         .lines()
         .filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -269,7 +269,7 @@ async fn ask(member: SocketAddr, question: &str) -> Result<String> {
 
 /// Ports on loopback for a system of three members, each with `N`. They are free at this moment, and are unlikely to be
 /// taken by another process before the members start.
-pub(super) fn free_ports<const N: usize>() -> Result<[[u16; N]; 3]> {
+pub(in crate::bench) fn free_ports<const N: usize>() -> Result<[[u16; N]; 3]> {
     let mut ports = [[0; N]; 3];
     let mut listeners = Vec::new();
     for port in ports.iter_mut().flatten() {

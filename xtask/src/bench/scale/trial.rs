@@ -4,9 +4,9 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result};
 use rivven_transport::TaskGroup;
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::task::JoinHandle;
 
-use crate::bench::{raft::reference::Installed, usage};
+use crate::bench::{cost::Cost, raft::reference::Installed, usage};
 
 /// Time limit of each step.
 pub(super) const STEP_LIMIT: Duration = Duration::from_secs(60);
@@ -102,24 +102,7 @@ impl<'a> Trial<'a> {
         pids: &[u32],
         work: impl Future<Output = Result<T>>,
     ) -> Result<(T, Cost)> {
-        let read = || {
-            let traffic = usage::received("lo").filter(|_| self.setup.is_isolated);
-            let cpu_ns: Option<u64> = pids.iter().map(|id| usage::cpu_ns_of(*id)).sum();
-            let (packets, bytes) = traffic.unzip();
-            [packets, bytes, cpu_ns, usage::cpu_ns()]
-                .map(|counter| counter.map_or(f64::NAN, |count| count as f64))
-        };
-        let (before, began) = (read(), Instant::now());
-        let result = work.await?;
-        let after = read();
-        let cost = Cost {
-            packets: after[0] - before[0],
-            bytes: after[1] - before[1],
-            cpu_us: (after[2] - before[2]) / 1e3,
-            client_cpu_us: (after[3] - before[3]) / 1e3,
-            seconds: began.elapsed().as_secs_f64(),
-        };
-        Ok((result, cost))
+        Cost::of(pids, self.setup.is_isolated, work).await
     }
 
     /// Ends the tasks, and returns the results.
@@ -127,16 +110,4 @@ impl<'a> Trial<'a> {
         self.tasks.abort();
         self.figures
     }
-}
-
-/// Resources that some work has used. A counter that cannot be read is NaN.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Cost {
-    pub(super) packets: f64,
-    pub(super) bytes: f64,
-    /// CPU time of the servers, in microseconds.
-    pub(super) cpu_us: f64,
-    /// CPU time of this process, in microseconds.
-    pub(super) client_cpu_us: f64,
-    pub(super) seconds: f64,
 }

@@ -10,9 +10,10 @@ use super::{
     connection::Connection,
     nodes::FOUNDERS,
     servers::Servers,
-    trial::{Cost, STEP_LIMIT, Task, Trial, ended},
+    trial::{STEP_LIMIT, Task, Trial, ended},
 };
 use crate::bench::{
+    cost::Cost,
     load::{self, LoadResults, WARM_UP},
     raft::{Counter, key, reference::System},
 };

@@ -1,0 +1,85 @@
+//! Many idle partitions that each hold a record, beside the same nodes without a topic; then the kill of a node.
+
+use anyhow::{Result, ensure};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rivven_cluster::NodeId;
+use rivven_log::PartitionLog;
+use tokio::time::{Instant, sleep};
+
+use super::{RECORD, Setup, ms_since, nodes::Nodes};
+use crate::bench::{cost::Cost, report::Report};
+
+/// Number of partitions that are called at a time.
+const AT_A_TIME: usize = 256;
+
+/// Node that is killed. It leads Raft, and a third of the partitions.
+const KILLED: NodeId = 1;
+
+pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
+    let (mut nodes, count) = (Nodes::start(setup).await?, setup.sizes.partitions);
+    let case = format!("{count} partitions");
+    sleep(setup.sizes.upkeep_interval).await;
+    let empty = rest(setup, &nodes).await?;
+    let began = Instant::now();
+    nodes.create(count).await?;
+    report.add(&case, "create", (ms_since(began), "ms"), &[]);
+    let logs = stream::iter(0..count).then(|number| nodes.partition(number));
+    let logs: Vec<_> = logs.try_collect().await?;
+    let began = Instant::now();
+    append_to_each(&logs, 0).await?;
+    report.add(&case, "first append", (ms_since(began), "ms"), &[]);
+    // One pass of the upkeep tells the followers what is committed. The next saves that, and takes as long.
+    let began = Instant::now();
+    nodes.wait_settled().await?;
+    report.add(&case, "settled", (ms_since(began), "ms"), &[]);
+    sleep(began.elapsed() + setup.sizes.upkeep_interval).await;
+    for ((metric, value, unit), (_, base, _)) in rest(setup, &nodes).await?.into_iter().zip(empty) {
+        if value.is_finite() {
+            report.add(
+                format!("{case}, idle"),
+                metric,
+                (value, unit),
+                &[("no topic", base)],
+            );
+        }
+    }
+    nodes.make_raft_leader(KILLED).await?;
+    let began = Instant::now();
+    append_to_each(&logs, 1).await?;
+    let (unharmed, case) = ([("no kill", ms_since(began))], format!("{case}, a node killed"));
+    let (killed, process) = (Instant::now(), nodes.kill(KILLED)?);
+    append_to_each(&logs, 2).await?;
+    report.add(&case, "all append", (ms_since(killed), "ms"), &unharmed);
+    process.gone().await?;
+    let restarted = Instant::now();
+    nodes.restart(KILLED).await?;
+    report.add(&case, "start", (ms_since(restarted), "ms"), &[]);
+    nodes.wait_whole().await?;
+    report.add(&case, "in sync", (ms_since(restarted), "ms"), &[]);
+    Ok(())
+}
+
+/// Metrics of all three nodes while nobody calls them, and the memory of the largest.
+async fn rest(setup: &Setup, nodes: &Nodes) -> Result<[(&'static str, f64, &'static str); 4]> {
+    let idle = async {
+        sleep(setup.sizes.idle).await;
+        Ok(())
+    };
+    let ((), cost) = Cost::of(&nodes.pids(), setup.is_isolated, idle).await?;
+    Ok([
+        ("packets", cost.packets / cost.seconds, "1/s"),
+        ("bytes", cost.bytes / cost.seconds, "B/s"),
+        ("cpu", cost.cpu_us / 1e3 / cost.seconds, "ms/s"),
+        ("memory, own", nodes.memory_mib(), "MiB"),
+    ])
+}
+
+/// Appends one record to each partition, which must get the offset `expected`.
+async fn append_to_each(logs: &[PartitionLog], expected: u64) -> Result<()> {
+    let appends = stream::iter(logs).map(async |log| {
+        let offset = log.append(RECORD).await?;
+        ensure!(offset == expected, "record {expected} has the offset {offset}");
+        Ok(())
+    });
+    appends.buffer_unordered(AT_A_TIME).try_collect().await
+}

@@ -1,0 +1,186 @@
+//! `cargo xtask bench log`: `rivven-log` on three processes, beside NATS JetStream and three bare synced files.
+
+mod appends;
+mod files;
+mod idle;
+mod jetstream;
+mod large;
+mod node;
+mod nodes;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use bytes::Bytes;
+use clap::ValueEnum as _;
+use tokio::time::{Instant, sleep, timeout};
+
+pub(crate) use self::node::{NodeArgs, main as node};
+use super::{
+    report::{CommonArgs, Report},
+    usage,
+};
+use crate::{cluster_test::hosts, program::in_path};
+
+/// Size of every record.
+const RECORD_BYTES: usize = 1_000;
+
+const RECORD: Bytes = Bytes::from_static(&[7; RECORD_BYTES]);
+
+/// Time limit of each step.
+const STEP_LIMIT: Duration = Duration::from_secs(300);
+
+/// Time limit of each row.
+const ROW_LIMIT: Duration = Duration::from_secs(1_200);
+
+/// Selection of the measurements, and output.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Run only these rows, separated by commas.
+    #[arg(long, value_delimiter = ',', value_name = "ROW")]
+    only: Vec<Row>,
+    /// Program of NATS. Default: `nats-server` in PATH, or that of Debian's package.
+    #[arg(long, value_name = "PATH")]
+    nats: Option<PathBuf>,
+    /// Directory for up to 10 GB of files, on the disk to measure. Default: `target` in the workspace.
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+/// Subject of the measurements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Row {
+    /// Rate and latency of appends to one partition.
+    Appends,
+    /// A partition of 1 GB: memory, reading, following, and kills of its leader.
+    Large,
+    /// 10,000 idle partitions, and the kill of a node.
+    Idle,
+}
+
+/// Settings of a whole run.
+struct Setup {
+    dir: PathBuf,
+    nats: Option<PathBuf>,
+    /// Whether the run has a network namespace of its own.
+    is_isolated: bool,
+    sizes: Sizes,
+}
+
+struct Sizes {
+    /// Number of repetitions whose median is reported.
+    rounds: usize,
+    /// Duration of a measurement under load.
+    load: Duration,
+    /// Duration of a measurement in which nothing happens.
+    idle: Duration,
+    upkeep_interval: Duration,
+    /// Number of records in the large partition.
+    records: u64,
+    /// Number of idle partitions.
+    partitions: u32,
+}
+
+const FULL: Sizes = Sizes {
+    rounds: 3,
+    load: Duration::from_secs(2),
+    idle: Duration::from_secs(20),
+    // The default of the nodes.
+    upkeep_interval: Duration::from_secs(10),
+    records: 1_000_000,
+    partitions: 10_000,
+};
+
+const QUICK: Sizes = Sizes {
+    rounds: 1,
+    load: Duration::from_millis(200),
+    idle: Duration::from_secs(1),
+    upkeep_interval: Duration::from_millis(500),
+    records: 10_000,
+    partitions: 30,
+};
+
+/// Runs the selected rows. Fails at the end if one has failed.
+pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
+    let dir = args.dir.clone().unwrap_or_else(|| root.join("target"));
+    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    println!(
+        "log: records of {RECORD_BYTES} B on three replicas, files in {}",
+        dir.display()
+    );
+    println!("conditions: {}", usage::conditions());
+    let debian = || Some(PathBuf::from("/usr/sbin/nats-server")).filter(|path| path.is_file());
+    let nats = args
+        .nats
+        .clone()
+        .or_else(|| in_path("nats-server"))
+        .or_else(debian);
+    if nats.is_none() {
+        println!("JetStream: not measured; install nats-server, or name its program with --nats");
+    }
+    let isolated = hosts::isolate();
+    if let Err(reason) = &isolated {
+        println!("packets and bytes are not counted without a network namespace: {reason:#}");
+    }
+    let setup = Setup {
+        dir,
+        nats,
+        is_isolated: isolated.is_ok(),
+        sizes: if args.common.quick { QUICK } else { FULL },
+    };
+    let (runtime, mut report, mut failed) = (super::runtime()?, Report::new("log"), 0);
+    let is_selected = |row: &&Row| args.only.is_empty() || args.only.contains(row);
+    for row in Row::value_variants().iter().filter(is_selected) {
+        if let Err(error) = runtime.block_on(row.measure(&setup, &mut report)) {
+            report.add_failure(format!("{row:?}").to_lowercase(), &error);
+            failed += 1;
+        }
+    }
+    report.write(&args.common)?;
+    ensure!(failed == 0, "{failed} of the rows failed; see above");
+    Ok(())
+}
+
+impl Row {
+    async fn measure(self, setup: &Setup, report: &mut Report) -> Result<()> {
+        let measured = async {
+            match self {
+                Self::Appends => Box::pin(appends::measure(setup, report)).await,
+                Self::Large => Box::pin(large::measure(setup, report)).await,
+                Self::Idle => Box::pin(idle::measure(setup, report)).await,
+            }
+        };
+        let ended = timeout(ROW_LIMIT, measured).await;
+        ended.unwrap_or_else(|_| Err(anyhow!("not finished after {ROW_LIMIT:?}")))
+    }
+}
+
+/// Repeats `attempt` until it succeeds. After [`STEP_LIMIT`] it returns the last error.
+async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Err(_) if began.elapsed() < STEP_LIMIT => {}
+            result => return result,
+        }
+        // Long waits ask rarely, because the answers cost CPU time too.
+        sleep(Duration::from_millis(10).max(began.elapsed() / 20)).await;
+    }
+}
+
+/// Middle one of the values; NaN if there are none.
+fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.into_iter().collect();
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+}
+
+fn ms_since(start: Instant) -> f64 {
+    start.elapsed().as_secs_f64() * 1e3
+}

@@ -1,0 +1,141 @@
+//! Three node processes, and one client of them.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use rivven_cluster::{Client, ClientConfig, ClusterConfig, NodeId};
+use rivven_log::{LogClient, PartitionLog};
+use rivven_transport::{CallCtx, Method};
+use tempfile::TempDir;
+
+use super::{
+    STEP_LIMIT, Setup, eventually,
+    node::{AskStats, Create, Stats, TOPIC, TakeOver},
+};
+use crate::bench::{process::Process, usage};
+
+/// Running nodes, killed on drop.
+pub(super) struct Nodes {
+    pub(super) client: Client,
+    processes: BTreeMap<NodeId, Process>,
+    partitions: usize,
+    upkeep_interval: Duration,
+    dir: TempDir,
+}
+
+impl Nodes {
+    /// Starts a cluster without topics, and waits until it takes a write.
+    pub(super) async fn start(setup: &Setup) -> Result<Self> {
+        let (dir, upkeep_interval) = (tempfile::tempdir_in(&setup.dir)?, setup.sizes.upkeep_interval);
+        let mut processes = BTreeMap::new();
+        for config in ClusterConfig::dev_cluster(dir.path(), 3)? {
+            processes.insert(
+                config.node_id,
+                launch(&dir, config.node_id, upkeep_interval).await?,
+            );
+        }
+        let client = Client::connect(ClientConfig::dev(dir.path())?).await?;
+        eventually(async || Ok(client.kv().put("started", "").await?)).await?;
+        Ok(Self {
+            client,
+            processes,
+            partitions: 0,
+            upkeep_interval,
+            dir,
+        })
+    }
+
+    /// Creates the topic, and waits until all its replicas are in sync.
+    pub(super) async fn create(&mut self, partitions: u32) -> Result<()> {
+        eventually(async || self.call::<Create>(1, &partitions).await).await?;
+        self.partitions = usize::try_from(partitions)?;
+        self.wait_whole().await
+    }
+
+    /// Sends SIGKILL to a node. Its process is returned, and may not have ended yet.
+    pub(super) fn kill(&mut self, node: NodeId) -> Result<Process> {
+        let mut process = self.processes.remove(&node).context("the node does not run")?;
+        process.kill()?;
+        Ok(process)
+    }
+
+    /// Starts a killed node. Returns when it has opened its replicas and listens.
+    pub(super) async fn restart(&mut self, node: NodeId) -> Result<()> {
+        let process = launch(&self.dir, node, self.upkeep_interval).await?;
+        self.processes.insert(node, process);
+        Ok(())
+    }
+
+    /// New producer of a partition.
+    pub(super) async fn partition(&self, number: u32) -> Result<PartitionLog> {
+        let client = LogClient::from(&self.client).with_timeout(STEP_LIMIT);
+        Ok(client.partition(TOPIC, number).await?)
+    }
+
+    pub(super) async fn make_raft_leader(&self, node: NodeId) -> Result<()> {
+        eventually(async || self.call::<TakeOver>(node, &()).await).await
+    }
+
+    /// Waits until each node knows that all replicas are in sync.
+    pub(super) async fn wait_whole(&self) -> Result<()> {
+        self.wait_for_all("in sync", |stats| stats.whole).await
+    }
+
+    /// Waits until each replica knows that all of its records are committed.
+    pub(super) async fn wait_settled(&self) -> Result<()> {
+        self.wait_for_all("settled", |stats| stats.settled).await
+    }
+
+    /// Bytes that the running nodes have read from their disks for followers.
+    pub(super) async fn catch_up_bytes(&self) -> Result<u64> {
+        let mut bytes = 0;
+        for node in self.processes.keys() {
+            bytes += self.call::<AskStats>(*node, &()).await?.catch_up_bytes;
+        }
+        Ok(bytes)
+    }
+
+    pub(super) fn pids(&self) -> Vec<u32> {
+        self.processes.values().map(Process::id).collect()
+    }
+
+    /// Resident memory of the largest node in MiB, without the program's file. NaN if the system does not report it.
+    pub(super) fn memory_mib(&self) -> f64 {
+        let own = |id: u32| usage::status_of(&id.to_string(), "RssAnon:");
+        let kib = self.pids().into_iter().filter_map(own).max();
+        kib.map_or(f64::NAN, |kib| kib as f64 / 1024.0)
+    }
+
+    async fn wait_for_all(&self, state: &str, count: fn(Stats) -> usize) -> Result<()> {
+        eventually(async || {
+            for node in self.processes.keys() {
+                let count = count(self.call::<AskStats>(*node, &()).await?);
+                ensure!(
+                    count == self.partitions,
+                    "only {count} partitions are {state} at node {node}"
+                );
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn call<M: Method>(&self, node: NodeId, request: &M::Request) -> Result<M::Response> {
+        let ctx = CallCtx::timeout(Duration::from_secs(30));
+        Ok(self.client.call::<M>(node, request, ctx).await?)
+    }
+}
+
+async fn launch(dir: &TempDir, node: NodeId, upkeep_interval: Duration) -> Result<Process> {
+    let args = [
+        format!("--dir={}", dir.path().display()),
+        format!("--node={node}"),
+        format!("--upkeep-ms={}", upkeep_interval.as_millis()),
+    ];
+    let (process, line) = Process::start("bench-log-node", &args).await?;
+    ensure!(
+        line.trim() == "ready",
+        "node {node} has not started; its message is above"
+    );
+    Ok(process)
+}
