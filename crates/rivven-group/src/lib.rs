@@ -29,7 +29,7 @@ mod worker;
 pub use assign::assign_alike;
 pub use error::GroupError;
 pub use groups::{Group, Groups, MemberInfo};
-pub use service::{METRICS, serve};
+pub use service::{serve, state::METRICS};
 pub use types::{Assignment, MemberId, Offset, PartitionId, Subscription};
 pub use worker::{Worker, claim::Claim};
 

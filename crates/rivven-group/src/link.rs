@@ -78,12 +78,14 @@ impl Link {
     /// Keeps `can_read` up to date on a node. A node with a hung disk still sends heartbeats, but its workers can
     /// neither read nor commit offsets. A client needs no such check, because it changes nodes.
     pub(crate) async fn probe(&self, can_read: &watch::Sender<bool>) -> Infallible {
+        if let Origin::Client(_) = self.origin {
+            return std::future::pending().await;
+        }
         let kv = self.kv.clone().with_timeout(PROBE_TIMEOUT);
-        while matches!(self.origin, Origin::Node(_)) {
+        loop {
             sleep(PROBE_PAUSE).await;
             can_read.send_replace(kv.get(HEAD, Consistency::Linearizable).await.is_ok());
         }
-        std::future::pending().await
     }
 
     /// Sends `request` until it is answered or `timeout` is over.

@@ -1,36 +1,27 @@
 //! [`serve`]: the handler of heartbeats on a node.
 
+pub(crate) mod state;
 mod writer;
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use rivven_cluster::{
-    Cluster, Consistency, Kv, LockError, NodeId, Singleton, SingletonRun, WeakCluster,
+    Cluster, Consistency, LockError, Singleton,
     identity::Principal,
     transport::{CallCtx, CallError, Rejection},
 };
-use tokio::{
-    sync::{Notify, watch},
-    time::{Instant, timeout_at},
-};
+use tokio::time::Instant;
 
+use self::state::Service;
 use crate::{
-    coordinator::Coordinator,
     error::GroupError,
     lock,
     record::{HEAD, Head, decode, group_prefix},
-    types::TIMEOUTS,
-    wire::{Answer, Heartbeat, NO_COORDINATOR, Reply, Request},
+    wire::{Heartbeat, NO_COORDINATOR, Reply, Request},
 };
-
-rivven_types::define_metrics! {
-    MEMBERS = "group_members", Gauge, &[], "Members of all groups, on the node that coordinates them.";
-    EXPIRED = "group_expired_sessions_total", Counter, &[], "Members of groups that were silent for a session.";
-}
 
 /// Name of the singleton.
 const SINGLETON: &str = "rivven.groups";
@@ -58,31 +49,6 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
     cluster.singleton(SINGLETON, move |run| {
         writer::coordinate(Arc::clone(&service), partitions.clone(), run)
     })
-}
-
-struct Service {
-    cluster: WeakCluster,
-    kv: Kv,
-    /// Coordinator, if it runs on this node.
-    active: Mutex<Option<Arc<Active>>>,
-}
-
-/// One run of the coordinator.
-struct Active {
-    run: SingletonRun,
-    state: Mutex<State>,
-    /// Wakes the writer.
-    work: Notify,
-}
-
-struct State {
-    core: Coordinator,
-    /// Waiting requests by group and member. An entry is dropped, which wakes them, when the member is written. Every
-    /// member is written a last time.
-    waiting: BTreeMap<(String, String), watch::Sender<()>>,
-    /// See [`Reply::nodes`].
-    nodes: Vec<NodeId>,
-    has_ended: bool,
 }
 
 impl Service {
@@ -131,47 +97,5 @@ fn check_access(group: &str) -> Result<(), GroupError> {
                 caller.name
             ),
         }),
-    }
-}
-
-impl Active {
-    /// Applies a request, and waits until there is news for its member or [`Request::wait`] is over.
-    async fn answer(&self, request: &Request) -> Result<Answer, Rejection> {
-        let now = Instant::now();
-        let handled = {
-            let core = &mut lock(&self.state).core;
-            let timeout = core.poll_timeout();
-            let handled = core.handle_request(now, request);
-            if core.has_work() || core.poll_timeout() != timeout {
-                self.work.notify_one();
-            }
-            handled
-        };
-        // A quorum has confirmed that the next coordinator begins after this moment, and so after the request was sent.
-        let ended = || Rejection::new(NO_COORDINATOR, "the coordinator is moving to another node");
-        self.run.check().map_err(|_| ended())?;
-        if let Err(refusal) = handled {
-            return Ok(refusal);
-        }
-        let until = now + request.wait.min(*TIMEOUTS.end());
-        loop {
-            let is_over = Instant::now() >= until;
-            let mut written = {
-                let mut state = lock(&self.state);
-                if state.has_ended {
-                    return Err(ended());
-                }
-                if let Some(answer) = state.core.answer(request, is_over) {
-                    return Ok(answer);
-                }
-                let key = (request.group.clone(), request.member.name.clone());
-                state.waiting.entry(key).or_default().subscribe()
-            };
-            if is_over {
-                let _ = written.changed().await;
-            } else {
-                let _ = timeout_at(until, written.changed()).await;
-            }
-        }
     }
 }

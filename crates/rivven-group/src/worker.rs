@@ -1,6 +1,7 @@
 //! [`Worker`], and the task that sends its heartbeats.
 
 pub(crate) mod claim;
+mod shared;
 pub(crate) mod state;
 
 use std::{
@@ -19,6 +20,7 @@ use tokio::{
 
 use self::{
     claim::Claim,
+    shared::Shared,
     state::{HEARTBEATS, WorkerState},
 };
 use crate::{
@@ -47,21 +49,6 @@ const PATIENCE: Duration = Duration::from_millis(250);
 pub struct Worker {
     shared: Arc<Shared>,
     task: JoinHandle<Option<Result<(), GroupError>>>,
-}
-
-/// State of a worker, its task and its claims.
-#[derive(Debug)]
-struct Shared {
-    group: Group,
-    id: String,
-    committer: Committer,
-    state: Mutex<WorkerState>,
-    /// Follows [`WorkerState::version`].
-    changes: watch::Sender<u64>,
-    /// Wakes the task.
-    wake: Notify,
-    /// Whether this process can read keys. While it cannot, the worker lets its session end.
-    can_read: watch::Sender<bool>,
 }
 
 impl Group {
@@ -164,23 +151,6 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         self.shared.stop(None);
-    }
-}
-
-impl Shared {
-    /// Changes the state, and wakes the program if that concerns a claim.
-    fn update<T>(&self, change: impl FnOnce(&mut WorkerState, Instant) -> T) -> T {
-        let mut state = lock(&self.state);
-        let result = change(&mut state, Instant::now());
-        let version = state.version();
-        self.changes
-            .send_if_modified(|known| std::mem::replace(known, version) != version);
-        result
-    }
-
-    fn stop(&self, failure: Option<GroupError>) {
-        self.update(|state, now| state.stop(now, failure));
-        self.wake.notify_one();
     }
 }
 

@@ -1,6 +1,7 @@
 //! Groups of workers on whole clusters with faults.
 #![allow(
     clippy::unwrap_used,
+    clippy::expect_used,
     clippy::indexing_slicing,
     clippy::disallowed_methods,
     reason = "written like a program of a user, which fails by panicking"

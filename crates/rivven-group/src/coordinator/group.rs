@@ -167,7 +167,8 @@ impl Group {
     pub(super) fn answer(&self, request: &Request) -> Option<Answer> {
         let MemberId { name, id } = &request.member;
         let is_stored = !self.changed.contains_key(name) && !self.writing.contains_key(name);
-        if !is_stored && !(is_planted("group-early-answer") && matches!(request.step, Step::Renew { .. })) {
+        let is_early = is_planted("group-early-answer") && matches!(request.step, Step::Renew { .. });
+        if !is_stored && !is_early {
             return None;
         }
         let Some(member) = self.members.get(name) else {

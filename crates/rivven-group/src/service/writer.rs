@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{Active, EXPIRED, MEMBERS, Service, State};
+use super::state::{Active, EXPIRED, MEMBERS, Service, State};
 use crate::{
     coordinator::Coordinator,
     error::GroupError,

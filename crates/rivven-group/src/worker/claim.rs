@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::{Shared, state::Standing};
+use super::{shared::Shared, state::Standing};
 use crate::{
     error::GroupError,
     lock,

@@ -131,7 +131,9 @@ impl World {
                 process.state.handle_failure(now);
             }
             // Further attempts do not wait at the coordinator.
-            Some((request, sent)) if (self.now - sent) % PATIENCE == 0 && process.cut_until <= self.now => {
+            Some((request, sent))
+                if (self.now - sent).is_multiple_of(PATIENCE) && process.cut_until <= self.now =>
+            {
                 let (mut request, call) = (request.clone(), (index, process.calls));
                 request.wait = Duration::ZERO;
                 self.send(Message::Request(call, request));

@@ -1,0 +1,91 @@
+//! State that the handler of heartbeats shares with the job of the coordinator.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use rivven_cluster::{Kv, NodeId, SingletonRun, WeakCluster, transport::Rejection};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, timeout_at},
+};
+
+use crate::{
+    coordinator::Coordinator,
+    lock,
+    types::TIMEOUTS,
+    wire::{Answer, NO_COORDINATOR, Request},
+};
+
+rivven_types::define_metrics! {
+    MEMBERS = "group_members", Gauge, &[], "Members of all groups, on the node that coordinates them.";
+    EXPIRED = "group_expired_sessions_total", Counter, &[], "Members of groups that were silent for a session.";
+}
+
+pub(super) struct Service {
+    pub(super) cluster: WeakCluster,
+    pub(super) kv: Kv,
+    /// Coordinator, if it runs on this node.
+    pub(super) active: Mutex<Option<Arc<Active>>>,
+}
+
+/// One run of the coordinator.
+pub(super) struct Active {
+    pub(super) run: SingletonRun,
+    pub(super) state: Mutex<State>,
+    /// Wakes the writer.
+    pub(super) work: Notify,
+}
+
+pub(super) struct State {
+    pub(super) core: Coordinator,
+    /// Waiting requests by group and member. An entry is dropped, which wakes them, when the member is written. Every
+    /// member is written a last time.
+    pub(super) waiting: BTreeMap<(String, String), watch::Sender<()>>,
+    /// See [`Reply::nodes`](crate::wire::Reply::nodes).
+    pub(super) nodes: Vec<NodeId>,
+    pub(super) has_ended: bool,
+}
+
+impl Active {
+    /// Applies a request, and waits until there is news for its member or [`Request::wait`] is over.
+    pub(super) async fn answer(&self, request: &Request) -> Result<Answer, Rejection> {
+        let now = Instant::now();
+        let handled = {
+            let core = &mut lock(&self.state).core;
+            let timeout = core.poll_timeout();
+            let handled = core.handle_request(now, request);
+            if core.has_work() || core.poll_timeout() != timeout {
+                self.work.notify_one();
+            }
+            handled
+        };
+        // A quorum has confirmed that the next coordinator begins after this moment, and so after the request was sent.
+        let ended = || Rejection::new(NO_COORDINATOR, "the coordinator is moving to another node");
+        self.run.check().map_err(|_| ended())?;
+        if let Err(refusal) = handled {
+            return Ok(refusal);
+        }
+        let until = now + request.wait.min(*TIMEOUTS.end());
+        loop {
+            let is_over = Instant::now() >= until;
+            let mut written = {
+                let mut state = lock(&self.state);
+                if state.has_ended {
+                    return Err(ended());
+                }
+                if let Some(answer) = state.core.answer(request, is_over) {
+                    return Ok(answer);
+                }
+                let key = (request.group.clone(), request.member.name.clone());
+                state.waiting.entry(key).or_default().subscribe()
+            };
+            if is_over {
+                let _ = written.changed().await;
+            } else {
+                let _ = timeout_at(until, written.changed()).await;
+            }
+        }
+    }
+}
