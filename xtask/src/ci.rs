@@ -67,10 +67,6 @@ const STEPS: &[Step] = &[
     ),
     nemesis!("nemesis", "--nodes", "5", "--seed", "1"),
     cargo(
-        "kafka clients",
-        &["xtask", "cluster-test", "--require-hosts", "kafka-clients"],
-    ),
-    cargo(
         "simulation",
         &["xtask", "sim", "--seeds", "0..4", "--seconds", "20"],
     ),
@@ -305,6 +301,10 @@ const LONG: &[Step] = &[
     cargo(
         "beside etcd",
         &["xtask", "cluster-test", "--require-hosts", "beside-etcd"],
+    ),
+    cargo(
+        "kafka clients",
+        &["xtask", "cluster-test", "--require-hosts", "kafka-clients"],
     ),
     bench!("rpc"),
     bench!("raft"),
