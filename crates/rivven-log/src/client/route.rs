@@ -25,6 +25,9 @@ pub(super) const LONGEST_TIME: Duration = Duration::from_secs(86_400);
 /// First and longest pause before a call is repeated.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
 
+/// Time for which a client asks again for an unknown topic: the node that answers may not have applied its creation.
+const NEW_TOPIC_PATIENCE: Duration = Duration::from_secs(2);
+
 /// Way to the leaders.
 #[derive(Clone, Debug)]
 pub(super) enum Route {
@@ -35,6 +38,19 @@ pub(super) enum Route {
 impl Route {
     /// Id of `topic`, if it has the partition.
     pub(super) async fn topic_id(&self, topic: &str, partition: u32) -> Result<TopicId, LogError> {
+        let until = Instant::now() + NEW_TOPIC_PATIENCE;
+        loop {
+            match self.look_up(topic, partition).await {
+                Err(LogError::Leader(
+                    LeaderError::UnknownTopic { .. } | LeaderError::UnknownPartition { .. },
+                )) if matches!(self, Self::Client(_)) && Instant::now() < until => {}
+                found => return found,
+            }
+            sleep_until(Instant::now() + PAUSES.1).await;
+        }
+    }
+
+    async fn look_up(&self, topic: &str, partition: u32) -> Result<TopicId, LogError> {
         let (id, leader) = match self {
             Self::Client(client) => (
                 client.topic_id(topic).await,

@@ -58,7 +58,7 @@ fn content(log: &dyn StoredLog) -> io::Result<(Range<u64>, Vec<Batch>, Vec<u8>)>
 
 /// Names and bytes of the files of [`REPLICA`], in order.
 fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
-    let mut names = disk::names(&dir.join("7-3")).unwrap();
+    let mut names = disk::names(&dir.join("7-3")).unwrap_or_default();
     names.sort();
     let read = |name: &str| disk::read(&dir.join("7-3").join(name), u64::MAX).unwrap();
     names.iter().map(|name| (name.clone(), read(name))).collect()

@@ -60,8 +60,10 @@ async fn retention_shortens_every_replica_and_a_returning_one_skips_what_is_gone
     assert!(offsets.start <= 250, "only {offsets:?} are left");
     check(&log, offsets).await;
 
-    let mut change = TopicChange::default();
-    change.settings = BTreeMap::from([("x-retention-ms".into(), Some("1".into()))]);
+    let change = TopicChange {
+        settings: BTreeMap::from([("x-retention-ms".into(), Some("1".into()))]),
+        ..TopicChange::default()
+    };
     rig.any().partitions().change_topic("log", change).await.unwrap();
     let is_empty = |node| {
         rig.replica(node)

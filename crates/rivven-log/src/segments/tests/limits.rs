@@ -147,7 +147,7 @@ fn full_disk_refuses_appends_and_lets_all_else_work() {
     log.clear(20).unwrap();
     drop(log);
     store.delete(REPLICA).unwrap();
-    assert_eq!(disk::names(&disk.path().join("7-3")).unwrap(), [""; 0]);
+    assert!(!disk::is_dir(&disk.path().join("7-3")));
 }
 
 #[test]
