@@ -7,7 +7,7 @@ mod workers;
 use std::{path::Path, time::Duration};
 
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, ClusterConfig, TopicChange, TopicSpec,
+    Client, ClientConfig, Cluster, ClusterConfig, Profile, TopicChange, TopicSpec,
     identity::{KeyGrant, KeyGrants, Label, SanTemplate, issue_client},
 };
 use rivven_group::{
@@ -20,10 +20,15 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn start() -> (TempDir, Cluster) {
     let dir = tempfile::tempdir().unwrap();
-    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let mut config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    // A busy machine would not renew the short lease of a local coordinator in time.
+    config.profile = Profile::Lan;
     let node = Cluster::start(config).await.unwrap();
     rivven_group::serve(&node).unwrap();
     node.wait_ready(PATIENCE).await.unwrap();
+    let (group, nobody) = (Groups::from(&node).group("any").unwrap(), MemberId::new("nobody"));
+    let coordinated = async { while group.leave(&nobody, false).await.is_err() {} };
+    timeout(PATIENCE, coordinated).await.unwrap();
     (dir, node)
 }
 
