@@ -18,8 +18,9 @@ use crate::broker::{Answer, Broker, group_error, millis, text, topic_of, uuid_of
 /// Time after which a silent consumer loses its partitions. A client needs some seconds to find another node.
 const SESSION: Duration = Duration::from_secs(10);
 
-/// Interval of heartbeats. A partition moves in about three of them.
-const HEARTBEAT_INTERVAL_MS: i32 = 500;
+/// Interval of heartbeats. A partition moves in about three of them. librdkafka also closes the connection if one takes
+/// longer than this, and a heartbeat may wait behind a commit.
+const HEARTBEAT_INTERVAL_MS: i32 = 2_000;
 
 pub(crate) async fn heartbeat(
     broker: &Broker,

@@ -41,7 +41,7 @@ pub(super) const TOPIC: &str = "orders";
 pub(super) const KEYS: [&str; 6] = ["7", "2", "17", "9", "4", "0"];
 
 /// Interval at which each producer sends one record to each partition.
-const ROUND: Duration = Duration::from_millis(100);
+const ROUND: Duration = Duration::from_millis(200);
 
 /// Bytes that follow the value of a record. kcat reads its input in pieces of 1 kB, so a round must be longer.
 const PADDING: usize = 200;
