@@ -60,8 +60,9 @@ async fn records_are_stored_once_and_in_order_through_the_death_of_the_leader() 
         .disk
         .written
         .load(std::sync::atomic::Ordering::SeqCst);
+    // Its last batch may have been truncated, and copied again.
     assert!(
-        copied <= 200 * 10_100,
+        copied <= 210 * 10_100,
         "{copied} bytes are more than the difference"
     );
     check(&log, 0..400).await;

@@ -37,6 +37,28 @@ async fn appends_continue_while_the_disk_of_a_follower_or_of_the_leader_hangs() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn all_replicas_return_after_the_disks_of_both_followers_or_all_disks_have_hung() {
+    let rig = Rig::start(3).await;
+    let log = rig.create(&[]).await;
+    for (first, end) in [(0, 0), (1, 10)] {
+        let nodes = rig.whole(end).await;
+        let disks = || nodes[first..].iter().map(|node| &rig.nodes[node].disk);
+        disks().for_each(|disk| disk.hangs.store(true, SeqCst));
+        let heal = async {
+            let failed = || {
+                let map = rig.any().partitions().assignments();
+                (map.partition("log", 0)?.failed().count() >= 2).then_some(())
+            };
+            until("two replicas have failed", failed).await;
+            disks().for_each(|disk| disk.hangs.store(false, SeqCst));
+        };
+        tokio::join!(append(&log, end..end + 10), heal);
+    }
+    rig.whole(20).await;
+    check(&log, 0..20).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn full_disks_refuse_appends_and_lose_nothing() {
     let rig = Rig::start(3).await;
     let log = rig.create(&[]).await;
