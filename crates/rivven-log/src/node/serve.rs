@@ -34,6 +34,9 @@ const NEW_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 /// Time in which a replica resigns only once because of a full disk. If all disks are full, they would take turns.
 const RESIGNATION_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Time for which appends are sent on to the next leader after a resignation has begun. It needs a quorum.
+const RESIGNATION_TIME: Duration = Duration::from_secs(5);
+
 /// Bytes that an append counts besides its records, so that the number of small ones is bounded too.
 const APPEND_OVERHEAD: usize = 512;
 
@@ -214,7 +217,7 @@ fn give_way(node: &Node, led: &Led) -> Stop {
     let mut state = lock(&led.replica.state);
     let earlier = state.resigned.filter(|(_, at)| now < *at + RESIGNATION_INTERVAL);
     match earlier {
-        Some((epoch, at)) if epoch == lead.epoch() && now < at + NEW_LEADER_PATIENCE => {}
+        Some((epoch, at)) if epoch == lead.epoch() && now < at + RESIGNATION_TIME => {}
         None if is_spare => {
             state.resigned = Some((lead.epoch(), now));
             node.tasks.spawn(async move { lead.resign().await });
