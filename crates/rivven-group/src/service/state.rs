@@ -19,8 +19,8 @@ use crate::{
 };
 
 rivven_types::define_metrics! {
-    MEMBERS = "group_members", Gauge, &[], "Members of all groups, on the node that coordinates them.";
-    EXPIRED = "group_expired_sessions_total", Counter, &[], "Members of groups that were silent for a session.";
+    MEMBERS = "rivven_group_members", Gauge, &[], "Members of all groups, on the node that coordinates them.";
+    EXPIRED = "rivven_group_expired_sessions_total", Counter, &[], "Members of groups that were silent for a session.";
 }
 
 pub(super) struct Service {
