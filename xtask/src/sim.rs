@@ -35,11 +35,12 @@ pub(crate) struct Args {
     /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
-    /// What to simulate: `cluster`, a whole cluster with `rivven-log` on top and every kind of fault; `kills`,
-    /// the same with power cuts only; `stuck-replicas`, the same with followers that miss records before their leader
-    /// dies; `sick`, the same with lasting faults of a minority, during which the cluster must serve and tell the truth;
-    /// `sick=HungDisk,Outage`, the same with these kinds only; `sick-at-once`, those faults on any nodes; `raft`,
-    /// consensus alone with random faults; `all`, every script for `raft`. An unknown name lists the scripts.
+    /// Scenario to simulate. An unknown name lists the scripts.
+    ///
+    /// `cluster` runs whole nodes with `rivven-log` under every kind of fault. `kills` has only power cuts.
+    /// `stuck-replicas` lets followers miss records before their leader dies or is suspended. `sick` keeps faults on a
+    /// minority, and checks progress and the verdict; `sick=HungDisk,Outage` has only these kinds. `sick-at-once` puts
+    /// those faults on any nodes. `raft` runs consensus alone with random faults, and `all` runs each of its scripts.
     #[arg(long, value_name = "NAME", default_value = "cluster")]
     scenario: String,
     /// Write every event to this file. Requires a single seed.

@@ -5,13 +5,13 @@ mod leading;
 mod metrics;
 mod peers;
 mod plane;
-mod replica;
 mod serve;
+mod state;
 mod supervisor;
 mod upkeep;
 
 pub use self::{
     metrics::METRICS,
     plane::{Log, LogObserver, ReplicaStatus},
-    replica::LogOptions,
+    state::LogOptions,
 };

@@ -45,7 +45,8 @@ impl Class {
 /// Method that peers can call. [`methods!`](crate::methods) declares one in a line.
 ///
 /// Bodies are encoded as [postcard](https://docs.rs/postcard). Ids below `0x8000` are reserved for this
-/// project: `0x00xx` transport, `0x01xx` Raft, `0x02xx` cluster, `0x03xx` gossip, `0x04xx` administration.
+/// project: `0x00xx` transport, `0x01xx` Raft, `0x02xx` cluster, `0x03xx` gossip, `0x04xx` administration,
+/// `0x05xx` `rivven-log`, `0x06xx` `rivven-group`.
 #[expect(deprecated, reason = "the earlier name of a constant still counts")]
 pub trait Method: Send + Sync + 'static {
     /// Id on the wire; never reused for another method.

@@ -11,7 +11,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::replica::{Node, Replica, lock};
+use super::state::{Node, Replica, lock};
 use crate::protocol::Storage;
 
 /// Number of periods into which the stall limit is divided, so that a suspension of the process counts as only one.

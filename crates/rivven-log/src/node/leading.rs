@@ -8,7 +8,7 @@ use tokio::{sync::watch, time::Instant};
 use super::{
     disk::Slot,
     metrics::{APPENDED_BYTES, APPENDED_RECORDS},
-    replica::{Due, Leading, Node, Queued, Replica, Status, Watched, lock},
+    state::{Due, Leading, Node, Queued, Replica, Status, Watched, lock},
 };
 use crate::{Batch, protocol::Leader};
 

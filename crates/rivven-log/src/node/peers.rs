@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{
     metrics::CATCH_UP_BYTES,
-    replica::{Due, Leading, Node, Queues, lock},
+    state::{Due, Leading, Node, Queues, lock},
 };
 use crate::{
     Batch,

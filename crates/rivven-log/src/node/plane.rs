@@ -14,9 +14,9 @@ use tokio::time::timeout;
 
 use super::{
     disk::Slot,
-    peers,
-    replica::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
-    serve, supervisor, upkeep,
+    peers, serve,
+    state::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
+    supervisor, upkeep,
 };
 use crate::{LogStore, protocol::Leader};
 

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use super::replica::{Node, Permits, Queued, Replica, Status, lock};
+use super::state::{Node, Permits, Queued, Replica, Status, lock};
 use crate::{
     Batch,
     batch::{MAX_BODY_BYTES, count_records},

@@ -9,7 +9,7 @@ use tokio::{
     time::{sleep, sleep_until},
 };
 
-use super::replica::{Leading, Node, Replica, Watched, lock};
+use super::state::{Leading, Node, Replica, Watched, lock};
 use crate::protocol::View;
 
 /// Pause after a report that has failed.

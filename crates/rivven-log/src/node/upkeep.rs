@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use super::{
     disk::Slot,
     metrics::{LAG_RECORDS, STORED_BYTES},
-    replica::{Node, Replica, lock},
+    state::{Node, Replica, lock},
 };
 
 /// Settings of a topic, or of the cluster, that limit the size of each partition and the age of its records.
