@@ -83,7 +83,7 @@ impl Context {
 
     /// Cause and remedy while this node serves no programs, because a recovery has given up its history.
     pub fn abandonment(&self) -> Option<String> {
-        let cause = self.founders.sides().abandonment()?;
+        let cause = self.founders.refusal.borrow().clone()?;
         Some(format!("this node {cause}"))
     }
 

@@ -53,6 +53,8 @@ pub struct Founders {
     other_side: Mutex<OtherSide>,
     /// Notified after each comparison with a peer.
     pub(crate) compared: Notify,
+    /// Cause with which Raft refuses programs after a recovery. Set after Raft's, so that readiness never runs ahead.
+    pub(crate) refusal: watch::Sender<Option<String>>,
     /// Whether Raft has no other member, as after a restore or a recovery.
     is_sole_member: AtomicBool,
 }
@@ -82,6 +84,7 @@ impl Founders {
             news: Notify::new(),
             other_side: Mutex::default(),
             compared: Notify::new(),
+            refusal: watch::Sender::new(None),
             is_sole_member: AtomicBool::new(false),
         })
     }

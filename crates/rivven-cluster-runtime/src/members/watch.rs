@@ -162,7 +162,8 @@ async fn refuse_while_abandoned(raft: &LocalRaft) {
     loop {
         let cause = founders.sides().abandonment();
         let may_end = cause.is_some();
-        node.set_abandoned(cause);
+        node.set_abandoned(cause.clone());
+        founders.refusal.send_replace(cause);
         tokio::select! {
             biased;
             () = founders.compared.notified() => {}

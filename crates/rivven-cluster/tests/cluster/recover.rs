@@ -86,8 +86,10 @@ async fn a_recovery_that_was_interrupted_was_never_begun_or_is_ended_by_the_next
 /// Time for requests that are to fail. A client looks for a recovered node for so long.
 const BRIEFLY: Duration = Duration::from_secs(2);
 
-fn is_ready(node: &Cluster) -> bool {
-    node.readiness().iter().all(|check| check.ok)
+/// Other checks fail at times on a busy machine, before the node has met the recovered one.
+fn is_abandoned(node: &Cluster) -> bool {
+    let checks = node.readiness();
+    checks.iter().any(|check| check.name == "founded" && !check.ok)
 }
 
 /// Client that makes no connection to node 1.
@@ -113,7 +115,10 @@ async fn an_old_majority_serves_no_programs_while_the_recovered_node_runs() {
     let data = nodes.path().join("data-1");
     offline::recover(&data).await.unwrap();
     let recovered = nodes.start(1).await;
-    eventually(&old, "the old nodes are not ready", || !old.iter().any(is_ready)).await;
+    eventually(&old, "the old nodes are not ready", || {
+        old.iter().all(is_abandoned)
+    })
+    .await;
     for kv in [old[0].kv(), old[1].kv(), stuck.kv()] {
         let brief = kv.clone().with_timeout(BRIEFLY);
         let (put, get) = tokio::join!(brief.put("side", "lost"), brief.get("side", Consistency::Lease));
