@@ -65,6 +65,23 @@ impl Client {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
+        self.call_leader_with_grace::<M>(topic, partition, request, ctx, REPLACED_GRACE)
+            .await
+    }
+
+    /// Like [`Self::call_leader`], but waits only `grace` for the answer of a leader that has been replaced. For a
+    /// request that you can repeat after an unknown outcome, a short one makes a fail-over up to a second faster.
+    ///
+    /// # Errors
+    /// As [`Self::call_leader`].
+    pub async fn call_leader_with_grace<M: Method>(
+        &self,
+        topic: &str,
+        partition: u32,
+        request: &M::Request,
+        ctx: CallCtx,
+        grace: Duration,
+    ) -> Result<M::Response, CallError> {
         let watch = self.topics.watch(topic, ctx.remaining()).boxed();
         let mut watch = watch.await.map_err(not_called)?;
         let (mut pause, mut is_fresh) = (MIN_PAUSE, false);
@@ -79,7 +96,7 @@ impl Client {
                     return Err(not_called(LeaderError::UnknownTopic { topic }));
                 }
                 Ok(leader) => match self
-                    .call_at::<M>(&watch, (partition, leader), request, ctx)
+                    .call_at::<M>(&watch, (partition, leader), request, ctx, grace)
                     .boxed()
                     .await
                 {
@@ -118,6 +135,7 @@ impl Client {
         (partition, leader): (u32, PartitionLeader),
         request: &M::Request,
         ctx: CallCtx,
+        grace: Duration,
     ) -> Result<M::Response, CallError> {
         let (node, known) = (leader.node, Ok(leader));
         let cause = || format!("node {node} was replaced as the leader of the partition");
@@ -129,7 +147,7 @@ impl Client {
         }
         let replaced = async {
             watch.until_other(partition, &known).await;
-            sleep(REPLACED_GRACE).await;
+            sleep(grace).await;
         };
         tokio::select! {
             biased;

@@ -1,5 +1,7 @@
 //! [`Cluster::call_leader`].
 
+use std::time::Duration;
+
 use rivven_cluster_client::{
     LeaderError,
     client::call_leader::{MAX_PAUSE, MIN_PAUSE, REPLACED_GRACE, may_repeat, not_called},
@@ -26,6 +28,23 @@ impl Cluster {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
+        self.call_leader_with_grace::<M>(topic, partition, request, ctx, REPLACED_GRACE)
+            .await
+    }
+
+    /// Like [`Self::call_leader`], with the `grace` of
+    /// [`Client::call_leader_with_grace`](crate::Client::call_leader_with_grace).
+    ///
+    /// # Errors
+    /// As [`Self::call_leader`].
+    pub async fn call_leader_with_grace<M: Method>(
+        &self,
+        topic: &str,
+        partition: u32,
+        request: &M::Request,
+        ctx: CallCtx,
+        grace: Duration,
+    ) -> Result<M::Response, CallError> {
         let partitions = self.partitions();
         let id_in = |map: &PartitionMap| -> Option<TopicId> { Some(map.topic(topic)?.get().id) };
         let (id, mut pause) = (id_in(&partitions.assignments()), MIN_PAUSE);
@@ -42,7 +61,7 @@ impl Cluster {
                     let node = known.node;
                     let replaced = async {
                         until_other().await;
-                        sleep(REPLACED_GRACE).await;
+                        sleep(grace).await;
                         format!("node {node} was replaced as the leader of the partition")
                     };
                     tokio::select! {

@@ -28,6 +28,9 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_m
 /// Time for which a client asks again for an unknown topic: the node that answers may not have applied its creation.
 const NEW_TOPIC_PATIENCE: Duration = Duration::from_secs(2);
 
+/// Time for which the answer of a replaced leader is still awaited. Every call of the log is safe to repeat.
+const REPLACED_GRACE: Duration = Duration::from_millis(100);
+
 /// Way to the leaders.
 #[derive(Clone, Debug)]
 pub(super) enum Route {
@@ -167,10 +170,16 @@ impl Link {
     ) -> Result<M::Response, CallError> {
         let Target { topic, partition, .. } = &self.target;
         match &self.route {
-            Route::Client(client) => client.call_leader::<M>(topic, *partition, request, ctx).await,
+            Route::Client(client) => {
+                client
+                    .call_leader_with_grace::<M>(topic, *partition, request, ctx, REPLACED_GRACE)
+                    .await
+            }
             Route::Node(node) => {
                 let cluster = node.upgrade().ok_or_else(stopped)?;
-                cluster.call_leader::<M>(topic, *partition, request, ctx).await
+                cluster
+                    .call_leader_with_grace::<M>(topic, *partition, request, ctx, REPLACED_GRACE)
+                    .await
             }
         }
     }
