@@ -356,6 +356,19 @@ impl Client {
         self.endpoint.0.call::<M>(to, request, ctx).await
     }
 
+    /// Calls method `M` of any node that can be reached, preferably the Raft leader. The call is repeated at other nodes
+    /// until one answers, so it may be executed more than once.
+    ///
+    /// # Errors
+    /// [`CallError`] of the last attempt, if no node has answered in time, or one has refused the call.
+    pub async fn call_any<M: Method>(
+        &self,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        self.raft.call_any::<M>(request, ctx.remaining()).await
+    }
+
     /// Last known Raft leader.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {

@@ -141,17 +141,13 @@ impl Link {
         let ctx = CallCtx::until(deadline);
         let reply = match &self.origin {
             Origin::Node(node) => {
-                let to = self.choose(number, Some(node.me().node)).unwrap_or_default();
+                let to = self.choose(number).unwrap_or_else(|| node.me().node);
                 node.call::<Heartbeat>(to, request, ctx).await?
             }
-            Origin::Client(client) => {
-                let to = self
-                    .choose(number, client.leader())
-                    .ok_or_else(|| CallError::NotSent {
-                        cause: "the client knows no leader of the cluster".into(),
-                    })?;
-                client.call::<Heartbeat>(to, request, ctx).await?
-            }
+            Origin::Client(client) => match self.choose(number) {
+                Some(to) => client.call::<Heartbeat>(to, request, ctx).await?,
+                None => client.call_any::<Heartbeat>(request, ctx).await?,
+            },
         };
         *lock(&self.route) = Route {
             coordinator: Some(reply.coordinator),
@@ -160,16 +156,17 @@ impl Link {
         Ok(reply.answer)
     }
 
-    /// Node for attempt `number`: in turn the last coordinator, the `nearest` node, and the others.
-    fn choose(&self, number: usize, nearest: Option<NodeId>) -> Option<NodeId> {
+    /// Node for attempt `number`: in turn the last coordinator, the nearest node, and the others. `None` stands for the
+    /// nearest one: this node, or any that a client reaches.
+    fn choose(&self, number: usize) -> Option<NodeId> {
         let route = lock(&self.route);
-        let mut order: Vec<_> = route.coordinator.into_iter().collect();
-        for node in nearest.iter().chain(&route.nodes) {
-            if !order.contains(node) {
-                order.push(*node);
-            }
-        }
-        order.get(number.checked_rem(order.len())?).copied()
+        let coordinator = route.coordinator?;
+        let others = route.nodes.iter().filter(|node| **node != coordinator);
+        let order: Vec<_> = [Some(coordinator), None]
+            .into_iter()
+            .chain(others.copied().map(Some))
+            .collect();
+        *order.get(number % order.len())?
     }
 }
 

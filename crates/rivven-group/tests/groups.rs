@@ -6,9 +6,12 @@ mod workers;
 
 use std::{path::Path, time::Duration};
 
+use futures_util::future::join_all;
+use rivven_admin::MetricsRecorder;
 use rivven_cluster::{
     Client, ClientConfig, Cluster, ClusterConfig, Profile, TopicChange, TopicSpec,
     identity::{KeyGrant, KeyGrants, Label, SanTemplate, issue_client},
+    simulation,
 };
 use rivven_group::{
     Assignment, Claim, Group, GroupError, Groups, MemberId, Offset, PartitionId, Subscription, Worker,
@@ -237,5 +240,52 @@ async fn only_a_group_without_members_is_reset_or_deleted() {
     assert_eq!(groups.list().await.unwrap(), ["a-1"]);
     assert!(join(&group, &member, 1).await.0 > epoch && group.offsets().await.unwrap().is_empty());
     assert_eq!(code(groups.group("a/b")), "invalid-group-request");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_never_reaches_the_raft_leader_gets_its_share() {
+    let (dir, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
+    for mut config in ClusterConfig::dev_cluster(dir.path(), 3).unwrap() {
+        config.profile = Profile::Lan;
+        nodes.push(Cluster::start(config).await.unwrap());
+    }
+    for node in &nodes {
+        rivven_group::serve(node).unwrap();
+        node.wait_ready(PATIENCE).await.unwrap();
+    }
+    let config = ClientConfig::dev(dir.path()).unwrap();
+    let transport = config.open_transport().unwrap();
+    transport.deny(nodes.first().unwrap().status().controller.unwrap());
+    let client = simulation::connect(transport, &config.nodes).await.unwrap();
+    let group = Groups::from(&client).group("billing").unwrap();
+    let mut worker = group.join(patient(Subscription::shards(1))).await.unwrap();
+    next(&mut worker).await.commit(1).await.unwrap();
+    join_all(nodes.iter().map(Cluster::kill)).await;
+}
+
+/// One thread, so that the recorder gets nothing of other tests.
+#[tokio::test]
+async fn members_and_expired_sessions_are_in_the_metrics() {
+    let recorder = MetricsRecorder::default();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let (_dir, node) = start().await;
+    let group = Groups::from(&node).group("billing").unwrap();
+    let shows = async |line: &str| {
+        while !recorder.render().lines().any(|shown| shown == line) {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    join(&group, &MemberId::new("patient"), 1).await;
+    let (member, brief) = (
+        MemberId::new("brief"),
+        Subscription::shards(1).session(Duration::from_secs(1)),
+    );
+    group.heartbeat(&member, 0, Some(&brief), None).await.unwrap();
+    for line in ["members 2", "expired_sessions_total 1", "members 1"] {
+        timeout(PATIENCE, shows(&format!("rivven_group_{line}")))
+            .await
+            .unwrap();
+    }
     node.shutdown().await;
 }

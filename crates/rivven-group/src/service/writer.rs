@@ -154,6 +154,7 @@ async fn write_changes(
                 tracing::info!(group, member, "the session of a member has ended");
                 metrics::counter!(EXPIRED).increment(1);
             }
+            metrics::gauge!(MEMBERS).set(u32::try_from(state.core.members()).unwrap_or(u32::MAX));
             let write = state.core.poll_write(now, &|name| topic_in(&map, name));
             (write, state.core.poll_timeout())
         };
@@ -171,7 +172,6 @@ async fn write_changes(
         for member in state.core.handle_written(head.after) {
             state.waiting.remove(&member);
         }
-        metrics::gauge!(MEMBERS).set(u32::try_from(state.core.members()).unwrap_or(u32::MAX));
     }
 }
 
