@@ -1,10 +1,12 @@
 //! Drivers on a node: they connect [the protocol](crate::protocol) to duties, disks, timers and other nodes.
 
 mod disk;
+mod faults;
 mod leading;
 mod metrics;
 mod peers;
 mod plane;
+mod scrub;
 mod serve;
 mod state;
 mod supervisor;

@@ -331,6 +331,11 @@ catalogue! {
         command: OnNode("rivven-node status --node"),
         impairs: Voting,
     }
+    /// The data plane cannot serve a partition, and no other replica can: its disk is full, or the last copy is damaged.
+    PlaneCannotServe("plane-cannot-serve", Unhealthy, "its data plane refuses requests") {
+        remedy: "free some space, or restore the file that the message names",
+        command: OnNode("rivven-node status --node"),
+    }
     /// A topic was created with one replica, although the cluster has more nodes.
     SingleReplica("single-replica", Healthy, "a topic has 1 replica") {
         remedy: "raise its replication factor",

@@ -1,9 +1,9 @@
-//! [`WeakCluster::fail_replica`].
+//! Methods with which a data plane reports its faults.
 
 use rivven_cluster_controller::{ReportError, duty};
 use rivven_partition::TopicId;
 
-use crate::WeakCluster;
+use crate::{ProblemKind, WeakCluster};
 
 impl WeakCluster {
     /// Fails one replica of this node, for example because its file cannot be written or is damaged. `replica` is a
@@ -30,5 +30,16 @@ impl WeakCluster {
             replica,
             reason,
         )
+    }
+
+    /// Sets or clears the problem `plane-cannot-serve` of this node, which makes the cluster unhealthy and moves nothing.
+    ///
+    /// It is for faults that [`Self::fail_replica`] would not mend, such as a full disk on every node. `message` appears
+    /// in the status, and should name cause and remedy.
+    pub fn set_plane_problem(&self, message: Option<String>) {
+        if let Some(cluster) = self.upgrade() {
+            let problems = &cluster.0.raft.context.problems;
+            problems.note(ProblemKind::PlaneCannotServe, message);
+        }
     }
 }

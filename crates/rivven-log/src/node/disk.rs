@@ -40,10 +40,12 @@ impl Node {
         self.exclusively(replica, change).await?
     }
 
-    /// Reads a replica. An error fails it, unless it is the last copy. `None` if it is closed or has failed.
+    /// Reads a replica at `offset`. An error fails it, or is reported if it is the last copy. `None` if it is closed or
+    /// has failed.
     pub(super) async fn read<T: Send + 'static>(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
+        offset: u64,
         work: impl FnOnce(&Storage) -> io::Result<T> + Send + 'static,
     ) -> Option<io::Result<T>> {
         let _turn = replica.reads.acquire().await.ok()?;
@@ -56,7 +58,7 @@ impl Node {
                 self.fail(replica, &error);
                 None
             }
-            read => Some(read),
+            read => Some(read.inspect_err(|error| self.note_unreadable(replica.key, offset, error))),
         }
     }
 

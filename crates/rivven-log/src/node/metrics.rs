@@ -9,6 +9,8 @@ define_metrics! {
         "Bytes that this node has appended as a leader.";
     CATCH_UP_BYTES = "rivven_stream_catch_up_bytes_total", Counter, &[],
         "Bytes that this node has read from its disk for followers that are behind.";
+    SCRUBBED_BYTES = "rivven_stream_scrubbed_bytes_total", Counter, &[],
+        "Bytes that this node has read only to find damage.";
     STORED_BYTES = "rivven_stream_stored_bytes", Gauge, &["topic"],
         "Size of the replicas on this node.";
     LAG_RECORDS = "rivven_stream_lag_records", Gauge, &["topic"],

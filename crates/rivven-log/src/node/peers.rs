@@ -125,7 +125,8 @@ async fn send_stored(node: Arc<Node>, peer: NodeId) {
 async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Content> {
     let epoch = due.epoch;
     due.replica.leading(epoch, |_| ())?;
-    let read = node.read(&due.replica, move |storage| {
+    let offset = order.after.map_or(0, |after| after.offset);
+    let read = node.read(&due.replica, offset, move |storage| {
         // A later leader may have changed the log.
         if !storage.is_in(epoch) {
             return Ok(None);
@@ -137,11 +138,7 @@ async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Con
         let is_found = batches.first().map(Batch::offset) == Some(after.offset);
         Ok(is_found.then_some(Content::Batches { after, batches }))
     });
-    let warn = |error| {
-        let ((topic, partition), to) = (due.replica.key, due.to.node);
-        tracing::warn!(topic_id = topic.0, partition, to, %error, "the last copy cannot be read for a follower");
-    };
-    read.await?.map_err(warn).ok()?
+    read.await?.ok()?
 }
 
 /// Takes `bytes` from the rate for catching up, and returns the time at which they may be sent.

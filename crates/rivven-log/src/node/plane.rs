@@ -14,14 +14,15 @@ use tokio::time::timeout;
 
 use super::{
     disk::Slot,
-    peers, serve,
+    peers, scrub, serve,
     state::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
     supervisor, upkeep,
 };
 use crate::{LogStore, protocol::Leader};
 
 /// Range of the times in [`LogOptions`].
-const TIMES: std::ops::RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(86_400);
+const TIMES: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(365 * 86_400);
 
 /// Data plane that stores and replicates the records of all topics, for [`Cluster::start_with`].
 ///
@@ -43,8 +44,10 @@ impl Log {
     /// The store cannot list its replicas, or an option is out of range.
     pub fn open(store: impl LogStore, options: LogOptions) -> io::Result<Self> {
         let times = [options.lag_limit, options.stall_limit, options.upkeep_interval];
-        if !times.iter().all(|time| TIMES.contains(time)) || options.catch_up_bytes_per_second == 0 {
-            let cause = format!("times must be from 10 ms to a day, and the rate above 0, in {options:?}");
+        let rates = [options.catch_up_bytes_per_second, options.scrub_bytes_per_second];
+        let mut times = times.iter().chain(&options.scrub_interval);
+        if !times.all(|time| TIMES.contains(time)) || rates.contains(&0) {
+            let cause = format!("times must be from 10 ms to a year, and rates above 0, in {options:?}");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, cause));
         }
         let replicas = Arc::new(Replicas {
@@ -126,6 +129,7 @@ impl DataPlane for Log {
         serve::register(&cluster.router(), node);
         node.tasks.spawn(supervisor::watch_assignments(Arc::clone(node)));
         node.tasks.spawn(upkeep::run(Arc::clone(node)));
+        node.tasks.spawn(scrub::run(Arc::clone(node)));
     }
 
     async fn lead(&self, lead: &Lead) {

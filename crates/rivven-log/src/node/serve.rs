@@ -222,7 +222,10 @@ fn give_way(node: &Node, led: &Led) -> Stop {
             state.resigned = Some((lead.epoch(), now));
             node.tasks.spawn(async move { lead.resign().await });
         }
-        Some(_) | None => return Refusal::DiskFull { node: lead.me().node }.into(),
+        Some(_) | None => {
+            node.note_full_disk();
+            return Refusal::DiskFull { node: lead.me().node }.into();
+        }
     }
     Lapsed::Released.into()
 }
@@ -300,7 +303,7 @@ async fn stored(
     max_bytes: usize,
 ) -> Result<(u64, Vec<Batch>), Stop> {
     let epoch = led.lead.epoch();
-    let read = node.read(&led.replica, move |storage| {
+    let read = node.read(&led.replica, offset, move |storage| {
         let batches = storage.is_in(epoch).then(|| storage.read(offset, max_bytes));
         Ok(batches
             .transpose()?

@@ -52,6 +52,10 @@ pub struct LogOptions {
     pub catch_up_bytes_per_second: u64,
     /// Interval of retention, checkpoints and gauges. Default: 10 s.
     pub upkeep_interval: Duration,
+    /// Interval at which all replicas are read to find damage, first after the start. Default: a day. `None`: never.
+    pub scrub_interval: Option<Duration>,
+    /// Rate of that reading. Default: 8 MiB/s, which is 0.7 TB a day; more data makes the interval longer.
+    pub scrub_bytes_per_second: u64,
 }
 
 impl Default for LogOptions {
@@ -61,6 +65,8 @@ impl Default for LogOptions {
             stall_limit: Duration::from_secs(3),
             catch_up_bytes_per_second: 100 << 20,
             upkeep_interval: Duration::from_secs(10),
+            scrub_interval: Some(Duration::from_secs(86_400)),
+            scrub_bytes_per_second: 8 << 20,
         }
     }
 }
@@ -102,8 +108,18 @@ pub(super) struct Node {
     pub(super) catching_up: Queues<(Due, Order)>,
     /// Time until which the rate for catching up is used.
     pub(super) throttled_until: Mutex<Instant>,
+    pub(super) faults: Mutex<Faults>,
     /// Sends the piece for a follower.
     pub(super) send: fn(&Arc<Self>, Due),
+}
+
+/// Faults that no other replica can mend.
+#[derive(Default)]
+pub(super) struct Faults {
+    /// Time of the last append that was refused because of a full disk.
+    pub(super) refused_at: Option<Instant>,
+    /// Last copies that cannot be read: the offset, and the error.
+    pub(super) unreadable: BTreeMap<Key, (u64, String)>,
 }
 
 /// Work for each other node, and the number of tasks that do it. Each follower is queued at most once.
@@ -137,6 +153,7 @@ impl Node {
             live: Queues::default(),
             catching_up: Queues::default(),
             throttled_until: Mutex::new(Instant::now()),
+            faults: Mutex::default(),
             send,
         })
     }

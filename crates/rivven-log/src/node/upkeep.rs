@@ -1,9 +1,10 @@
-//! Periodic work: checkpoints, retention and gauges.
+//! Periodic work: checkpoints, retention, gauges, and the end of reported faults.
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{TopicRef, unix_ms};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     disk::Slot,
@@ -14,6 +15,12 @@ use super::{
 /// Settings of a topic, or of the cluster, that limit the size of each partition and the age of its records.
 const RETENTION_BYTES: &str = "x-retention-bytes";
 const RETENTION_MS: &str = "x-retention-ms";
+
+/// Number of upkeep intervals for which a refused append is reported. Only a further append can tell if there is room.
+const FULL_INTERVALS: u32 = 3;
+
+/// Number of replicas that are tidied at a time, so that their syncs overlap.
+const MAX_AT_ONCE: usize = 8;
 
 /// Limits of a topic; `None` keeps everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +33,18 @@ struct Limits {
 struct Totals {
     limits: Limits,
     bytes: u64,
-    lag: u64,
+    /// `None` if this node leads no partition.
+    lag: Option<u64>,
+}
+
+impl Totals {
+    fn add(&mut self, replica: &Replica) {
+        let state = lock(&replica.state);
+        self.bytes += state.summary.map_or(0, |summary| summary.bytes);
+        if let Some(leading) = &state.leading {
+            *self.lag.get_or_insert(0) += leading.core.lag();
+        }
+    }
 }
 
 /// Runs until the node stops.
@@ -34,34 +52,74 @@ pub(super) async fn run(node: Arc<Node>) {
     let mut earlier: BTreeMap<String, Totals> = BTreeMap::new();
     loop {
         sleep(node.options.upkeep_interval).await;
-        let mut topics = BTreeMap::new();
-        for replica in node.replicas.all() {
-            let map = node.partitions.assignments();
-            let Some(topic) = map.topic_of(replica.key.0) else {
-                continue;
-            };
-            let totals = topics.entry(topic.name.to_string()).or_insert_with(|| Totals {
-                limits: limits_of(topic),
-                bytes: 0,
-                lag: 0,
-            });
-            drop(map);
-            // A replica whose disk hangs must not end the retention of the others.
-            let _ = timeout(node.options.stall_limit, tidy(&node, &replica, totals.limits)).await;
-            let state = lock(&replica.state);
-            totals.bytes += state.summary.map_or(0, |summary| summary.bytes);
-            totals.lag += state.leading.as_ref().map_or(0, |leading| leading.core.lag());
+        review_faults(&node).await;
+        let topics = tidy_all(&node).await;
+        for (name, before) in &earlier {
+            let now = topics.get(name);
+            let lag = before.lag.filter(|_| now.is_none_or(|now| now.lag.is_none()));
+            set_gauges(name, now.is_none().then_some(0), lag.map(|_| 0));
         }
-        let gone = earlier.keys().filter(|name| !topics.contains_key(*name));
-        let current = topics
-            .iter()
-            .map(|(name, totals)| (name, totals.bytes, totals.lag));
-        for (name, bytes, lag) in current.chain(gone.map(|name| (name, 0, 0))) {
-            metrics::gauge!(STORED_BYTES, "topic" => name.clone()).set(bytes as f64);
-            metrics::gauge!(LAG_RECORDS, "topic" => name.clone()).set(lag as f64);
+        for (name, totals) in &topics {
+            set_gauges(name, Some(totals.bytes), totals.lag);
         }
         earlier = topics;
     }
+}
+
+fn set_gauges(topic: &str, bytes: Option<u64>, lag: Option<u64>) {
+    for (gauge, value) in [(STORED_BYTES, bytes), (LAG_RECORDS, lag)] {
+        if let Some(value) = value {
+            metrics::gauge!(gauge, "topic" => topic.to_owned()).set(value as f64);
+        }
+    }
+}
+
+/// Forgets the faults that are over.
+async fn review_faults(node: &Arc<Node>) {
+    let unreadable = lock(&node.faults).unreadable.clone();
+    for (key, (offset, _)) in unreadable {
+        let error = async {
+            let replica = node.replicas.get(key)?;
+            let read = node.read(&replica, offset, move |storage| storage.read(offset, 0));
+            read.await?.err()
+        };
+        if matches!(timeout(node.options.stall_limit, error).await, Ok(None)) {
+            lock(&node.faults).unreadable.remove(&key);
+        }
+    }
+    let is_over = |at: &mut Instant| at.elapsed() >= FULL_INTERVALS * node.options.upkeep_interval;
+    node.change_faults(|faults| {
+        faults.refused_at.take_if(is_over);
+    });
+}
+
+/// Tidies all replicas, and returns the totals by topic.
+async fn tidy_all(node: &Arc<Node>) -> BTreeMap<String, Totals> {
+    let (mut topics, mut running) = (BTreeMap::new(), FuturesUnordered::new());
+    for replica in node.replicas.all() {
+        let map = node.partitions.assignments();
+        let Some(topic) = map.topic_of(replica.key.0) else {
+            continue;
+        };
+        let name = topic.name.to_string();
+        let totals = topics.entry(name).or_insert_with(|| Totals {
+            limits: limits_of(topic),
+            bytes: 0,
+            lag: None,
+        });
+        drop(map);
+        totals.add(&replica);
+        // A replica whose disk hangs must not end the retention of the others.
+        running.push(timeout(
+            node.options.stall_limit,
+            tidy(node, replica, totals.limits),
+        ));
+        if running.len() >= MAX_AT_ONCE {
+            running.next().await;
+        }
+    }
+    while running.next().await.is_some() {}
+    topics
 }
 
 fn limits_of(topic: TopicRef<'_>) -> Limits {
@@ -88,12 +146,12 @@ fn limits_of(topic: TopicRef<'_>) -> Limits {
 }
 
 /// Saves the checkpoint of a replica and applies the limits. Does not use the disk if neither can change anything.
-async fn tidy(node: &Arc<Node>, replica: &Arc<Replica>, limits: Limits) -> Option<()> {
+async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits) -> Option<()> {
     let (summary, watermark) = {
         let mut state = lock(&replica.state);
         let watermark = state.leading.as_mut().map(|leading| {
             leading.core.announce_watermark();
-            leading.settle(node, replica);
+            leading.settle(node, &replica);
             leading.core.watermark().offset
         });
         let summary = state.summary?;
@@ -118,5 +176,5 @@ async fn tidy(node: &Arc<Node>, replica: &Arc<Replica>, limits: Limits) -> Optio
         state.leading.as_mut()?.core.handle_trimmed(summary.start);
         Some(())
     };
-    node.patiently(replica, work).await?
+    node.patiently(&replica, work).await?
 }

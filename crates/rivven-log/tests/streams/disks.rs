@@ -11,6 +11,12 @@ async fn is_healthy(rig: &Rig, asked: NodeId) -> bool {
     rig.nodes[&asked].cluster.health().await.state == HealthState::Healthy
 }
 
+/// Message of the first node that says it cannot serve.
+fn fault(rig: &Rig) -> Option<String> {
+    let mut problems = rig.nodes.values().flat_map(|node| node.cluster.status().problems);
+    problems.find_map(|problem| (problem.code == "plane-cannot-serve").then_some(problem.message))
+}
+
 fn flip_a_bit(file: &Path) {
     let mut bytes = std::fs::read(file).unwrap();
     bytes[50_000] ^= 1;
@@ -122,6 +128,41 @@ async fn a_leader_with_a_full_disk_gives_way_but_not_for_ever() {
     check(&log, 0..20).await;
 }
 
+/// Provokes and resolves `plane-cannot-serve`.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cluster_is_unhealthy_while_its_only_disk_refuses_appends() {
+    let rig = Rig::start_with(1, |options| options.upkeep_interval = Duration::from_secs(1)).await;
+    let log = rig.create(&[]).await;
+    rig.nodes[&1].disk.is_full.store(true, SeqCst);
+    log.append("refused").await.unwrap_err();
+    assert!(fault(&rig).unwrap().contains("is full"));
+    assert_eq!(rig.any().health().await.state, HealthState::Unhealthy);
+    rig.nodes[&1].disk.is_full.store(false, SeqCst);
+    append(&log, 0..10).await;
+    until("the problem is over", || fault(&rig).is_none().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_that_nobody_reads_is_found_and_repaired_on_one_replica_after_the_other() {
+    let rig = Rig::start_with(3, |options| {
+        options.scrub_interval = Some(Duration::from_millis(300))
+    })
+    .await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..100).await;
+    for (file, node) in rig.whole(100).await.into_iter().rev().enumerate() {
+        let written = || rig.nodes[&node].disk.written.load(SeqCst);
+        let before = written();
+        flip_a_bit(&rig.segments(node)[file]);
+        until("it is copied again", || {
+            (written() >= before + 1_000_000).then_some(())
+        })
+        .await;
+        rig.whole(100).await;
+    }
+    check(&log, 0..100).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_replica_fails_and_is_filled_again() {
     let mut rig = Rig::start(3).await;
@@ -158,6 +199,9 @@ async fn the_last_copy_is_kept_and_serves_what_is_intact() {
     );
     assert!(log.follow(10).next().await.unwrap().value == record(10));
     append(&log, 100..110).await;
+    assert!(fault(&rig).unwrap().contains("log/0 cannot be read at offset 0"));
+    assert!(!is_healthy(&rig, 1).await);
     flip_a_bit(&files[0]);
+    until("the problem is over", || fault(&rig).is_none().then_some(())).await;
     check(&log, 0..110).await;
 }

@@ -9,5 +9,6 @@
 
 mod clients;
 mod disks;
+mod metrics;
 mod moves;
 mod rig;

@@ -2,20 +2,14 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst, time::Duration};
 
-use rivven_cluster::TopicChange;
-use tokio::time::Instant;
+use rivven_cluster::{MemberChange, MemberOptions, TopicChange};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::rig::{PATIENCE, Rig, append, check, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_an_emptied_node_moves_at_the_configured_rate_while_appends_continue() {
-    let mut rig = Rig::start(4).await;
-    rig.options.catch_up_bytes_per_second = 2 << 20;
-    for node in 1..=4 {
-        rig.stop(node).await;
-        rig.boot(node).await;
-        rig.nodes[&node].cluster.wait_ready(PATIENCE).await.unwrap();
-    }
+    let rig = Rig::start_with(4, |options| options.catch_up_bytes_per_second = 2 << 20).await;
     let log = rig.create(&[]).await;
     append(&log, 0..500).await;
     let [leader, ..] = rig.whole(500).await;
@@ -32,6 +26,33 @@ async fn the_data_of_an_emptied_node_moves_at_the_configured_rate_while_appends_
     );
     assert!(!rig.whole(600).await.contains(&leader));
     check(&log, 0..600).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_a_removed_node_is_copied_to_another() {
+    let mut rig = Rig::start(4).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..50).await;
+    let [leader, asked, _] = rig.whole(50).await;
+    let removed = rig.nodes.remove(&leader).unwrap();
+    let removal = async {
+        let remove = || {
+            let change = MemberChange::Remove { node: leader };
+            rig.nodes[&asked]
+                .cluster
+                .change_membership(change, MemberOptions::default())
+        };
+        // The fourth node may still be joining.
+        while let Err(error) = remove().await {
+            eprintln!("{error}");
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+    let (removal, ()) = tokio::join!(timeout(PATIENCE, removal), append(&log, 50..100));
+    removal.unwrap();
+    assert!(!rig.whole(100).await.contains(&leader));
+    removed.cluster.kill().await;
+    check(&log, 0..100).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

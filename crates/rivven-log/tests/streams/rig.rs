@@ -27,7 +27,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Rig {
     pub(crate) dir: TempDir,
     configs: Vec<ClusterConfig>,
-    pub(crate) options: LogOptions,
+    options: LogOptions,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) client: Client,
 }
@@ -54,8 +54,13 @@ impl Drop for Node {
 
 impl Rig {
     pub(crate) async fn start(count: u16) -> Self {
+        Self::start_with(count, |_| {}).await
+    }
+
+    pub(crate) async fn start_with(count: u16, change: impl FnOnce(&mut LogOptions)) -> Self {
         let (dir, mut options) = (tempfile::tempdir().unwrap(), LogOptions::default());
-        options.upkeep_interval = Duration::from_millis(200);
+        (options.upkeep_interval, options.scrub_interval) = (Duration::from_millis(200), None);
+        change(&mut options);
         let mut configs = ClusterConfig::dev_cluster(dir.path(), count.into()).unwrap();
         let mut nodes = BTreeMap::new();
         for config in &mut configs {

@@ -1,0 +1,47 @@
+//! Slow reading of all replicas, which finds damage while intact copies still exist.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{
+    metrics::SCRUBBED_BYTES,
+    state::{Node, Replica, lock},
+};
+
+/// Bytes of one read. An append to the same replica waits for it.
+const READ_BYTES: usize = 256 << 10;
+
+/// Runs until the node stops.
+pub(super) async fn run(node: Arc<Node>) {
+    let Some(interval) = node.options.scrub_interval else {
+        return;
+    };
+    sleep(node.options.upkeep_interval).await;
+    loop {
+        let next = Instant::now() + interval;
+        for replica in node.replicas.all() {
+            scrub(&node, &replica).await;
+        }
+        sleep_until(next).await;
+    }
+}
+
+/// Reads the records that a replica has now. [`Node::read`] acts on an error.
+async fn scrub(node: &Arc<Node>, replica: &Arc<Replica>) -> Option<()> {
+    let summary = || lock(&replica.state).summary;
+    let (mut offset, end) = summary().map(|summary| (summary.start, summary.last.offset))?;
+    while offset < end {
+        let read = node.read(replica, offset, move |storage| storage.read(offset, READ_BYTES));
+        let batches = read.await?.ok()?;
+        let bytes: u64 = batches.iter().map(|batch| batch.bytes().len() as u64).sum();
+        metrics::counter!(SCRUBBED_BYTES).increment(bytes);
+        let next = batches.last()?.end();
+        drop(batches);
+        let rate = node.options.scrub_bytes_per_second;
+        sleep(Duration::from_nanos(bytes * 1_000_000_000 / rate)).await;
+        // Retention may have overtaken the scrub.
+        offset = next.max(summary()?.start);
+    }
+    Some(())
+}

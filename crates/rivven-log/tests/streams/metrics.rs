@@ -1,0 +1,61 @@
+//! Series that an operator sees.
+
+use std::{sync::atomic::Ordering::SeqCst, time::Duration};
+
+use rivven_admin::MetricsRecorder;
+use rivven_cluster::TopicSpec;
+use rivven_log::{LogClient, METRICS};
+
+use crate::rig::{Rig, append, until};
+
+/// Other tests of this process add to the counters, but not to the gauges of this topic.
+#[tokio::test(flavor = "multi_thread")]
+async fn sizes_and_lag_are_in_the_metrics() {
+    let recorder = MetricsRecorder::install().unwrap();
+    let value = |series: &str| {
+        let text = recorder.render();
+        let mut lines = text.lines();
+        lines.find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse::<f64>().ok())
+    };
+    let reaches = async |series, range: std::ops::Range<f64>| {
+        until(series, || value(series).filter(|value| range.contains(value))).await;
+    };
+    let (stored, lag) = (
+        r#"rivven_stream_stored_bytes{topic="measured"}"#,
+        r#"rivven_stream_lag_records{topic="measured"}"#,
+    );
+    let rig = Rig::start_with(2, |options| {
+        options.scrub_interval = Some(Duration::from_millis(200))
+    })
+    .await;
+    let spec = TopicSpec::new(1)
+        .replication_factor(2)
+        .setting("min-in-sync-replicas", "1");
+    rig.any()
+        .partitions()
+        .create_topic("measured", spec)
+        .await
+        .unwrap();
+    let log = LogClient::from(&rig.client)
+        .partition("measured", 0)
+        .await
+        .unwrap();
+    append(&log, 0..10).await;
+    reaches(stored, 100_000.0..110_000.0).await;
+
+    let leader = rig.client.leader_of("measured", 0).await.unwrap().node;
+    let follower = &rig.nodes[&(3 - leader)];
+    until("both have all", || {
+        rig.replica(3 - leader).filter(|of| of.offsets.end == 10)
+    })
+    .await;
+    follower.disk.is_full.store(true, SeqCst);
+    append(&log, 10..30).await;
+    reaches(lag, 20.0..21.0).await;
+    follower.disk.is_full.store(false, SeqCst);
+    for counter in METRICS.iter().filter(|metric| metric.name.ends_with("_total")) {
+        reaches(counter.name, 30.0..f64::MAX).await;
+    }
+    rig.any().partitions().delete_topic("measured").await.unwrap();
+    reaches(stored, 0.0..1.0).await;
+}
