@@ -107,9 +107,19 @@ async fn workers_end_before_the_lock_is_free() {
     prints(&mut laptop.as_holder("client-app", delete));
     assert_eq!((lock.exit_code(), exists(worker)), (Some(1), false));
 
+    workers_end_although_nobody_reads_the_errors(&laptop);
     a_command_reads_from_its_terminal(&laptop);
     nohup_protects_a_command(&laptop);
     a_suspended_contender_queues_again(&laptop).await;
+}
+
+fn workers_end_although_nobody_reads_the_errors(laptop: &Laptop) {
+    let script = format!("{WORKER}; cat /dev/zero >&2 & read line");
+    let mut command = laptop.as_holder("client-app", "lock a");
+    let mut lock = Running::start(command.args(["--", "sh", "-c", &script]).stderr(Stdio::piped()));
+    let worker = lock.worker();
+    lock.types("\n");
+    assert_eq!((lock.exit_code(), exists(worker)), (Some(0), false));
 }
 
 /// `program`, with the environment in which `rivven-node` finds the cluster.

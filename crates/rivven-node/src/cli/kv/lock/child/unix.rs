@@ -4,8 +4,9 @@ use std::{
     collections::BTreeSet,
     fs::File,
     io::{self, IsTerminal as _, Write as _},
-    os::unix::process::CommandExt as _,
+    os::{fd::AsFd as _, unix::process::CommandExt as _},
     process::Command,
+    sync::mpsc::{SyncSender, sync_channel},
     time::Duration,
 };
 
@@ -39,6 +40,9 @@ const KILL_TIME: Duration = Duration::from_secs(2);
 /// Time after which suspended processes are continued. They may handle the signal before they stop.
 const CONTINUE_AFTER: Duration = Duration::from_millis(250);
 
+/// Maximum number of notices that wait for standard error. Further ones are dropped.
+const MAX_NOTICES: usize = 4;
+
 /// Running command.
 pub(crate) struct Child {
     pid: Pid,
@@ -52,6 +56,7 @@ pub(crate) struct Child {
     /// Processes that have got SIGTERM. Many programs take a second one as a request to skip their cleanup.
     terminated: BTreeSet<Pid>,
     continue_at: Option<Instant>,
+    notices: SyncSender<String>,
 }
 
 impl Child {
@@ -63,7 +68,7 @@ impl Child {
         if !shares_terminal {
             command.process_group(0);
         }
-        let (tree, signals) = (Tree::watch(), signals::catch()?);
+        let (tree, signals, notices) = (Tree::watch(), signals::catch()?, print_notices()?);
         Ok(Self {
             pid: Pid::from_raw(command.spawn()?.id().cast_signed()),
             exit_code: None,
@@ -72,6 +77,7 @@ impl Child {
             signals,
             terminated: BTreeSet::new(),
             continue_at: None,
+            notices,
         })
     }
 
@@ -115,23 +121,23 @@ impl Child {
             return;
         }
         let left: Vec<String> = self.members().iter().map(Pid::to_string).collect();
-        let _ = writeln!(
-            io::stderr(),
+        self.tell(format!(
             "waiting for processes of the command that SIGKILL has not ended: {}; end them as their user",
             left.join(", ")
-        );
+        ));
         self.ended(Some(Signal::SIGKILL)).await;
     }
 
     /// Ends the processes that have outlived the command.
     pub(crate) async fn end_leftovers(&mut self) {
         if timeout(SETTLE_TIME, self.ended(None)).await.is_err() {
-            let _ = writeln!(
-                io::stderr(),
-                "ending the processes that the command has left running; --keep-background keeps them"
-            );
+            self.tell("ending the processes that the command has left running; --keep-background keeps them");
             self.end(LEFTOVER_GRACE).await;
         }
+    }
+
+    fn tell(&self, notice: impl Into<String>) {
+        let _ = self.notices.try_send(notice.into());
     }
 
     fn handle(&mut self, Caught { signal, may_be_typed }: Caught) {
@@ -146,10 +152,7 @@ impl Child {
             // waits for the terminal tries again, until it is in the foreground.
             Some(signal @ (Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU)) => {
                 if signal == Signal::SIGTSTP {
-                    let _ = writeln!(
-                        io::stderr(),
-                        "a command cannot be suspended while it holds a lock; Ctrl-C ends it"
-                    );
+                    self.tell("a command cannot be suspended while it holds a lock; Ctrl-C ends it");
                 }
                 self.continue_at
                     .get_or_insert_with(|| Instant::now() + CONTINUE_AFTER);
@@ -209,4 +212,19 @@ impl Child {
             }
         }
     }
+}
+
+/// Starts a thread that prints notices. A full pipe or a stopped terminal blocks it, and must not delay a kill.
+fn print_notices() -> io::Result<SyncSender<String>> {
+    let (notices, queued) = sync_channel::<String>(MAX_NOTICES);
+    // Not `io::stderr()`, whose lock a blocked write would keep.
+    let mut stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
+    std::thread::Builder::new()
+        .name("notices".into())
+        .spawn(move || {
+            for notice in queued {
+                let _ = stderr.write_all((notice + "\n").as_bytes());
+            }
+        })?;
+    Ok(notices)
 }
