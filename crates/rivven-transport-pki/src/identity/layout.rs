@@ -99,7 +99,7 @@ pub enum Issued {
 /// `out`.
 ///
 /// If the node's directory exists, the node keeps its key and only `node.pem` is replaced. Otherwise the
-/// directory is created, with the gossip key copied from another node's directory.
+/// directory is created, with the gossip key copied from another node's directory if one has it.
 ///
 /// # Errors
 /// [`IdentityError`]: files missing or inconsistent, `BadNodes` for node 0, or not writable. An existing
@@ -183,7 +183,11 @@ fn issue(
         renew(&files, authority, subject, template, access)?;
         return Ok(Issued::Renewed);
     }
-    let gossip = subject.is_member().then(|| any_gossip_key(out)).transpose()?;
+    let gossip = subject
+        .is_member()
+        .then(|| any_gossip_key(out))
+        .transpose()?
+        .flatten();
     let issued = access.apply(authority, None).issue_to(subject)?;
     create_dir(&dir)?;
     create(&dir, CA_FILE, &ca_pem, create_text)?;
@@ -259,11 +263,8 @@ fn key_since(certificate: &CertificateDer<'_>, key: &PrivateKey) -> Option<Durat
     is_own.then(|| certificate.not_before.unix_duration())
 }
 
-/// Reads the gossip key from any node's directory.
-fn any_gossip_key(out: &Path) -> Result<Zeroizing<String>, IdentityError> {
-    let missing = || IdentityError::Missing {
-        path: out.join("node-*").join(GOSSIP_KEY_FILE),
-    };
+/// Reads the gossip key from any node's directory. A node without one gets the current keys from its peers.
+fn any_gossip_key(out: &Path) -> Result<Option<Zeroizing<String>>, IdentityError> {
     let entries = fs::read_dir(out).map_err(|source| IdentityError::Unreadable {
         path: out.to_path_buf(),
         source,
@@ -273,7 +274,7 @@ fn any_gossip_key(out: &Path) -> Result<Zeroizing<String>, IdentityError> {
         .flatten()
         .map(|entry| entry.path().join(GOSSIP_KEY_FILE))
         .find(|path| path.exists());
-    read_key(&found.ok_or_else(missing)?)
+    found.map(|path| read_key(&path)).transpose()
 }
 
 fn check_nodes(nodes: &[NodeId]) -> Result<(), IdentityError> {

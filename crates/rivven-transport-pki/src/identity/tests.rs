@@ -197,6 +197,13 @@ fn certificates_can_be_renewed_and_issued_for_new_nodes() {
     assert_eq!(issue_node(out, 3).unwrap(), Issued::Renewed);
     check(issue_node(out, 0), "identity-bad-nodes", "no node id");
     check(issue_node(&one, 3), "identity-missing", CA_KEY_FILE);
+    // An authority that never had the directory of a node.
+    let bare = tempfile::tempdir().unwrap();
+    for name in [CA_FILE, CA_KEY_FILE] {
+        fs::copy(out.join(name), bare.path().join(name)).unwrap();
+    }
+    assert_eq!(issue_node(bare.path(), 4).unwrap(), Issued::Added);
+    NodeIdentity::load(&bare.path().join(node_dir_name(4))).unwrap();
 }
 
 #[track_caller]
