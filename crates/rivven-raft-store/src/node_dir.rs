@@ -34,6 +34,9 @@ const LOCK_FILE: &str = "lock";
 /// Name of a [`PartialDir`] inside a target that exists.
 const INSIDE: &str = "restore.partial";
 
+/// Copy that `rivven-node` makes of a backup from a pipe, before it constructs the directory.
+const PIPED: &str = "piped.backup.partial";
+
 /// File in [`INSIDE`] that exists while the files are moved up to the target.
 const MOVING: &str = "moving";
 
@@ -402,11 +405,18 @@ fn make_private(dir: &Path) {
     }
 }
 
-/// Returns whether the construction of a [`PartialDir`] inside `dir` is running or was interrupted.
+/// Returns whether a restore into `dir` is running or was interrupted, in it or beside it.
 fn is_unfinished(dir: &Path) -> bool {
     let exists = |path: &Path| rivven_disk::exists(path).unwrap_or(false);
     let inside = dir.join(INSIDE);
-    exists(&inside) && (exists(&inside.join(MOVING)) || !may_exist(&dir.join(IDENTITY_FILE)))
+    let beside = |extension: &str| {
+        let mut name = dir.components().as_path().as_os_str().to_owned();
+        name.push(format!(".{extension}"));
+        PathBuf::from(name)
+    };
+    let traces = || [inside.clone(), dir.join(PIPED), beside("partial"), beside(PIPED)];
+    exists(&inside.join(MOVING))
+        || (!may_exist(&dir.join(IDENTITY_FILE)) && traces().iter().any(|path| exists(path)))
 }
 
 /// Returns whether a file exists. Also true if the disk cannot tell.

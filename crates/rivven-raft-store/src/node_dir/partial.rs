@@ -264,6 +264,24 @@ mod tests {
     }
 
     #[test]
+    fn no_node_starts_empty_where_a_restore_was_interrupted() {
+        for left in [
+            "a.b/piped.backup.partial",
+            "a.b.piped.backup.partial",
+            "a.b.partial/lock",
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let (target, left) = (root.path().join("a.b/"), root.path().join(left));
+            fs::create_dir_all(left.parent().unwrap()).unwrap();
+            fs::write(left, "").unwrap();
+            let open = || NodeDir::open(&target, CLUSTER, 1, [2; 16]).map(drop);
+            assert_eq!(open().unwrap_err().code(), "restore-unfinished");
+            create(&target).unwrap().finish().unwrap();
+            open().unwrap();
+        }
+    }
+
+    #[test]
     fn a_directory_that_was_given_up_leaves_nothing() {
         let root = tempfile::tempdir().unwrap();
         drop(create(&root.path().join("data")).unwrap());
