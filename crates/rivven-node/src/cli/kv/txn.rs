@@ -25,7 +25,7 @@ pub(crate) struct TxnArgs {
     operations: Vec<String>,
     /// Condition: "KEY exists", "KEY absent", "KEY = VALUE", "KEY != VALUE" or "KEY at REVISION". May be repeated; all
     /// must hold.
-    #[arg(long = "if", value_name = "CONDITION")]
+    #[arg(long = "if", value_name = "CONDITION", allow_hyphen_values = true)]
     conditions: Vec<String>,
     /// Operation to execute if a condition does not hold. May be repeated. Default: none, and the command fails.
     #[arg(long = "else", value_name = "OPERATION")]

@@ -27,6 +27,8 @@ const BAD_QUOTES: &str = "has a quote that is not closed, or text right after it
                           add --literal if the quotes belong to the key or value";
 const BAD_ESCAPE: &str = "has an unknown escape; write \\\\, \\\", \\n, \\r or \\t, or use single quotes, within which a \
                           backslash has no meaning";
+const ESCAPED_SPACE: &str = "has a backslash before a space; put a key with spaces in quotes, or add --literal if the key \
+                             ends with a backslash";
 const LOOKALIKE: &str = "has a typographic quote, or an unusual space in its key; type a plain one, or add --literal if it \
                          is meant";
 
@@ -155,6 +157,9 @@ impl Syntax {
             if self == Self::Quoted && (is_typographic(name) || name.contains(char::is_whitespace)) {
                 return Err(LOOKALIKE);
             }
+            if self == Self::Quoted && name.ends_with('\\') && rest.is_some() {
+                return Err(ESCAPED_SPACE);
+            }
             (name.to_owned(), rest)
         };
         match name.is_empty() {
@@ -179,7 +184,8 @@ impl Syntax {
             (_, false, Some(_)) if trimmed.len() > 1 && trimmed.chars().next() == trimmed.chars().last() => {
                 Err(UNCLEAR_QUOTES)
             }
-            _ if text.starts_with(char::is_whitespace) => Err(UNCLEAR_SPACES),
+            // A script with Windows line endings leaves a carriage return at the end of its last argument.
+            _ if text.starts_with(char::is_whitespace) || text.ends_with('\r') => Err(UNCLEAR_SPACES),
             _ => Ok(text.to_owned()),
         }
     }
@@ -226,6 +232,8 @@ mod tests {
         for (text, expected) in [
             ("put a b c ", put("a", "b c ")),
             ("put a ", put("a", "")),
+            (r"put my\ key v", Err(ESCAPED_SPACE)),
+            ("put a b\r", Err(UNCLEAR_SPACES)),
             ("PUT\ta\t-5", put("a", "-5")),
             (r#"put a {"b": "c"}"#, put("a", r#"{"b": "c"}"#)),
             (r#"put  "my key"  "a \"b\"\n" "#, put("my key", "a \"b\"\n")),
