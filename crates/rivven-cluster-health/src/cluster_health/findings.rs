@@ -153,6 +153,14 @@ fn drained(survey: &Survey) -> Vec<HealthFinding> {
     findings.collect()
 }
 
+/// Texts of a handshake that one side has refused because it does not trust the issuer of the other.
+const OTHER_AUTHORITY: [&str; 4] = [
+    "UnknownIssuer",
+    "BadSignature",
+    "UnsupportedSignatureAlgorithmForPublicKey",
+    "does not know the authority",
+];
+
 /// Findings about members that answer nobody.
 fn silent(survey: &Survey) -> Vec<HealthFinding> {
     let silent = survey
@@ -169,6 +177,14 @@ fn silent(survey: &Survey) -> Vec<HealthFinding> {
             return finding
                 .title(format!("node {node} has an expired certificate"))
                 .message(format!("{cause}. Issue a new certificate, and replace `node.pem` of the node with it."))
+                .remedy_of(ProblemKind::CertificateExpired, node);
+        }
+        if OTHER_AUTHORITY.iter().any(|sign| cause.contains(sign)) {
+            return finding
+                .title(format!("node {node} runs with a certificate of another authority"))
+                .message(format!(
+                    "{cause}. Give it the `ca.pem` of this cluster and a certificate from that authority, and restart it."
+                ))
                 .remedy_of(ProblemKind::CertificateExpired, node);
         }
         let left = |(_, report): (NodeId, &NodeReport)| report.gossip.get(&node).is_some_and(|state| state == "left");

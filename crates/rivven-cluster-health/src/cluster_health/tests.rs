@@ -317,6 +317,18 @@ fn certificates_are_named_before_they_expire() {
     );
     check(
         |survey| {
+            survey.kill(3);
+            survey.lose(
+                3,
+                "this node refused the peer: invalid peer certificate: UnknownIssuer",
+            );
+        },
+        "DEGRADED · node 3 runs with a certificate of another authority · on the machine with ca.key: rivven-node cert \
+         issue --ca DIR --node 3",
+        &["member-unreachable"],
+    );
+    check(
+        |survey| {
             survey.lose(2, "refused");
             survey.lose(3, "refused");
             survey.change(1, |report| report.certificate.until_s = NOW_S - 1);

@@ -156,6 +156,17 @@ pub(super) fn other_founding(me: NodeId, mine: &Founding, peer: NodeId, theirs: 
 }
 
 fn two_clusters(me: NodeId, mine: &Founding, peer: NodeId, theirs: &Founding) -> Problem {
+    if mine
+        .predecessors
+        .iter()
+        .any(|id| theirs.predecessors.contains(id))
+    {
+        let message = format!(
+            "nodes {me} and {peer} come from separate recoveries, and are two clusters that both accept writes and \
+             grant the same locks; stop one of them, and start its nodes with empty data directories"
+        );
+        return Problem::new(ProblemKind::OtherFounding, message);
+    }
     Problem::new(
         ProblemKind::OtherFounding,
         format!(

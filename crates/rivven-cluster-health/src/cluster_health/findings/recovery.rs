@@ -42,10 +42,12 @@ pub(super) fn name_returned(survey: &Survey, causes: &mut Vec<HealthFinding>) {
     causes.insert(0, finding);
 }
 
-/// Makes a finding about a recovery the headline, whatever else is wrong. `findings` are sorted, the worst first.
+/// Makes a finding about two histories the headline, whatever else is wrong. `findings` are sorted, the worst first.
 pub(crate) fn put_first(findings: &mut Vec<HealthFinding>) {
     let worst = findings.first().map(|first| first.state);
-    if let Some((at, state)) = findings.iter().position(is_recovery).zip(worst) {
+    let is_split =
+        |finding: &HealthFinding| is_recovery(finding) || finding.kind() == Some(ProblemKind::OtherFounding);
+    if let Some((at, state)) = findings.iter().position(is_split).zip(worst) {
         let finding = findings.remove(at);
         findings.insert(0, HealthFinding { state, ..finding });
     }

@@ -132,6 +132,6 @@ fn two_foundings_are_told_apart_by_what_became_of_them() {
     check(
         View::Accepted(once),
         View::Accepted(recovered(10, &old)),
-        Some(("other-founding", &["two clusters"])),
+        Some(("other-founding", &["separate recoveries", "two clusters"])),
     );
 }
