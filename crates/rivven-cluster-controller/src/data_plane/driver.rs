@@ -164,7 +164,9 @@ impl Driver {
             raft, assignments, ..
         } = &*self.watchdog;
         let led = self.replicas.iter().filter(|(_, held)| held.lead.is_some());
-        let is_cut = |node| raft.context.transport.status(node) == PeerStatus::Down;
+        // Not `Down`: that lasts only from one attempt to connect until the next.
+        let is_cut =
+            |node| node != assignments.me.node && raft.context.transport.status(node) != PeerStatus::Up;
         let due = self.stranded.observe(
             (&assignments.map(), Instant::now()),
             led.map(|(key, _)| *key),

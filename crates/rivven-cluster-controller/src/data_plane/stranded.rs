@@ -16,17 +16,21 @@ use crate::duty::PartitionKey;
 /// Time for which a leadership must be stranded. Within it, the controller finds the nodes that have died.
 const LIMIT: Duration = Duration::from_secs(3);
 
-/// Stranded leaderships, with the times at which they were first seen.
 #[derive(Debug, Default)]
-pub(super) struct Stranded(BTreeMap<PartitionKey, Instant>);
+pub(super) struct Stranded {
+    /// Stranded leaderships, with the times at which they were first seen.
+    since: BTreeMap<PartitionKey, Instant>,
+    /// Generation of the map, cut nodes and number of leaderships at the last search, which is not repeated for them.
+    searched: (u64, BTreeSet<NodeId>, usize),
+}
 
 impl Stranded {
-    /// Returns those of the partitions in `led` that this node should give up. `is_cut` tells whether it fails to
-    /// connect to a node.
+    /// Returns those of the partitions in `led` that this node should give up. `is_cut` tells whether it has no
+    /// connection to a node.
     pub(super) fn observe(
         &mut self,
         (map, now): (&PartitionMap, Instant),
-        led: impl Iterator<Item = PartitionKey>,
+        led: impl Iterator<Item = PartitionKey> + Clone,
         is_cut: impl Fn(NodeId) -> bool,
     ) -> Vec<PartitionKey> {
         let active = map.nodes().filter(|node| node.status == NodeStatus::Active);
@@ -35,13 +39,16 @@ impl Stranded {
             .filter(|node| is_cut(*node))
             .collect();
         if cut.is_empty() {
-            self.0.clear();
+            *self = Self::default();
             return Vec::new();
         }
-        let stranded = led.filter(|key| is_stranded(map, *key, &cut) == Some(true));
-        let since = stranded.map(|key| (key, self.0.get(&key).copied().unwrap_or(now)));
-        self.0 = since.collect();
-        let due = self.0.iter().filter(|(_, since)| now - **since >= LIMIT);
+        let searched = (map.generation(), cut, led.clone().count());
+        if searched != self.searched {
+            let stranded = led.filter(|key| is_stranded(map, *key, &searched.1) == Some(true));
+            let since = stranded.map(|key| (key, self.since.get(&key).copied().unwrap_or(now)));
+            (self.since, self.searched) = (since.collect(), searched);
+        }
+        let due = self.since.iter().filter(|(_, since)| now - **since >= LIMIT);
         due.map(|(key, _)| *key).collect()
     }
 }
