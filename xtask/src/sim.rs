@@ -23,6 +23,9 @@ const REPEAT_ONE_IN: u64 = 50;
 /// Minimum wall-clock time limit for a seed.
 const MIN_TIME_LIMIT: Duration = Duration::from_secs(120);
 
+/// Result of a seed that has reached its time limit.
+const NOT_OVER: &str = "is not over after";
+
 /// Seeds to run, and settings of the simulation.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -249,7 +252,7 @@ impl Sweep<'_> {
         let ended = tokio::time::timeout(limit, command.output()).await;
         let Ok(output) = ended else {
             return Ok(SeedResult {
-                text: format!("seed {seed} is not over after {limit:?}\n"),
+                text: format!("seed {seed} {NOT_OVER} {limit:?}\n"),
                 counts: Counts::new(),
                 clean: false,
                 differs: false,

@@ -94,8 +94,18 @@ pub async fn no_acknowledged_record_is_lost(world: World, nodes: u64, time: Dura
 /// A record is wrong, or too few were acknowledged.
 pub async fn stuck_replicas_lose_nothing(world: World, nodes: u64, time: Duration) {
     let records = found(&world, nodes, 1).await;
-    let mut clients = records.start_clients(&world);
-    clients.spawn(check_replicas(world.clone(), records.clone()));
+    let clients = records.start_clients(&world);
+    tokio::select! {
+        biased;
+        // A replica that has lost records can keep the nodes busy for ever.
+        () = check_replicas(&world, &records) => return,
+        () = hold_up_replicas(&world, time) => drop(clients),
+    }
+    let count = records.check(&world, 1).await;
+    assert!(count > 10, "only {count} records acknowledged");
+}
+
+async fn hold_up_replicas(world: &World, time: Duration) {
     let (hosts, mut chance) = (world.hosts::<Broker>(), world.chance(2));
     let host = |node| hosts.iter().find(|host| host.id() == node).unwrap();
     for _ in 0..time.as_secs().div_ceil(3 * STUCK_TIME.as_secs()) {
@@ -130,13 +140,10 @@ pub async fn stuck_replicas_lose_nothing(world: World, nodes: u64, time: Duratio
         }
         world.settle().await;
     }
-    drop(clients);
-    let count = records.check(&world, 1).await;
-    assert!(count > 10, "only {count} records acknowledged");
 }
 
 /// Checks all the time that enough replicas have the acknowledged records, and that all in-sync ones do.
-async fn check_replicas(world: World, records: Records) {
+async fn check_replicas(world: &World, records: &Records) {
     let hosts: Vec<Host<Broker>> = world.hosts();
     loop {
         sleep(Duration::from_millis(20)).await;

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::Result;
 
-use super::Sweep;
+use super::{NOT_OVER, Sweep};
 use crate::program;
 
 /// Defects, and the scenario that finds them soonest. The code calls `rivven_types::is_planted` with their names.
@@ -73,7 +73,8 @@ pub(super) fn find(root: &Path) -> Result<bool> {
                 break;
             }
             let ran = runtime.block_on(sweep.run_once(seed))?;
-            if !ran.clean {
+            // A seed that runs out of time has shown nothing.
+            if !ran.clean && !ran.text.contains(NOT_OVER) {
                 found = Some((seed, ran.text));
                 break;
             }
