@@ -41,10 +41,10 @@ pub enum LogError {
         /// Number of the next batch; 0 for an unknown producer.
         expected: u64,
     },
-    /// The disk of the leader is full, and no other replica can take over. Reads and retention continue.
-    #[error("the disk of node {node} is full; free space there, or lower the retention of its topics")]
+    /// The disk of a replica is full, and too few others can go on without it. Reads and retention continue.
+    #[error("the disk of node {node} is full; free space there, or lower `x-retention-ms` of its topics")]
     DiskFull {
-        /// Leader of the partition.
+        /// Node of that replica.
         node: NodeId,
     },
     /// The only in-sync replica cannot read this offset. Other offsets may be readable.
@@ -66,7 +66,15 @@ pub enum LogError {
         /// Whether the client tried to append.
         is_write: bool,
     },
-    /// The topic or the partition does not exist, or no node answered. A topic that is created again is another one.
+    /// The topic of this handle was deleted. One that is created again under its name is another topic.
+    #[error(
+        "topic `{topic}` was deleted; if it has been created again, get a new handle with `LogClient::partition`"
+    )]
+    TopicDeleted {
+        /// Topic name.
+        topic: String,
+    },
+    /// The topic or the partition does not exist, or no node answered.
     #[error(transparent)]
     Leader(#[from] LeaderError),
     /// No leader served the request within the timeout. Contains the error of the last attempt, which had no effect.
@@ -101,6 +109,7 @@ impl LogError {
             Self::DiskFull { .. } => "replica-disk-full",
             Self::Unreadable { .. } => "replica-unreadable",
             Self::NotGranted { .. } => "topic-not-granted",
+            Self::TopicDeleted { .. } => "unknown-topic",
             Self::Leader(error) => error.code(),
             Self::Unavailable(error) => error.code(),
             Self::Unknown { .. } => "unknown-outcome",
@@ -117,7 +126,7 @@ pub(crate) enum Refusal {
     DiskFull { node: NodeId },
     Unreadable { node: NodeId, cause: String },
     NotGranted { topic: String, is_write: bool },
-    UnknownTopic { topic: String },
+    TopicDeleted { topic: String },
 }
 
 impl From<Refusal> for LogError {
@@ -129,7 +138,7 @@ impl From<Refusal> for LogError {
             Refusal::DiskFull { node } => Self::DiskFull { node },
             Refusal::Unreadable { node, cause } => Self::Unreadable { node, cause },
             Refusal::NotGranted { topic, is_write } => Self::NotGranted { topic, is_write },
-            Refusal::UnknownTopic { topic } => Self::Leader(LeaderError::UnknownTopic { topic }),
+            Refusal::TopicDeleted { topic } => Self::TopicDeleted { topic },
         }
     }
 }

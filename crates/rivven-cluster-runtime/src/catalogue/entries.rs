@@ -97,7 +97,7 @@ catalogue! {
         explains: &[NotFounded],
     }
     /// Two nodes belong to different clusters under one certificate authority.
-    OtherFounding("other-founding", Degraded, "it has met a node of another cluster") {
+    OtherFounding("other-founding", Degraded, "two histories: it has met a node of another cluster with the same authority") {
         remedy: "empty the data directories of the unwanted cluster",
         command: OnNode("rivven-node status --node"),
         explains: &[DuplicateNodeId, FollowerStalled, PartitionsLeaderless, PartitionsUnderReplicated],
@@ -330,6 +330,12 @@ catalogue! {
         remedy: "check the program and its disk; after the time limit of the data plane the replica fails",
         command: OnNode("rivven-node status --node"),
         impairs: Voting,
+    }
+    /// The data plane cannot store what a leader sends, because its disk is full. The node's replicas fall behind.
+    PlaneImpaired("plane-impaired", Degraded, "its data plane cannot store replicas") {
+        remedy: "free some space, or set the weight of the node to 0",
+        command: OnNode("rivven-node status --node"),
+        explains: &[PartitionsBelowMinimum, PartitionsUnderReplicated],
     }
     /// The data plane cannot serve a partition, and no other replica can: its disk is full, or the last copy is damaged.
     PlaneCannotServe("plane-cannot-serve", Unhealthy, "its data plane refuses requests") {

@@ -3,7 +3,7 @@
 use rivven_cluster_controller::{ReportError, duty};
 use rivven_partition::TopicId;
 
-use crate::{ProblemKind, WeakCluster};
+use crate::{HealthState, ProblemKind, WeakCluster};
 
 impl WeakCluster {
     /// Fails one replica of this node, for example because its file cannot be written or is damaged. `replica` is a
@@ -32,14 +32,21 @@ impl WeakCluster {
         )
     }
 
-    /// Sets or clears the problem `plane-cannot-serve` of this node, which makes the cluster unhealthy and moves nothing.
+    /// Reports a fault that [`Self::fail_replica`] would not mend, such as a full disk, in place of the last one. Nothing
+    /// moves because of it. `message` appears in the status, and should name cause and remedy.
     ///
-    /// It is for faults that [`Self::fail_replica`] would not mend, such as a full disk on every node. `message` appears
-    /// in the status, and should name cause and remedy.
-    pub fn set_plane_problem(&self, message: Option<String>) {
-        if let Some(cluster) = self.upgrade() {
-            let problems = &cluster.0.raft.context.problems;
-            problems.note(ProblemKind::PlaneCannotServe, message);
+    /// | `state` | Problem of this node |
+    /// |---|---|
+    /// | `Healthy` | none |
+    /// | `Degraded` | `plane-impaired`: its replicas fall behind |
+    /// | `Unhealthy` | `plane-cannot-serve`: it refuses requests that no other replica can take |
+    pub fn set_plane_health(&self, state: HealthState, message: &str) {
+        let Some(cluster) = self.upgrade() else {
+            return;
+        };
+        for kind in [ProblemKind::PlaneImpaired, ProblemKind::PlaneCannotServe] {
+            let message = (kind.state() == state).then(|| message.to_owned());
+            cluster.0.raft.context.problems.note(kind, message);
         }
     }
 }

@@ -185,11 +185,10 @@ impl Link {
     }
 
     fn explain(&self, error: CallError) -> LogError {
-        let unknown = LeaderError::UnknownTopic {
-            topic: self.target.topic.clone(),
-        };
-        match error.code() == unknown.code() {
-            true => unknown.into(),
+        let topic = self.target.topic.clone();
+        let deleted = LogError::TopicDeleted { topic };
+        match error.code() == deleted.code() {
+            true => deleted,
             false => error.into(),
         }
     }

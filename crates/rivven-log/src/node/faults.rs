@@ -1,14 +1,19 @@
-//! Reports to the health of the cluster what this node cannot serve although no replica has failed.
+//! Reports to the health of the cluster what this node cannot store or serve although no replica has failed.
 
 use std::io;
 
+use rivven_cluster::HealthState;
 use tokio::time::Instant;
 
 use super::state::{Faults, Key, Node, lock};
 
 impl Node {
-    pub(super) fn note_full_disk(&self) {
-        self.change_faults(|faults| faults.refused_at = Some(Instant::now()));
+    pub(super) fn note_refused_append(&self) {
+        self.change_faults(|faults| faults.refused_append = Some(Instant::now()));
+    }
+
+    pub(super) fn note_refused_piece(&self) {
+        self.change_faults(|faults| faults.refused_piece = Some(Instant::now()));
     }
 
     pub(super) fn note_unreadable(&self, key: Key, offset: u64, error: &io::Error) {
@@ -21,8 +26,8 @@ impl Node {
     pub(super) fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
         let (mut faults, map) = (lock(&self.faults), self.partitions.assignments());
         change(&mut faults);
-        let full = faults.refused_at.map(|_| {
-            "the disk of its logs is full, so it refuses appends; free some space, or lower the retention"
+        let full = faults.refused_append.or(faults.refused_piece).map(|_| {
+            "the disk of its logs is full; free some space there, or lower `x-retention-ms` of its topics"
                 .to_owned()
         });
         let damaged = faults.unreadable.iter().find_map(|((topic, partition), (offset, error))| {
@@ -32,8 +37,15 @@ impl Node {
                  (unreadable replicas on this node: {count})"
             ))
         });
-        let messages = full.into_iter().chain(damaged);
-        self.cluster
-            .set_plane_problem(messages.reduce(|first, second| format!("{first}; {second}")));
+        let state = match (
+            damaged.is_some() || faults.refused_append.is_some(),
+            full.is_some(),
+        ) {
+            (true, _) => HealthState::Unhealthy,
+            (false, true) => HealthState::Degraded,
+            (false, false) => HealthState::Healthy,
+        };
+        let messages: Vec<String> = full.into_iter().chain(damaged).collect();
+        self.cluster.set_plane_health(state, &messages.join("; "));
     }
 }

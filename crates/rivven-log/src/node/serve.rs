@@ -122,11 +122,11 @@ impl Led {
         match led {
             // The permission was checked for the name, so the id must belong to it.
             Some(led) if led.lead.replica().topic.as_str() == target.topic => return Ok(led),
-            Some(_) => return Err(Refusal::UnknownTopic { topic: topic() }.into()),
+            Some(_) => return Err(Refusal::TopicDeleted { topic: topic() }.into()),
             None => {}
         }
         match node.partitions.assignments().topic(&target.topic) {
-            Some(known) if known.id > target.topic_id => Err(Refusal::UnknownTopic { topic: topic() }.into()),
+            Some(known) if known.id > target.topic_id => Err(Refusal::TopicDeleted { topic: topic() }.into()),
             _ => Err(Lapsed::Superseded.into()),
         }
     }
@@ -177,11 +177,14 @@ async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
     };
     let queued = led.replica.leading(led.lead.epoch(), |leading| {
         if leading.is_releasing {
-            return Err(Lapsed::Released);
+            return Err(Lapsed::Released.into());
         }
         leading.settle(node, &led.replica);
         if leading.status.borrow().are_too_few {
-            return Err(Lapsed::TooFewInSync);
+            let full = leading.core.full_follower();
+            return Err(full.map_or(Stop::from(Lapsed::TooFewInSync), |node| {
+                Refusal::DiskFull { node }.into()
+            }));
         }
         leading.push(
             node,
@@ -223,7 +226,7 @@ fn give_way(node: &Node, led: &Led) -> Stop {
             node.tasks.spawn(async move { lead.resign().await });
         }
         Some(_) | None => {
-            node.note_full_disk();
+            node.note_refused_append();
             return Refusal::DiskFull { node: lead.me().node }.into();
         }
     }
@@ -361,6 +364,9 @@ fn copy(node: &Arc<Node>, addressed: Addressed) -> Option<JoinHandle<Option<Answ
         replica.step_down_before(piece.epoch);
         let answer = of.change(&replica, |storage| storage.copy(piece)).await;
         replica.is_copying.store(false, Ordering::Release);
+        if answer == Some(Answer::Full) {
+            of.note_refused_piece();
+        }
         answer.unwrap_or(Answer::Refused)
     }))
 }

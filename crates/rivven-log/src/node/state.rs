@@ -113,11 +113,13 @@ pub(super) struct Node {
     pub(super) send: fn(&Arc<Self>, Due),
 }
 
-/// Faults that no other replica can mend.
+/// Faults that the failure of a replica would not mend.
 #[derive(Default)]
 pub(super) struct Faults {
     /// Time of the last append that was refused because of a full disk.
-    pub(super) refused_at: Option<Instant>,
+    pub(super) refused_append: Option<Instant>,
+    /// The same for a piece of a leader.
+    pub(super) refused_piece: Option<Instant>,
     /// Last copies that cannot be read: the offset, and the error.
     pub(super) unreadable: BTreeMap<Key, (u64, String)>,
 }

@@ -16,7 +16,7 @@ use super::{
 const RETENTION_BYTES: &str = "x-retention-bytes";
 const RETENTION_MS: &str = "x-retention-ms";
 
-/// Number of upkeep intervals for which a refused append is reported. Only a further append can tell if there is room.
+/// Number of upkeep intervals for which a full disk is reported. Only a further write can tell if there is room.
 const FULL_INTERVALS: u32 = 3;
 
 /// Number of replicas that are tidied at a time, so that their syncs overlap.
@@ -89,7 +89,8 @@ async fn review_faults(node: &Arc<Node>) {
     }
     let is_over = |at: &mut Instant| at.elapsed() >= FULL_INTERVALS * node.options.upkeep_interval;
     node.change_faults(|faults| {
-        faults.refused_at.take_if(is_over);
+        faults.refused_append.take_if(is_over);
+        faults.refused_piece.take_if(is_over);
     });
 }
 

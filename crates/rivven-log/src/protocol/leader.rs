@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_cluster::{LeaderEpoch, PartitionEpoch, Position, Start};
+use rivven_cluster::{LeaderEpoch, NodeId, PartitionEpoch, Position, Start};
 use tokio::time::Instant;
 
 use super::{
@@ -137,6 +137,7 @@ impl Leader {
         match answer {
             Answer::Matched(offset) if offset <= self.epochs.end() => {
                 (follower.matched, follower.told) = (Some(offset), watermark.min(offset));
+                (follower.is_stale, follower.is_full) = (false, false);
                 follower.answered(Next::Batches(offset));
                 if follower.standing == Standing::Late && offset >= end {
                     follower.standing = Standing::Joining;
@@ -154,7 +155,10 @@ impl Leader {
                     None => Next::Restart,
                 });
             }
-            Answer::Matched(_) | Answer::Refused => follower.failed(now, self.lag_limit),
+            Answer::Matched(_) | Answer::Refused | Answer::Full => {
+                follower.is_full = answer == Answer::Full;
+                follower.failed(now, self.lag_limit);
+            }
         }
     }
 
@@ -232,8 +236,10 @@ impl Leader {
         let needed = self.watermark.offset.max(self.epoch_start);
         let is_wanted = |follower: &Progress| match follower.standing {
             Standing::InSync => !follower.is_lagging(),
+            _ if is_planted("early-admission") && !matches!(follower.standing, Standing::Held { .. }) => true,
+            _ if follower.is_stale => false,
             Standing::Held { .. } => are_too_few && follower.has(self.epochs.end()),
-            Standing::Late | Standing::Joining => follower.has(needed) || is_planted("early-admission"),
+            Standing::Late | Standing::Joining => follower.has(needed),
         };
         let changes = |follower: &Progress| is_wanted(follower) != (follower.standing == Standing::InSync);
         let is_blocked = self.misses_replica && !self.is_settled();
@@ -264,6 +270,12 @@ impl Leader {
     /// Whether the watermark waits for a follower.
     pub(crate) fn awaits(&self, follower: Start) -> bool {
         self.followers.get(&follower).is_some_and(Progress::is_awaited)
+    }
+
+    /// A follower that is behind for lack of space.
+    pub(crate) fn full_follower(&self) -> Option<NodeId> {
+        let mut followers = self.followers.iter();
+        followers.find_map(|(start, follower)| follower.is_full.then_some(start.node))
     }
 
     /// Number of records that the slowest follower lacks; all of them if it has not answered yet.

@@ -42,8 +42,10 @@ pub(crate) enum Answer {
     Matched(u64),
     /// The follower lacks the position. Contains the last one that it may share with the leader, if there is one.
     Mismatch(Option<Position>),
-    /// The follower has not taken the piece: it is closed, busy, out of space, or knows a later piece or leader.
+    /// The follower has not taken the piece: it is closed or busy, or knows a later piece or leader.
     Refused,
+    /// The follower has no space for the piece.
+    Full,
 }
 
 /// State that a replica derives from its batches.

@@ -23,6 +23,10 @@ pub(super) struct Progress {
     pub(super) standing: Standing,
     /// Watermark that the follower knows.
     pub(super) told: u64,
+    /// Whether `matched` dates from before the last eviction or failed piece, and so admits nobody.
+    pub(super) is_stale: bool,
+    /// Whether it had no space for the last batches that it got.
+    pub(super) is_full: bool,
     lag: Option<Lag>,
     pause: Duration,
     /// Time of the last eviction, and the number of lag limits for which it has kept the follower out.
@@ -88,6 +92,8 @@ impl Progress {
             link: Link::Idle,
             standing: Standing::Late,
             told: 0,
+            is_stale: false,
+            is_full: false,
             lag: None,
             pause: MIN_PAUSE,
             evicted: None,
@@ -132,7 +138,7 @@ impl Progress {
         self.standing = Standing::Held {
             until: now + hold * lag_limit,
         };
-        self.lag = None;
+        (self.lag, self.is_stale, self.next) = (None, true, Next::PROBE_END);
     }
 
     pub(super) const fn answered(&mut self, next: Next) {
@@ -148,7 +154,7 @@ impl Progress {
         };
         let pause = self.pause.min(longest);
         self.link = Link::Paused { until: now + pause };
-        (self.next, self.pause) = (Next::PROBE_END, 2 * pause);
+        (self.next, self.pause, self.is_stale) = (Next::PROBE_END, 2 * pause, true);
     }
 
     pub(super) fn has(&self, offset: u64) -> bool {

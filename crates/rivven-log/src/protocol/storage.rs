@@ -232,7 +232,7 @@ impl Storage {
         if let Some(first) = new.first() {
             let written = self.truncate(first.offset()).and_then(|()| self.log.append(new));
             if !had_room(written)? {
-                return Ok(Answer::Refused);
+                return Ok(Answer::Full);
             }
             self.log.sync()?;
             new.iter().for_each(|batch| self.index.push(batch));
@@ -266,7 +266,7 @@ impl Storage {
         self.log.clear(start).map_err(not_for_lack_of_room)?;
         (self.index, self.watermark, self.saved) = (Index::empty_at(start), start, (0, 0));
         if !had_room(self.save(index.clone()))? {
-            return Ok(Answer::Refused);
+            return Ok(Answer::Full);
         }
         self.index = index;
         Ok(Answer::Matched(start))

@@ -221,6 +221,31 @@ fn a_silent_follower_is_evicted_but_not_by_a_leader_that_was_suspended() {
     assert_eq!(pair.core.wanted_in_sync(true), Some(vec![FOLLOWER]));
 }
 
+/// Too few replicas stop the watermark, so an evicted follower still has all that is committed.
+#[test]
+fn a_silent_or_full_follower_is_not_admitted_for_its_earlier_answers() {
+    for is_silent in [true, false] {
+        let mut pair = Pair::new(&[1], &[1]);
+        pair.replicate();
+        pair.advance(Duration::ZERO, &[ME, FOLLOWER]);
+        pair.append();
+        pair.disk.contents().is_full = true;
+        for _ in 0..10 {
+            pair.now += LAG_LIMIT;
+            pair.core.advance(pair.now, &[ME], false);
+            if !is_silent {
+                pair.replicate();
+            }
+            assert_eq!(pair.core.wanted_in_sync(true), None);
+        }
+        assert_eq!(pair.core.full_follower().is_none(), is_silent);
+        pair.disk.contents().is_full = false;
+        pair.core.advance(pair.now + LAG_LIMIT, &[ME], false);
+        pair.replicate();
+        assert_eq!(pair.core.wanted_in_sync(true), Some(vec![FOLLOWER]));
+    }
+}
+
 #[test]
 fn a_follower_refuses_earlier_leaders_and_overtaken_pieces() {
     let mut pair = Pair::new(&[1, 1], &[]);

@@ -3,7 +3,6 @@
 use std::{path::Path, sync::atomic::Ordering::SeqCst, time::Duration};
 
 use rivven_cluster::{HealthState, NodeId, Outcome};
-use rivven_log::LogClient;
 
 use crate::rig::{Rig, append, check, record, until};
 
@@ -11,10 +10,14 @@ async fn is_healthy(rig: &Rig, asked: NodeId) -> bool {
     rig.nodes[&asked].cluster.health().await.state == HealthState::Healthy
 }
 
-/// Message of the first node that says it cannot serve.
-fn fault(rig: &Rig) -> Option<String> {
+/// Message of the first node that has the problem `code`.
+fn problem(rig: &Rig, code: &str) -> Option<String> {
     let mut problems = rig.nodes.values().flat_map(|node| node.cluster.status().problems);
-    problems.find_map(|problem| (problem.code == "plane-cannot-serve").then_some(problem.message))
+    problems.find_map(|problem| (problem.code == code).then_some(problem.message))
+}
+
+fn fault(rig: &Rig) -> Option<String> {
+    problem(rig, "plane-cannot-serve")
 }
 
 fn flip_a_bit(file: &Path) {
@@ -64,18 +67,19 @@ async fn all_replicas_return_after_the_disks_of_both_followers_or_all_disks_have
     check(&log, 0..20).await;
 }
 
+/// Provokes and resolves `plane-impaired`.
 #[tokio::test(flavor = "multi_thread")]
 async fn full_disks_refuse_appends_and_lose_nothing() {
     let rig = Rig::start(3).await;
     let log = rig.create(&[]).await;
-    let impatient = LogClient::from(&rig.client).with_timeout(Duration::from_secs(2));
-    let impatient = impatient.partition("log", 0).await.unwrap();
     let set_full = |node, is_full| rig.nodes[&node].disk.is_full.store(is_full, SeqCst);
     append(&log, 0..10).await;
     let [leader, second, third] = rig.whole(10).await;
 
     set_full(third, true);
     append(&log, 10..20).await;
+    let impaired = || problem(&rig, "plane-impaired");
+    until("the follower names its disk", impaired).await;
     set_full(leader, true);
     let error = log.append("refused").await.unwrap_err();
     assert_eq!(
@@ -86,8 +90,14 @@ async fn full_disks_refuse_appends_and_lose_nothing() {
 
     set_full(leader, false);
     set_full(second, true);
-    let error = impatient.append(record(20)).await.unwrap_err();
+    let error = log.append(record(20)).await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
+    assert!(error.to_string().contains("is full"), "{error}");
+    assert_eq!(
+        log.append("refused").await.unwrap_err().code(),
+        "replica-disk-full"
+    );
+    assert_eq!(rig.any().health().await.state, HealthState::Unhealthy);
     assert_eq!(
         log.read(19, usize::MAX, Duration::ZERO)
             .await
@@ -100,6 +110,7 @@ async fn full_disks_refuse_appends_and_lose_nothing() {
     set_full(third, false);
     rig.whole(21).await;
     append(&log, 21..30).await;
+    until("the problem is over", || impaired().is_none().then_some(())).await;
     check(&log, 0..30).await;
 }
 
