@@ -81,7 +81,7 @@ pub enum NodeDirError {
         path: PathBuf,
     },
     /// A restore into the directory is running or was interrupted. Wait for it, or repeat it.
-    #[error("the restore of a backup into {} has not finished; wait for it, or repeat `rivven-node snapshot restore`. To start empty instead, delete `*.partial` in and beside that directory", path.display())]
+    #[error("the restore of a backup into {} has not finished; wait for it, or repeat `rivven-node snapshot restore`. To start empty instead, delete the `.partial` files in that directory, and those beside it that begin with its name", path.display())]
     RestoreUnfinished {
         /// Path of the directory.
         path: PathBuf,
