@@ -69,8 +69,8 @@ impl Client {
             .await
     }
 
-    /// Like [`Self::call_leader`], but waits only `grace` for the answer of a leader that has been replaced. For a
-    /// request that you can repeat after an unknown outcome, a short one makes a fail-over up to a second faster.
+    /// Like [`Self::call_leader`], but waits only `grace` for the answer of a leader that has been replaced. A short
+    /// one suits a request that you can repeat after an unknown outcome.
     ///
     /// # Errors
     /// As [`Self::call_leader`].
