@@ -170,7 +170,9 @@ impl Pool {
                 });
             }
             let kept = had.iter().filter_map(|(_, at)| self.free.get_mut(*at)?.take());
-            share.target.extend(kept.take(goal - share.target.len()));
+            let missing = goal - share.target.len();
+            share.target.reserve(missing);
+            share.target.extend(kept.take(missing));
             if share.target.len() < goal {
                 hungry.push((member, goal));
             }
