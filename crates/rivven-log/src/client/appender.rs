@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use rivven_cluster::transport::{CallError, random_bytes};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
+    task::yield_now,
     time::{Instant, timeout_at},
 };
 
@@ -127,6 +128,8 @@ async fn run(link: Arc<Link>, mut queue: mpsc::UnboundedReceiver<Queued>) {
             let _ = append.answer.send(result.clone());
             result = result.map(|offset| offset + append.records.list.len() as u64);
         }
+        // The callers that were answered can join the next batch, instead of waiting for the one after it.
+        yield_now().await;
     }
 }
 
