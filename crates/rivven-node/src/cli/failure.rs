@@ -123,6 +123,23 @@ impl fmt::Display for Failure {
     }
 }
 
+impl From<&clap::Error> for Failure {
+    fn from(error: &clap::Error) -> Self {
+        // The first paragraph is the cause. A command without its subcommand prints its help instead.
+        let text = error.to_string();
+        let paragraph = text
+            .strip_prefix("error: ")
+            .and_then(|text| text.split("\n\n").next());
+        let lines = paragraph.unwrap_or("the command is incomplete").lines();
+        Self {
+            code: "wrong-usage".into(),
+            cause: Vec::from_iter(lines.map(str::trim)).join(" "),
+            help: Some("add --help to see the arguments of the command".into()),
+            kind: FailureKind::Usage,
+        }
+    }
+}
+
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         // The text has several lines, with the code in the first. The code is printed in front instead.

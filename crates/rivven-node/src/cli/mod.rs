@@ -187,12 +187,20 @@ pub fn main() -> ExitCode {
         Ok(cli) => {
             let mut out = Output::stdout(cli.output);
             let result = run_command(cli.command, &mut out);
-            if let Some(error) = result.as_ref().err().and_then(Failure::body) {
-                out.fields(serde_json::json!({ "error": error }));
+            if let Err(failure) = &result {
+                out.failure(failure);
             }
             end(result, out.finish())
         }
-        Err(error) if error.use_stderr() => error.exit(),
+        Err(error) if error.use_stderr() => {
+            if typed::asks_for_json(std::env::args_os()) {
+                let mut out = Output::stdout(Format::Json);
+                out.failure(&Failure::from(&error));
+                // Standard error and the exit code report the failure even if this is lost.
+                let _ = out.finish();
+            }
+            error.exit()
+        }
         // Help and version are printed to standard output, like any result.
         Err(text) => end(Ok(()), text.print()),
     }

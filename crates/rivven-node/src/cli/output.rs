@@ -16,6 +16,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use self::style::Style;
+use super::failure::Failure;
 
 /// Version of the JSON of all commands. Fields may be added without changing it.
 const FORMAT_VERSION: u32 = 1;
@@ -142,6 +143,13 @@ impl Output {
     pub(crate) fn fields(&mut self, fields: Value) {
         if let (true, Value::Object(fields)) = (self.is_json(), fields) {
             self.fields.extend(fields);
+        }
+    }
+
+    /// With `-o json`, keeps `failure` for the end, as the field `error`.
+    pub(crate) fn failure(&mut self, failure: &Failure) {
+        if let Some(error) = failure.body() {
+            self.fields(serde_json::json!({ "error": error }));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Input as people type it, and as their editors and shells save it.
 
 use std::{
+    ffi::OsString,
     fmt::Display,
     io::{self, Read},
     str::FromStr,
@@ -17,6 +18,17 @@ pub(crate) fn with_negative_numbers(command: Command) -> Command {
             false => arg,
         })
         .mut_subcommands(with_negative_numbers)
+}
+
+/// Whether a command line that cannot be parsed contains `-o json`. The parser stops at the first mistake.
+pub(crate) fn asks_for_json(args: impl Iterator<Item = OsString>) -> bool {
+    let args = Vec::from_iter(args.take_while(|arg| arg != "--"));
+    let args = Vec::from_iter(args.iter().map(|arg| arg.to_str().unwrap_or_default()));
+    let is_joined = |arg| ["-ojson", "-o=json", "--output=json"].contains(arg);
+    args.iter().any(is_joined)
+        || args
+            .windows(2)
+            .any(|pair| matches!(pair, ["-o" | "--output", "json"]))
 }
 
 /// Parses an item of a list without the spaces around it, as in `1, 2, 3`.

@@ -1,4 +1,4 @@
-//! Tests of output that cannot be written.
+//! Tests of the output of failures, and of output that cannot be written.
 
 use std::{
     fs::File,
@@ -42,6 +42,30 @@ fn lost_output_is_an_error() {
             ("", Some(141)),
             "{args:?}"
         );
+    }
+}
+
+#[test]
+fn wrong_usage_is_an_error_in_json_wherever_the_format_is_named() {
+    for (line, cause) in [
+        ("status --colour -o json", Some("'--colour'")),
+        ("-ojson kv get", Some("<KEY>")),
+        ("member remove one --output=json", Some("'one'")),
+        ("--output json kv", Some("command")),
+        ("status --colour", None),
+        ("lock --colour -- kubectl get pods -o json", None),
+    ] {
+        let output = run(&Vec::from_iter(line.split(' ')), Stdio::piped());
+        assert_eq!(output.status.code(), Some(2), "{line}");
+        assert!(!output.stderr.is_empty(), "{line}");
+        let Some(cause) = cause else {
+            assert_eq!(output.stdout, b"", "{line}");
+            continue;
+        };
+        let printed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(printed["error"]["code"], "wrong-usage", "{line}");
+        let message = printed["error"]["message"].as_str().unwrap();
+        assert!(message.contains(cause), "{line}: {message}");
     }
 }
 
