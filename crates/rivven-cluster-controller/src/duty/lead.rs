@@ -277,6 +277,7 @@ impl Lead {
     /// Remove a replica before acknowledging data that it lacks. Add one once it has everything, and from the call on
     /// send it all acknowledged data ([`Self::in_sync`] includes it from then on). Reports of several partitions are
     /// batched. A recorded start whose node has restarted since is left out, so [`Self::in_sync`] can be passed on.
+    /// The controller removes a replica again while its node counts as down, so add those that [`Self::late`] names.
     ///
     /// Cancel safety: a report whose future is dropped may still take effect and has an unknown outcome.
     ///

@@ -319,11 +319,11 @@ async fn it_is_in_sync_once_its_leaders_say_so(
             "it lacks the writes since then"
         );
         let leader = leader_of(&nodes[0], partition).unwrap();
-        let start = disks.catch_up(node, leader, partition);
         let lead = disks.lead(leader, partition);
-        let mut synced = lead.in_sync();
-        synced.push(start);
-        lead.report(&synced).await.unwrap();
+        // The node is ready before the controller has seen it alive. Until then, the controller undoes a report.
+        let late = lead.late().await.unwrap();
+        assert_eq!(late, [disks.catch_up(node, leader, partition)]);
+        lead.report(&[lead.in_sync(), late].concat()).await.unwrap();
     }
     eventually(nodes, "it is in sync, and leads again", || {
         (0..PARTITIONS).all(|partition| in_sync(&nodes[0], partition) == [1, 2, 3])
