@@ -9,6 +9,7 @@
 
 mod group;
 mod member;
+mod timers;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,6 +20,7 @@ use rivven_cluster::KvOp;
 use tokio::time::Instant;
 
 use self::group::Group;
+pub(crate) use self::timers::Timers;
 use crate::{
     assign::Lookup,
     record::{Record, active_key, encode, member_key},

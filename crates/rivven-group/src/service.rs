@@ -38,6 +38,7 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
         cluster: cluster.downgrade(),
         kv: cluster.kv(),
         active: Mutex::new(None),
+        timers: Mutex::new(None),
     });
     let handler = Arc::clone(&service);
     cluster

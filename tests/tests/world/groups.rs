@@ -15,7 +15,7 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{Cluster, Consistency, StartError, TopicSpec};
-use rivven_group::{Claim, GroupError, Groups, Subscription};
+use rivven_group::{Claim, GroupError, Groups, MemberId, Subscription};
 use rivven_sim::{Faults, Host, World, run};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -260,5 +260,31 @@ fn the_worker_of_a_node_with_a_hung_disk_gives_way() {
         };
         timeout(15 * SECOND, gives_way).await.expect("the worker stays");
         ledger.all_advance(10 * SECOND).await;
+    });
+}
+
+#[test]
+fn a_dead_member_expires_although_the_coordinator_restarts_within_each_session() {
+    run(0, |world| async move {
+        let nodes = world.cluster(1, |node| async move {
+            let cluster = Cluster::start(node.config()).await?;
+            rivven_group::serve(&cluster).unwrap();
+            Ok::<_, StartError>(cluster)
+        });
+        let node = nodes.await.remove(0);
+        let group = Groups::from(&world.client().await).group("stalls").unwrap();
+        let wanted = Subscription::shards(2).session(10 * SECOND);
+        let (dead, alive) = (MemberId::new("dead"), MemberId::new("alive"));
+        group.heartbeat(&dead, 0, Some(&wanted), None).await.unwrap();
+        let mut seen = group.heartbeat(&alive, 0, Some(&wanted), None).await.unwrap();
+        for _ in 0..4 {
+            // The singleton loses its lease, and starts again on the same node.
+            node.pause();
+            sleep(2 * SECOND).await;
+            node.resume();
+            sleep(3 * SECOND).await;
+            seen = group.heartbeat(&alive, seen.epoch, None, None).await.unwrap();
+        }
+        assert_eq!(seen.partitions.len(), 2, "{:?}", group.describe().await);
     });
 }

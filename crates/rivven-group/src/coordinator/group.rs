@@ -22,7 +22,7 @@ type Changes = BTreeMap<String, Vec<PartitionId>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    members: BTreeMap<String, Member>,
+    pub(super) members: BTreeMap<String, Member>,
     /// Partitions that have an owner, in memory or in a stored record.
     owned: BTreeSet<PartitionId>,
     /// Subscribed topics, as the assignor has last seen them.

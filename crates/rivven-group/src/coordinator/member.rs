@@ -20,7 +20,7 @@ pub(super) struct Member {
     /// End of the session.
     pub(super) expires: Instant,
     /// Time from which the session is not extended, unless `record.revoking` is empty.
-    revoke_by: Instant,
+    pub(super) revoke_by: Instant,
     /// Whether the member has presented `record.stamp`. Its assignment changes only then, so it is never more than one
     /// epoch behind.
     pub(super) is_current: bool,

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use crate::{
-    coordinator::Coordinator,
+    coordinator::{Coordinator, Timers},
     lock,
     types::TIMEOUTS,
     wire::{Answer, NO_COORDINATOR, Request},
@@ -28,6 +28,8 @@ pub(super) struct Service {
     pub(super) kv: Kv,
     /// Coordinator, if it runs on this node.
     pub(super) active: Mutex<Option<Arc<Active>>>,
+    /// Timers of the last coordinator on this node, once it has ended.
+    pub(super) timers: Mutex<Option<Timers>>,
 }
 
 /// One run of the coordinator.

@@ -67,21 +67,22 @@ async fn take_over(
         after: 0,
     };
     // Fails only if a last write of the previous coordinator comes in between.
-    if let Some(entry) = kv
-        .get(HEAD, Consistency::Linearizable)
-        .await
-        .map_err(GroupError::from)?
-    {
-        if decode::<Head>(HEAD, &entry.value).is_ok_and(|stored| stored.token > head.token) {
-            return Err(Ended::Fenced);
-        }
-        head.after = entry.mod_revision;
+    let entry = kv.get(HEAD, Consistency::Linearizable).await;
+    let entry = entry.map_err(GroupError::from)?;
+    head.after = entry.as_ref().map_or(0, |entry| entry.mod_revision);
+    let replaced = entry.and_then(|entry| decode::<Head>(HEAD, &entry.value).ok());
+    if replaced.is_some_and(|replaced| replaced.token > head.token) {
+        return Err(Ended::Fenced);
     }
     head.after = store(kv, head, Vec::new()).await?;
 
     let session = default_session(&partitions.assignments());
+    let mut core = load(kv, Coordinator::new(head.after, session)).await?;
+    if let Some((timers, replaced)) = lock(&service.timers).take().zip(replaced) {
+        core.resume(Instant::now(), &timers, replaced);
+    }
     let state = State {
-        core: load(kv, Coordinator::new(head.after, session)).await?,
+        core,
         waiting: BTreeMap::new(),
         nodes: Vec::new(),
         has_ended: false,
@@ -105,6 +106,7 @@ impl Drop for Serving<'_> {
             let mut state = lock(&active.state);
             state.has_ended = true;
             state.waiting.clear();
+            *lock(&self.0.timers) = Some(state.core.timers(Instant::now(), active.run.token()));
         }
         metrics::gauge!(MEMBERS).set(0);
     }

@@ -253,6 +253,7 @@ fn planted_defects_are_found() {
         ("group-no-revocation", "two owners"),
         ("group-early-confirmation", "two owners"),
         ("group-short-session", "two owners"),
+        ("group-outdated-timers", "two owners"),
         ("group-eager-successor", "two owners"),
         ("group-delayed-join", "two owners"),
         ("group-counts-from-answer", "two owners"),

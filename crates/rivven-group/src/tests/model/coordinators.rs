@@ -7,8 +7,8 @@ use rivven_cluster::{KvCommand, KvOp, KvResponse, KvTxn};
 
 use super::{Call, Clock, GROUP, Message, SESSION, TOPICS, World};
 use crate::{
-    coordinator::Coordinator,
-    record::{HEAD, Head, Record, member_key},
+    coordinator::{Coordinator, Timers},
+    record::{HEAD, Head, Record, decode, member_key},
     wire::Request,
 };
 
@@ -21,6 +21,8 @@ pub(super) struct Run {
     /// Time from which the next run may begin, once this one accepts no requests.
     ended: Option<u64>,
     stops_at: u64,
+    /// Set if the run has stopped at its end, so that its process can run another one.
+    timers: Option<Timers>,
     topics: [(rivven_cluster::TopicId, u32); 2],
 }
 
@@ -40,10 +42,19 @@ impl World {
         let lingers = if self.fault(2) { 2 * SESSION } else { 0 };
         if let Some(run) = self.runs.last_mut().filter(|run| run.ended.is_none()) {
             (run.ended, run.stops_at) = (Some(self.now + gap), self.now + lingers);
+            run.timers = (lingers == 0).then(|| run.core.timers(run.clock.at(self.now), run.head.token));
         }
     }
 
     fn take_over(&mut self) {
+        let replaced = self
+            .store
+            .get(HEAD)
+            .map(|entry| decode(HEAD, &entry.value).unwrap());
+        // The process of one of the last runs may run this one too.
+        let back = usize::try_from(self.chance.below(3)).unwrap();
+        let earlier = self.runs.iter_mut().nth_back(back);
+        let earlier = earlier.and_then(|run| Some((run.clock, run.timers.take()?)));
         let mut head = Head {
             node: 1,
             token: self.runs.len() as u64,
@@ -51,10 +62,14 @@ impl World {
         };
         head.after = self.execute(head.txn(Vec::new())).unwrap();
         let mut core = Coordinator::new(head.after, Duration::from_millis(SESSION));
-        let (clock, prefix) = (self.clock(), member_key(GROUP, ""));
+        let clock = earlier.as_ref().map_or_else(|| self.clock(), |(clock, _)| *clock);
+        let prefix = member_key(GROUP, "");
         for (key, entry) in self.store.prefix(&prefix) {
             let record = Record::decode(key, &entry.value).unwrap();
             core.load(clock.at(self.now), GROUP, &key[prefix.len()..], Some(record));
+        }
+        if let Some(((_, timers), replaced)) = earlier.zip(replaced) {
+            core.resume(clock.at(self.now), &timers, replaced);
         }
         self.runs.push(Run {
             core,
@@ -63,6 +78,7 @@ impl World {
             waiting: Vec::new(),
             ended: None,
             stops_at: u64::MAX,
+            timers: None,
             topics: self.topics,
         });
     }

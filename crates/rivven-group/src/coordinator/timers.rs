@@ -1,0 +1,64 @@
+//! [`Timers`]: the time that members had left when a coordinator ended.
+//!
+//! A node that stalls again and again restarts its coordinator each time. If every start gave full sessions, the
+//! partitions of a dead member would never move.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Coordinator;
+use crate::{planted::is_planted, record::Head};
+
+/// Part of a session that every member gets again, because it could not send heartbeats during a stall.
+const LEAST_PART: u32 = 4;
+
+/// Timers of all members, stopped at the end of a coordinator.
+#[derive(Debug)]
+pub(crate) struct Timers {
+    /// Token of that coordinator.
+    token: u64,
+    members: Vec<TimeLeft>,
+}
+
+#[derive(Debug)]
+struct TimeLeft {
+    group: String,
+    name: String,
+    session: Duration,
+    revocation: Duration,
+}
+
+impl Coordinator {
+    /// Stops the timers of this coordinator, which has `token`. It must extend no session afterwards.
+    pub(crate) fn timers(&self, now: Instant, token: u64) -> Timers {
+        let members = self.groups.iter().flat_map(|(group, state)| {
+            state.members.iter().map(move |(name, member)| TimeLeft {
+                group: group.clone(),
+                name: name.clone(),
+                session: member.expires.saturating_duration_since(now),
+                revocation: member.revoke_by.saturating_duration_since(now),
+            })
+        });
+        let members = members.collect();
+        Timers { token, members }
+    }
+
+    /// Continues `timers` of an earlier coordinator of this process, after the members were loaded at `now`.
+    ///
+    /// Does nothing unless that coordinator wrote the head that this one has `replaced`: another one in between may have
+    /// extended sessions.
+    pub(crate) fn resume(&mut self, now: Instant, timers: &Timers, replaced: Head) {
+        if replaced.token != timers.token && !is_planted("group-outdated-timers") {
+            return;
+        }
+        for left in &timers.members {
+            let group = self.groups.get_mut(&left.group);
+            if let Some(member) = group.and_then(|group| group.members.get_mut(&left.name)) {
+                let least = member.record.session / LEAST_PART;
+                member.expires = member.expires.min(now + left.session.max(least));
+                member.revoke_by = member.revoke_by.min(now + left.revocation.max(least));
+            }
+        }
+    }
+}
