@@ -10,13 +10,18 @@ mod simulate;
 use std::time::Duration;
 
 use rivven_sim::Faults;
-use rivven_tests::sim::broker::no_acknowledged_record_is_lost;
+use rivven_tests::sim::broker::{append_through_short_outage, no_acknowledged_record_is_lost};
 
 #[test]
 fn the_log_loses_no_acknowledged_record() {
     rivven_sim::run(0..2, |world| {
         no_acknowledged_record_is_lost(world, 3, Duration::from_secs(15), Faults::everything())
     });
+}
+
+#[test]
+fn the_log_soon_repeats_calls_that_a_short_outage_has_lost() {
+    rivven_sim::run(0, append_through_short_outage);
 }
 
 #[test]

@@ -195,6 +195,26 @@ pub async fn serves_while_a_minority_is_sick(world: World, nodes: u64, time: Dur
     }
 }
 
+/// Cuts the links between three nodes during an append, too briefly for them to lose their connections.
+///
+/// # Panics
+/// The append fails.
+pub async fn append_through_short_outage(world: World) {
+    world.set_profile(Profile::default());
+    let records = found(&world, 3, 1).await;
+    let logs = LogClient::from(&world.client().await).with_timeout(TIMEOUT);
+    let log = logs.partition("log", 0).await.unwrap();
+    records.append(&log, 0).await.unwrap();
+    let outage = async {
+        world.network().partition(&[1], &[2, 3]);
+        world.network().partition(&[2], &[3]);
+        sleep(Duration::from_millis(300)).await;
+        world.network().heal();
+    };
+    tokio::join!(biased; outage, records.append(&log, 0)).1.unwrap();
+    records.check(&world, 1).await;
+}
+
 /// Faults of the kinds in a list such as `HungDisk,Outage`; `None` if one is unknown.
 #[must_use]
 pub fn named(list: &str) -> Option<Faults> {

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{NodeId, transport::CallCtx};
+use rivven_cluster::{
+    NodeId,
+    transport::{CallCtx, Method},
+};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
@@ -28,8 +31,13 @@ const LIVE_BYTES: usize = 2 << 20;
 /// Maximum number of calls of [`CatchUp`] in flight to one node, each with one piece of at most [`Batch::MAX_BYTES`].
 const MAX_CATCH_UP_CALLS: usize = 8;
 
-/// Timeouts of the two calls. They are long for slow links: the lag limit evicts followers, and dead connections end
-/// their calls.
+/// Timeout of a call on an idle line. A follower gets no other piece meanwhile, so a lost call must end soon.
+const MIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Further time for each byte that this node has in flight, which suits a line of 40 kbit/s.
+const TIME_PER_BYTE: Duration = Duration::from_micros(200);
+
+/// Longest timeouts of the two calls.
 const LIVE_TIMEOUT: Duration = Duration::from_secs(10);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -57,8 +65,7 @@ async fn send_live(node: Arc<Node>, peer: NodeId) {
         if pieces.is_empty() {
             return;
         }
-        let ctx = CallCtx::timeout(LIVE_TIMEOUT);
-        let answers = node.cluster.call::<Replicate>(peer, &pieces, ctx).await;
+        let answers = call::<Replicate>(&node, peer, (&pieces, bytes), LIVE_TIMEOUT).await;
         let mut answers = answers.unwrap_or_default().into_iter();
         for (due, serial) in sent.drain(..) {
             answered(&node, &due, serial, answers.next().unwrap_or(Answer::Refused));
@@ -111,15 +118,32 @@ async fn send_stored(node: Arc<Node>, peer: NodeId) {
             if due.replica.leading(due.epoch, is_urgent) == Some(false) {
                 sleep_until(reserve(&node, content.size())).await;
             }
-            let (piece, ctx) = (address(&due, order, content), CallCtx::timeout(CATCH_UP_TIMEOUT));
-            answer = node
-                .cluster
-                .call::<CatchUp>(peer, &piece, ctx)
-                .await
-                .unwrap_or(answer);
+            let bytes = match content {
+                Content::Batches { .. } => content.size(),
+                // Its producers can fill most of a message.
+                Content::Restart(_) => Batch::MAX_BYTES,
+            };
+            let piece = address(&due, order, content);
+            let called = call::<CatchUp>(&node, peer, (&piece, bytes), CATCH_UP_TIMEOUT);
+            answer = called.await.unwrap_or(answer);
         }
         answered(&node, &due, order.serial, answer);
     }
+}
+
+/// Calls a follower with a request of `bytes`. Returns `None` if that fails.
+async fn call<M: Method>(
+    node: &Node,
+    peer: NodeId,
+    (request, bytes): (&M::Request, usize),
+    longest: Duration,
+) -> Option<M::Response> {
+    let in_flight = node.bytes_in_flight.fetch_add(bytes, Ordering::Relaxed) + bytes;
+    let needed = TIME_PER_BYTE * u32::try_from(in_flight).unwrap_or(u32::MAX);
+    let ctx = CallCtx::timeout(longest.min(MIN_TIMEOUT.max(2 * node.options.lag_limit) + needed));
+    let response = node.cluster.call::<M>(peer, request, ctx).await;
+    node.bytes_in_flight.fetch_sub(bytes, Ordering::Relaxed);
+    response.ok()
 }
 
 async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Content> {

@@ -5,7 +5,7 @@ use std::{
     io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize},
     },
     time::Duration,
 };
@@ -104,6 +104,8 @@ pub(super) struct Node {
     /// Number of calls of the store that have returned.
     pub(super) finished: AtomicU64,
     pub(super) serial: AtomicU64,
+    /// Bytes of the unanswered calls to all followers.
+    pub(super) bytes_in_flight: AtomicUsize,
     pub(super) live: Queues<Due>,
     pub(super) catching_up: Queues<(Due, Order)>,
     /// Time until which the rate for catching up is used.
@@ -152,6 +154,7 @@ impl Node {
             threads: Arc::new(Semaphore::new(MAX_THREADS)),
             finished: AtomicU64::new(0),
             serial: AtomicU64::new(1),
+            bytes_in_flight: AtomicUsize::new(0),
             live: Queues::default(),
             catching_up: Queues::default(),
             throttled_until: Mutex::new(Instant::now()),
