@@ -14,7 +14,7 @@ use crate::bench::raft::{
     etcd::{self, Message},
 };
 
-const VALUE: Bytes = Bytes::from_static(&[7; VALUE_BYTES]);
+pub(super) const VALUE: Bytes = Bytes::from_static(&[7; VALUE_BYTES]);
 
 /// Time to live of a lease, which outlasts every measurement.
 const LEASE_TTL: Duration = Duration::from_secs(7_200);

@@ -1,6 +1,7 @@
 //! `cargo xtask bench scale`: cost by size on `rivven-node` processes, beside etcd.
 
 mod connection;
+mod delete;
 mod idle;
 mod nodes;
 mod partitions;
@@ -74,6 +75,8 @@ enum Row {
     Wan,
     /// Puts of N clients, over as many connections as etcd and ZooKeeper get.
     Puts,
+    /// Memory and disk of a node with N keys, and after they are deleted.
+    Delete,
 }
 
 impl Row {
@@ -89,6 +92,7 @@ impl Row {
             Self::FailOver => (100, &[100_000, 1_000_000], "partitions"),
             Self::Wan => (4, &[16, 64, 160], "writers"),
             Self::Puts => (16, &[1, 64, 256], "clients"),
+            Self::Delete => (1_000, &[100_000, 1_000_000], "keys"),
         }
     }
 
@@ -96,7 +100,7 @@ impl Row {
     fn applies_to(self, system: System, size: u32) -> bool {
         match self {
             Self::Puts => true,
-            Self::LeaderChange | Self::FailOver => false,
+            Self::LeaderChange | Self::FailOver | Self::Delete => false,
             Self::Idle => system == System::Etcd && size == 3,
             Self::Watches | Self::Clients | Self::Leases | Self::KeepAlive | Self::Locks | Self::Wan => {
                 system == System::Etcd
@@ -116,6 +120,7 @@ impl Row {
             Self::FailOver => partitions::fail_over(trial).await,
             Self::Wan => wan::writes(trial).await,
             Self::Puts => work::puts(trial).await,
+            Self::Delete => delete::delete(trial).await,
         }
     }
 }
@@ -135,10 +140,10 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
     if let Err(reason) = &isolated {
         println!("packets and bytes are not counted without a network namespace: {reason:#}");
     }
-    let (settle_ms, idle_s, load_ms) = if args.common.quick {
-        (500, 1, 500)
+    let (settle_ms, idle_s, load_ms, reclaim_s) = if args.common.quick {
+        (500, 1, 500, 1)
     } else {
-        (8_000, 15, 3_000)
+        (8_000, 15, 3_000, 60)
     };
     let mut bench = Bench {
         setup: Setup {
@@ -148,6 +153,7 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
             settle: Duration::from_millis(settle_ms),
             idle: Duration::from_secs(args.idle_seconds.unwrap_or(idle_s)),
             load: Duration::from_millis(load_ms),
+            reclaim: Duration::from_secs(reclaim_s),
         },
         peers: args.references.installed(),
         report: Report::new("scale"),

@@ -3,11 +3,13 @@
 use std::{
     path::{Path, PathBuf},
     process::Command,
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
 use rivven_cluster::{ClientConfig, NodeId, PeerAddr, Profile};
 use rivven_node::harness::{Harness, HarnessOptions};
+use tokio::time::sleep;
 
 use super::trial::STEP_LIMIT;
 use crate::cluster_test::hosts::Network;
@@ -17,6 +19,9 @@ pub(super) const FOUNDERS: u32 = 3;
 
 /// Size of the disk of a host, which is in memory.
 pub(super) const DISK_MB: u64 = 512;
+
+/// Pause after a join, for each member. All members store its entries, here on the same processors.
+const JOIN_PAUSE: Duration = Duration::from_millis(15);
 
 /// Running nodes, killed on drop.
 pub(super) struct Nodes {
@@ -34,6 +39,7 @@ impl Nodes {
         for id in FOUNDERS + 1..=count {
             let joined = nodes.join(id.into()).await;
             joined.with_context(|| format!("member {id} cannot join"))?;
+            sleep(JOIN_PAUSE * id).await;
         }
         Ok(nodes)
     }

@@ -35,6 +35,16 @@ pub(super) struct Setup {
     pub(super) idle: Duration,
     /// Duration of a measurement under load.
     pub(super) load: Duration,
+    /// Time for memory and disk to come back after a delete.
+    pub(super) reclaim: Duration,
+}
+
+/// Largest value of a `field` of `/proc/PID/status` among the processes `pids`; not a number if none has it.
+pub(super) fn largest_mib(pids: &[u32], field: &str) -> f64 {
+    let kib = pids
+        .iter()
+        .filter_map(|id| usage::status_of(&id.to_string(), field));
+    kib.max().map_or(f64::NAN, |kib| kib as f64 / 1024.0)
 }
 
 /// Running measurement.
@@ -85,14 +95,7 @@ impl<'a> Trial<'a> {
     /// Adds the resident memory of the largest of the processes `pids`, and the part of it that is not the program.
     pub(super) fn add_memory(&mut self, pids: &[u32]) {
         for (metric, field) in [("memory", "VmRSS:"), ("memory, own", "RssAnon:")] {
-            let kib = pids
-                .iter()
-                .filter_map(|id| usage::status_of(&id.to_string(), field));
-            self.add(
-                metric,
-                kib.max().map_or(f64::NAN, |kib| kib as f64 / 1024.0),
-                "MiB",
-            );
+            self.add(metric, largest_mib(pids, field), "MiB");
         }
     }
 
