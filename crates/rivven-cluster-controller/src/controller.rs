@@ -15,10 +15,7 @@ use rivven_partition::{Liveness, NodeStatus, PartitionCommand, PartitionState, P
 use rivven_raft::{Consistency, RIVVEN_FEATURE, RaftNode, Role};
 use rivven_swim::{MemberState, MemberView};
 use rivven_types::NodeId;
-use tokio::{
-    sync::watch,
-    time::{Instant, MissedTickBehavior, interval},
-};
+use tokio::{sync::watch, time::Instant};
 
 use self::{lease::LeaseKeeper, node_watch::Judgements};
 use crate::{
@@ -74,8 +71,6 @@ async fn decide(
     let status = node.watch();
     let mut changes = raft.published.subscribe();
     let mut events = raft.context.swim.events();
-    let mut tick = interval(TICK);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut leading: Option<(u64, Instant)> = None;
     let (mut reconciler, mut leases) = (Reconciler::default(), LeaseKeeper::default());
     loop {
@@ -122,7 +117,7 @@ async fn decide(
             _ = verdicts.changed() => {}
             _ = changes.changed() => {}
             Some(_) = events.next() => {}
-            _ = tick.tick() => {}
+            () = raft.context.pause(TICK) => {}
         }
     }
 }

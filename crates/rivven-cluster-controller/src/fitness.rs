@@ -17,7 +17,6 @@ use rivven_cluster_runtime::{
     local_raft::{Limits, LocalRaft},
 };
 use rivven_transport::{Router, TaskGroup};
-use tokio::time::sleep;
 
 pub(crate) use self::{
     judge::{Verdict, Verdicts},
@@ -46,7 +45,9 @@ pub async fn run(raft: Arc<LocalRaft>, tasks: TaskGroup) {
             let lapse = raft.lapsed_lease();
             lapsed = lapse.as_ref().map_or(0, |_| lapsed.saturating_add(1));
             problems.note(ProblemKind::LeaseNotRenewed, lapse.filter(|_| lapsed > LAPSES));
-            sleep(Limits::current(&raft.published).interval()).await;
+            raft.context
+                .pause(Limits::current(&raft.published).interval())
+                .await;
         }
     };
     let is_open = || {

@@ -9,7 +9,6 @@ use rivven_cluster_runtime::{
 use rivven_partition::{
     Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration, Start,
 };
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::data_plane::restart::Restart;
 
@@ -43,8 +42,6 @@ const MISMATCH: &str = "instance-mismatch";
 pub async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneKind) {
     let node = raft.started().await;
     let mut changes = raft.published.subscribe();
-    let mut tick = interval(TICK);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut failures = 0;
     loop {
         let status = node.status();
@@ -56,7 +53,7 @@ pub async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneKind) {
         tokio::select! {
             biased;
             _ = changes.changed() => {}
-            _ = tick.tick() => {}
+            () = raft.context.pause(TICK) => {}
         }
     }
 }

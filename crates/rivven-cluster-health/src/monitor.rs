@@ -24,7 +24,6 @@ use rivven_partition::{Liveness, NodeStatus, PartitionState};
 use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{CallError, PeerStatus, gossip_keys::KeyRingStore};
 use rivven_types::{NodeId, PeerAddr};
-use tokio::time::sleep;
 
 use self::{
     measurements::{DiskMonitor, failures_tolerated},
@@ -77,7 +76,7 @@ impl Monitor {
         let observe_stalls = async {
             loop {
                 lock(&self.stalls).observe(&raft.status(), &raft.stored_indexes());
-                sleep(OBSERVE_INTERVAL).await;
+                self.raft.context.pause(OBSERVE_INTERVAL).await;
             }
         };
         let slow_links = links::watch(&self.raft.context, raft);
@@ -94,7 +93,8 @@ impl Monitor {
             self.contacts.steady_leader(&status);
             let all = self.contacts.ask(transport, &status).await;
             log_changes(&self.facts(), &mut reported);
-            sleep(if all { ASK_INTERVAL } else { RETRY_INTERVAL }).await;
+            let pause = if all { ASK_INTERVAL } else { RETRY_INTERVAL };
+            self.raft.context.pause(pause).await;
         }
     }
 

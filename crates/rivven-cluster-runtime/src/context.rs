@@ -8,6 +8,7 @@ use std::{
     fmt,
     net::SocketAddr,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use rivven_cluster_client::mutex::lock;
@@ -15,7 +16,7 @@ use rivven_cluster_config::validate::CheckedConfig;
 use rivven_swim::SwimNode;
 use rivven_transport::{LocalIdentity, Transport, identity::IdentityWatch};
 use rivven_types::NodeId;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Sleep};
 
 pub(crate) use self::own_address::OBSERVE_INTERVAL;
 use crate::{
@@ -56,6 +57,11 @@ pub struct Context {
 }
 
 impl Context {
+    /// Pause of a periodic check: about `time`, so that it ends together with those of this node's other checks.
+    pub fn pause(&self, time: Duration) -> Sleep {
+        self.transport.ticks().sleep(time)
+    }
+
     /// Whether the node runs or stops at present.
     pub fn stage(&self) -> Stage {
         *self.stage.borrow()

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use rivven_cluster_access::{
     api_tokens, authorities,
     gossip_keys::{self, GossipKeys},
@@ -278,19 +278,21 @@ impl Drop for LocalNode {
 async fn take_part(monitor: Arc<Monitor>, keys: Arc<GossipKeys>, plane: DataPlaneKind) {
     let raft = &*monitor.raft;
     let node = raft.started().await;
-    tokio::join!(
-        controller::run(raft),
-        gossip_keys::lead(&keys, raft),
-        bootstrap::announce(raft, &node),
-        drain::run(raft, &node),
-        monitor.watch(&node),
-        registration::run(raft, &monitor.contacts, plane),
-        members::run(raft),
-        memory::run(raft, &node),
-        revocation::run(raft),
-        api_tokens::run(raft),
-        compare_foundings(raft),
-    );
+    let tasks = [
+        controller::run(raft).boxed(),
+        gossip_keys::lead(&keys, raft).boxed(),
+        bootstrap::announce(raft, &node).boxed(),
+        drain::run(raft, &node).boxed(),
+        monitor.watch(&node).boxed(),
+        registration::run(raft, &monitor.contacts, plane).boxed(),
+        members::run(raft).boxed(),
+        memory::run(raft, &node).boxed(),
+        revocation::run(raft).boxed(),
+        api_tokens::run(raft).boxed(),
+        compare_foundings(raft).boxed(),
+    ];
+    // Unlike `join!`, polls only those that were woken.
+    FuturesUnordered::from_iter(tasks).count().await;
 }
 
 /// Opens the QUIC endpoint and starts gossip.

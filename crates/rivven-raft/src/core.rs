@@ -20,7 +20,7 @@ pub(crate) mod supervise;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tick;
-pub(crate) mod timer_pause;
+pub(crate) mod timer;
 pub(crate) mod vote_lease;
 pub(crate) mod write_metrics;
 

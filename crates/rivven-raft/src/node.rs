@@ -14,7 +14,6 @@ pub(crate) mod membership;
 pub(crate) mod propose;
 pub(crate) mod quorum;
 pub(crate) mod read;
-pub(crate) mod read_index;
 pub(crate) mod read_request;
 mod sessions;
 pub(crate) mod transfer;
@@ -34,6 +33,7 @@ use rivven_raft_proto::{
     CommandObserver, InitializeError, StartError, StateMachine, TransferError,
     clients::{abandonment::Abandonment, load::ClientLoads, reply_cache::ReplyCache},
     config::Timing,
+    consistency::read_index::ReadIndexBatchers,
     error::Down,
     snapshots::rate::SnapshotRate,
     system::Levels,
@@ -54,7 +54,7 @@ use crate::{
     },
     node::{
         append_order::AppendOrder, cut_off::CutOff, divergence::compare_replicas, leader_signs::LeaderSigns,
-        membership::Driver, read_index::ReadIndexBatchers,
+        membership::Driver,
     },
     runtime::scope::NodeScope,
     state::{

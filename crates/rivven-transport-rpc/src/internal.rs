@@ -1,4 +1,4 @@
-//! Parts for implementations of [`Network`](crate::Network) in `rivven-transport`. They may change in any release.
+//! Parts for `rivven-transport` and the other crates of this workspace. They may change in any release.
 
 pub use crate::{
     call::{
@@ -22,4 +22,5 @@ pub use crate::{
         pipe::{Broken, FrameReader, FrameWriter},
         serve::TransferCheck,
     },
+    task::ticks::Ticks,
 };

@@ -23,6 +23,7 @@ use crate::{
     metrics::{CallMetrics, CallSide},
     mutex::lock,
     stream::TransferPermits,
+    task::ticks::Ticks,
 };
 
 /// Maximum number of certificates in [`Network::presented`].
@@ -168,6 +169,7 @@ pub struct Transport {
     transfer_permits: Arc<TransferPermits>,
     /// Latest answer of each peer to a call of the class `Control`.
     answers: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
+    ticks: Ticks,
 }
 
 impl fmt::Debug for Transport {
@@ -184,7 +186,15 @@ impl Transport {
             calls: Arc::new(CallMetrics::new(CallSide::Caller)),
             transfer_permits: Arc::default(),
             answers: Arc::default(),
+            ticks: Ticks::starting_at(Instant::now()),
         }
+    }
+
+    /// Common times for the periodic checks of the node that uses this transport.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn ticks(&self) -> Ticks {
+        self.ticks
     }
 
     /// Network behind this handle.

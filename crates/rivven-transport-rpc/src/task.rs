@@ -1,5 +1,7 @@
 //! Task groups: tasks that end together with their owner.
 
+pub(crate) mod ticks;
+
 use std::{
     future::{Future, poll_fn},
     panic::resume_unwind,

@@ -81,7 +81,10 @@ use std::{
 use quinn::Endpoint;
 use rivven_crypto::{EntropyError, Provider};
 use rivven_transport_pki::internal::remind;
-use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, Transport, bind_udp, internal::lock};
+use rivven_transport_rpc::{
+    LocalIdentity, Router, TaskGroup, Transport, bind_udp,
+    internal::{Ticks, lock},
+};
 use tokio::{runtime::Handle, sync::Semaphore, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
@@ -94,7 +97,6 @@ use buffers::enlarge_buffers;
 use callers_runtime::CallersRuntime;
 use config::Configs;
 use network::QuicNetwork;
-use ping_check::Ticks;
 use runtime::IoRuntime;
 use shared::Shared;
 use standby::Standby;
@@ -340,7 +342,9 @@ impl QuicTransportBuilder {
         let keys = self.keys.map_or_else(QuicKeys::generate, Ok)?;
         let is_member = identity.name().subject.is_member();
         let pace = limits::Pace::of(is_member);
-        let (served, ticks) = ((&self.router, self.renewable_for, pace), Ticks(Instant::now()));
+        let served = (&self.router, self.renewable_for, pace);
+        // Between the ticks of the callers, whose calls have ended by then.
+        let ticks = Ticks::starting_at(Instant::now() + Ticks::INTERVAL / 2);
         let configs = config::build(self.identity, served, &keys, &self.provider);
         let Configs {
             endpoint,

@@ -6,7 +6,6 @@ use rivven_cluster_client::state::ClusterState;
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
 use rivven_partition::{Node, NodeStatus};
 use rivven_raft::{RaftNode, Role};
-use tokio::time::{MissedTickBehavior, interval};
 
 use super::led_partitions::Led;
 use crate::successors::as_well_connected;
@@ -24,8 +23,6 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
     let mut mark = Mark::default();
     let mut changes = raft.published.subscribe();
-    let mut tick = interval(TICK);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let seen = raft.own_node(Node::clone);
         if raft.context.stage() == Stage::Up
@@ -41,7 +38,7 @@ pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
         tokio::select! {
             biased;
             _ = changes.changed() => {}
-            _ = tick.tick() => {}
+            () = raft.context.pause(TICK) => {}
         }
     }
 }

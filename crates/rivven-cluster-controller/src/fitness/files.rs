@@ -4,7 +4,6 @@ use std::{path::Path, time::Duration};
 
 use rivven_cluster_runtime::{ProblemKind, context::Context};
 use rivven_transport::TaskGroup;
-use tokio::time::sleep;
 
 /// Files that hold what the node has promised to others.
 const FILES: [&str; 3] = ["identity.json", "log.redb", "log.journal"];
@@ -41,7 +40,7 @@ pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn
             format!("{dir} no longer has {files}, so the next start lacks what the node writes now; {remedy}")
         });
         context.problems.note(ProblemKind::FilesMissing, message);
-        sleep(INTERVAL).await;
+        context.pause(INTERVAL).await;
     }
 }
 

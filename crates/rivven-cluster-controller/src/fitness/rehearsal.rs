@@ -18,7 +18,7 @@ pub(crate) async fn rehearse(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
             Some(()) = running.next() => {}
             () = sleep_until(next) => {
                 let (asked, within) = (Instant::now(), Limits::current(&raft.published).renewal);
-                next = asked + within / REHEARSALS;
+                next = raft.context.transport.ticks().after(within / REHEARSALS);
                 if renewals.age().is_some_and(|age| age < within / REHEARSALS * 3 / 2) {
                     continue;
                 }

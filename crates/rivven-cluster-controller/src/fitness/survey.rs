@@ -15,10 +15,7 @@ use rivven_cluster_runtime::{
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};
 use rivven_types::NodeId;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep_until},
-};
+use tokio::{sync::watch, time::Instant};
 
 use super::{
     Verdict, Verdicts,
@@ -31,7 +28,10 @@ use crate::successors::registered;
 const LOG_TARGET: &str = "rivven_cluster::fitness::survey";
 
 /// Conclusions between two requests to each node, so that an answer takes effect soon.
-const CONCLUSIONS: u32 = 3;
+const CONCLUSIONS: u32 = 2;
+
+/// Shortest time between two conclusions, which is that of the node's other periodic checks.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
 
 methods! {
     /// Request for the observations of a node about itself.
@@ -72,7 +72,7 @@ pub(crate) async fn survey(raft: &LocalRaft, verdicts: &watch::Sender<Verdicts>)
             .iter()
             .filter(|start| turn == 0 && start.node != local && !judge.can_wait(start.node));
         answers.extend(others.map(|start| ask(raft, start.node, limits.interval() * 8)));
-        let mut next = pin!(sleep_until(now + limits.interval() / CONCLUSIONS));
+        let mut next = pin!(raft.context.pause(MIN_PAUSE.max(limits.interval() / CONCLUSIONS)));
         loop {
             tokio::select! {
                 biased;

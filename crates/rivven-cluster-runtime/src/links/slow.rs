@@ -12,7 +12,7 @@ use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, PeerStatus, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::contacts::Clock;
 use crate::{ProblemKind, context::Context};
@@ -69,7 +69,7 @@ pub async fn watch(context: &Context, raft: &RaftNode<ClusterState>) {
 async fn learn_limit(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &AtomicU64) {
     let (local, own_ms) = (context.local.node, context.config.max_round_trip_ms());
     loop {
-        sleep(ASK_INTERVAL).await;
+        context.pause(ASK_INTERVAL).await;
         let voters = raft.status().voters;
         let Some(own) = to_quorum(context, raft).filter(|_| voters.contains(&local)) else {
             continue;
@@ -124,12 +124,12 @@ async fn measure(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &At
                 .call::<Clock>(*voter, &(), CallCtx::timeout(SAMPLE_TIMEOUT))
         };
         samples.extend(grown.iter().map(sample));
-        let next = now
-            + if grown.is_empty() {
-                INTERVAL
-            } else {
-                SAMPLE_INTERVAL
-            };
+        let pause = if grown.is_empty() {
+            INTERVAL
+        } else {
+            SAMPLE_INTERVAL
+        };
+        let next = context.transport.ticks().after(pause);
         while tokio::select! {
             biased;
             Some(_) = samples.next() => true,

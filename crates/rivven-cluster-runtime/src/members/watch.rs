@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Interval at which lost connections trigger gossip probes.
-const TICK: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_millis(300);
 
 /// Interval at which conflicts with other nodes are judged.
 const CONFLICT_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,9 +35,7 @@ const COMPARE_INTERVALS: Backoff = Backoff::new(Duration::from_millis(250), Dura
 /// Follows the registered nodes and the membership. Never returns.
 pub async fn run(raft: &LocalRaft) {
     let mut dialled = BTreeMap::new();
-    let mut tick = ticker(TICK);
     loop {
-        tick.tick().await;
         follow_addresses(raft, &mut dialled);
         let Context {
             local,
@@ -59,6 +57,7 @@ pub async fn run(raft: &LocalRaft) {
                 swim.forget(member.node, member.instance);
             }
         }
+        raft.context.pause(TICK).await;
     }
 }
 

@@ -7,7 +7,10 @@ use rivven_cluster::{
     HealthState, NodeId, ProblemKind,
     transport::{LinkProfile, methods},
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep},
+};
 
 use crate::lab::{Lab, NAMED_WITHIN, link, mentions};
 
@@ -216,6 +219,29 @@ async fn an_idle_learner_adds_few_calls() {
     assert!(
         voters < 88 && learner < 44,
         "{voters} frames a second of three voters, {learner} of a learner"
+    );
+}
+
+/// Waking a thread is most of the CPU time of an idle node. Here all nodes share one, which sleeps whenever time passes.
+#[tokio::test(start_paused = true)]
+async fn idle_nodes_wake_up_rarely_and_so_do_those_without_a_leader() {
+    async fn wake_ups_per_second() -> u64 {
+        let sleeps = || Handle::current().metrics().worker_park_count(0);
+        let before = sleeps();
+        sleep(Duration::from_secs(10)).await;
+        (sleeps() - before) / 10
+    }
+    let mut lab = Lab::cluster(3).await;
+    lab.start(4).await;
+    lab.healthy().await;
+    let idle = wake_ups_per_second().await;
+    for voter in 1..=3 {
+        lab.kill(voter).await;
+    }
+    let alone = wake_ups_per_second().await;
+    assert!(
+        idle < 300 && alone < 400,
+        "{idle} wake-ups a second of four idle nodes, {alone} of a learner without a leader"
     );
 }
 

@@ -27,7 +27,6 @@ use crate::{
         },
         elections::pace_elections,
         give_way::{Silence, give_way},
-        leader_lease::renew_heartbeats,
         log_disk::LogDisk,
         log_upkeep::LogUpkeep,
         network::PeerFactory,
@@ -36,6 +35,7 @@ use crate::{
         snapshot_repair::SnapshotRepair,
         snapshot_schedule::maintain_snapshots,
         tick::propose_ticks,
+        timer::CoreTimer,
         vote_lease::VoteLease,
         write_metrics::{WriteMetrics, report_lag},
     },
@@ -311,11 +311,8 @@ impl CoreFactory {
             self.snapshot_state.subscribe(),
         );
         drop(core.group.spawn(maintenance));
-        drop(core.group.spawn(report_lag(raft.metrics())));
-        drop(
-            core.group
-                .spawn(super::timer_pause::pause_while_blocked(raft.clone())),
-        );
+        let ticks = self.transport.ticks();
+        drop(core.group.spawn(report_lag(raft.metrics(), ticks)));
         // Leases that this node granted before have to expire first.
         let bound = self.vote_lease.as_ref().map(|vote_lease| vote_lease.duration());
         let timeout = Duration::from_millis(self.config.election_timeout_max);
@@ -338,10 +335,22 @@ impl CoreFactory {
             };
             drop(core.group.spawn(upkeep.run()));
         }
-        let renewals = renew_heartbeats(raft.clone(), Arc::clone(source), self.timing);
-        drop(core.group.spawn(renewals));
-        let ticks = propose_ticks(self.node_id, raft, Arc::clone(&self.shared), Arc::clone(source));
-        drop(core.group.spawn(ticks));
+        let timer = CoreTimer {
+            node_id: self.node_id,
+            core: raft.clone(),
+            source: Arc::clone(source),
+            timing: self.timing,
+            ticks,
+        };
+        drop(core.group.spawn(timer.run()));
+        let log_time = propose_ticks(
+            self.node_id,
+            raft,
+            Arc::clone(&self.shared),
+            Arc::clone(source),
+            ticks,
+        );
+        drop(core.group.spawn(log_time));
     }
 }
 

@@ -20,7 +20,7 @@ use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use rivven_raft_proto::config::Timing;
 use rivven_transport_rpc::{CallCtx, Transport};
 use rivven_types::NodeId;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use crate::{
     status::Metrics,
@@ -79,7 +79,7 @@ fn unconfirmed(metrics: &Metrics, lease: Duration) -> Option<(u64, Membership)> 
 /// Sets `silence` as long as the core runs.
 pub(crate) async fn give_way(metrics: Metrics, transport: Transport, timing: Timing, silence: Arc<Silence>) {
     loop {
-        sleep(timing.lease() / 2).await;
+        transport.ticks().sleep(timing.lease() / 2).await;
         if let Some((term, _)) = unconfirmed(&metrics, timing.lease()) {
             ask_voters(&metrics, &transport, timing, (term, &silence)).await;
             silence.set(None);

@@ -4,33 +4,22 @@
 //! heartbeat in flight to each follower, so that age grows to two round trips, plus the time for which the heartbeat
 //! waited for its predecessor. Here that wait is kept short, and proposals wait for the next answer.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use rivven_raft_proto::config::Timing;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use crate::{core::CoreHandle, status::StatusSource};
+use crate::status::StatusSource;
 
 /// Age of the last confirmation, in leases, from which a long round trip no longer explains it.
 const MAX_LEASES: u32 = 2;
 
-/// Heartbeats per interval while the last confirmation is old. Each replaces the one that waits.
-const RENEWALS: u32 = 5;
-
-/// Renews the waiting heartbeats while the last confirmation is older than on a short link. Ends with the core.
-pub(crate) async fn renew_heartbeats(raft: CoreHandle, source: Arc<StatusSource>, timing: Timing) {
+/// Time until a leader whose last confirmation has this `age` renews its waiting heartbeats, because the confirmation is
+/// older than on a short link. `None` once it is too old for that.
+pub(crate) fn renewal_in(age: Duration, timing: Timing) -> Option<Duration> {
     let usual = (timing.lease() / 2).max(timing.heartbeat() * 5 / 4);
-    loop {
-        let age = source.quorum_age().unwrap_or_default();
-        if (usual..timing.lease() * MAX_LEASES).contains(&age) {
-            let renewed = raft.call(|raft| async move { raft.trigger().heartbeat().await });
-            if renewed.await.is_err() {
-                return;
-            }
-        }
-        sleep(usual.saturating_sub(age).max(timing.heartbeat() / RENEWALS)).await;
-    }
+    (age < timing.lease() * MAX_LEASES).then(|| usual.saturating_sub(age))
 }
 
 /// Waits for the answer that renews a lease that has just ended, or is about to. A refused proposal would return

@@ -3,8 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_raft_proto::system::SystemCommand;
+use rivven_transport_rpc::internal::Ticks;
 use rivven_types::NodeId;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::{core::CoreHandle, state::applied::Shared, status::StatusSource};
 
@@ -47,10 +48,11 @@ pub(crate) async fn propose_ticks(
     raft: CoreHandle,
     shared: Arc<Shared>,
     source: Arc<StatusSource>,
+    ticks: Ticks,
 ) {
     let mut running: Option<LogClock> = None;
     loop {
-        sleep(TICK_INTERVAL).await;
+        sleep_until(ticks.next(TICK_INTERVAL)).await;
         let Ok(leader) = source.leader() else { return };
         let awaited = if leader == Some(node_id) {
             shared.awaited_time().await

@@ -10,8 +10,9 @@ use metrics::{Gauge, Histogram, gauge, histogram};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft_rt_tokio::TokioWatchReceiver;
 use rivven_raft_store::LogActivity;
+use rivven_transport_rpc::internal::Ticks;
 use rivven_types::NodeId;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{
     metrics::{
@@ -129,10 +130,10 @@ impl Drop for LagGauges {
 }
 
 /// Reports the number of entries that each follower lacks, while this node leads. Ends with the core.
-pub(crate) async fn report_lag(metrics: TokioWatchReceiver<RaftMetrics>) {
+pub(crate) async fn report_lag(metrics: TokioWatchReceiver<RaftMetrics>, ticks: Ticks) {
     let mut gauges = LagGauges::default();
     loop {
-        sleep(LAG_INTERVAL).await;
+        ticks.sleep(LAG_INTERVAL).await;
         let lags = lags(&metrics.borrow_watched());
         for node in lags.keys() {
             if gauges.0.len() < MAX_FOLLOWERS {
@@ -185,7 +186,7 @@ mod tests {
         let mut marks = VecDeque::new();
         let begin = Instant::now();
         for upto in [3, 7, 8] {
-            sleep(Duration::from_secs(1)).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
             mark(&mut marks, upto);
         }
         let after = |index| reached(&marks, index).map(|at| (at - begin).as_secs());

@@ -63,7 +63,8 @@ async fn confirm(node: &Inner, exited: ExitedLeader) -> Option<u64> {
     has_exited(node, exited).await.then(|| last_index(node))
 }
 
-/// Time after a heartbeat at which the next one is overdue. The core's timer adds up to a fifth of the interval.
+/// Time after a heartbeat at which the next one is overdue. A leader of commit `210dbfa` adds up to a fifth of the
+/// interval.
 fn overdue_after(node: &Inner) -> Duration {
     node.timing.heartbeat() * 5 / 4
 }
@@ -126,7 +127,7 @@ pub(crate) async fn watch_leader(node: Weak<Inner>) {
         let Some(node) = node.upgrade() else { return };
         let now = Instant::now();
         let Some(exited) = leader(&node).filter(|_| now >= next_election) else {
-            next_check = now + node.timing.lease();
+            next_check = node.transport.ticks().after(node.timing.lease());
             continue;
         };
         // The leader's time to answer ends when the heartbeat is overdue.

@@ -12,7 +12,7 @@ use std::{
 
 use rivven_raft_proto::consistency::Freshness;
 use rivven_transport_rpc::{CallCtx, CallError};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{node::Inner, wire::QuorumAge};
 
@@ -28,7 +28,8 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Keeps the quorum state of [`RaftStatus`](crate::RaftStatus) up to date while the node runs.
 pub(crate) async fn follow_quorum(node: Weak<Inner>) {
-    let Some(source) = node.upgrade().map(|node| Arc::clone(&node.source)) else {
+    let parts = |node: Arc<Inner>| (Arc::clone(&node.source), node.transport.ticks());
+    let Some((source, ticks)) = node.upgrade().map(parts) else {
         return;
     };
     let mut leader = source.watch_leader();
@@ -49,7 +50,7 @@ pub(crate) async fn follow_quorum(node: Weak<Inner>) {
             // The sender is part of `source`, so this cannot fail.
             _ = leader.changed() => false,
             () = source.quorum_reported.notified() => true,
-            () = sleep(pause) => false,
+            () = ticks.sleep(pause) => false,
         } {
             pause = ASK_INTERVAL;
         }

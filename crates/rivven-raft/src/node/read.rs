@@ -8,23 +8,24 @@ use openraft::{
     errors::{LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,
 };
-use rivven_raft_client::submit::may_retry;
+use rivven_raft_client::submit::RETRY_INTERVAL;
 use rivven_raft_proto::{
     Consistency, Read, ReadError, StateMachine,
-    consistency::Freshness,
+    consistency::{Freshness, read_index::ReadIndexFailure},
     erased::{ErasedMachine, typed},
     error::not_leader,
 };
-use rivven_types::NodeId;
+use rivven_types::{Backoff, NodeId};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{
-    RaftNode,
-    node::{Inner, read_index::ReadIndexFailure},
-};
+use crate::{RaftNode, node::Inner};
 
 /// Default time limit of a read.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Pauses between requests to the same leader. Every member renews its lease by reads, so without a leader their
+/// repetitions would compete with the election.
+const RETRIES: Backoff = Backoff::new(RETRY_INTERVAL, Duration::from_millis(100));
 
 impl<S: StateMachine> RaftNode<S> {
     /// Reads the state with `read`. The closure must be fast: it blocks the application of commands and other tasks
@@ -102,6 +103,7 @@ impl Inner {
             }
             let deadline = Instant::now() + within;
             let mut cause = String::from("no leader is known");
+            let mut retries = RETRIES;
             let index = loop {
                 let leader = self.leader()?;
                 if let Some(leader) = leader {
@@ -116,7 +118,7 @@ impl Inner {
                         }
                     }
                 }
-                if !may_retry(deadline).await {
+                if !self.may_retry(leader, &mut retries, deadline).await {
                     return Err(ReadError::NoLeader {
                         waited: within,
                         cause,
@@ -126,6 +128,28 @@ impl Inner {
             self.await_applied(index, deadline).await
         }
         .boxed()
+    }
+
+    /// Pauses after a request to `leader` has failed, unless another one is known meanwhile. Returns `false` if the
+    /// deadline leaves no time for another request.
+    async fn may_retry(&self, leader: Option<NodeId>, retries: &mut Backoff, deadline: Instant) -> bool {
+        let left = deadline.saturating_duration_since(Instant::now());
+        if left <= RETRY_INTERVAL {
+            return false;
+        }
+        let pause = retries.advance().min(left / 2).max(RETRY_INTERVAL);
+        let mut leaders = self.source.watch_leader();
+        let replaced = async {
+            // The sender is part of this node.
+            while self.leader().is_ok_and(|now| now == leader) && leaders.changed().await.is_ok() {}
+        };
+        if timeout_at(self.transport.ticks().after(pause), replaced)
+            .await
+            .is_ok()
+        {
+            retries.reset();
+        }
+        true
     }
 
     async fn await_applied(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {

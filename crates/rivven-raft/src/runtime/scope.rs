@@ -80,6 +80,10 @@ impl NodeScope {
         }
     }
 
+    pub(crate) const fn clock_speed(&self) -> ClockSpeed {
+        self.clock_speed
+    }
+
     pub(crate) const fn group(&self) -> &TaskGroup {
         &self.group
     }

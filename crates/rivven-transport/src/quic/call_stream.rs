@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use rivven_transport_rpc::{
     CallCtx, CallError, Class, MethodSpec, Rejection, TaskGroup,
-    internal::{CallLimits, lock, max_frame},
+    internal::{CallLimits, Ticks, lock, max_frame},
 };
 use rivven_types::NodeId;
 use tokio::{
@@ -66,7 +66,7 @@ impl CallStream {
     /// only once. Deadlines are monitored on the transport's own thread, so they also apply while the callers'
     /// runtime is blocked.
     pub(super) fn start(
-        (tasks, own_tasks): (&TaskGroup, &TaskGroup),
+        (tasks, own_tasks, ticks): (&TaskGroup, &TaskGroup, Ticks),
         (class, node): (Class, NodeId),
         connection: &Connection,
         (send, recv): (SendStream, RecvStream),
@@ -97,7 +97,7 @@ impl CallStream {
             }
         });
         let monitored = Arc::clone(&stream);
-        own_tasks.spawn(async move { monitored.monitor_deadlines().await });
+        own_tasks.spawn(async move { monitored.monitor_deadlines(ticks).await });
         stream
     }
 
@@ -238,8 +238,9 @@ impl CallStream {
     /// Ends calls at their deadline, until the stream is closed.
     ///
     /// All calls share one timer, set to the earliest deadline, so calls that are answered in time do not change it.
-    async fn monitor_deadlines(&self) {
-        let mut wakers = Vec::new();
+    /// While calls start, it is set to the next tick at the latest, so that a heartbeat does not wake this thread.
+    async fn monitor_deadlines(&self, ticks: Ticks) {
+        let (mut wakers, mut started) = (Vec::new(), 0);
         loop {
             let rung = self.alarm.notified();
             let next = {
@@ -247,7 +248,10 @@ impl CallStream {
                 if pending.closed().is_some() {
                     return;
                 }
-                pending.expire(Instant::now(), &mut wakers)
+                let earliest = pending.expire(Instant::now(), &mut wakers);
+                let is_used = std::mem::replace(&mut started, self.started()) != started;
+                let soon = is_used.then(|| pending.expire_by(ticks.next(Ticks::INTERVAL)));
+                soon.or(earliest)
             };
             for waker in wakers.drain(..) {
                 waker.wake();

@@ -9,7 +9,7 @@ use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError};
 use rivven_types::NodeId;
 use tokio::{
     sync::mpsc,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep},
 };
 use tracing::{debug, warn};
 
@@ -92,7 +92,7 @@ async fn send_pings(
             {
                 return;
             }
-            sleep_until(shared.ticks.after(PING_INTERVAL)).await;
+            shared.ticks.sleep(PING_INTERVAL).await;
         };
         tokio::select! {
             biased;

@@ -135,7 +135,7 @@ async fn open_streams(
     connection: &Connection,
     purpose: Purpose,
 ) -> Result<CallStreams, ConnectionError> {
-    let tasks = (&shared.streams, &shared.tasks);
+    let tasks = (&shared.streams, &shared.tasks, shared.ticks);
     let opening = async {
         let mut streams = Vec::new();
         for class in classes(purpose) {

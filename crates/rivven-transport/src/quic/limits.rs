@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use rivven_transport_rpc::{FairShare, internal::IDLE_TIMEOUT};
+use rivven_transport_rpc::{
+    FairShare,
+    internal::{IDLE_TIMEOUT, Ticks},
+};
 
 pub(super) use rivven_transport_rpc::internal::MAX_IN_FLIGHT;
 
@@ -101,7 +104,7 @@ pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(5);
 pub(super) const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// Interval at which a connection with calls is checked for silence, and pinged while that lasts.
-pub(super) const PING_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const PING_INTERVAL: Duration = Ticks::INTERVAL;
 
 /// Smallest number of pings without any packet from the peer after which a connection is closed. A dead peer nearby is
 /// detected within `(MAX_MISSED_PINGS + 2) * PING_INTERVAL`, which is 600 ms.

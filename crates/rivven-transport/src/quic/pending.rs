@@ -172,6 +172,13 @@ impl Pending {
         earliest
     }
 
+    /// Promises a call of [`Self::expire`] by `time`, so that no later deadline needs an alarm. Returns when to call it.
+    pub(super) fn expire_by(&mut self, time: Instant) -> Instant {
+        *self
+            .next_expiry
+            .insert(self.next_expiry.map_or(time, |next| next.min(time)))
+    }
+
     /// Ends all calls, adds their wakers, and accepts no further ones. The first cause counts.
     pub(super) fn close(&mut self, cause: &str, wakers: &mut Vec<Waker>) {
         self.closed.get_or_insert_with(|| cause.to_owned());
@@ -271,6 +278,9 @@ mod tests {
         assert_eq!(pending.waiting(), 2);
         assert_eq!(pending.expire(ms(60), &mut woken), None);
         assert!(pending.enter(1, ms(90)).unwrap().alarm);
+        assert_eq!([95, 70].map(|by| pending.expire_by(ms(by))), [ms(90), ms(70)]);
+        let alarms = [80, 65].map(|at| pending.enter(1, ms(at)).unwrap().alarm);
+        assert_eq!(alarms, [false, true]);
     }
 
     #[test]

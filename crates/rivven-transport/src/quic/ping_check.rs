@@ -18,19 +18,6 @@ pub(super) fn tolerated_pings(silence: Duration, round_trip: Duration) -> u32 {
     configured.saturating_add(pings(round_trip.saturating_mul(4)))
 }
 
-/// Times at which the checks of an endpoint run: multiples of [`PING_INTERVAL`], so that they wake its thread together.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Ticks(pub(super) Instant);
-
-impl Ticks {
-    /// Tick that is nearest to `time` from now, and at least half an interval away.
-    pub(super) fn after(self, time: Duration) -> Instant {
-        let latest = Instant::now() + time.max(PING_INTERVAL) + PING_INTERVAL / 2;
-        let beyond = (latest - self.0).as_nanos() % PING_INTERVAL.as_nanos();
-        latest - Duration::from_nanos(u64::try_from(beyond).unwrap_or_default())
-    }
-}
-
 /// Counters of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {

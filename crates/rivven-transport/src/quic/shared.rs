@@ -9,7 +9,11 @@ use std::{
 
 use quinn::{Connection, Endpoint, VarInt};
 use rivven_transport_pki::internal::WallClock;
-use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, bind_udp, internal::lock, plain_addr};
+use rivven_transport_rpc::{
+    LocalIdentity, Router, TaskGroup, bind_udp,
+    internal::{Ticks, lock},
+    plain_addr,
+};
 use rivven_types::{AddrScope, ClusterId, NodeId};
 use tokio::{
     sync::Semaphore,
@@ -27,7 +31,6 @@ use super::{
     limits::{HELLO_TIMEOUT, MAX_PEERS},
     lookup::Lookups,
     peer::Peer,
-    ping_check::Ticks,
     presented::Presented,
     refusals::RefusalLog,
     standby::Standby,

@@ -17,7 +17,7 @@ use std::{
 };
 
 use quinn::AsyncUdpSocket;
-use rivven_transport_rpc::internal::lock;
+use rivven_transport_rpc::internal::{Ticks, lock};
 use tokio::{
     runtime::Handle,
     sync::Notify,
@@ -27,7 +27,6 @@ use tracing::debug;
 
 use super::{
     driver::{Driver, StandbySignal},
-    ping_check::Ticks,
     socket::Socket,
 };
 

@@ -25,7 +25,7 @@ use rivven_raft_proto::{
 };
 use rivven_transport_rpc::{CallCtx, Transport};
 use rivven_types::{Backoff, NodeId};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     core::{CoreHandle, CoreSlot, factory::CoreFactory, hand_over::hand_over},
@@ -154,7 +154,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 _ = changes.changed() => {}
-                () = sleep(wait) => {}
+                () = self.transport.ticks().sleep(wait) => {}
             }
         }
     }

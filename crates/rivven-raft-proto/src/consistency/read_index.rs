@@ -6,19 +6,22 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rivven_raft_proto::consistency::Freshness;
 use rivven_types::NodeId;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
 
+use super::Freshness;
+
 /// Reason why the leader returned no read index.
 #[derive(Clone, Debug)]
-pub(crate) enum ReadIndexFailure {
+pub enum ReadIndexFailure {
+    /// The node does not lead, and names the leader if it knows one.
     NotLeader(Option<NodeId>),
     /// No quorum confirmed the leader in time.
     Unconfirmed(String),
+    /// The node takes no part in Raft, for this reason.
     Stopped(String),
 }
 
@@ -27,22 +30,24 @@ type IndexResult = Result<u64, ReadIndexFailure>;
 
 /// Batches of read index requests that wait for this node or for another leader.
 #[derive(Debug, Default)]
-pub(crate) struct ReadIndexBatchers {
+pub struct ReadIndexBatchers {
     /// Requests that this node answers as the leader, for its own reads and for reads of other nodes.
-    pub(crate) local: ByFreshness,
+    pub local: ByFreshness,
     /// Requests to another leader. Kept separate: otherwise two nodes that take each other for the leader would
     /// wait for each other.
-    pub(crate) remote: ByFreshness,
+    pub remote: ByFreshness,
 }
 
+/// One batcher for each kind of read index.
 #[derive(Debug, Default)]
-pub(crate) struct ByFreshness {
+pub struct ByFreshness {
     round: ReadIndexBatcher,
     lease: ReadIndexBatcher,
 }
 
 impl ByFreshness {
-    pub(crate) const fn of(&self, how: Freshness) -> &ReadIndexBatcher {
+    /// Batcher of the reads that need `how`.
+    pub const fn of(&self, how: Freshness) -> &ReadIndexBatcher {
         match how {
             Freshness::Round => &self.round,
             Freshness::Lease => &self.lease,
@@ -52,7 +57,7 @@ impl ByFreshness {
 
 /// Queue of reads that wait for the same kind of read index.
 #[derive(Debug, Default)]
-pub(crate) struct ReadIndexBatcher(Mutex<State>);
+pub struct ReadIndexBatcher(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -110,7 +115,10 @@ impl ReadIndexBatcher {
     /// latest deadline of all waiters.
     ///
     /// Cancel safety: if a call is dropped, the others continue.
-    pub(crate) async fn join<F: Future<Output = IndexResult>>(
+    ///
+    /// # Errors
+    /// That of the request, or the deadline has passed.
+    pub async fn join<F: Future<Output = IndexResult>>(
         &self,
         deadline: Instant,
         ask: impl FnOnce(Instant) -> F,
