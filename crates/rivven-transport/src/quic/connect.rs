@@ -185,7 +185,7 @@ fn probe_slowdown(peers: Option<usize>) -> u32 {
     factor.map_or(MAX_PROBE_SLOWDOWN, |factor| factor.clamp(1, MAX_PROBE_SLOWDOWN))
 }
 
-/// Resolves `addr` to at least one address.
+/// Resolves `addr` to at least one address, in the order in which to try them.
 pub(super) async fn resolve(
     shared: &Shared,
     addr: &PeerAddr,
@@ -194,14 +194,18 @@ pub(super) async fn resolve(
     let found = shared
         .lookups
         .addresses(addr, &shared.tasks, shared.local_addr.ip());
-    match timeout_at(until, found).await {
-        Ok(found) => found.map_err(DialError::Unreachable),
-        Err(_) => {
-            handshake_failed(Dialler::Us, "timeout");
-            let cause = format!("the resolver did not answer for {addr}");
-            Err(DialError::Unreachable(cause))
-        }
+    let Ok(found) = timeout_at(until, found).await else {
+        handshake_failed(Dialler::Us, "timeout");
+        let cause = format!("the resolver did not answer for {addr}");
+        return Err(DialError::Unreachable(cause));
+    };
+    let mut remotes = found.map_err(DialError::Unreachable)?;
+    // Nodes listen on IPv4 alone by default. A member keeps the resolver's order, which decides the address that it
+    // advertises.
+    if !shared.is_member() {
+        remotes.sort_by_key(SocketAddr::is_ipv6);
     }
+    Ok(remotes)
 }
 
 #[cfg(test)]

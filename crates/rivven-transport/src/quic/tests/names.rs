@@ -144,3 +144,20 @@ async fn a_client_without_a_bind_address_reaches_nodes_over_ipv4_and_ipv6() {
         );
     }
 }
+
+/// A node listens on IPv4 alone by default, so trying IPv6 first would delay each new connection.
+#[tokio::test]
+async fn a_client_tries_the_ipv4_addresses_of_a_name_first() {
+    let ca = authority();
+    let one = start(identity(&ca, 1));
+    let port = one.local_addr().unwrap().port();
+    let client = quic(identity_of(&ca, &client("shell")));
+    let client = client.lookups(addresses(&["::1", "127.0.0.2", "127.0.0.1"]));
+    let client = client.start().unwrap();
+    let tried = client.discover_all(named("one.example", &one), ctx(10_000)).await;
+    let tried: Vec<_> = tried.unwrap().iter().map(|(addr, _)| addr.to_string()).collect();
+    assert_eq!(
+        tried[..2],
+        [format!("127.0.0.2:{port}"), format!("127.0.0.1:{port}")]
+    );
+}
