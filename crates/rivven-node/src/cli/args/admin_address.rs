@@ -1,13 +1,20 @@
 //! Admin address of a node, as commands accept it.
 
 use std::{
-    net::{SocketAddr, ToSocketAddrs as _},
+    net::{SocketAddr, TcpStream, ToSocketAddrs as _},
     str::FromStr,
+    time::Duration,
 };
 
 use rivven_cluster::PeerAddr;
 
 use crate::cli::failure::Failure;
+
+/// Number of addresses of a name that are tried.
+const MAX_ADDRESSES: usize = 8;
+
+/// Time after which the next address of a name is tried.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Address with the scheme `http://`, the default, or `https://`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +57,7 @@ impl AdminAddress {
             return Ok(address);
         }
         let resolved = (self.host.host(), self.host.port()).to_socket_addrs();
-        let found = resolved.map(|mut addresses| addresses.next());
+        let found = resolved.map(|addresses| first_listening(&Vec::from_iter(addresses)));
         let cause = match found {
             Ok(Some(address)) => return Ok(address),
             Ok(None) => "it has no address".to_owned(),
@@ -64,9 +71,33 @@ impl AdminAddress {
     }
 }
 
+/// First address that accepts a connection. If none does, the first one, so that the request reports the cause.
+fn first_listening(addresses: &[SocketAddr]) -> Option<SocketAddr> {
+    if let [only] = addresses {
+        return Some(*only);
+    }
+    let mut tried = addresses.iter().take(MAX_ADDRESSES);
+    let listening = tried.find(|address| TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok());
+    listening.or(addresses.first()).copied()
+}
+
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
+
+    #[test]
+    fn an_address_that_refuses_connections_is_skipped() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = listener.local_addr().unwrap();
+        // The port of a connection is taken, and nothing listens on it.
+        let connection = TcpStream::connect(open).unwrap();
+        let closed = connection.local_addr().unwrap();
+        assert_eq!(first_listening(&[closed, open]), Some(open));
+        assert_eq!(first_listening(&[closed, closed]), Some(closed));
+        assert_eq!(first_listening(&[]), None);
+    }
 
     #[test]
     fn an_address_may_have_a_scheme() {
