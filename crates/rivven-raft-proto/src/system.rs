@@ -5,6 +5,7 @@ mod command;
 pub(super) mod digest;
 mod encode;
 mod feature;
+pub mod log_clock;
 pub mod membership;
 mod published;
 mod refounding;

@@ -1,46 +1,23 @@
 //! Log time: the leader writes the elapsed time to the log, so that the replicated state can depend on it.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
-use rivven_raft_proto::system::SystemCommand;
+use rivven_raft_client::submit::may_retry;
+use rivven_raft_proto::system::{
+    SystemCommand,
+    log_clock::{LogClock, MAX_ADVANCE},
+};
 use rivven_transport_rpc::internal::Ticks;
 use rivven_types::NodeId;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{core::CoreHandle, state::applied::Shared, status::StatusSource};
 
 /// Interval at which the leader proposes ticks while the state depends on time.
 ///
 /// A duration in log time lasts at least as long as requested, and at most two intervals longer. Time without a
-/// leader does not count.
+/// leader does not count, nor that since the last tick of the previous leader.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Maximum time that one tick adds. After a leader was suspended for longer, leases and sessions that could not be
-/// renewed meanwhile must not all expire at once.
-const MAX_ADVANCE: Duration = Duration::from_secs(2);
-
-/// Log time as the leader computes it: the last log time plus the elapsed time of its monotonic clock.
-#[derive(Clone, Copy, Debug)]
-struct LogClock {
-    log_time_ms: u64,
-    at: Instant,
-}
-
-impl LogClock {
-    const fn new(log_time_ms: u64, at: Instant) -> Self {
-        Self { log_time_ms, at }
-    }
-
-    /// Advances to `now` and returns the log time.
-    fn advance(&mut self, now: Instant) -> u64 {
-        let passed = now.saturating_duration_since(self.at).min(MAX_ADVANCE);
-        let passed = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
-        // Fractions of a millisecond are dropped, so durations get slightly longer.
-        self.log_time_ms = self.log_time_ms.saturating_add(passed);
-        self.at = now;
-        self.log_time_ms
-    }
-}
 
 /// Proposes ticks while this node leads and the state depends on time. Ends with the node.
 pub(crate) async fn propose_ticks(
@@ -51,8 +28,15 @@ pub(crate) async fn propose_ticks(
     ticks: Ticks,
 ) {
     let mut running: Option<LogClock> = None;
+    let (mut leaders, mut changed, mut has_failed) = (source.watch_leader(), Instant::now(), false);
     loop {
-        sleep_until(ticks.next(TICK_INTERVAL)).await;
+        // A new leader starts its clock at once, but its core refuses ticks until a quorum has answered.
+        let repeats = mem::take(&mut has_failed) && may_retry(changed + TICK_INTERVAL).await;
+        // `source` keeps the sender alive.
+        let change = timeout_at(ticks.next(TICK_INTERVAL), leaders.changed());
+        if !repeats && change.await.is_ok() {
+            (running, changed) = (None, Instant::now());
+        }
         let Ok(leader) = source.leader() else { return };
         let awaited = if leader == Some(node_id) {
             shared.awaited_time().await
@@ -71,29 +55,7 @@ pub(crate) async fn propose_ticks(
         };
         let written = raft.call(|raft| async move { raft.client_write(command).await });
         // Time in which nothing can be written does not count, because nothing could be renewed either.
-        if let Ok(Ok(_)) = timeout(MAX_ADVANCE, written).await {
-            running = Some(clock);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn time_passes_as_on_the_clock_but_never_in_leaps() {
-        let start = Instant::now();
-        let ms = Duration::from_millis;
-        let mut clock = LogClock::new(1_000, start);
-        assert_eq!(clock.advance(start), 1_000);
-        assert_eq!(clock.advance(start + ms(500)), 1_500);
-        assert_eq!(clock.advance(start + ms(60_000)), 3_500);
-        assert_eq!(clock.advance(start + ms(60_001)), 3_501);
-        assert_eq!(
-            clock.advance(start),
-            3_501,
-            "a clock that goes back does not turn time back"
-        );
+        has_failed = !matches!(timeout(MAX_ADVANCE, written).await, Ok(Ok(_)));
+        running = (!has_failed).then_some(clock);
     }
 }

@@ -86,6 +86,31 @@ async fn a_lease_that_is_renewed_lives_on_and_a_change_of_leaders_does_not_short
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_change_of_leaders_loses_at_most_one_tick_of_log_time() {
+    let nodes = group(&Fabric::new(), 3).await;
+    put_for(&nodes[0], "k", Lifetime::Ttl(600_000)).await;
+    sleep(3 * TICK_INTERVAL).await;
+    // Real time at which the log time was 0, as of the next tick.
+    let origin = async |node: &Node| {
+        let known = node.log_time_ms().await;
+        while node.log_time_ms().await == known {
+            sleep(Duration::from_millis(1)).await;
+        }
+        Instant::now() - Duration::from_millis(node.log_time_ms().await)
+    };
+    for since_tick in [20, 200, 400].map(Duration::from_millis) {
+        let leader = agreed_leader(&nodes).await;
+        let (before, next) = (origin(node(&nodes, leader)).await, leader % 3 + 1);
+        sleep(since_tick).await;
+        let began = Instant::now();
+        nodes[0].transfer_leader(next).await.unwrap();
+        let allowed = since_tick + began.elapsed() + Duration::from_millis(10);
+        let lost = origin(node(&nodes, next)).await - before;
+        assert!(lost <= allowed, "{lost:?} instead of {allowed:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_proposal_whose_leader_dies_after_the_commit_is_applied_once_through_the_next() {
     let fabric = Fabric::new();
     let nodes = group(&fabric, 3).await;
