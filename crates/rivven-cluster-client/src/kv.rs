@@ -31,6 +31,9 @@ use crate::{
     state::{ClusterState, Op, OpResponse},
 };
 
+#[doc(hidden)]
+pub use rivven_raft_client::session::Submitter;
+
 pub use self::guards::Guards;
 pub use self::held::Held;
 pub use self::held::Holder;
@@ -314,30 +317,19 @@ impl Kv {
 
     /// Opens a session for [`Self::with_id`]. It expires unless it is used within `ttl` of log time.
     pub async fn open_session(&self, ttl: Duration) -> Result<SessionId, WriteError> {
-        let session = match &self.backend {
-            Backend::Node(raft) => for_write(raft)?.open_session(ttl).await?,
-            Backend::Client(client) => client.open_session(ttl).boxed().await?.id(),
-        };
-        Ok(session)
+        let opened = self.submitter()?.open::<ClusterState>(ttl);
+        Ok(opened.await?.id())
     }
 
     /// Renews a session for its full time to live, as every write in it does.
     /// Fails with [`WriteError::SessionLost`] if it has expired.
     pub async fn renew_session(&self, session: SessionId) -> Result<(), WriteError> {
-        match &self.backend {
-            Backend::Node(raft) => for_write(raft)?.renew_session(session).await?,
-            Backend::Client(client) => client.renew_session(session).boxed().await?,
-        }
-        Ok(())
+        Ok(self.submitter()?.renew(session).await?)
     }
 
     /// Closes a session.
     pub async fn close_session(&self, session: SessionId) -> Result<(), WriteError> {
-        match &self.backend {
-            Backend::Node(raft) => for_write(raft)?.close_session(session).await?,
-            Backend::Client(client) => client.close_session(session).boxed().await?,
-        }
-        Ok(())
+        Ok(self.submitter()?.close(session).await?)
     }
 
     /// Value of `key` with its revisions.
@@ -463,6 +455,13 @@ impl Kv {
             OpResponse::Kv(KvResponse::Refused(refusal)) => Err(WriteError::Refused(refusal)),
             OpResponse::Kv(response) => Ok(response),
             other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    fn submitter(&self) -> Result<Submitter, WriteError> {
+        match &self.backend {
+            Backend::Node(raft) => for_write(raft)?.submitter(self.timeout),
+            Backend::Client(client) => Ok(client.submitter(self.timeout)),
         }
     }
 

@@ -66,7 +66,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// ```
 pub struct Client<S: StateMachine> {
     inner: Arc<Inner>,
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     machine: PhantomData<fn() -> S>,
 }
 
@@ -184,7 +184,7 @@ impl<S: StateMachine> Client<S> {
         }
     }
 
-    /// Sets the default time limit of proposals and reads of keys. Default 5 s.
+    /// Sets the default time limit of proposals, requests about sessions, and reads of keys. Default 5 s.
     #[must_use]
     pub const fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

@@ -18,7 +18,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     Client, ProposalId,
-    submit::{Proposer, SYSTEM_DEADLINE, proposal::ProposeOptions, propose, submit_system, unexpected},
+    submit::{Proposer, proposal::ProposeOptions, propose, submit_system, unexpected},
 };
 
 /// Maximum number of attempts to open a session while the outcome is unknown.
@@ -59,7 +59,11 @@ pub struct Session<S: StateMachine> {
 
 /// Node or client that submits the proposals of a session.
 #[derive(Clone)]
-pub struct Submitter(Arc<dyn Proposer + Send>);
+pub struct Submitter {
+    proposer: Arc<dyn Proposer + Send>,
+    /// Time limit for opening, renewing and closing a session.
+    timeout: Duration,
+}
 
 impl fmt::Debug for Submitter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -69,8 +73,8 @@ impl fmt::Debug for Submitter {
 
 impl Submitter {
     /// Creates a submitter, which keeps `proposer` alive.
-    pub fn new(proposer: Arc<dyn Proposer + Send>) -> Self {
-        Self(proposer)
+    pub fn new(proposer: Arc<dyn Proposer + Send>, timeout: Duration) -> Self {
+        Self { proposer, timeout }
     }
 
     /// Opens a session that expires when it was not used for `ttl`.
@@ -79,7 +83,7 @@ impl Submitter {
     /// [`ProposeError`], which says whether the command may have been applied.
     pub async fn open<S: StateMachine>(self, ttl: Duration) -> Result<Session<S>, ProposeError> {
         Ok(Session {
-            id: open(self.proposer(), ttl).boxed().await?,
+            id: open(self.proposer(), ttl, self.timeout).boxed().await?,
             submitter: self,
             numbers: Mutex::default(),
             freed: Notify::new(),
@@ -88,7 +92,7 @@ impl Submitter {
     }
 
     fn proposer(&self) -> &dyn Proposer {
-        &*self.0
+        &*self.proposer
     }
 
     /// Proposes a command about an existing session.
@@ -98,7 +102,7 @@ impl Submitter {
         command: SystemCommand,
     ) -> BoxFuture<'_, Result<(), ProposeError>> {
         async move {
-            let response = submit_system(self.proposer(), &command, SYSTEM_DEADLINE).await?;
+            let response = submit_system(self.proposer(), &command, self.timeout).await?;
             found(session, &response)
         }
         .boxed()
@@ -218,8 +222,9 @@ impl<S: StateMachine> Session<S> {
 }
 
 impl<S: StateMachine> Client<S> {
-    fn submitter(&self) -> Submitter {
-        Submitter::new(self.inner().clone())
+    #[doc(hidden)]
+    pub fn submitter(&self, timeout: Duration) -> Submitter {
+        Submitter::new(self.inner().clone(), timeout)
     }
 
     /// Opens a session that expires when it was not used for `ttl` of log time. `ttl` must be from
@@ -230,7 +235,7 @@ impl<S: StateMachine> Client<S> {
     /// Like [`Self::propose`]. The request is repeated while its outcome is unknown; a session opened by a lost
     /// request expires by itself.
     pub async fn open_session(&self, ttl: Duration) -> Result<Session<S>, ProposeError> {
-        self.submitter().open(ttl).await
+        self.submitter(self.timeout).open(ttl).await
     }
 
     /// Restarts a session's time to live.
@@ -238,7 +243,7 @@ impl<S: StateMachine> Client<S> {
     /// # Errors
     /// [`ProposeError::SessionLost`] if the session has expired.
     pub async fn renew_session(&self, session: SessionId) -> Result<(), ProposeError> {
-        self.submitter().renew(session).await
+        self.submitter(self.timeout).renew(session).await
     }
 
     /// Closes a session.
@@ -246,13 +251,13 @@ impl<S: StateMachine> Client<S> {
     /// # Errors
     /// [`ProposeError::SessionLost`] if the session had already expired.
     pub async fn close_session(&self, session: SessionId) -> Result<(), ProposeError> {
-        self.submitter().close(session).await
+        self.submitter(self.timeout).close(session).await
     }
 }
 
-async fn open(proposer: &dyn Proposer, ttl: Duration) -> Result<SessionId, ProposeError> {
+async fn open(proposer: &dyn Proposer, ttl: Duration, within: Duration) -> Result<SessionId, ProposeError> {
     let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-    let deadline = Instant::now() + SYSTEM_DEADLINE;
+    let deadline = Instant::now() + within;
     let mut attempts = 0;
     let opened = loop {
         attempts += 1;
@@ -263,6 +268,12 @@ async fn open(proposer: &dyn Proposer, ttl: Duration) -> Result<SessionId, Propo
                 if error.outcome() == Outcome::Unknown
                     && attempts < OPEN_ATTEMPTS
                     && Instant::now() < deadline => {}
+            Err(ProposeError::NoLeader { cause, .. }) => {
+                return Err(ProposeError::NoLeader {
+                    waited: within,
+                    cause,
+                });
+            }
             outcome => break outcome?,
         }
     };

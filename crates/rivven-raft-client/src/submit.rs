@@ -44,7 +44,7 @@ pub async fn may_retry(deadline: Instant) -> bool {
     true
 }
 
-/// Time limit for opening, renewing and closing a session, and for finalising a feature level.
+/// Time limit of a node for opening, renewing and closing a session, and for finalising a feature level.
 pub const SYSTEM_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Permits that a waiting proposal holds: one for its number, one for its bytes.

@@ -4,8 +4,8 @@ use std::{fmt, time::Duration};
 
 use futures_util::future::BoxFuture;
 use rivven_kv::KeyRange;
-use rivven_raft_client::ProposeOptions;
-use rivven_raft_proto::{Consistency, SessionId, WatchFrom};
+use rivven_raft_client::{ProposeOptions, session::Submitter};
+use rivven_raft_proto::{Consistency, WatchFrom};
 
 use super::watch::Updates;
 use crate::{
@@ -29,12 +29,6 @@ pub trait KvNode: fmt::Debug + Send + Sync {
     /// Watches the keys in `range`.
     fn watch(&self, range: KeyRange, from: WatchFrom) -> Result<Box<dyn Updates>, ReadError>;
 
-    /// Opens a session that expires when it was not used for `ttl`.
-    fn open_session(&self, ttl: Duration) -> BoxFuture<'_, Result<SessionId, WriteError>>;
-
-    /// Restarts the time to live of a session.
-    fn renew_session(&self, session: SessionId) -> BoxFuture<'_, Result<(), WriteError>>;
-
-    /// Closes a session.
-    fn close_session(&self, session: SessionId) -> BoxFuture<'_, Result<(), WriteError>>;
+    /// Submitter of requests about sessions, each with this time limit.
+    fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError>;
 }

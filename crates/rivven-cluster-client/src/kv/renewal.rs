@@ -88,12 +88,12 @@ mod tests {
     use futures_util::future::BoxFuture;
     use rivven_kv::{KeyRange, Refusal};
     use rivven_raft_client::ProposeOptions;
-    use rivven_raft_proto::{Consistency, SessionId, WatchFrom};
+    use rivven_raft_proto::{Consistency, WatchFrom};
 
     use super::*;
     use crate::{
         ReadError,
-        kv::{Guards, KvNode, Updates},
+        kv::{Guards, KvNode, Submitter, Updates},
         state::{ClusterState, Op, OpResponse},
     };
 
@@ -124,16 +124,8 @@ mod tests {
             Err(ReadError::dropped())
         }
 
-        fn open_session(&self, _: Duration) -> BoxFuture<'_, Result<SessionId, WriteError>> {
-            Box::pin(async { Err(WriteError::dropped()) })
-        }
-
-        fn renew_session(&self, _: SessionId) -> BoxFuture<'_, Result<(), WriteError>> {
-            Box::pin(async { Err(WriteError::dropped()) })
-        }
-
-        fn close_session(&self, _: SessionId) -> BoxFuture<'_, Result<(), WriteError>> {
-            Box::pin(async { Err(WriteError::dropped()) })
+        fn submitter(&self, _: Duration) -> Result<Submitter, WriteError> {
+            Err(WriteError::dropped())
         }
     }
 

@@ -5,12 +5,10 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{
     Kv, ReadError, WriteError,
-    kv::{KvNode, Updates},
+    kv::{KvNode, Submitter, Updates},
     state::{ClusterState, Op, OpResponse},
 };
-use rivven_raft::{
-    Consistency, KeyRange, KvUpdate, KvWatch, KvWatchError, ProposeOptions, RaftNode, SessionId, WatchFrom,
-};
+use rivven_raft::{Consistency, KeyRange, KvUpdate, KvWatch, KvWatchError, ProposeOptions, WatchFrom};
 
 use super::LocalRaft;
 
@@ -21,10 +19,6 @@ impl LocalRaft {
     /// Handle to the keys, which does not keep the node alive.
     pub fn kv(self: &Arc<Self>) -> Kv {
         Kv::new(Arc::<Self>::downgrade(self), &self.guards, DEFAULT_TIMEOUT)
-    }
-
-    fn for_sessions(&self) -> Result<&RaftNode<ClusterState>, WriteError> {
-        self.running().map_err(|cause| WriteError::NotReady { cause })
     }
 }
 
@@ -47,16 +41,9 @@ impl KvNode for LocalRaft {
         Ok(Box::new(LocalWatch(raft.watch_kv(range, from))))
     }
 
-    fn open_session(&self, ttl: Duration) -> BoxFuture<'_, Result<SessionId, WriteError>> {
-        async move { Ok(self.for_sessions()?.open_session(ttl).await?.id()) }.boxed()
-    }
-
-    fn renew_session(&self, session: SessionId) -> BoxFuture<'_, Result<(), WriteError>> {
-        async move { Ok(self.for_sessions()?.renew_session(session).await?) }.boxed()
-    }
-
-    fn close_session(&self, session: SessionId) -> BoxFuture<'_, Result<(), WriteError>> {
-        async move { Ok(self.for_sessions()?.close_session(session).await?) }.boxed()
+    fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError> {
+        let raft = self.running().map_err(|cause| WriteError::NotReady { cause })?;
+        Ok(raft.submitter(timeout))
     }
 }
 

@@ -19,3 +19,4 @@ mod memory;
 mod network;
 mod partitions;
 mod settings;
+mod timeouts;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rivven_raft_client::{
     Session,
     session::Submitter,
-    submit::{Attempting, Proposal, ProposalLimits, Proposer},
+    submit::{Attempting, Proposal, ProposalLimits, Proposer, SYSTEM_DEADLINE},
 };
 use rivven_raft_proto::{Digest, ProposeError, SessionId, StateMachine, command::Sender};
 use tokio::time::Instant;
@@ -13,8 +13,9 @@ use tokio::time::Instant;
 use super::{Owner, RaftNode};
 
 impl<S: StateMachine> RaftNode<S> {
-    fn submitter(&self) -> Submitter {
-        Submitter::new(self.owner().clone())
+    #[doc(hidden)]
+    pub fn submitter(&self, timeout: Duration) -> Submitter {
+        Submitter::new(self.owner().clone(), timeout)
     }
 
     /// Opens a session that expires when it was not used for `ttl` of log time. `ttl` must be from
@@ -24,7 +25,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// Like [`Self::propose`]. The request is repeated while its outcome is unknown; a session opened by a lost
     /// request expires by itself.
     pub async fn open_session(&self, ttl: Duration) -> Result<Session<S>, ProposeError> {
-        self.submitter().open(ttl).await
+        self.submitter(SYSTEM_DEADLINE).open(ttl).await
     }
 
     /// Restarts a session's time to live.
@@ -32,7 +33,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// # Errors
     /// [`ProposeError::SessionLost`] if the session has expired.
     pub async fn renew_session(&self, session: SessionId) -> Result<(), ProposeError> {
-        self.submitter().renew(session).await
+        self.submitter(SYSTEM_DEADLINE).renew(session).await
     }
 
     /// Closes a session.
@@ -40,7 +41,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// # Errors
     /// [`ProposeError::SessionLost`] if the session had already expired.
     pub async fn close_session(&self, session: SessionId) -> Result<(), ProposeError> {
-        self.submitter().close(session).await
+        self.submitter(SYSTEM_DEADLINE).close(session).await
     }
 
     /// Digest of everything that this node has applied; `None` before the first entry.

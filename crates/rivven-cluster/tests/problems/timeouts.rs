@@ -1,0 +1,31 @@
+//! Requests without a quorum end at their time limit.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::lab::Lab;
+
+#[tokio::test(start_paused = true)]
+async fn requests_about_sessions_keep_the_timeout_of_their_handle() {
+    let mut lab = Lab::cluster(3).await;
+    let ttl = Duration::from_secs(60);
+    let session = lab.node(1).kv().open_session(ttl).await.unwrap();
+    lab.kill(2).await;
+    lab.kill(3).await;
+    sleep(Duration::from_secs(5)).await;
+    for timeout in [2, 20].map(Duration::from_secs) {
+        let (kv, began) = (lab.node(1).kv().with_timeout(timeout), Instant::now());
+        for error in [
+            kv.open_session(ttl).await.unwrap_err(),
+            kv.renew_session(session).await.unwrap_err(),
+            kv.close_session(session).await.unwrap_err(),
+        ] {
+            assert!(
+                error.to_string().contains(&format!("within {timeout:?}")),
+                "{error}"
+            );
+        }
+        assert!(began.elapsed().abs_diff(3 * timeout) < Duration::from_secs(1));
+    }
+}
