@@ -107,8 +107,8 @@ fn check_ttl(ttl_ms: u64) -> Result<(), Refusal> {
         return Ok(());
     }
     let message = format!(
-        "a time to live of {ttl_ms} ms is not within {MIN_LEASE_TTL_MS} to {MAX_LEASE_TTL_MS} ms; choose one \
-         that is"
+        "a time to live of {ttl_ms} ms is not within {MIN_LEASE_TTL_MS} to {MAX_LEASE_TTL_MS} ms, a fixed \
+         range; choose one that is"
     );
     Err(Refusal::new("ttl-out-of-range", message))
 }

@@ -300,8 +300,8 @@ pub(super) fn check_ttl(ttl_ms: u64) -> Result<(), Refusal> {
         return Ok(());
     }
     let message = format!(
-        "a session's time of {ttl_ms} ms is not within {MIN_SESSION_TTL_MS} to {MAX_SESSION_TTL_MS} ms; choose \
-         one that is"
+        "a session's time of {ttl_ms} ms is not within {MIN_SESSION_TTL_MS} to {MAX_SESSION_TTL_MS} ms, a fixed \
+         range; choose one that is"
     );
     Err(Refusal::new("ttl-out-of-range", message))
 }

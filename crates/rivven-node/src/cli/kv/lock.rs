@@ -207,7 +207,7 @@ async fn hold(args: &HoldArgs, held: &Held, stop: &mut Stop, out: &mut Output) -
         out.done(&BTreeMap::from([("token", held.token())]), held.token());
         return tokio::select! {
             biased;
-            () = held.lost() => Err(lost()),
+            () = held.lost() => Err(lost("")),
             _ = stop.requested() => Ok(()),
         };
     };
@@ -233,7 +233,7 @@ async fn hold(args: &HoldArgs, held: &Held, stop: &mut Stop, out: &mut Output) -
         None => {
             // Nine tenths of the time to live have passed; the command must end before the rest has.
             child.end(args.ttl / 20).await;
-            Err(lost())
+            Err(lost(", and the command was ended"))
         }
     }
 }
@@ -303,9 +303,11 @@ fn busy(name: &str) -> Failure {
     Failure::runtime("lock-held", message)
 }
 
-fn lost() -> Failure {
-    let message = "the lock was lost, because no renewal was confirmed in time, and the command was ended; check the \
-                   cluster with `rivven-node status`, then run it again";
+fn lost(effect: &str) -> Failure {
+    let message = format!(
+        "the lock was lost, because no renewal was confirmed in time{effect}; check the cluster with \
+         `rivven-node status`, then run it again"
+    );
     Failure::runtime("lock-lost", message)
 }
 
