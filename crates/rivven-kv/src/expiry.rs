@@ -1,6 +1,6 @@
 //! Expiry of sessions and leases in log time.
 
-use crate::shared_map::SharedMap;
+use crate::shared_map::{SharedMap, heap::blocks};
 
 /// Ids that expire when their time to live has passed in log time.
 ///
@@ -23,6 +23,9 @@ pub struct Deadline {
     /// Deadline in log time; `None` until the next tick.
     pub at_ms: Option<u64>,
 }
+
+blocks!(Deadline);
+blocks!(Expiry, deadlines, due, fresh);
 
 impl Expiry {
     /// Number of ids.

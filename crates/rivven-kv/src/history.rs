@@ -6,7 +6,10 @@ mod queue;
 use std::{ops::Range, sync::Arc};
 
 use self::queue::SharedQueue;
-use crate::{KeyRange, KvEntry, shared_map::SharedMap};
+use crate::{
+    KeyRange, KvEntry,
+    shared_map::{SharedMap, heap::blocks},
+};
 
 /// Maximum number of changes in the history. Beyond it, the oldest revisions are dropped.
 pub const MAX_HISTORY_EVENTS: usize = 100_000;
@@ -71,6 +74,9 @@ pub(super) struct History {
     /// Newest revision with its keys, if it alone exceeds the limits. Not replicated.
     oversized: Option<(u64, Arc<[Arc<str>]>)>,
 }
+
+blocks!(Change, previous, entry, key);
+blocks!(History, changes, removals, oversized);
 
 impl History {
     pub(super) fn starting_at(oldest: u64, limits: Limits) -> Self {

@@ -6,7 +6,7 @@ use crate::{
     LeaseId, Refusal,
     expiry::{Deadline, Expiry},
     owner::OwnerId,
-    shared_map::SharedMap,
+    shared_map::{SharedMap, heap::blocks},
 };
 
 /// Shortest time to live in milliseconds: two ticks of log time, which leaves time for a renewal.
@@ -41,6 +41,9 @@ pub(super) struct Lease {
     pub(super) of_key: bool,
     pub(super) owner: OwnerId,
 }
+
+blocks!(Lease);
+blocks!(Leases, expiry, leases, attached);
 
 impl Leases {
     pub(super) const fn len(&self) -> usize {

@@ -38,3 +38,5 @@ pub use range::KeyRange;
 pub use read::{ChangePosition, KvChanges, KvEvent, KvLease, KvReadError};
 pub use refusal::Refusal;
 pub use store::KvStore;
+#[doc(hidden)]
+pub use store::defragment::Defragmenter;

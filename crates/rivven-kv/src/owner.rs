@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{KvEntry, shared_map::SharedMap};
+use crate::{
+    KvEntry,
+    shared_map::{SharedMap, heap::blocks},
+};
 
 /// Bytes counted per key in addition to key and value: about the memory that a node needs for it.
 pub const KEY_OVERHEAD_BYTES: u64 = 160;
@@ -35,6 +38,8 @@ pub(crate) struct Slot {
     pub(crate) entry: Arc<KvEntry>,
     pub(crate) owner: OwnerId,
 }
+
+blocks!(Slot, entry);
 
 /// Bytes that a key counts for.
 pub(crate) const fn key_bytes(key: &str, value: &[u8]) -> u64 {

@@ -1,5 +1,7 @@
 //! Ordered map with cheap clones: clones share all nodes until one of them is changed.
 
+mod blocks;
+pub(crate) mod heap;
 mod put;
 #[cfg(test)]
 mod tests;

@@ -1,12 +1,14 @@
 //! The store: its state, without the functions that read and change it.
 
+pub(super) mod defragment;
+
 use std::sync::Arc;
 
 use crate::{
     history::History,
     lease::Leases,
     owner::{Owners, Slot},
-    shared_map::SharedMap,
+    shared_map::{SharedMap, heap::blocks},
 };
 
 /// Sorted map from text keys to byte values. Every change creates a new revision.
@@ -37,6 +39,8 @@ pub struct KvStore {
     pub(super) leases: Leases,
     pub(super) owners: Owners,
 }
+
+blocks!(KvStore, history, map, leases);
 
 impl KvStore {
     /// Creates an empty store at revision 0.

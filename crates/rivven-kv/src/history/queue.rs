@@ -2,6 +2,8 @@
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
+use crate::shared_map::heap::{Blocks, Heap, Paused};
+
 /// Elements per chunk. The first change after a clone copies one chunk and the list of chunks: 128 elements
 /// and about 800 pointers for a queue of 100,000.
 const CHUNK: usize = 128;
@@ -104,6 +106,19 @@ impl<T: Clone> SharedQueue<T> {
             None => (0, index),
             Some(behind) => (1 + behind / CHUNK, behind % CHUNK),
         })
+    }
+}
+
+impl<T: Blocks + Clone> Blocks for SharedQueue<T> {
+    fn visit(&mut self, heap: &mut Heap) -> Result<(), Paused> {
+        self.chunks.visit(heap)
+    }
+}
+
+/// The chunks themselves stay in place, because they are few and about as large as a page.
+impl<T: Blocks + Clone> Blocks for Arc<VecDeque<T>> {
+    fn visit(&mut self, heap: &mut Heap) -> Result<(), Paused> {
+        heap.visit_all(Self::make_mut(self))
     }
 }
 
