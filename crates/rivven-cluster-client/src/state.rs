@@ -387,6 +387,10 @@ impl StateMachine for ClusterState {
         memory::needed(&self.kv.used(), self.partitions.map())
     }
 
+    fn store_to_defragment(&mut self) -> Option<&mut KvStore> {
+        Some(&mut self.kv)
+    }
+
     fn snapshot(&self) -> Self::Snapshot {
         (
             self.kv.clone(),

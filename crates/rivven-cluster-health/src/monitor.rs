@@ -18,6 +18,7 @@ use rivven_cluster_runtime::{
     links::{self, Contacts},
     local_raft::LocalRaft,
     quotas,
+    quotas::memory,
     status::Stage,
 };
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
@@ -107,6 +108,7 @@ impl Monitor {
         context
             .problems
             .note(ProblemKind::DiskHung, facts.hung_disk.clone());
+        memory::review(&self.raft);
         let mut problems = context.problems();
         problems.extend(node_health::problems(&facts));
         let mut status = ClusterStatus::new(&context.local, self.phase(), problems);

@@ -3,6 +3,7 @@
 pub mod fitness;
 mod jobs;
 pub(crate) mod kv;
+pub(crate) mod memory_probe;
 mod placement;
 mod token_uses;
 mod unfit;
@@ -26,7 +27,9 @@ use rivven_transport::{Router, join::TokenRefusal};
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::{SetOnce, watch};
 
-use self::{fitness::Fitness, jobs::RunningJobs, token_uses::TokenUses, writes::RunningWrites};
+use self::{
+    fitness::Fitness, jobs::RunningJobs, memory_probe::Memory, token_uses::TokenUses, writes::RunningWrites,
+};
 use crate::{
     BackupStatus, StartError, context::Context, founding::Founding, machine::Machine, status::Stage,
 };
@@ -60,6 +63,8 @@ pub struct LocalRaft {
     pub token_uses: TokenUses,
     /// Result of the scheduled backups, if there are any.
     pub backups: watch::Sender<Option<BackupStatus>>,
+    /// Memory limit and use of the process, as last read.
+    pub(crate) memory: Mutex<Option<Memory>>,
     router: Router,
     /// Data directory, until Raft takes it over.
     dir: Mutex<Option<NodeDir>>,
@@ -81,6 +86,7 @@ impl LocalRaft {
             guards: Guards::default(),
             token_uses: TokenUses::default(),
             backups: watch::Sender::default(),
+            memory: Mutex::default(),
             router,
             dir: Mutex::new(Some(dir)),
             machine,

@@ -14,6 +14,7 @@ use rivven_cluster_health::{ClusterWatch, Measurements, node_health};
 use rivven_cluster_runtime::{
     AuditLog, Check, ClusterStatus, Members, RotateError, TransferError,
     local_raft::{DEFAULT_TIMEOUT, LocalRaft},
+    quotas::memory,
 };
 use rivven_hashring::{HashRing, RingError, RingNode, Weight};
 use rivven_partition::{Node, NodeStatus, Start};
@@ -310,6 +311,16 @@ impl Cluster {
     #[must_use]
     pub fn measure(&self) -> Measurements {
         self.0.monitor.measure()
+    }
+
+    /// Makes the node return the memory of each large delete to the operating system. Call it once, after the start.
+    ///
+    /// The node moves the remaining keys to fewer pages while it serves, and then calls `trim` a few times, on a thread
+    /// that may block. `trim` must make the program's allocator release its free pages: `malloc_trim(0)` for that of
+    /// glibc, without which the process grows instead, and nothing for one that does so by itself, like that of musl.
+    pub fn return_memory(&self, trim: fn()) {
+        let LocalNode { raft, tasks, .. } = &*self.0;
+        drop(tasks.spawn(memory::release(Arc::clone(raft), tasks.clone(), trim)));
     }
 
     /// Waits until every check of [`Self::readiness`] passes.

@@ -110,6 +110,9 @@ pub trait ErasedMachine: Any + Send + Sync {
     /// See [`StateMachine::size_hint`].
     fn size_hint(&self) -> u64;
 
+    /// See [`StateMachine::store_to_defragment`].
+    fn store_to_defragment(&mut self) -> Option<&mut KvStore>;
+
     /// See [`StateMachine::snapshot`].
     fn snapshot(&self) -> Box<dyn ErasedSnapshot>;
 
@@ -217,6 +220,10 @@ impl<S: StateMachine> ErasedMachine for Typed<S> {
 
     fn size_hint(&self) -> u64 {
         self.0.size_hint()
+    }
+
+    fn store_to_defragment(&mut self) -> Option<&mut KvStore> {
+        self.0.store_to_defragment()
     }
 
     fn snapshot(&self) -> Box<dyn ErasedSnapshot> {

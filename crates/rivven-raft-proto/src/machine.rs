@@ -186,6 +186,12 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
         0
     }
 
+    /// Key-value store whose memory the node may defragment.
+    #[doc(hidden)]
+    fn store_to_defragment(&mut self) -> Option<&mut KvStore> {
+        None
+    }
+
     /// Snapshot of the current state. Must be cheap, because no command is applied meanwhile: share data, do not
     /// copy it.
     fn snapshot(&self) -> Self::Snapshot;

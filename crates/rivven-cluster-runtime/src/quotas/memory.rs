@@ -1,20 +1,30 @@
 //! Memory limit of this node: records it in the replicated state, and warns before it is reached.
 
-mod probe;
+mod release;
 
 use std::{path::Path, time::Duration};
 
-use rivven_cluster_client::state::{
-    ClusterState, Op,
-    memory::{MEMORY_LEVEL, MemoryCommand, MemoryLimit, MemoryLimits, needed},
+use rivven_cluster_client::{
+    mutex::lock,
+    state::{
+        ClusterState, Op,
+        memory::{MEMORY_LEVEL, MemoryCommand, MemoryLimit, MemoryLimits, needed},
+    },
 };
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode, RaftStatus};
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
-use self::probe::{Memory, Source};
 use super::NEARLY_FULL_PERCENT;
-use crate::{ProblemKind, local_raft::LocalRaft};
+use crate::{
+    ProblemKind,
+    local_raft::{
+        LocalRaft,
+        memory_probe::{self, Memory, Source},
+    },
+};
+
+pub use self::release::release;
 
 /// Interval at which the limit is read again, since a container can be resized while it runs. No message is sent
 /// unless it has changed.
@@ -32,13 +42,10 @@ pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
     loop {
         let memory = match &raft.machine {
             Some(machine) => machine.memory.map(|bytes| Memory::new(bytes, Source::Machine)),
-            None => probe::read(Path::new("/")),
+            None => memory_probe::read(Path::new("/")),
         };
-        let state = raft
-            .published
-            .read(|state| needed(&raft.published.kv_use(), state.map()));
-        let problem = memory.and_then(|memory| problem(raft.context.local.node, &memory, state));
-        raft.context.problems.note(ProblemKind::MemoryNearlyFull, problem);
+        *lock(&raft.memory) = memory;
+        review(raft);
         if record(raft, node, memory.map(Memory::limit)).await {
             sleep(INTERVAL).await;
         } else {
@@ -46,6 +53,15 @@ pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
             retry = INTERVAL.min(retry * 2);
         }
     }
+}
+
+/// Raises or clears `memory-nearly-full` for the current state. Reads no file.
+pub fn review(raft: &LocalRaft) {
+    let state = raft
+        .published
+        .read(|state| needed(&raft.published.kv_use(), state.map()));
+    let problem = lock(&raft.memory).and_then(|memory| problem(raft.context.local.node, &memory, state));
+    raft.context.problems.note(ProblemKind::MemoryNearlyFull, problem);
 }
 
 /// Proposes the changes that this node is responsible for. Returns `false` if some may be left.
@@ -84,19 +100,20 @@ fn changes(recorded: &MemoryLimits, status: &RaftStatus, own: Option<&MemoryLimi
         .collect()
 }
 
-/// Message if a state of `state` bytes, or the whole process, nearly fills the memory. It contains no current figure,
+/// Message if a state of `state` bytes, or the whole process, nearly fills the memory. Its figure is coarse,
 /// because each new text is logged.
 fn problem(node: NodeId, memory: &Memory, state: u64) -> Option<String> {
     let limit = memory.limit();
-    let reaches = |used: u64, all: u64, percent: u64| used >= all / 100 * percent;
-    if reaches(state, limit.capacity, NEARLY_FULL_PERCENT) {
+    let percent = state.saturating_mul(100) / limit.capacity.max(1);
+    if percent >= NEARLY_FULL_PERCENT {
+        let percent = percent - percent % 5;
         return Some(format!(
-            "{}, and the state has reached {NEARLY_FULL_PERCENT} % of that; delete keys, or give the node more \
-             memory, before writes fail with `memory-full`. `rivven-node quota list` shows who uses it",
+            "{}. The state has at least {percent} % of that, and writes that would exceed it on a voter fail with \
+             `memory-full`; delete keys, or give the node more memory. `rivven-node quota list` shows who uses it",
             limit.describe(node)
         ));
     }
-    reaches(memory.used, limit.bytes, PROCESS_PERCENT).then(|| {
+    memory.uses(PROCESS_PERCENT).then(|| {
         format!(
             "node {node} has {} MiB of memory ({}), and its process uses more than {PROCESS_PERCENT} % of that, \
              although the state fits; give the node more memory, or restart it",
@@ -114,7 +131,8 @@ mod tests {
     fn a_large_state_and_a_large_process_are_problems() {
         for (state, used, expected) in [
             (300, 900, None),
-            (310, 400, Some("the state has reached 80 %")),
+            (310, 400, Some("at least 80 %")),
+            (383, 400, Some("at least 95 %")),
             (10, 930, Some("uses more than 90 %")),
         ] {
             let mut memory = Memory::new(1 << 30, Source::Cgroup);

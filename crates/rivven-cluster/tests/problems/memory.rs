@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{MemberChange, MemberOptions, ProblemKind, Refusal, WriteError};
+use rivven_cluster::{HealthState, MemberChange, MemberOptions, ProblemKind, Refusal, WriteError};
 use tokio::time::sleep;
 
-use crate::lab::Lab;
+use crate::lab::{Lab, mentions};
 
 /// Memory that holds a state of 256 KiB.
 const SMALL: u64 = 4 << 20;
@@ -82,4 +82,23 @@ async fn a_removed_node_limits_nothing() {
     removed.await.unwrap();
     sleep(NOTICED_WITHIN).await;
     put(&lab, 8).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_verdict_follows_the_state_at_once() {
+    let lab = with_small_node().await;
+    for _ in 0..2 {
+        for key in 0..8 {
+            put(&lab, key).await.unwrap();
+        }
+        put(&lab, 8).await.unwrap_err();
+        assert!(mentions(
+            &lab.node(1).health().await,
+            ProblemKind::MemoryNearlyFull
+        ));
+        for key in 0..8 {
+            lab.node(1).kv().delete(format!("k{key}")).await.unwrap();
+        }
+        assert_eq!(lab.node(1).health().await.state, HealthState::Healthy);
+    }
 }

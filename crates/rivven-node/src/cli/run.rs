@@ -171,11 +171,17 @@ async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>
             Ok(None)
         }
         started = starting.join_next() => match started {
-            Some(Ok(Some(started))) => Ok(Some(started?)),
+            Some(Ok(Some(started))) => Ok(Some(started.inspect(|cluster| cluster.return_memory(trim))?)),
             Some(Err(panic)) => Err(Failure::runtime("node-failed", panic)),
             Some(Ok(None)) | None => Ok(None),
         },
     }
+}
+
+/// Makes the allocator of glibc release its free pages. That of musl does so by itself.
+fn trim() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    pprof_alloc::stats::malloc::malloc_trim();
 }
 
 /// Waits for a request to stop, or for a failed liveness check.

@@ -20,6 +20,8 @@ mod https;
 mod kv;
 mod lock_processes;
 mod locks;
+#[cfg(target_os = "linux")]
+mod memory;
 mod monitoring;
 mod operating;
 mod output;

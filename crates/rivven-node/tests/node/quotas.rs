@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
-use rivven_cluster::{Client, ClientConfig, ClusterConfig, PeerAddr, WriteError};
+use rivven_cluster::{Client, WriteError};
 use rivven_node::harness::Harness;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
 };
 
-use crate::support::{cluster, prints, program, until};
+use crate::support::{cluster, connect, until};
 
 /// Quotas of the test: small, so that it takes a moment to use them up.
 const QUOTAS: [(&str, u64); 5] = [
@@ -28,17 +28,6 @@ const WRITERS: usize = 64;
 
 /// Writes of another client in each measurement.
 const WRITES: usize = 200;
-
-async fn connect(harness: &Harness, name: &str) -> Client {
-    let ca = harness.dir().join("tls");
-    prints(program(["cert", "issue", "--client", name, "--ca"]).arg(&ca));
-    let addresses = harness.ids().into_iter().map(|id| {
-        let spec = harness.node(id).unwrap().spec();
-        PeerAddr::from(ClusterConfig::from_yaml_file(&spec.config).unwrap().bind_address)
-    });
-    let config = ClientConfig::new(ca.join(format!("client-{name}")), addresses);
-    Client::connect(config).await.unwrap()
-}
 
 /// Repeats `add` until it is refused, and returns the code of the refusal. Other failures are those of a busy machine,
 /// such as the loss of a leader.

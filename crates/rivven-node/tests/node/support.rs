@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use rivven_cluster::{Client, ClientConfig, ClusterConfig, PeerAddr};
 use rivven_node::harness::{Harness, HarnessOptions, NodeProcess};
 use rivven_transport::identity::dns_name;
 use tokio::time::{Instant, sleep};
@@ -107,4 +108,16 @@ pub(crate) async fn ready(node: &NodeProcess) {
         Ok(())
     })
     .await;
+}
+
+/// Issues a certificate for the client `name`, and connects with it.
+pub(crate) async fn connect(harness: &Harness, name: &str) -> Client {
+    let ca = harness.dir().join("tls");
+    prints(program(["cert", "issue", "--client", name, "--ca"]).arg(&ca));
+    let addresses = harness.ids().into_iter().map(|id| {
+        let spec = harness.node(id).unwrap().spec();
+        PeerAddr::from(ClusterConfig::from_yaml_file(&spec.config).unwrap().bind_address)
+    });
+    let config = ClientConfig::new(ca.join(format!("client-{name}")), addresses);
+    Client::connect(config).await.unwrap()
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     time::{Instant, timeout_at},
 };
 
@@ -50,6 +50,7 @@ pub struct LogGrowth {
     rule: SnapshotRule,
     /// Receivers are notified when a snapshot becomes due.
     counts: watch::Sender<Counts>,
+    freed: Notify,
 }
 
 /// Bytes of log applied so far. A snapshot remembers the value up to which it covers the log.
@@ -134,6 +135,7 @@ impl LogGrowth {
         Self {
             rule,
             counts: watch::Sender::default(),
+            freed: Notify::new(),
         }
     }
 
@@ -151,9 +153,16 @@ impl LogGrowth {
 
     /// Records the size of the state. The caller must keep snapshots from being taken meanwhile.
     pub fn resized(&self, size: u64) {
-        if matches!(self.rule, SnapshotRule::Growth { .. }) {
-            self.counts.send_if_modified(|counts| counts.resized(size));
+        if matches!(self.rule, SnapshotRule::Growth { .. })
+            && self.counts.send_if_modified(|counts| counts.resized(size))
+        {
+            self.freed.notify_one();
         }
+    }
+
+    /// Completes when the state has shrunk, or a snapshot has replaced a large one, since the last completion.
+    pub async fn memory_freed(&self) {
+        self.freed.notified().await;
     }
 
     /// Records the sizes of the files at a start: of the log, and of the snapshots, newest first. Replaces them if they
@@ -194,6 +203,9 @@ impl LogGrowth {
     /// Records that the state was restored from a snapshot of `bytes`.
     pub fn restored(&self, bytes: u64) {
         self.kept(self.reach(), bytes);
+        if self.counts.borrow().peak >= MIN_SHRINK_BYTES {
+            self.freed.notify_one();
+        }
     }
 
     /// Completes when a snapshot is due.

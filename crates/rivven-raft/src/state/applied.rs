@@ -1,5 +1,7 @@
 //! Replicated state of a node: applying entries, reading and restoring it.
 
+mod decoded;
+
 use std::{io, mem, sync::Arc};
 
 use bytes::Bytes;
@@ -7,6 +9,7 @@ use openraft::{
     EntryPayload,
     storage::{ApplyResponder, EntryResponder},
 };
+use rivven_kv::Defragmenter;
 use rivven_raft_proto::{
     ApplyCtx, StateMachine,
     command::{
@@ -24,7 +27,7 @@ use rivven_raft_proto::{
     },
     watch::readers::Readers,
 };
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{Mutex, RwLock, watch};
 
 use super::member_events::Journal;
 use crate::{
@@ -36,11 +39,15 @@ use crate::{
     },
 };
 
+pub(crate) use self::decoded::Decoded;
+
 /// State machine shared between the core, which applies entries, and readers.
 ///
 /// Outlives the core: applied entries are committed, even if this node's log has lost them.
 pub(crate) struct Shared {
     state: RwLock<Applied>,
+    /// Held while a snapshot is decoded or the keys are defragmented: the memory suffices for one copy of the state.
+    copying: Mutex<()>,
     machine_type: MachineType,
     /// Features that this node supports.
     features: Features,
@@ -89,6 +96,7 @@ impl Shared {
             sender_check: Arc::clone(&state.sender_check),
             journal: Arc::clone(&state.journal),
             state: RwLock::new(state),
+            copying: Mutex::default(),
             machine_type,
             features,
             applied: watch::Sender::new(None),
@@ -210,6 +218,19 @@ impl Shared {
         (state.system.clone(), state.machine.snapshot(), meta)
     }
 
+    /// Defragments the keys as long as `may_continue`. Blocks; readers and entries wait for one step at most.
+    pub(crate) fn defragment(&self, may_continue: &dyn Fn() -> bool) {
+        let _copying = self.copying.blocking_lock();
+        let mut defragmenter = Defragmenter::default();
+        while may_continue() {
+            let mut state = self.state.blocking_write();
+            let store = state.machine.store_to_defragment();
+            if !store.is_some_and(|store| defragmenter.step(store)) {
+                return;
+            }
+        }
+    }
+
     fn announce(&self, last: Option<u64>) {
         self.applied.send_if_modified(|applied| {
             let changed = *applied != last;
@@ -227,6 +248,7 @@ impl Shared {
         if !self.state.blocking_read().is_behind(meta) {
             return Ok(None);
         }
+        let _copying = self.copying.blocking_lock();
         Decoded::read(self.machine_type, self.features.clone(), &mut data.content())
             .map(Some)
             .map_err(|cause| io::Error::other(format!("the snapshot cannot be restored: {cause}")))
@@ -255,33 +277,6 @@ impl Shared {
         self.announce(last);
         drop(replaced); // Takes long for a large state, so the lock is released before.
         Ok(())
-    }
-}
-
-/// Decoded snapshot that has not replaced the current state yet.
-pub(crate) struct Decoded {
-    system: System,
-    machine: Box<dyn ErasedSnapshot>,
-}
-
-impl Decoded {
-    /// Decodes a complete snapshot. Blocks.
-    ///
-    /// # Errors
-    /// The snapshot is damaged, or this release or application cannot decode it.
-    pub(crate) fn read(
-        machine_type: MachineType,
-        features: Features,
-        input: &mut dyn io::Read,
-    ) -> Result<Self, String> {
-        let read = contain(|| {
-            let system = System::decode(features, input)?;
-            let machine = (machine_type.decode_snapshot)(input)?;
-            // Reading to the end verifies the checksum of the rest.
-            io::copy(input, &mut io::sink())?;
-            Ok::<_, io::Error>(Self { system, machine })
-        });
-        read?.map_err(|error| error.to_string())
     }
 }
 

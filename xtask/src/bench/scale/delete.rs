@@ -1,11 +1,11 @@
 //! Row about the memory and disk that come back after a large delete.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, path::Path, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::{Client, KeyRange, Kv, KvOp, KvOpResult, KvTxn};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     connection::VALUE,
@@ -19,26 +19,47 @@ const BATCH: u32 = 125;
 /// Number of transactions in flight.
 const WRITERS: usize = 8;
 
+/// Pause between the puts after the delete.
+const PUT_PAUSE: Duration = Duration::from_millis(20);
+
 const PREFIX: &str = "deleted/";
 
-/// Writes keys, deletes them all, and measures the largest node before, in between and afterwards.
-pub(super) async fn delete(trial: &mut Trial<'_>) -> Result<()> {
+/// Writes keys, deletes those that do not stay, and measures the largest node before, in between and afterwards.
+pub(super) async fn delete(trial: &mut Trial<'_>, stays: fn(u32) -> bool) -> Result<()> {
     let nodes = Nodes::start(&trial.setup.binary, FOUNDERS).await?;
     let client = Client::connect(nodes.client_config(0)?).await?;
     let (kv, size) = (&client.kv(), trial.size);
     add_use(trial, &nodes, ["memory, empty", "disk, empty"])?;
     let batches = stream::iter(0..size.div_ceil(BATCH)).map(|batch| {
         let keys = (batch * BATCH..size).take(BATCH as usize);
-        let puts = keys.map(|number| KvOp::put(format!("{PREFIX}{number}"), VALUE));
+        let prefix = |number| if stays(number) { "kept/" } else { PREFIX };
+        let puts = keys.map(|number| KvOp::put(format!("{}{number}", prefix(number)), VALUE));
         kv.txn(puts.fold(KvTxn::new(), KvTxn::then))
     });
     let written = batches.buffer_unordered(WRITERS).map_ok(drop);
     written.try_collect::<()>().await?;
     add_use(trial, &nodes, ["memory, full", "disk, full"])?;
     let deleted = delete_all(kv).await?;
-    ensure!(deleted == size, "{deleted} of {size} keys were deleted");
-    sleep(trial.setup.reclaim).await;
+    let expected = (0..size).filter(|number| !stays(*number)).count();
+    ensure!(
+        deleted as usize == expected,
+        "{deleted} of {expected} keys were deleted"
+    );
+    let slowest = slowest_put(kv, trial.setup.reclaim).await?;
+    trial.add("slowest put meanwhile", slowest.as_secs_f64() * 1e3, "ms");
     add_use(trial, &nodes, ["memory, after", "disk, after"])
+}
+
+/// Overwrites one key for `time`.
+async fn slowest_put(kv: &Kv, time: Duration) -> Result<Duration> {
+    let (end, mut slowest) = (Instant::now() + time, Duration::ZERO);
+    while Instant::now() < end {
+        let began = Instant::now();
+        kv.put("probe", VALUE).await?;
+        slowest = slowest.max(began.elapsed());
+        sleep(PUT_PAUSE).await;
+    }
+    Ok(slowest)
 }
 
 /// Returns the number of deleted keys.

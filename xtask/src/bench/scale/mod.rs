@@ -77,6 +77,8 @@ enum Row {
     Puts,
     /// Memory and disk of a node with N keys, and after they are deleted.
     Delete,
+    /// The same if every tenth key stays.
+    DeleteScattered,
 }
 
 impl Row {
@@ -92,7 +94,7 @@ impl Row {
             Self::FailOver => (100, &[100_000, 1_000_000], "partitions"),
             Self::Wan => (4, &[16, 64, 160], "writers"),
             Self::Puts => (16, &[1, 64, 256], "clients"),
-            Self::Delete => (1_000, &[100_000, 1_000_000], "keys"),
+            Self::Delete | Self::DeleteScattered => (1_000, &[100_000, 1_000_000], "keys"),
         }
     }
 
@@ -100,7 +102,7 @@ impl Row {
     fn applies_to(self, system: System, size: u32) -> bool {
         match self {
             Self::Puts => true,
-            Self::LeaderChange | Self::FailOver | Self::Delete => false,
+            Self::LeaderChange | Self::FailOver | Self::Delete | Self::DeleteScattered => false,
             Self::Idle => system == System::Etcd && size == 3,
             Self::Watches | Self::Clients | Self::Leases | Self::KeepAlive | Self::Locks | Self::Wan => {
                 system == System::Etcd
@@ -120,7 +122,8 @@ impl Row {
             Self::FailOver => partitions::fail_over(trial).await,
             Self::Wan => wan::writes(trial).await,
             Self::Puts => work::puts(trial).await,
-            Self::Delete => delete::delete(trial).await,
+            Self::Delete => delete::delete(trial, |_| false).await,
+            Self::DeleteScattered => delete::delete(trial, |key| key % 10 == 0).await,
         }
     }
 }

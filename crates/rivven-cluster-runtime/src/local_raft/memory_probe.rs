@@ -13,7 +13,7 @@ const RESERVED_BYTES: u64 = 128 << 20;
 
 /// Origin of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(crate) enum Source {
     Cgroup,
     Data,
     AddressSpace,
@@ -22,10 +22,10 @@ pub(super) enum Source {
 
 /// Limit of the process and its use, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Memory {
+pub(crate) struct Memory {
     bytes: u64,
     source: Source,
-    pub(super) used: u64,
+    pub(crate) used: u64,
 }
 
 impl Source {
@@ -41,7 +41,7 @@ impl Source {
 }
 
 impl Memory {
-    pub(super) const fn new(bytes: u64, source: Source) -> Self {
+    pub(crate) const fn new(bytes: u64, source: Source) -> Self {
         Self {
             bytes,
             source,
@@ -49,7 +49,19 @@ impl Memory {
         }
     }
 
-    pub(super) fn limit(self) -> MemoryLimit {
+    /// The same limit with the current use, according to the files below `root`.
+    pub(crate) fn measured(self, root: &Path) -> Self {
+        let status = fs::read_to_string(root.join("proc/self/status")).unwrap_or_default();
+        let used = kib(&status, self.source.names().1).unwrap_or(0);
+        Self { used, ..self }
+    }
+
+    /// Whether the process uses at least this share of the limit.
+    pub(crate) const fn uses(self, percent: u64) -> bool {
+        self.used >= self.bytes / 100 * percent
+    }
+
+    pub(crate) fn limit(self) -> MemoryLimit {
         MemoryLimit {
             bytes: self.bytes,
             source: self.source.names().0.to_owned(),
@@ -70,9 +82,8 @@ impl Memory {
 }
 
 /// Tightest limit of this process, according to the files below `root`.
-pub(super) fn read(root: &Path) -> Option<Memory> {
+pub(crate) fn read(root: &Path) -> Option<Memory> {
     let text = |file: &str| fs::read_to_string(root.join("proc").join(file)).unwrap_or_default();
-    let kib = |text: &str, label| number_after(text, label).map(|kib| kib.saturating_mul(1024));
     let rlimits = text("self/limits");
     let limits = [
         (kib(&text("meminfo"), "MemTotal:"), Source::Machine),
@@ -86,9 +97,12 @@ pub(super) fn read(root: &Path) -> Option<Memory> {
     let known = limits
         .into_iter()
         .filter_map(|(bytes, source)| Some(Memory::new(bytes?, source)));
-    let mut memory = known.min_by_key(|memory| memory.capacity())?;
-    memory.used = kib(&text("self/status"), memory.source.names().1).unwrap_or(0);
-    Some(memory)
+    Some(known.min_by_key(|memory| memory.capacity())?.measured(root))
+}
+
+/// Bytes of the line with `label`, which counts KiB.
+fn kib(text: &str, label: &str) -> Option<u64> {
+    number_after(text, label).map(|kib| kib.saturating_mul(1024))
 }
 
 /// First word after `label` on the line that begins with it; `None` for `unlimited`.

@@ -1,0 +1,39 @@
+//! Returns the memory of deleted state to the operating system.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use rivven_transport::TaskGroup;
+use tokio::time::{Instant, timeout};
+
+use crate::local_raft::{LocalRaft, memory_probe};
+
+/// Time after which a delete in several commands counts as ended. Also the interval of the trims.
+const PAUSE: Duration = Duration::from_secs(8);
+
+/// Number of trims after a delete. Snapshots, listings and the log release their parts of the old state later.
+const TRIMS: usize = 6;
+
+/// Share of the memory limit, in percent, at which the defragmentation stops copying.
+const MAX_USED_PERCENT: u64 = 80;
+
+/// Defragments the keys after each large delete, and calls `trim` on a blocking thread of `tasks`. Never returns.
+pub async fn release(raft: Arc<LocalRaft>, tasks: TaskGroup, trim: fn()) {
+    let (node, root) = (raft.started().await, Path::new("/"));
+    let frees_more = async || timeout(PAUSE, node.memory_freed()).await.is_ok();
+    node.memory_freed().await;
+    'freed: loop {
+        while frees_more().await {}
+        let (began, memory) = (Instant::now(), memory_probe::read(root));
+        let has_room = move || memory.is_none_or(|memory| !memory.measured(root).uses(MAX_USED_PERCENT));
+        node.defragment(has_room).await;
+        tracing::debug!(node_id = raft.context.local.node, took = ?began.elapsed(), "defragmented the keys");
+        for _ in 0..TRIMS {
+            // A panic of `trim` has been printed, and harms no state.
+            let _ = tasks.blocking(trim).await;
+            if frees_more().await {
+                continue 'freed;
+            }
+        }
+        node.memory_freed().await;
+    }
+}

@@ -1,0 +1,35 @@
+//! Decoding of a snapshot beside the current state.
+
+use std::io;
+
+use rivven_raft_proto::{
+    erased::{ErasedSnapshot, MachineType, contain},
+    system::{Features, System},
+};
+
+/// Decoded snapshot that has not replaced the current state yet.
+pub(crate) struct Decoded {
+    pub(super) system: System,
+    pub(super) machine: Box<dyn ErasedSnapshot>,
+}
+
+impl Decoded {
+    /// Decodes a complete snapshot. Blocks.
+    ///
+    /// # Errors
+    /// The snapshot is damaged, or this release or application cannot decode it.
+    pub(crate) fn read(
+        machine_type: MachineType,
+        features: Features,
+        input: &mut dyn io::Read,
+    ) -> Result<Self, String> {
+        let read = contain(|| {
+            let system = System::decode(features, input)?;
+            let machine = (machine_type.decode_snapshot)(input)?;
+            // Reading to the end verifies the checksum of the rest.
+            io::copy(input, &mut io::sink())?;
+            Ok::<_, io::Error>(Self { system, machine })
+        });
+        read?.map_err(|error| error.to_string())
+    }
+}
