@@ -142,11 +142,6 @@ impl<C: RaftTypeConfig> LogCache<C> {
         evicted
     }
 
-    /// Encoded size of the log, if all its entries are in memory.
-    pub(crate) fn bytes_if_complete(&self) -> Option<usize> {
-        (self.last.is_none() || self.tail_start() <= self.first).then_some(self.bytes)
-    }
-
     /// Limits `range` to the entries of the log.
     pub(crate) fn clip(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
         let start = match range.start_bound() {

@@ -18,9 +18,11 @@ use crate::error::StoreError;
 /// Smallest file that is compacted. A log under steady writes with a small state stays below it.
 const MIN_COMPACTED_FILE_BYTES: u64 = 32 << 20;
 
-/// Largest log whose file is compacted, so that few pages are moved. A longer log is still being written, and redb
-/// shrinks its file over the next transactions.
-const MAX_COMPACTED_LOG_BYTES: usize = 4 << 20;
+/// A file is compacted if it is this many times as large as its entries. A fuller one is needed for the next writes.
+const MIN_FILE_PER_LOG: u64 = 8;
+
+/// Largest log whose file is compacted, because reads of the file wait while its pages are moved.
+const MAX_COMPACTED_LOG_BYTES: u64 = 32 << 20;
 
 /// Stores batches in the journal, or in redb if the log has no journal or the batch is too large for it.
 pub(super) struct BatchStore<C: RaftTypeConfig> {
@@ -73,16 +75,13 @@ impl<C: RaftTypeConfig> BatchStore<C> {
     /// Starts to shrink the file if a purge has left it nearly empty. Otherwise the purge of an idle log would stay in
     /// the journal, and its space in the file.
     pub(super) fn reclaim(&mut self) -> Result<(), StoreError> {
-        let log_bytes = self.shared.state().cache.bytes_if_complete();
-        if self.journal.is_none() || log_bytes.is_none_or(|bytes| bytes > MAX_COMPACTED_LOG_BYTES) {
-            return Ok(());
-        }
-        if self.shared.file_bytes() < MIN_COMPACTED_FILE_BYTES {
+        let file_bytes = self.shared.file_bytes();
+        if self.journal.is_none() || file_bytes < MIN_COMPACTED_FILE_BYTES {
             return Ok(());
         }
         let _write = self.shared.activity.write();
         self.finish_checkpoint()?;
-        self.start_checkpoint_that(true)
+        self.start_checkpoint_that(Some(MAX_COMPACTED_LOG_BYTES.min(file_bytes / MIN_FILE_PER_LOG)))
     }
 
     fn make_durable(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Result<(), StoreError> {
@@ -144,10 +143,10 @@ impl<C: RaftTypeConfig> BatchStore<C> {
 
     /// Starts to move all frames of the journal to redb.
     fn start_checkpoint(&mut self) -> Result<(), StoreError> {
-        self.start_checkpoint_that(false)
+        self.start_checkpoint_that(None)
     }
 
-    fn start_checkpoint_that(&mut self, compacts: bool) -> Result<(), StoreError> {
+    fn start_checkpoint_that(&mut self, compacts_up_to: Option<u64>) -> Result<(), StoreError> {
         let Some(journal) = &mut self.journal else {
             return Ok(());
         };
@@ -158,7 +157,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             frames,
             appends: self.appends,
             tail_bytes: self.tail_bytes,
-            compacts,
+            compacts_up_to,
         };
         if self.mode == WriterMode::Thread {
             let thread = std::thread::Builder::new().name("rivven-raft-checkpoint".into());

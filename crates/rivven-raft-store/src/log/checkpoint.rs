@@ -6,7 +6,7 @@
 use std::{path::Path, sync::Arc};
 
 use openraft::RaftTypeConfig;
-use redb::{Database, WriteTransaction};
+use redb::{Database, ReadableTable as _, WriteTransaction};
 
 use super::{
     journal::{Frames, Journal, JournalFile, Position},
@@ -27,23 +27,23 @@ pub(super) struct Checkpoint<C: RaftTypeConfig> {
     /// Number of the newest append in the frames.
     pub(super) appends: u64,
     pub(super) tail_bytes: usize,
-    /// Whether to compact the file afterwards.
-    pub(super) compacts: bool,
+    /// Size of the entries in bytes up to which the file is compacted afterwards.
+    pub(super) compacts_up_to: Option<u64>,
 }
 
 impl<C: RaftTypeConfig> Checkpoint<C> {
     /// Moves the frames. An error stops the store.
     pub(super) fn run(self) -> Result<(), StoreError> {
+        let mut compacts = false;
         let moved = self.shared.transact(|txn| {
             apply_frames(txn, &self.file, self.frames)?;
+            if let Some(bytes) = self.compacts_up_to {
+                compacts = entries_fit(txn, bytes)?;
+            }
             put_journal(txn, self.file.id(), self.frames.to)
         });
         let compact = || {
-            if self.compacts {
-                self.shared.compact()
-            } else {
-                Ok(())
-            }
+            if compacts { self.shared.compact() } else { Ok(()) }
         };
         if let Err(error) = moved.and_then(|()| compact()) {
             let cause = self.shared.fail(error);
@@ -53,6 +53,18 @@ impl<C: RaftTypeConfig> Checkpoint<C> {
         self.shared.evict(self.tail_bytes);
         Ok(())
     }
+}
+
+/// Whether all entries together have at most `bytes`. Stops reading beyond that.
+fn entries_fit(txn: &WriteTransaction, bytes: u64) -> Result<bool, redb::Error> {
+    let (log, mut found) = (txn.open_table(LOG)?, 0);
+    for entry in log.iter()? {
+        found += entry?.1.value().len() as u64;
+        if found > bytes {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Applies complete frames in order.

@@ -37,6 +37,35 @@ async fn a_purged_log_returns_its_space_beside_appends_and_reads() {
     assert_eq!(read_all(&mut store).await.unwrap(), entries(1, 48..next));
 }
 
+#[tokio::test]
+async fn a_file_shrinks_although_writes_have_continued_since_the_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log.redb");
+    let mut store = Store::open(&path, LogOptions::default()).unwrap();
+    let entry = |index| {
+        Entry::new(
+            log_id(1, index),
+            EntryPayload::Normal(Command(vec![7; 1_000_000])),
+        )
+    };
+    for index in 0..64 {
+        append(&mut store, vec![entry(index)]).await.unwrap();
+    }
+    store.purge(log_id(1, 57)).await.unwrap();
+    let mut waits = 0..3_000;
+    while std::fs::metadata(&path).unwrap().len() > 24 << 20 {
+        assert!(waits.next().is_some(), "the file is not compacted");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert!(
+        read_all(&mut store)
+            .await
+            .unwrap()
+            .into_iter()
+            .eq((58..64).map(entry))
+    );
+}
+
 /// Cuts the power after `steps` of a purge that compacts the file. Returns `false` if the purge needs fewer.
 async fn cut_while_compacting(steps: u64) -> bool {
     let disk = SimulatedFiles::mount(steps);
