@@ -72,9 +72,9 @@ impl Memory {
     /// Largest state that fits twice, since a received snapshot is decoded beside the current state.
     fn capacity(self) -> u64 {
         let usable = match self.source {
-            // Allocators and threads reserve addresses that they never use.
-            Source::AddressSpace => self.bytes / 2,
-            Source::Cgroup | Source::Data | Source::Machine => self.bytes,
+            // These count addresses, also those that threads reserve and those whose pages the allocator has returned.
+            Source::AddressSpace | Source::Data => self.bytes / 2,
+            Source::Cgroup | Source::Machine => self.bytes,
         };
         // A small state needs little of the reserve, so a small node can hold some.
         ((usable - usable / 8).saturating_sub(RESERVED_BYTES) / 2).max(usable / 16)
@@ -233,9 +233,10 @@ mod tests {
     fn the_soft_resource_limit_that_holds_the_least_counts() {
         let data = "Max data size   2147483648   unlimited   bytes\n";
         let no_space = format!("{data}Max address space   unlimited   unlimited   bytes\n");
-        let space = format!("{data}Max address space   3221225472   unlimited   bytes\n");
+        let space = format!("{data}Max address space   1073741824   unlimited   bytes\n");
         check(&[("proc/self/limits", &no_space)], 2048, Source::Data);
-        check(&[("proc/self/limits", &space)], 3072, Source::AddressSpace);
+        check(&[("proc/self/limits", &space)], 1024, Source::AddressSpace);
+        assert_eq!(Memory::new(1 << 30, Source::Data).capacity() >> 20, 160);
     }
 
     #[test]
