@@ -1,5 +1,7 @@
 //! Type-erased state machine, so that the node's code is compiled once for all state machines.
 
+pub mod decoded;
+
 use std::{
     any::Any,
     io,

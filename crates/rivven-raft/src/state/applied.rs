@@ -1,7 +1,5 @@
 //! Replicated state of a node: applying entries, reading and restoring it.
 
-mod decoded;
-
 use std::{io, mem, sync::Arc};
 
 use bytes::Bytes;
@@ -39,7 +37,7 @@ use crate::{
     },
 };
 
-pub(crate) use self::decoded::Decoded;
+pub(crate) use rivven_raft_proto::erased::decoded::Decoded;
 
 /// State machine shared between the core, which applies entries, and readers.
 ///

@@ -1,16 +1,18 @@
 //! Decoding of a snapshot beside the current state.
 
-use std::io;
+use std::{fmt, io};
 
-use rivven_raft_proto::{
+use crate::{
     erased::{ErasedSnapshot, MachineType, contain},
     system::{Features, System},
 };
 
 /// Decoded snapshot that has not replaced the current state yet.
-pub(crate) struct Decoded {
-    pub(super) system: System,
-    pub(super) machine: Box<dyn ErasedSnapshot>,
+pub struct Decoded {
+    /// System state.
+    pub system: System,
+    /// State of the application.
+    pub machine: Box<dyn ErasedSnapshot>,
 }
 
 impl Decoded {
@@ -18,7 +20,7 @@ impl Decoded {
     ///
     /// # Errors
     /// The snapshot is damaged, or this release or application cannot decode it.
-    pub(crate) fn read(
+    pub fn read(
         machine_type: MachineType,
         features: Features,
         input: &mut dyn io::Read,
@@ -31,5 +33,11 @@ impl Decoded {
             Ok::<_, io::Error>(Self { system, machine })
         });
         read?.map_err(|error| error.to_string())
+    }
+}
+
+impl fmt::Debug for Decoded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Decoded").finish_non_exhaustive()
     }
 }
