@@ -401,7 +401,10 @@ impl Kv {
         let client = match &self.backend {
             Backend::Node(raft) => {
                 // The state is locked only while the map is cloned, which shares its contents.
-                let clone = |state: &ClusterState| state.kv.clone();
+                let clone = |state: &ClusterState| {
+                    let kept = revision.and_then(|at| raft.upgrade()?.kept_store(&state.kv, at));
+                    kept.unwrap_or_else(|| state.kv.clone())
+                };
                 let kv = read_on(raft, consistency, self.timeout, clone).await?.value;
                 let revision = revision.unwrap_or(kv.revision());
                 let mut left = kv.range_at(range, revision)?;

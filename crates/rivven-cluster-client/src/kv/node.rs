@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use futures_util::future::BoxFuture;
-use rivven_kv::KeyRange;
+use rivven_kv::{KeyRange, KvStore};
 use rivven_raft_client::{ProposeOptions, session::Submitter};
 use rivven_raft_proto::{Consistency, WatchFrom};
 
@@ -25,6 +25,9 @@ pub trait KvNode: fmt::Debug + Send + Sync {
         timeout: Duration,
         read: &'a mut (dyn FnMut(&ClusterState) + Send),
     ) -> BoxFuture<'a, Result<Option<u64>, ReadError>>;
+
+    /// Keeps `revision` readable for further pages. Returns the kept store once the current `store` has dropped it.
+    fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore>;
 
     /// Watches the keys in `range`.
     fn watch(&self, range: KeyRange, from: WatchFrom) -> Result<Box<dyn Updates>, ReadError>;

@@ -86,7 +86,7 @@ mod tests {
     };
 
     use futures_util::future::BoxFuture;
-    use rivven_kv::{KeyRange, Refusal};
+    use rivven_kv::{KeyRange, KvStore, Refusal};
     use rivven_raft_client::ProposeOptions;
     use rivven_raft_proto::{Consistency, WatchFrom};
 
@@ -118,6 +118,10 @@ mod tests {
             _: &'a mut (dyn FnMut(&ClusterState) + Send),
         ) -> BoxFuture<'a, Result<Option<u64>, ReadError>> {
             Box::pin(async { Err(ReadError::dropped()) })
+        }
+
+        fn kept_store(&self, _: &KvStore, _: u64) -> Option<KvStore> {
+            None
         }
 
         fn watch(&self, _: KeyRange, _: WatchFrom) -> Result<Box<dyn Updates>, ReadError> {

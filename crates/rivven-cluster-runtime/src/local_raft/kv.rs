@@ -8,7 +8,9 @@ use rivven_cluster_client::{
     kv::{KvNode, Submitter, Updates},
     state::{ClusterState, Op, OpResponse},
 };
-use rivven_raft::{Consistency, KeyRange, KvUpdate, KvWatch, KvWatchError, ProposeOptions, WatchFrom};
+use rivven_raft::{
+    Consistency, KeyRange, KvStore, KvUpdate, KvWatch, KvWatchError, ProposeOptions, WatchFrom,
+};
 
 use super::LocalRaft;
 
@@ -34,6 +36,10 @@ impl KvNode for LocalRaft {
         read: &'a mut (dyn FnMut(&ClusterState) + Send),
     ) -> BoxFuture<'a, Result<Option<u64>, ReadError>> {
         async move { Ok(Self::read(self, consistency, timeout, read).await?.applied_index) }.boxed()
+    }
+
+    fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore> {
+        self.get()?.kept_store(store, revision)
     }
 
     fn watch(&self, range: KeyRange, from: WatchFrom) -> Result<Box<dyn Updates>, ReadError> {

@@ -14,6 +14,7 @@ mod drains;
 mod founding;
 mod lab;
 mod limits;
+mod listings;
 mod members;
 mod memory;
 mod network;

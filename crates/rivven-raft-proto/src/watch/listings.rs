@@ -44,7 +44,12 @@ impl Listings {
         let KvQuery::Range { revision, .. } = postcard::from_bytes(query).ok()? else {
             return None;
         };
-        let (revision, kept) = (revision?, &mut lock(&self.0).kept);
+        self.source_at(store, revision?, now)
+    }
+
+    /// Like [`Self::source`], for a page at `revision`.
+    pub fn source_at(&self, store: &KvStore, revision: u64, now: Instant) -> Option<KvStore> {
+        let kept = &mut lock(&self.0).kept;
         if let Some(kept) = kept.iter_mut().rev().find(|kept| has(&kept.store, revision)) {
             kept.used = now;
             return (!has(store, revision)).then(|| kept.store.clone());
