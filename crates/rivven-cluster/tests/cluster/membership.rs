@@ -61,8 +61,10 @@ async fn nodes_join_vote_by_the_target_and_leave_for_good() {
     nodes.push(Cluster::start(config).await.unwrap());
     nodes.push(hosts.start(6).await);
     ready(&nodes).await;
-    let view = until(&nodes[4], "five vote", |view| voters(view) == [1, 2, 3, 4, 6]).await;
-    assert_eq!(view.quorum.tolerated_failures(), Some(2));
+    let view = until(&nodes[4], "five vote, and two may fail", |view| {
+        voters(view) == [1, 2, 3, 4, 6] && view.quorum.tolerated_failures() == Some(2)
+    })
+    .await;
     assert_eq!(view.member(5).unwrap().standing, MemberStanding::Learner);
     nodes[5].kv().put("k", "w").await.unwrap();
 

@@ -339,7 +339,8 @@ async fn a_watch_delivers_the_state_and_then_every_change_on_any_node() {
 /// Starts a node with a log under `root`, in a release that supports `level`.
 async fn release(fabric: &Fabric, root: &Path, node_id: NodeId, level: u32) -> RaftNode<Count> {
     let builder = count(fabric, node_id, level).data_dir(open(root, node_id));
-    builder.start().await.unwrap()
+    // Paused time would run on while the log thread syncs, and the nodes would see a hung disk.
+    builder.inline_writes().start().await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -367,7 +368,7 @@ async fn a_release_is_left_again_until_its_level_is_finalised() {
     sleep(Duration::from_secs(2)).await;
     nodes[2].shutdown().await;
     let back = count(&fabric, 3, 1).data_dir(open(root.path(), 3));
-    let refused = back.start().await.unwrap_err().to_string();
+    let refused = back.inline_writes().start().await.unwrap_err().to_string();
     assert!(refused.contains("upgrade this node"), "{refused}");
 }
 
