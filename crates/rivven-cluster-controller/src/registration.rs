@@ -21,7 +21,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// Consecutive registration failures without a warning, since elections cause some.
 const ORDINARY_FAILURES: u32 = 3;
 
-/// Timeout for committing a registration.
+/// Timeout for committing a registration, and then for applying it on this node.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Properties of the `DataPlane` that the cluster must know.
@@ -155,19 +155,17 @@ async fn register(raft: &LocalRaft, plane: &DataPlaneKind, failures: &mut u32) {
         weight: config.weight,
         endpoints: config.endpoints.clone(),
     };
-    let known = raft.published.read(|state| {
-        let node = state.map().node(local.node);
-        node.is_some_and(|node| node.registration == registration)
-    });
-    if known {
+    if is_applied(raft, &registration) {
         return;
     }
-    let command = PartitionCommand::RegisterNode(registration);
+    let command = PartitionCommand::RegisterNode(registration.clone());
     match raft.propose_partitions(command, REGISTER_TIMEOUT).await {
         Ok(_) => {
             *failures = 0;
             tracing::info!(target: LOG_TARGET, node_id = local.node, "registered");
             problems.set(MISMATCH, None);
+            // A follower that lags would otherwise register again at every tick.
+            let _ = tokio::time::timeout(REGISTER_TIMEOUT, applied(raft, &registration)).await;
         }
         // The controller removes the replaced disk from the assignments shortly.
         Err(WriteError::Partition(PartitionError::InstanceMismatch { registered, .. }))
@@ -185,4 +183,18 @@ async fn register(raft: &LocalRaft, plane: &DataPlaneKind, failures: &mut u32) {
             }
         }
     }
+}
+
+/// Whether the partition map of this node contains `registration`.
+fn is_applied(raft: &LocalRaft, registration: &Registration) -> bool {
+    raft.published.read(|state| {
+        let node = state.map().node(registration.node);
+        node.is_some_and(|node| node.registration == *registration)
+    })
+}
+
+/// Waits until the partition map of this node contains `registration`.
+async fn applied(raft: &LocalRaft, registration: &Registration) {
+    let mut changes = raft.published.subscribe();
+    while !is_applied(raft, registration) && changes.changed().await.is_ok() {}
 }

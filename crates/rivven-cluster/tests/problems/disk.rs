@@ -158,6 +158,20 @@ async fn a_follower_that_catches_up_is_not_counted() {
     lab.healthy().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_lags_does_not_fill_the_log_with_registrations() {
+    let mut lab = Lab::cluster(3).await;
+    lab.kill(3).await;
+    lab.node(1).kv().put("k", "v").await.unwrap();
+    let before = lab.node(1).status().last_log_index;
+    lab.start(3).await;
+    lab.node(3).router().unregister::<Append>();
+    sleep(Duration::from_secs(15)).await;
+    assert!(lab.node(3).status().applied_index <= before, "it has caught up");
+    let added = lab.node(1).status().last_log_index - before;
+    assert!((1..10).contains(&added), "{added} entries");
+}
+
 /// Provokes and resolves `replicas-differ`.
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_differs_is_replaced() {
