@@ -111,6 +111,9 @@ impl From<ProposeError> for WriteError {
             ProposeError::Overloaded => Self::Overloaded,
             ProposeError::Unknown { cause } => Self::Unknown { cause },
             ProposeError::DiskFull { cause } => Self::DiskFull { cause },
+            ProposeError::NoLeader { waited, cause } => Self::NoLeader {
+                cause: format!("after {waited:?}, {cause}"),
+            },
             ProposeError::SessionLost { .. } => Self::SessionLost {
                 cause: error.to_string(),
             },
