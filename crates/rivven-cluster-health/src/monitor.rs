@@ -17,8 +17,7 @@ use rivven_cluster_runtime::{
     context::Context,
     links::{self, Contacts},
     local_raft::LocalRaft,
-    quotas,
-    quotas::memory,
+    quotas::{self, memory},
     status::Stage,
 };
 use rivven_partition::{Liveness, NodeStatus, PartitionState};

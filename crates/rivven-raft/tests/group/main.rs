@@ -33,6 +33,7 @@ mod common;
 
 mod backup;
 mod bounds;
+mod defragment;
 mod durable;
 mod elections;
 mod failures;
