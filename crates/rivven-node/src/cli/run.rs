@@ -2,6 +2,8 @@
 
 pub(crate) mod config;
 mod dev;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod glibc;
 pub(crate) mod log;
 mod reload;
 
@@ -32,6 +34,8 @@ use crate::{
 const LIVENESS_PERIOD: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    let arenas = glibc::limit_arenas();
     block_on(async {
         let mut stop = Stop::listen()?;
         let hangup = Hangup::listen()?;
@@ -41,6 +45,10 @@ pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
             return Ok(());
         }
         let replace_filter = log::start_with(args.log_format, loaded.log.as_deref())?;
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        if let Err(error) = arenas {
+            warn!(%error, "threads may use up RLIMIT_AS; start the node with MALLOC_ARENA_MAX=2");
+        }
         let mut config = loaded.clone();
         // Holds the data of `--dev`, which is deleted once the node has stopped.
         let _temporary = if args.dev {

@@ -1,11 +1,15 @@
-//! The memory of deleted keys returns to the operating system.
+//! Memory of a node: its return after a delete, and a limit of the address space.
 
-use std::fs;
+use std::{
+    fs,
+    process::{Command, Stdio},
+};
 
 use anyhow::ensure;
 use rivven_cluster::{Consistency, KvOp, KvTxn};
+use rivven_node::harness::Harness;
 
-use crate::support::{cluster, connect, until};
+use crate::support::{BINARY, cluster, connect, options, ready, until};
 
 /// Size of a value: less than a page, so that deleting every other key frees none.
 const VALUE: usize = 2_000;
@@ -18,8 +22,12 @@ const BATCHES: usize = 560;
 
 /// Resident memory without the program's file.
 fn resident_mib(pid: u32) -> u64 {
+    status_mib(pid, "RssAnon:")
+}
+
+fn status_mib(pid: u32, label: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(label));
     line.unwrap()
         .trim_end_matches("kB")
         .trim()
@@ -55,4 +63,22 @@ async fn memory_returns_after_a_delete_of_scattered_keys() {
     .await;
     let entry = kv.get("3000", Consistency::Linearizable).await.unwrap();
     assert_eq!(entry.unwrap().value, vec![7; VALUE]);
+}
+
+#[tokio::test]
+async fn threads_leave_half_of_a_limited_address_space() {
+    let harness = Harness::prepare(options(1)).unwrap();
+    let node = harness.node(1).unwrap();
+    let mut run = Command::new("prlimit");
+    run.args(["--as=1073741824", BINARY, "run", "--end-with-stdin", "--config"]);
+    run.arg(&node.spec().config)
+        .stdin(Stdio::piped())
+        .stderr(Stdio::null());
+    run.env("TOKIO_WORKER_THREADS", "8")
+        .env_remove("MALLOC_ARENA_MAX");
+    let mut child = run.spawn().unwrap();
+    ready(node).await;
+    let reserved = status_mib(child.id(), "VmSize:");
+    assert!(child.wait().unwrap().success());
+    assert!(reserved < 512, "an empty node takes {reserved} of 1,024 MiB");
 }

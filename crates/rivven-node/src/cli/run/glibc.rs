@@ -1,0 +1,21 @@
+//! Control of glibc's allocator.
+
+use std::{env, io, os::unix::process::CommandExt as _, process::Command};
+
+use rustix::process::{Resource, getrlimit};
+
+/// Variable that limits the number of arenas. glibc reads it only at the start of a program.
+const ARENA_MAX: &str = "MALLOC_ARENA_MAX";
+
+/// Executes this program again with two arenas if its address space is limited, and the operator has set no number.
+///
+/// Each thread would otherwise reserve an arena of 64 MiB, and the node would abort long before its state is full.
+pub(super) fn limit_arenas() -> io::Result<()> {
+    if getrlimit(Resource::As).current.is_none() || env::var_os(ARENA_MAX).is_some() {
+        return Ok(());
+    }
+    let mut args = env::args_os();
+    let name = args.next().unwrap_or_default();
+    let mut program = Command::new(env::current_exe()?);
+    Err(program.arg0(name).args(args).env(ARENA_MAX, "2").exec())
+}
