@@ -7,7 +7,7 @@
 pub(crate) mod lease;
 mod node_watch;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use rivven_cluster_client::clock;
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
@@ -154,18 +154,12 @@ impl Controller<'_> {
             // The new leader has answered the read, possibly long after this node was cut off.
             return false;
         }
-        let policy = Policy {
-            in_sync: state.map().effective().in_sync(),
-            // A new leader itself waits out the lease of its predecessor, by its own clock (`duty::machine`).
-            lease_ms: 0,
-            release_ms: RELEASE_MS,
-        };
-        if reconciler.policy() != policy {
-            *reconciler = Reconciler::new(policy);
-        }
-        let liveness = self.liveness(&state);
         let mut changed = false;
-        let mut decided = reconciler.reconcile(&state, &liveness, clock::unix_ms());
+        let mut decided = self.reconcile(reconciler, &state).await;
+        if !self.leads() {
+            // A scan of many partitions can outlast the term.
+            return false;
+        }
         decided.extend(self.remove_non_members(&state));
         decided.extend(self.leader_lease(&state, leases, answered).await);
         for command in decided {
@@ -196,6 +190,25 @@ impl Controller<'_> {
             }
         }
         changed
+    }
+
+    /// Commands that adapt `state` to the live nodes. The first call of a term scans all partitions.
+    async fn reconcile(&self, reconciler: &mut Reconciler, state: &PartitionState) -> Vec<PartitionCommand> {
+        let policy = Policy {
+            in_sync: state.map().effective().in_sync(),
+            // A new leader itself waits out the lease of its predecessor, by its own clock (`duty::machine`).
+            lease_ms: 0,
+            release_ms: RELEASE_MS,
+        };
+        if reconciler.policy() != policy {
+            *reconciler = Reconciler::new(policy);
+        }
+        let (liveness, now_ms) = (self.liveness(state), clock::unix_ms());
+        let (mut moved, state) = (mem::take(reconciler), state.clone());
+        let work = move || (moved.reconcile(&state, &liveness, now_ms), moved);
+        let (decided, moved) = self.raft.scan(work).await;
+        *reconciler = moved;
+        decided
     }
 
     fn leads(&self) -> bool {

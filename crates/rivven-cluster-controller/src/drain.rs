@@ -144,7 +144,7 @@ async fn drain_status(
     let unknown = WriteError::Partition(PartitionError::UnknownNode { node });
     let status = map.node(node).ok_or(unknown)?.status;
     let unreliable = unreliable(&map, impaired);
-    let led = Led::of(&map, node, |other| raft.may_lead(&map, other), &unreliable);
+    let led = led_by(raft, map.clone(), node, unreliable.clone()).await;
     let (mut blockers, mut missed) = led.blockers();
     match status {
         // Everything that it had is elsewhere, or is missing already.
@@ -260,4 +260,12 @@ fn raft_blockers(
     blockers.push(DrainBlocker::Quorum { left, needed });
     let missed = others().filter(|member| !member.lives || unreliable.contains(&member.node));
     (blockers, missed.map(|member| member.node).collect())
+}
+
+/// Partitions of `map` that depend on `node`, if replicas on `unreliable` nodes do not count as in sync.
+async fn led_by(raft: &LocalRaft, map: PartitionMap, node: NodeId, unreliable: BTreeSet<NodeId>) -> Led {
+    let nodes = map.nodes().map(|other| other.registration.node);
+    let able: BTreeSet<NodeId> = nodes.filter(|other| raft.may_lead(&map, *other)).collect();
+    let work = move || Led::of(&map, node, |other| able.contains(&other), &unreliable);
+    raft.scan(work).await
 }

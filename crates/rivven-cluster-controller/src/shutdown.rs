@@ -117,7 +117,7 @@ async fn drained(local: &LocalRaft) -> Result<(), String> {
     let mut changes = local.published.subscribe();
     let marked = local.mark_draining(DRAIN_TIMEOUT).await;
     marked.map_err(|error| format!("cannot mark this node as draining: {error}"))?;
-    while movable(local) > 0 {
+    while movable(local).await > 0 {
         // Gossip may declare the other replicas dead, which changes no partition.
         if let Ok(changed) = timeout(CHECK_INTERVAL, changes.changed()).await {
             // The sender lives as long as this node.

@@ -5,6 +5,7 @@ mod jobs;
 pub(crate) mod kv;
 pub(crate) mod memory_probe;
 mod placement;
+mod scan;
 mod token_uses;
 mod unfit;
 mod writes;

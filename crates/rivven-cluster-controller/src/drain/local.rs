@@ -7,7 +7,7 @@ use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
 use rivven_partition::{Node, NodeStatus};
 use rivven_raft::{RaftNode, Role};
 
-use super::led_partitions::Led;
+use super::led_by;
 use crate::successors::as_well_connected;
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -47,7 +47,7 @@ pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
 /// every successor would cut off a node.
 async fn hand_over(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
     let local = raft.context.local.node;
-    if movable(raft) > 0 {
+    if movable(raft).await > 0 {
         return;
     }
     let voters = raft.successors(local, &node.status().voters);
@@ -96,15 +96,8 @@ impl Mark {
 }
 
 /// Number of partitions that this node leads and another node could take over.
-pub(crate) fn movable(raft: &LocalRaft) -> u64 {
-    raft.published.read(|state| {
-        let map = state.map();
-        Led::of(
-            map,
-            raft.context.local.node,
-            |node| raft.may_lead(map, node),
-            &BTreeSet::new(),
-        )
-        .movable
-    })
+pub(crate) async fn movable(raft: &LocalRaft) -> u64 {
+    let map = raft.published.read(|state| state.map().clone());
+    let led = led_by(raft, map, raft.context.local.node, BTreeSet::new()).await;
+    led.movable
 }

@@ -105,14 +105,16 @@ impl PartitionManager {
 
     /// Plans an even distribution of replicas and leaders. Changes nothing.
     ///
-    /// Computes on the caller's task: a tenth of a second for a million partitions.
+    /// Takes a tenth of a second for a million partitions, on a blocking thread.
     ///
     /// # Errors
     /// [`WriteError`]: no node can take replicas, or no quorum answered.
     pub async fn plan(&self, options: &PlanOptions) -> Result<Plan, WriteError> {
         let raft = self.running()?;
         let state = self.newest(&raft).await?;
-        plan(&state, &raft.context.liveness(&state), options).map_err(WriteError::Partition)
+        let (liveness, options) = (raft.context.liveness(&state), options.clone());
+        let planned = raft.scan(move || plan(&state, &liveness, &options)).await;
+        planned.map_err(WriteError::Partition)
     }
 
     /// Starts a rebalance with `plan`; the controller carries it out. Returns the id of the rebalance, or `None` if the

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -14,7 +14,7 @@ use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{Rejection, Router, identity::AuthorityRecord, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::{sync::Mutex, time::timeout};
 
 use super::{HealthProblem, partitions::PartitionReport};
 use crate::{
@@ -171,7 +171,7 @@ pub struct Reporter {
     /// Weak, since the monitor owns the router that holds the handler.
     monitor: Weak<Monitor>,
     /// Last summary, which is valid until an assignment or the liveness of a node changes.
-    partitions: Mutex<PartitionReport>,
+    partitions: Arc<Mutex<PartitionReport>>,
 }
 
 impl Reporter {
@@ -179,7 +179,7 @@ impl Reporter {
     pub fn serve(router: &Router, monitor: &Arc<Monitor>) -> Arc<Self> {
         let reporter = Arc::new(Self {
             monitor: Arc::downgrade(monitor),
-            partitions: Mutex::default(),
+            partitions: Arc::default(),
         });
         let reports = Arc::downgrade(&reporter);
         router.register::<AskReport, _, _>(move |_caller, _request: String| {
@@ -203,6 +203,7 @@ impl Reporter {
             Some(raft) => timeout(STATE_TIMEOUT, raft.finalized_features()).await.ok(),
             None => None,
         };
+        let partitions = self.partitions(monitor).await;
         let status = monitor.status();
         let raft_status = raft.map(RaftNode::status);
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
@@ -228,7 +229,7 @@ impl Reporter {
             silent: monitor.contacts.silent(),
             unheard_ms: monitor.contacts.unheard_ms(),
             stalls: lock(&monitor.stalls).report(),
-            partitions: self.partitions(monitor),
+            partitions,
             certificate: CertificateReport::of(context),
             authorities: context.identity.current().authority_records(),
             features: raft.map(RaftNode::supported_features).unwrap_or_default(),
@@ -237,19 +238,24 @@ impl Reporter {
     }
 
     /// Summary of the partitions, made again only if something has changed.
-    fn partitions(&self, monitor: &Monitor) -> PartitionReport {
+    async fn partitions(&self, monitor: &Monitor) -> PartitionReport {
+        // The scan owns the lock, so its result is kept even if this caller gives up.
+        let mut last = Arc::clone(&self.partitions).lock_owned().await;
         let published = &monitor.raft.published;
         let (generation, nodes): (u64, Vec<NodeId>) = published.read(|state| {
             let nodes = state.map().nodes().map(|node| node.registration.node);
             (state.generation(), nodes.collect())
         });
         let gone: BTreeSet<NodeId> = nodes.into_iter().filter(|node| monitor.is_gone(*node)).collect();
-        let mut last = lock(&self.partitions);
-        if (last.generation, &last.gone) != (generation, &gone) {
-            // A clone of the state shares its partitions.
-            let map = published.read(|state: &PartitionState| state.map().clone());
-            *last = PartitionReport::of(&map, gone);
+        if (last.generation, &last.gone) == (generation, &gone) {
+            return last.clone();
         }
-        last.clone()
+        // A clone of the state shares its partitions.
+        let map = published.read(|state: &PartitionState| state.map().clone());
+        let summarise = move || {
+            *last = PartitionReport::of(&map, gone);
+            last.clone()
+        };
+        monitor.raft.scan(summarise).await
     }
 }

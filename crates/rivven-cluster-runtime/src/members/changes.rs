@@ -1,6 +1,6 @@
 //! Raft membership: its current state, and changes by an operator.
 
-use rivven_cluster_client::state::{ClusterState, published::Published};
+use rivven_cluster_client::state::ClusterState;
 use rivven_raft::{
     MemberChange, MemberChanged, MemberError, MemberOptions, MembershipPlan, MembershipView, Outcome,
     RaftNode,
@@ -78,7 +78,7 @@ pub async fn plan_membership(
     let forced = force.is_some();
     // Refusals of the Raft group come first, since forcing does not override all of them.
     let plan = node.plan_membership(change, force).await?;
-    check_replicas(&raft.published, change, forced)?;
+    check_replicas(raft, change, forced).await?;
     Ok(plan)
 }
 
@@ -92,7 +92,7 @@ pub async fn change_membership(
     options: MemberOptions,
 ) -> Result<MemberChanged, MembershipError> {
     let node = founded(raft)?;
-    check_replicas(&raft.published, Some(change), options.force.is_some())?;
+    check_replicas(raft, Some(change), options.force.is_some()).await?;
     Ok(node.change_membership(change, options).await?)
 }
 
@@ -102,8 +102,8 @@ fn founded(raft: &LocalRaft) -> Result<&RaftNode<ClusterState>, MembershipError>
 }
 
 /// Refuses to remove the only in-sync replica of a partition unless the change is forced.
-fn check_replicas(
-    published: &Published,
+async fn check_replicas(
+    raft: &LocalRaft,
     change: Option<MemberChange>,
     forced: bool,
 ) -> Result<(), MembershipError> {
@@ -111,12 +111,14 @@ fn check_replicas(
     else {
         return Ok(());
     };
-    let partitions = published.read(|state| {
-        let partitions = state.map().topics().flat_map(|topic| topic.partitions());
+    let map = raft.published.read(|state| state.map().clone());
+    let count = move || {
+        let partitions = map.topics().flat_map(|topic| topic.partitions());
         partitions
             .filter(|partition| partition.is_last_copy(node))
             .count()
-    });
+    };
+    let partitions = raft.scan(count).await;
     if partitions == 0 {
         return Ok(());
     }

@@ -19,6 +19,7 @@ mod founding;
 mod gossip_keys;
 mod health;
 mod joining;
+mod large_map;
 mod leads;
 mod locks;
 mod membership;
