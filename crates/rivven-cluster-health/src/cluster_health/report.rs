@@ -34,6 +34,9 @@ pub(super) const REQUEST: &str = "{}";
 /// Time limit for reading the replicated state, which a blocked state machine keeps locked.
 const STATE_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// Time after which a report for another node omits the partitions.
+const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// State of a node, and its view of the cluster. Missing fields have their defaults, and unknown ones are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -188,7 +191,7 @@ impl Reporter {
                 let stopped = || Rejection::new("stopped", "this node has stopped; ask another one");
                 let reporter = reporter.ok_or_else(stopped)?;
                 let monitor = reporter.monitor.upgrade().ok_or_else(stopped)?;
-                let report = serde_json::to_string(&reporter.report(&monitor).await);
+                let report = serde_json::to_string(&reporter.report_in_time(&monitor).await);
                 report.map_err(|error| Rejection::new("report-not-encodable", error.to_string()))
             }
         });
@@ -197,13 +200,27 @@ impl Reporter {
 
     /// Report of this node.
     pub(super) async fn report(&self, monitor: &Monitor) -> NodeReport {
+        let mut report = Self::without_partitions(monitor).await;
+        report.partitions = self.partitions(monitor).await;
+        report
+    }
+
+    /// Report for another node, which takes a late answer for a failure. It uses the newest summary of the partitions
+    /// that it gets, and always has its own.
+    async fn report_in_time(&self, monitor: &Monitor) -> NodeReport {
+        let mut report = Self::without_partitions(monitor).await;
+        let partitions = timeout(SCAN_TIMEOUT, self.partitions(monitor)).await;
+        report.partitions = partitions.unwrap_or_default();
+        report
+    }
+
+    async fn without_partitions(monitor: &Monitor) -> NodeReport {
         let context = &monitor.raft.context;
         let raft = monitor.raft.get();
         let finalized = match raft {
             Some(raft) => timeout(STATE_TIMEOUT, raft.finalized_features()).await.ok(),
             None => None,
         };
-        let partitions = self.partitions(monitor).await;
         let status = monitor.status();
         let raft_status = raft.map(RaftNode::status);
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
@@ -229,7 +246,7 @@ impl Reporter {
             silent: monitor.contacts.silent(),
             unheard_ms: monitor.contacts.unheard_ms(),
             stalls: lock(&monitor.stalls).report(),
-            partitions,
+            partitions: PartitionReport::default(),
             certificate: CertificateReport::of(context),
             authorities: context.identity.current().authority_records(),
             features: raft.map(RaftNode::supported_features).unwrap_or_default(),

@@ -1,10 +1,13 @@
-//! A node with many partitions, on a runtime with one thread.
+//! Nodes with many partitions, on a runtime with one thread.
 
 use std::time::Duration;
 
-use crate::common::Nodes;
-use rivven_cluster::{Cluster, PlanOptions, TopicSpec};
-use tokio::time::{Instant, sleep};
+use crate::common::{Nodes, eventually};
+use rivven_cluster::{Cluster, PlanOptions, TopicSpec, transport::TaskGroup};
+use tokio::{
+    runtime::Builder,
+    time::{Instant, sleep},
+};
 
 /// Asserts that other tasks of the runtime, such as the heartbeats of Raft, run during most of `work`.
 async fn expect_no_stall(what: &str, work: impl Future) {
@@ -30,8 +33,8 @@ async fn expect_no_stall(what: &str, work: impl Future) {
     );
 }
 
-async fn create_partitions(node: &Cluster) {
-    for topic in 0..20 {
+async fn create_partitions(node: &Cluster, topics: u32) {
+    for topic in 0..topics {
         let (name, spec) = (format!("t{topic}"), TopicSpec::new(16_000).replication_factor(1));
         node.partitions().create_topic(&name, spec).await.unwrap();
     }
@@ -41,7 +44,32 @@ async fn create_partitions(node: &Cluster) {
 async fn scans_of_all_partitions_do_not_stall_the_runtime() {
     let hosts = Nodes::new(1);
     let node = hosts.start_all().await.remove(0);
-    create_partitions(&node).await;
+    create_partitions(&node, 20).await;
     expect_no_stall("a health check", node.health()).await;
     expect_no_stall("a plan", node.partitions().plan(&PlanOptions::default())).await;
+}
+
+#[test]
+fn a_node_whose_scan_is_slow_still_answers_a_health_check() {
+    const THREADS: usize = 8;
+    let runtime = Builder::new_current_thread()
+        .max_blocking_threads(THREADS)
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let hosts = Nodes::new(2);
+        let nodes = hosts.start_all().await;
+        create_partitions(&nodes[0], 1).await;
+        let has_topic = |node: &Cluster| node.partitions().assignments().partition_count() > 0;
+        eventually(&nodes, "both have the topic", || nodes.iter().all(has_topic)).await;
+        // The scans wait for a thread until every call of the health check has timed out.
+        for _ in 0..THREADS {
+            let runtime = runtime.handle().clone();
+            TaskGroup::current().blocking(move || runtime.block_on(sleep(Duration::from_secs(5))));
+        }
+        let health = nodes[0].health().await;
+        assert!(health.nodes[1].version.is_some(), "{}", health.summary);
+        assert_eq!(health.partitions.total, 16_000);
+    });
 }
