@@ -22,7 +22,7 @@ async fn requests_about_sessions_keep_the_timeout_of_their_handle() {
             kv.close_session(session).await.unwrap_err(),
         ] {
             assert!(
-                error.to_string().contains(&format!("within {timeout:?}")),
+                error.to_string().contains(&format!("after {timeout:?}")),
                 "{error}"
             );
         }
