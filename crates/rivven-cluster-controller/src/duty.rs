@@ -22,6 +22,7 @@ use rivven_transport::TaskGroup;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::{
     sync::watch,
+    task::yield_now,
     time::{Instant, sleep_until},
 };
 
@@ -306,6 +307,10 @@ impl Duties {
             stream.machine.note(&map);
             if let Some((key, topic, step)) = stream.machine.pop(&map, Instant::now()) {
                 return Some(stream.duty(key, topic, (step, map.generation())));
+            }
+            if stream.machine.has_work() {
+                yield_now().await;
+                continue;
             }
             let due = stream.machine.due();
             let wait = async {

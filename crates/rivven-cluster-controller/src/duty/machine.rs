@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter::successors,
     time::Duration,
 };
 
@@ -10,6 +11,9 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use super::{lease::outlast, replica::PartitionKey};
+
+/// Partitions that are examined before other tasks, such as the heartbeats of Raft, get a turn.
+const PARTITIONS_PER_TURN: usize = 4096;
 
 /// Time that a new leader waits for an earlier one that may still act, from when it learns of its own leadership.
 ///
@@ -68,6 +72,10 @@ pub(super) struct Machine {
     delivered: BTreeMap<PartitionKey, (TopicName, Delivered)>,
     /// Partitions to examine.
     dirty: BTreeSet<PartitionKey>,
+    /// Topics of which all partitions are to be examined. They move to `dirty` one at a time.
+    dirty_topics: BTreeSet<TopicId>,
+    /// Number of partitions examined in this turn.
+    examined: usize,
     /// Ends of waits for earlier leaders.
     waits: BTreeSet<(Instant, PartitionKey)>,
 }
@@ -80,6 +88,8 @@ impl Machine {
             seen: None,
             delivered: BTreeMap::new(),
             dirty: BTreeSet::new(),
+            dirty_topics: BTreeSet::new(),
+            examined: 0,
             waits: BTreeSet::new(),
         }
     }
@@ -93,19 +103,29 @@ impl Machine {
         match before.map(|generation| map.changes_since(generation)) {
             Some(Ok(changes)) => {
                 self.dirty.extend(changes.partitions);
-                for topic in changes.topics {
-                    self.note_topic(map, topic);
-                }
+                self.dirty_topics.extend(changes.topics);
             }
             // First call, or the change history does not reach back far enough.
             Some(Err(_)) | None => {
-                self.dirty.extend(self.delivered.keys());
-                for topic in map.topics() {
-                    let keys = (0..topic.partition_count()).map(|partition| (topic.id, partition));
-                    self.dirty.extend(keys);
-                }
+                let last_of_each = successors(self.delivered.last_key_value(), |((topic, _), _)| {
+                    self.delivered.range(..(*topic, 0)).next_back()
+                });
+                self.dirty_topics
+                    .extend(last_of_each.map(|((topic, _), _)| *topic));
+                self.dirty_topics.extend(map.topics().map(|topic| topic.id));
             }
         }
+    }
+
+    /// Takes the lowest key to examine, so that a deleted topic is closed before a new one of its name begins.
+    fn pop_dirty(&mut self, map: &PartitionMap) -> Option<PartitionKey> {
+        while let Some(&topic) = self.dirty_topics.first()
+            && self.dirty.first().is_none_or(|(first, _)| topic <= *first)
+        {
+            self.dirty_topics.pop_first();
+            self.note_topic(map, topic);
+        }
+        self.dirty.pop_first()
     }
 
     fn note_topic(&mut self, map: &PartitionMap, topic: TopicId) {
@@ -130,7 +150,12 @@ impl Machine {
         }
     }
 
-    /// Next duty.
+    /// Whether partitions wait to be examined.
+    pub(super) fn has_work(&self) -> bool {
+        !self.dirty.is_empty() || !self.dirty_topics.is_empty()
+    }
+
+    /// Next duty. `None` ends the turn; [`Self::has_work`] tells whether another one must follow.
     pub(super) fn pop(
         &mut self,
         map: &PartitionMap,
@@ -140,12 +165,16 @@ impl Machine {
             self.waits.pop_first();
             self.dirty.insert(key);
         }
-        loop {
-            let key = self.dirty.pop_first()?;
+        while self.examined < PARTITIONS_PER_TURN
+            && let Some(key) = self.pop_dirty(map)
+        {
+            self.examined += 1;
             if let Some((name, step)) = self.examine(key, map, now) {
                 return Some((key, name, step));
             }
         }
+        self.examined = 0;
+        None
     }
 
     /// Examines one partition and records its duty.

@@ -237,3 +237,25 @@ fn a_duty_can_be_repeated_and_what_is_taken_away_is_closed() {
     assert_eq!(steps(&mut machine, &state, now), [Step::Close, Step::Close]);
     assert!(machine.delivered.is_empty() && machine.dirty.is_empty() && machine.waits.is_empty());
 }
+
+#[test]
+fn a_large_topic_is_closed_in_turns_before_its_successor_begins() {
+    for has_history in [true, false] {
+        let (mut state, members) = cluster(5000);
+        let (mut machine, now) = (machine(&state, 1), Instant::now());
+        assert_eq!(steps(&mut machine, &state, now).len(), PARTITIONS_PER_TURN);
+        assert!(machine.has_work());
+        assert_eq!(steps(&mut machine, &state, now).len(), 5000 - PARTITIONS_PER_TURN);
+
+        let name = "orders".into();
+        apply(&mut state, PartitionCommand::DeleteTopic { name });
+        let spec = TopicSpec::new(2).replication_factor(3);
+        let command = place(&state, &members, "orders", &spec).unwrap();
+        apply(&mut state, command);
+        machine.seen = machine.seen.filter(|_| has_history);
+        let mut all = steps(&mut machine, &state, now);
+        all.extend(steps(&mut machine, &state, now));
+        let closed = all.iter().take_while(|step| **step == Step::Close).count();
+        assert_eq!((closed, all.len(), machine.has_work()), (5000, 5002, false));
+    }
+}
