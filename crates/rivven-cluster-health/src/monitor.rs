@@ -57,6 +57,8 @@ pub struct Monitor {
     pub(crate) keyring: Arc<KeyRingStore>,
     /// Observer of the free space.
     pub disk: Arc<DiskMonitor>,
+    /// Generation of the map that was counted last, and its counts.
+    counted: Mutex<(u64, PartitionCounts)>,
 }
 
 impl Monitor {
@@ -68,6 +70,7 @@ impl Monitor {
             stalls: Mutex::default(),
             keyring: Arc::clone(keyring),
             disk: DiskMonitor::new(&raft.context.config.data_dir),
+            counted: Mutex::default(),
         }
     }
 
@@ -233,7 +236,11 @@ impl Monitor {
         let leaders = map.leaders_per_node().into_iter();
         let orphaned = leaders.filter(|(node, _)| self.is_gone(*node));
         let orphaned: u64 = orphaned.map(|(_, led)| led).sum();
-        let counts = PartitionCounts::of(&map);
+        let (generation, mut counts) = *lock(&self.counted);
+        if generation != map.generation() {
+            counts = PartitionCounts::of(&map);
+            *lock(&self.counted) = (map.generation(), counts);
+        }
         PartitionCounts {
             leaderless: counts.leaderless.saturating_add(orphaned),
             ..counts

@@ -47,6 +47,31 @@ async fn scans_of_all_partitions_do_not_stall_the_runtime() {
     create_partitions(&node, 20).await;
     expect_no_stall("a health check", node.health()).await;
     expect_no_stall("a plan", node.partitions().plan(&PlanOptions::default())).await;
+    let mut duties = node.partitions().local();
+    let first_duties = async {
+        for _ in 0..80_000 {
+            duties.next().await.unwrap();
+        }
+    };
+    expect_no_stall("a stream of duties", first_duties).await;
+}
+
+#[tokio::test]
+async fn metrics_count_the_partitions_once_per_change() {
+    let hosts = Nodes::new(1);
+    let node = hosts.start_all().await.remove(0);
+    create_partitions(&node, 5).await;
+    let measure = |partitions| {
+        let began = Instant::now();
+        assert_eq!(node.measure().partitions.all, partitions);
+        began.elapsed()
+    };
+    let first = measure(80_000);
+    let again = (0..5).map(|_| measure(80_000)).min().unwrap();
+    assert!(again < first / 10, "{first:?}, then {again:?}");
+
+    node.partitions().delete_topic("t0").await.unwrap();
+    measure(64_000);
 }
 
 #[test]
