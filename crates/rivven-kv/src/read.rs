@@ -2,14 +2,18 @@
 
 use std::{cmp::Ordering, iter::from_fn};
 
-use crate::{KeyRange, KvEntry, KvStore, LeaseId, history::Change};
+use crate::{KeyRange, KvEntry, KvStore, LeaseId, MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS, history::Change};
 
 /// Reason why a revision cannot be read or watched from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum KvReadError {
     /// The history before `oldest` was dropped. Read the current state and continue from its revision.
-    #[error("revisions before {oldest} are compacted; read the current state and go on from there")]
+    #[error(
+        "revisions before {oldest} are compacted; read the current state and go on from there (the history has \
+         fixed limits of {MAX_HISTORY_EVENTS} changes and {} MiB)",
+        MAX_HISTORY_BYTES >> 20
+    )]
     Compacted {
         /// Oldest readable revision. Later changes can be watched.
         oldest: u64,

@@ -266,6 +266,11 @@ fn history_is_bounded_in_changes_and_in_bytes() {
         store.execute(KvCommand::put(format!("{}", i % 7), ""));
     }
     assert_eq!(store.oldest_revision(), 5);
+    let error = store.get_at("0", 4).unwrap_err().to_string();
+    assert!(
+        error.contains("fixed limits of 100000 changes and 16 MiB"),
+        "{error}"
+    );
     let mut store = KvStore::new();
     for _ in 0..200 {
         store.execute(KvCommand::put("k", vec![0; MAX_VALUE_BYTES]));

@@ -9,7 +9,7 @@ pub mod wire;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rivven_kv::{KvEntry, KvEvent, KvReadError, Refusal};
+use rivven_kv::{KvEntry, KvEvent, KvReadError, MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS, Refusal};
 
 use crate::ReadError;
 
@@ -51,7 +51,11 @@ pub enum KvUpdate {
 pub enum KvWatchError {
     /// The next changes are no longer in the history: the reader was too slow, or this node installed a newer
     /// snapshot. Start again with [`WatchFrom::Current`].
-    #[error("the history before revision {oldest} is compacted; watch again from the current state")]
+    #[error(
+        "the history before revision {oldest} is compacted; watch again from the current state (the history has \
+         fixed limits of {MAX_HISTORY_EVENTS} changes and {} MiB)",
+        MAX_HISTORY_BYTES >> 20
+    )]
     Compacted {
         /// Oldest readable revision. Later changes can be watched.
         oldest: u64,
