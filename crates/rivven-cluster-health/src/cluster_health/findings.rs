@@ -191,7 +191,7 @@ fn silent(survey: &Survey) -> Vec<HealthFinding> {
         let (state, advice) = if survey.reports().any(left) {
             ("is stopped", "If nobody stopped it, the end of its log has the cause, such as a failed disk. Start the node")
         } else {
-            ("does not answer", "Start the node, or repair the network")
+            ("does not answer", "Start the node, or repair the network. If its process hangs, end it first")
         };
         finding.title(format!("node {node} {state}")).message(format!(
             "{cause}. {advice}. If its machine is lost for good: `rivven-node member remove {node}`."

@@ -184,7 +184,7 @@ catalogue! {
     }
     /// A member does not answer, or two members do not reach each other. The message gives the reason.
     MemberUnreachable("member-unreachable", Degraded, "it does not answer") {
-        remedy: "start the node, or repair the network",
+        remedy: "start the node, or repair the network; if its process hangs, end it first",
         command: OnNode(START),
         impairs: Voting,
         explains: &[PeerUnreachable, GossipBlocked, GossipKeysUnacknowledged, LeaseNotRenewed],
