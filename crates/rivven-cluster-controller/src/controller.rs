@@ -6,6 +6,7 @@
 
 pub(crate) mod lease;
 mod node_watch;
+mod pace;
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
@@ -17,7 +18,7 @@ use rivven_swim::{MemberState, MemberView};
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
 
-use self::{lease::LeaseKeeper, node_watch::Judgements};
+use self::{lease::LeaseKeeper, node_watch::Judgements, pace::Pace};
 use crate::{
     failure_detector::Judgement,
     fitness::{Verdict, Verdicts},
@@ -99,8 +100,9 @@ async fn decide(
                 judged: judged.clone(),
                 verdicts: verdicts.clone(),
             };
+            let mut pace = Pace::new();
             for _ in 0..MAX_ROUNDS {
-                if !controller.round(&mut reconciler, &mut leases).await {
+                if !controller.round(&mut reconciler, &mut leases, &mut pace).await {
                     break;
                 }
             }
@@ -134,7 +136,7 @@ struct Controller<'a> {
 
 impl Controller<'_> {
     /// Runs one reconciliation on the latest state. Returns `true` if it changed something, so that more may follow.
-    async fn round(&self, reconciler: &mut Reconciler, leases: &mut LeaseKeeper) -> bool {
+    async fn round(&self, reconciler: &mut Reconciler, leases: &mut LeaseKeeper, pace: &mut Pace) -> bool {
         let asked = Instant::now();
         // The state of a linearizable read includes everything that earlier controllers have decided.
         let state = self
@@ -162,10 +164,11 @@ impl Controller<'_> {
         }
         decided.extend(self.remove_non_members(&state));
         decided.extend(self.leader_lease(&state, leases, answered).await);
+        let propose = |part| self.raft.propose_partitions(part, PROPOSE_TIMEOUT);
         for command in decided {
             let what = describe(&command);
-            match self.raft.propose_partitions(command, PROPOSE_TIMEOUT).await {
-                Ok(_) => {
+            match pace.propose(command, propose).await {
+                Ok(()) => {
                     tracing::info!(
                         target: LOG_TARGET,
                         node_id = self.raft.context.local.node,

@@ -33,6 +33,8 @@ use self::{
     report::ReportContent,
 };
 
+#[cfg(test)]
+pub(crate) use self::machine::tests::cluster;
 pub(crate) use self::{
     assignments::Assignments,
     conditions::{Conditions, batches},

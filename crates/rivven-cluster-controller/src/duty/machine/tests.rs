@@ -57,7 +57,7 @@ pub(super) fn settle(state: &mut PartitionState, members: &Members, now_ms: u64)
 }
 
 /// Three live nodes, and a topic with `partitions` partitions on all of them.
-pub(in crate::duty) fn cluster(partitions: u32) -> (PartitionState, Members) {
+pub(crate) fn cluster(partitions: u32) -> (PartitionState, Members) {
     let mut state = PartitionState::default();
     for node in 1..=3 {
         apply(&mut state, PartitionCommand::RegisterNode(registration(node, 1)));

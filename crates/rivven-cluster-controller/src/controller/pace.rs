@@ -1,0 +1,116 @@
+//! [`Pace`]: splits the controller's large commands into log entries that the links carry quickly.
+//!
+//! Writes and lease renewals wait behind each entry. On a slow link a whole command takes longer than a lease lasts, so
+//! one failed node would take healthy ones down with it.
+
+use std::time::Duration;
+
+use rivven_partition::{MAX_CHANGES_PER_COMMAND, PartitionCommand};
+use tokio::time::Instant;
+
+/// Changes in the first entry, and the smallest size that a command is split into: about 14 kB.
+const MIN_CHANGES: usize = 1024;
+
+/// Time that the commit of an entry should take at most.
+const TARGET: Duration = Duration::from_millis(200);
+
+/// Size of the next entry, from the commits of consecutive rounds.
+#[derive(Debug)]
+pub(super) struct Pace {
+    changes: usize,
+    /// Fastest commit. Round trips and syncs take their time at any size, so twice as long is always allowed.
+    fastest: Duration,
+}
+
+impl Pace {
+    pub(super) const fn new() -> Self {
+        Self {
+            changes: MIN_CHANGES,
+            fastest: Duration::MAX,
+        }
+    }
+
+    /// Commits `command` in parts, up to the first error. Each change is valid without the others.
+    pub(super) async fn propose<T, E, F: Future<Output = Result<T, E>>>(
+        &mut self,
+        command: PartitionCommand,
+        commit: impl Fn(PartitionCommand) -> F,
+    ) -> Result<(), E> {
+        let PartitionCommand::ChangePartitions { starts, changes } = command else {
+            return commit(command).await.map(drop);
+        };
+        let mut rest = changes.into_iter();
+        while rest.len() > 0 {
+            let changes: Vec<_> = rest.by_ref().take(self.changes).collect();
+            let (starts, count, began) = (starts.clone(), changes.len(), Instant::now());
+            commit(PartitionCommand::ChangePartitions { starts, changes }).await?;
+            self.observe(count, began.elapsed());
+        }
+        Ok(())
+    }
+
+    fn observe(&mut self, count: usize, took: Duration) {
+        self.fastest = self.fastest.min(took);
+        let allowed = TARGET.max(self.fastest.saturating_mul(2));
+        let fit = count as u128 * allowed.as_micros() / took.as_micros().max(1);
+        let fit = usize::try_from(fit).unwrap_or(usize::MAX);
+        // The short rest of a command is no reason to shrink.
+        let least = if took <= allowed {
+            self.changes
+        } else {
+            MIN_CHANGES
+        };
+        // A link may pass a short burst faster than its rate.
+        self.changes = fit.clamp(least, MAX_CHANGES_PER_COMMAND.min(self.changes * 4));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use rivven_partition::{Liveness, reconcile};
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::duty::cluster;
+
+    /// Commit times of a fail-over among 16,384 partitions, in ms. Asserts that the parts have the effect of the whole.
+    async fn fail_over(latency_ms: u64, changes_per_ms: u64) -> Vec<u64> {
+        let (mut whole, mut members) = cluster(16_384);
+        members.insert(3, Liveness::Dead);
+        let (split, times) = (RefCell::new(whole.clone()), RefCell::new(Vec::new()));
+        let commit = async |part| {
+            if let PartitionCommand::ChangePartitions { changes, .. } = &part {
+                let ms = latency_ms + changes.len() as u64 / changes_per_ms;
+                times.borrow_mut().push(ms);
+                sleep(Duration::from_millis(ms)).await;
+            }
+            split.borrow_mut().apply(1000, part)
+        };
+        let mut pace = Pace::new();
+        for _round in ["leaders", "in-sync replicas"] {
+            for command in reconcile(&whole, &members, 0) {
+                whole.apply(1000, command.clone()).unwrap();
+                pace.propose(command, &commit).await.unwrap();
+            }
+        }
+        assert_eq!(whole.map().leaders_of(3), 0);
+        assert!(split.borrow().map() == whole.map());
+        times.take()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_entry_occupies_a_slow_link_for_long() {
+        let times = fail_over(5, 8).await;
+        assert!(times.iter().all(|ms| *ms < 300), "{times:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn fast_links_get_few_entries_also_beside_a_slow_disk() {
+        for (latency_ms, most) in [(5, 4), (400, 6)] {
+            let times = fail_over(latency_ms, 1000).await;
+            assert!(times.len() <= most, "{times:?}");
+        }
+    }
+}
