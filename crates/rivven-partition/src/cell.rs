@@ -271,6 +271,21 @@ impl Cell {
         self.change_extra(|extra| extra.moving = moving);
     }
 
+    /// Next version of the partition, without its move. Unlike a clone, it seldom allocates.
+    pub(crate) fn without_move(&self) -> Self {
+        let extra = self.extra.as_deref().map(|extra| Extra {
+            moving: None,
+            marks: extra.marks.clone(),
+            ..*extra
+        });
+        Self {
+            partition_epoch: self.partition_epoch.next(),
+            replicas: self.replicas.clone(),
+            extra: extra.filter(|extra| *extra != Extra::default()).map(Box::new),
+            ..*self
+        }
+    }
+
     pub(crate) fn set_hand_over(&mut self, hand_over: Option<HandOver>) {
         self.change_extra(|extra| extra.hand_over = hand_over);
     }

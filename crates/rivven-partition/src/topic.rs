@@ -78,6 +78,23 @@ impl Cells {
         Arc::make_mut(self.chunks.get_mut(at / CHUNK)?).get_mut(at % CHUNK)
     }
 
+    /// Replaces the partitions that `which` selects. Unlike [`Self::get_mut`], it does not clone them first.
+    pub(crate) fn rewrite(
+        &mut self,
+        which: impl Fn(&Cell) -> bool,
+        mut next: impl FnMut(u32, &Cell) -> Cell,
+    ) {
+        for (first, chunk) in (0..).step_by(CHUNK).zip(&mut self.chunks) {
+            if chunk.iter().any(&which) {
+                let mut cells = Vec::with_capacity(chunk.len());
+                for (at, cell) in (first..).zip(chunk.iter()) {
+                    cells.push(if which(cell) { next(at, cell) } else { cell.clone() });
+                }
+                *chunk = Arc::new(cells);
+            }
+        }
+    }
+
     pub(crate) fn push(&mut self, cell: Cell) {
         match self.chunks.last_mut().filter(|chunk| chunk.len() < CHUNK) {
             Some(chunk) => Arc::make_mut(chunk).push(cell),

@@ -148,21 +148,24 @@ impl PartitionState {
         })
     }
 
-    /// Removes partitions in the given phases from the rebalance without moving them.
+    /// Removes partitions in the given phases from the rebalance without moving them. These may be all partitions, and
+    /// later writes wait meanwhile.
     fn drop_moves(&mut self, which: impl Fn(MovePhase) -> bool) -> Vec<Changed> {
-        let marked = self
-            .map
-            .topics
-            .cells()
-            .filter(|(_, cell)| planned(cell).is_some_and(&which));
-        let unmarked = marked.map(|(key, cell)| {
-            let mut next: Cell = cell.clone();
-            next.set_moving(None);
-            next.partition_epoch = next.partition_epoch.next();
-            (key, next)
-        });
-        let unmarked: Vec<(PartitionKey, Cell)> = unmarked.collect();
-        self.replace(unmarked)
+        let is_dropped = |cell: &Cell| planned(cell).is_some_and(&which);
+        let topics = Arc::make_mut(&mut self.map.topics);
+        let affected = topics.iter().filter(|topic| topic.cells.iter().any(is_dropped));
+        let affected: Vec<_> = affected.map(|topic| topic.id).collect();
+        let (mut changed, mut phases) = (Vec::new(), Vec::new());
+        for id in affected {
+            let Some(topic) = topics.get_mut(id) else { continue };
+            topic.cells.rewrite(is_dropped, |number, cell| {
+                changed.extend(PartitionKey::new(id, number).map(Changed::Partition));
+                phases.push((planned(cell), None));
+                cell.without_move()
+            });
+        }
+        self.count_phases(&phases);
+        changed
     }
 
     /// Status of the rebalance `id`, provided that it is a `wanted` one.
