@@ -40,7 +40,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
         return causes;
     };
     let mut causes = stopping(survey);
-    causes.extend(silent(survey));
+    causes.extend(silent(survey, group));
     causes.extend(reported::of(survey));
     recovery::name_returned(survey, &mut causes);
     causes.extend(certificates::of(survey, now_s));
@@ -55,6 +55,9 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
         cause.state = HealthState::Unhealthy;
     }
     group.discount(survey, &causes);
+    if let Some(closing) = closing(survey, group) {
+        return vec![closing];
+    }
     let mut findings: Vec<HealthFinding> = quorum::of(survey, group, &causes).into_iter().collect();
     findings.extend(causes);
     findings.extend(partitions::of(survey, group));
@@ -101,6 +104,25 @@ fn expired(survey: &Survey, now_s: u64) -> Option<HealthFinding> {
             "This node cannot judge the cluster: ask another one. Issue a new certificate, and replace `node.pem` with it; \
              the node reads it without a restart.",
         );
+    Some(HealthFinding {
+        state: HealthState::Unhealthy,
+        ..finding
+    })
+}
+
+/// Finding if the asked node stops and reaches no quorum: it may have closed the connections itself.
+fn closing(survey: &Survey, group: &Group) -> Option<HealthFinding> {
+    let node = survey.asked;
+    if group.has_quorum() || !survey.report(node)?.is_stopping() {
+        return None;
+    }
+    let silent = group.voters.iter().find(|voter| !survey.answers(**voter))?;
+    let other = group.live.iter().find(|voter| **voter != node).unwrap_or(silent);
+    let finding = HealthFinding::of(ProblemKind::MemberStopping, &[node])
+        .title(format!("node {node} is stopping and reaches no quorum"))
+        .message("This node closes its connections, so it cannot judge the cluster: ask another one.")
+        .command("rivven-node status")
+        .run_on(survey.machine(*other));
     Some(HealthFinding {
         state: HealthState::Unhealthy,
         ..finding
@@ -162,7 +184,7 @@ const OTHER_AUTHORITY: [&str; 4] = [
 ];
 
 /// Findings about members that answer nobody.
-fn silent(survey: &Survey) -> Vec<HealthFinding> {
+fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let silent = survey
         .answers
         .iter()
@@ -172,6 +194,13 @@ fn silent(survey: &Survey) -> Vec<HealthFinding> {
         });
     let findings = silent.map(|(node, cause)| {
         let finding = survey.finding(ProblemKind::MemberUnreachable, &[node]);
+        // A node that joins is no member either, but holds no partitions. Only a leader knows the members for sure.
+        if group.leader.is_some() && !group.contains(node) && group.partitions.nodes.contains_key(&node) {
+            return finding
+                .title(format!("node {node} was removed"))
+                .message("It is no longer a member. Other nodes take over its partitions.")
+                .command("rivven-node status --watch");
+        }
         // The transport has only the text of a refused handshake.
         if cause.contains("certificate") && cause.contains("expired") {
             return finding

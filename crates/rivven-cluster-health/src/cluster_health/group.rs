@@ -45,6 +45,24 @@ impl Survey {
         self.answers.get(&node)?.report.as_ref().ok()
     }
 
+    /// Of the current summaries of the partitions, the one that takes the fewest nodes for gone: a node behind a cut link
+    /// or without gossip takes too many. That of the leader is current even if the map has changed during the survey.
+    fn partitions(&self, leader: Option<NodeId>) -> Option<&PartitionReport> {
+        let all = || self.reports().map(|(node, report)| (node, &report.partitions));
+        let newest = all().map(|(_, summary)| summary.generation).max()?;
+        let current = all().filter_map(|(node, summary)| {
+            let is_current = summary.generation == newest || (Some(node) == leader && summary.generation > 0);
+            is_current.then_some(summary)
+        });
+        current.max_by_key(|summary| {
+            (
+                Reverse(summary.gone.len()),
+                summary.generation,
+                summary.tightest.is_some(),
+            )
+        })
+    }
+
     /// Whether a node answers and takes part in Raft.
     pub(super) fn takes_part(&self, node: NodeId) -> bool {
         self.answers.get(&node).is_some_and(Answer::takes_part)
@@ -119,8 +137,6 @@ impl Group {
             .or(informed.leader.filter(lacks_report));
         let voters = informed.voters.clone();
         let takes_part = |node: &NodeId| survey.takes_part(*node);
-        let reports = survey.reports().map(|(_, report)| report);
-        let partitions = reports.map(|report| &report.partitions);
         Some(Self {
             leader,
             live: voters.iter().copied().filter(takes_part).collect(),
@@ -130,17 +146,7 @@ impl Group {
             needed: voters.len() / 2 + 1,
             learners: informed.learners.clone(),
             committed: members().map(|(_, raft)| raft.committed).max().unwrap_or(0),
-            partitions: partitions
-                // A node without gossip of its own takes the others for gone.
-                .max_by_key(|partitions| {
-                    (
-                        partitions.generation,
-                        Reverse(partitions.gone.len()),
-                        partitions.tightest.is_some(),
-                    )
-                })
-                .cloned()
-                .unwrap_or_default(),
+            partitions: survey.partitions(leader).cloned().unwrap_or_default(),
             voters,
         })
     }

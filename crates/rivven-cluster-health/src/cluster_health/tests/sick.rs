@@ -246,3 +246,53 @@ fn a_cut_link_is_explained_with_the_address_of_the_called_node() {
         assert!(found.message.starts_with(expected), "{found:?}");
     }
 }
+
+#[test]
+fn the_end_of_a_cut_link_does_not_outvote_the_leader_with_a_newer_map() {
+    let newer_map = |survey: &mut Survey| {
+        cut(survey, 1, 3);
+        survey.lose(3, "no answer");
+        survey.change(2, |report| report.unheard_ms = [(3, 600)].into());
+        survey.change(1, |report| {
+            let partitions = &mut report.partitions;
+            (partitions.generation, partitions.leaderless) = (10, 4);
+            partitions.gone.insert(3);
+        });
+    };
+    check(
+        newer_map,
+        "DEGRADED · node 3 does not reach node 1 · rivven-node doctor",
+        &["member-unreachable"],
+    );
+
+    // A leader whose scan was late sends an empty summary.
+    let mut survey = healthy();
+    newer_map(&mut survey);
+    survey.change(2, |report| report.partitions = PartitionReport::default());
+    assert_eq!(judge(&survey.with_cut_links(), NOW_S).partitions.total, 12);
+}
+
+#[test]
+fn a_node_that_has_closed_its_connections_does_not_blame_the_others() {
+    check(
+        |survey| {
+            survey.change(1, |report| report.phase = "stopping".into());
+            survey.lose(2, "the transport is closed");
+            survey.lose(3, "the transport is closed");
+        },
+        "UNHEALTHY · node 1 is stopping and reaches no quorum · on node 2 (10.0.0.2:9093): rivven-node status",
+        &["member-stopping"],
+    );
+}
+
+#[test]
+fn nobody_is_told_to_start_a_removed_node() {
+    check(
+        |survey| {
+            survey.lose(3, "it was removed");
+            survey.change_all(|report| report.raft.as_mut().unwrap().voters = [1, 2].into());
+        },
+        "UNHEALTHY · node 3 was removed, so 4 partitions have no leader · rivven-node status --watch",
+        &["member-unreachable>partitions-leaderless"],
+    );
+}
