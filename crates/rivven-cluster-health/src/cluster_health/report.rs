@@ -201,7 +201,7 @@ impl Reporter {
     /// Report of this node.
     pub(super) async fn report(&self, monitor: &Monitor) -> NodeReport {
         let mut report = Self::without_partitions(monitor).await;
-        report.partitions = self.partitions(monitor).await;
+        report.partitions = self.partitions(monitor, &[]).await;
         report
     }
 
@@ -209,7 +209,7 @@ impl Reporter {
     /// that it gets, and always has its own.
     async fn report_in_time(&self, monitor: &Monitor) -> NodeReport {
         let mut report = Self::without_partitions(monitor).await;
-        let partitions = timeout(SCAN_TIMEOUT, self.partitions(monitor)).await;
+        let partitions = timeout(SCAN_TIMEOUT, self.partitions(monitor, &[])).await;
         report.partitions = partitions.unwrap_or_default();
         report
     }
@@ -254,8 +254,8 @@ impl Reporter {
         }
     }
 
-    /// Summary of the partitions, made again only if something has changed.
-    async fn partitions(&self, monitor: &Monitor) -> PartitionReport {
+    /// Summary of the partitions, made again only if something has changed. The nodes in `alive` do not count as gone.
+    pub(super) async fn partitions(&self, monitor: &Monitor, alive: &[NodeId]) -> PartitionReport {
         // The scan owns the lock, so its result is kept even if this caller gives up.
         let mut last = Arc::clone(&self.partitions).lock_owned().await;
         let published = &monitor.raft.published;
@@ -263,7 +263,8 @@ impl Reporter {
             let nodes = state.map().nodes().map(|node| node.registration.node);
             (state.generation(), nodes.collect())
         });
-        let gone: BTreeSet<NodeId> = nodes.into_iter().filter(|node| monitor.is_gone(*node)).collect();
+        let is_gone = |node: &NodeId| monitor.is_gone(*node) && !alive.contains(node);
+        let gone: BTreeSet<NodeId> = nodes.into_iter().filter(is_gone).collect();
         if (last.generation, &last.gone) == (generation, &gone) {
             return last.clone();
         }

@@ -16,6 +16,7 @@ use rivven_types::NodeId;
 use tokio::time::sleep;
 
 use super::{
+    group::Group,
     partitions::PartitionReport,
     report::{AskReport, NodeReport, REQUEST, Reporter},
     users::Users,
@@ -84,6 +85,17 @@ impl fmt::Display for NoReport {
 
 /// Asks all nodes that `monitor` knows, at the same time.
 pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
+    let mut survey = collect(monitor, reporter).await;
+    let alive = survey.mistaken_for_gone();
+    if !alive.is_empty()
+        && let Some(Answer { report: Ok(own), .. }) = survey.answers.get_mut(&survey.asked)
+    {
+        own.partitions = reporter.partitions(monitor, &alive).await;
+    }
+    survey
+}
+
+async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
     let context = &monitor.raft.context;
     let local = &context.local;
     let others = known(monitor).into_iter().filter(|node| *node != local.node);
@@ -136,6 +148,18 @@ pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
 }
 
 impl Survey {
+    /// Nodes that answer others, but that the best summary of the partitions takes for gone, since a better one was late.
+    pub(super) fn mistaken_for_gone(&self) -> Vec<NodeId> {
+        let has_summary = |(_, report): (NodeId, &NodeReport)| report.partitions.generation > 0;
+        if self.reports().all(has_summary) {
+            return Vec::new();
+        }
+        let gone = Group::of(self)
+            .into_iter()
+            .flat_map(|group| group.partitions.gone);
+        gone.filter(|node| self.is_cut_off(*node)).collect()
+    }
+
     /// Drops the views of nodes with another founding, whose terms and indexes say nothing about this cluster.
     fn without_strangers(mut self) -> Self {
         let own = self.report(self.asked).and_then(|report| report.founding.clone());

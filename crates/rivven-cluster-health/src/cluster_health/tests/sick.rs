@@ -268,8 +268,11 @@ fn the_end_of_a_cut_link_does_not_outvote_the_leader_with_a_newer_map() {
     // A leader whose scan was late sends an empty summary.
     let mut survey = healthy();
     newer_map(&mut survey);
+    let mut survey = survey.with_cut_links();
+    assert!(survey.mistaken_for_gone().is_empty());
     survey.change(2, |report| report.partitions = PartitionReport::default());
-    assert_eq!(judge(&survey.with_cut_links(), NOW_S).partitions.total, 12);
+    assert_eq!(judge(&survey, NOW_S).partitions.total, 12);
+    assert_eq!(survey.mistaken_for_gone(), [3]);
 }
 
 #[test]
