@@ -16,7 +16,6 @@ use rivven_types::NodeId;
 use tokio::time::sleep;
 
 use super::{
-    group::Group,
     partitions::PartitionReport,
     report::{AskReport, NodeReport, REQUEST, Reporter},
     users::Users,
@@ -148,15 +147,14 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
 }
 
 impl Survey {
-    /// Nodes that answer others, but that the best summary of the partitions takes for gone, since a better one was late.
+    /// Nodes that answer others, but that the asked node takes for gone, if a better summary than its own may be missing.
     pub(super) fn mistaken_for_gone(&self) -> Vec<NodeId> {
         let has_summary = |(_, report): (NodeId, &NodeReport)| report.partitions.generation > 0;
         if self.reports().all(has_summary) {
             return Vec::new();
         }
-        let gone = Group::of(self)
-            .into_iter()
-            .flat_map(|group| group.partitions.gone);
+        let own = self.report(self.asked).into_iter();
+        let gone = own.flat_map(|own| own.partitions.gone.iter().copied());
         gone.filter(|node| self.is_cut_off(*node)).collect()
     }
 
