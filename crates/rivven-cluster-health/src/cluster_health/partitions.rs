@@ -115,10 +115,8 @@ impl PartitionReport {
         let is_tightest =
             is_led && tightest.is_none_or(|other| in_sync + other.minimum < other.in_sync + minimum);
         self.below_minimum += u64::from(is_led && in_sync < minimum);
-        if is_led && in_sync >= wanted && !is_weakest && !is_tightest {
-            return;
-        }
-        let replicas = ReplicaReport {
+        // Made only for the examples: after a failure, every partition may lack a replica.
+        let replicas = || ReplicaReport {
             topic: topic.name.as_str().to_owned(),
             partition: number,
             wanted,
@@ -135,18 +133,17 @@ impl PartitionReport {
         };
         if !is_led {
             self.leaderless += 1;
-            self.first_leaderless.get_or_insert_with(|| replicas.clone());
+            self.first_leaderless.get_or_insert_with(replicas);
         }
         if in_sync < wanted {
             self.under_replicated += 1;
-            self.first_under_replicated
-                .get_or_insert_with(|| replicas.clone());
+            self.first_under_replicated.get_or_insert_with(replicas);
         }
         if is_tightest {
-            self.tightest = Some(replicas.clone());
+            self.tightest = Some(replicas());
         }
         if is_weakest {
-            self.weakest = Some(replicas);
+            self.weakest = Some(replicas());
         }
     }
 }
