@@ -253,6 +253,9 @@ impl StateMachine for ClusterState {
 
     const HAS_FEATURES: bool = false;
 
+    // Leaders of earlier releases accept bytes after a client's command, and no release gives them a meaning.
+    const IGNORES_TRAILING_BYTES: bool = true;
+
     fn check(command: &ClusterCommand) -> Result<(), Refusal> {
         if command.ops.is_empty() || command.ops.len() > MAX_OPS {
             let message = format!("{} operations; give 1 to {MAX_OPS}", command.ops.len());

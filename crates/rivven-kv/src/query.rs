@@ -104,7 +104,11 @@ impl KvStore {
         };
         let answer = match PredecessorQuery::decode(query) {
             Some(query) => postcard::to_allocvec(&query.answer(self)?),
-            None => postcard::to_allocvec(&self.evaluate(postcard::from_bytes(query).map_err(malformed)?)),
+            None => match postcard::take_from_bytes(query).map_err(malformed)? {
+                (query, []) => postcard::to_allocvec(&self.evaluate(query)),
+                // A field of a later release would change the answer.
+                _ => return Err(malformed(postcard::Error::DeserializeBadEncoding)),
+            },
         };
         answer.map_err(|error| Refusal::new("malformed-response", error.to_string()))
     }
@@ -252,5 +256,14 @@ mod tests {
         let to_come = KvReadError::FutureRevision { current };
         assert_eq!(ask(&store, &query), KvAnswer::NotAt(to_come));
         assert_eq!(store.answer(&[9]).unwrap_err().code, "malformed-request");
+        let range = KvQuery::Range {
+            range: KeyRange::all(),
+            limit: 1,
+            revision: None,
+        };
+        let mut query = postcard::to_allocvec(&range).unwrap();
+        store.answer(&query).unwrap();
+        query.push(0);
+        assert_eq!(store.answer(&query).unwrap_err().code, "malformed-request");
     }
 }

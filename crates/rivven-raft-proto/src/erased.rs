@@ -160,7 +160,7 @@ impl<S: StateMachine> ErasedMachine for Typed<S> {
         features: &Features,
     ) -> Result<Answer, String> {
         let index = ctx.log_index;
-        let command: S::Command = decode(index, command)?;
+        let command = decode_committed::<S>(index, command)?;
         if let Err(refusal) = features.check(S::requires(&command)) {
             return Answer::of(index, &Reply::Refused(refusal));
         }
@@ -255,8 +255,11 @@ fn check<S: StateMachine>(
     keys: Option<&KeyGrants>,
     command: &[u8],
 ) -> Result<Needs, Refusal> {
-    let command: S::Command = postcard::from_bytes(command)
-        .map_err(|error| Refusal::new("malformed-request", error.to_string()))?;
+    let command: S::Command = decode_exact(command).map_err(|error| {
+        let message =
+            format!("the command cannot be decoded ({error}); run the release that wrote it on all nodes");
+        Refusal::new("malformed-request", message)
+    })?;
     if !role.is_some_and(|role| role == Role::Node || S::open_to(role, &command)) {
         return Err(not_allowed(role));
     }
@@ -298,14 +301,33 @@ impl Answer {
 }
 
 /// Decodes the command of the log entry at `index`.
-fn decode<T: DeserializeOwned>(index: u64, body: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(body).map_err(|error| not_decoded(index, &error))
+fn decode_committed<S: StateMachine>(index: u64, body: &[u8]) -> Result<S::Command, String> {
+    match postcard::take_from_bytes(body).map_err(|error| not_decoded(index, &error))? {
+        (command, rest) if rest.is_empty() || S::IGNORES_TRAILING_BYTES => Ok(command),
+        (_, rest) => Err(format!(
+            "log entry {index} has {} bytes after its command, so another release wrote it with more fields; run \
+             that release. If no node has ever used these fields, set `StateMachine::IGNORES_TRAILING_BYTES`",
+            rest.len()
+        )),
+    }
+}
+
+/// Decodes a value that must fill `bytes`. postcard ignores what follows a value, such as a field that another release
+/// has appended.
+///
+/// # Errors
+/// The bytes are not exactly one value of this type.
+pub fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match postcard::take_from_bytes(bytes).map_err(|error| error.to_string())? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(format!("{} bytes follow its last known field", rest.len())),
+    }
 }
 
 /// Message about the command at `index`, which cannot be decoded.
 pub fn not_decoded(index: u64, error: &postcard::Error) -> String {
     format!(
-        "log entry {index} cannot be decoded ({error}); a newer release may have written it: upgrade this node"
+        "log entry {index} cannot be decoded ({error}); another release has written it: upgrade this node, or return to that release if it is an earlier one"
     )
 }
 

@@ -12,6 +12,9 @@ impl StateMachine for KvStore {
     type Response = KvResponse;
     type Snapshot = Self;
 
+    // Leaders of earlier releases accept bytes after a client's command, and no release gives them a meaning.
+    const IGNORES_TRAILING_BYTES: bool = true;
+
     fn check(command: &KvCommand) -> Result<(), Refusal> {
         command.check()
     }

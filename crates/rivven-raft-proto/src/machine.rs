@@ -50,6 +50,10 @@ pub const CLIENT_SESSIONS: usize = 2_000;
 pub trait StateMachine: Sized + Send + Sync + 'static {
     /// Command that is replicated. Encoded with [postcard](https://docs.rs/postcard), at most
     /// [`MAX_COMMAND_BYTES`](crate::MAX_COMMAND_BYTES).
+    ///
+    /// The encoding has no field names, and the log keeps it. To change a command, append a variant to an enum and
+    /// name a level in [`Self::requires`]; never add or remove a field. A leader refuses a command that it cannot
+    /// decode to its last byte, and a node stops at such a command in its log.
     type Command: Serialize + DeserializeOwned + Clone + fmt::Debug + Send + Sync + 'static;
     /// Response that the proposer receives.
     type Response: Serialize + DeserializeOwned + Clone + fmt::Debug + Send + Sync + 'static;
@@ -64,6 +68,12 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// application without features ignores such a level. Otherwise other nodes may already depend on it, so the
     /// node stops there until its program supports the level.
     const HAS_FEATURES: bool = true;
+
+    /// Set to `true` to apply a command in the log although bytes follow its last known field. Default: `false`, which
+    /// stops the node there, because nodes that know these fields may reach another state.
+    ///
+    /// For a log that was written before this library refused such commands. New ones are refused in any case.
+    const IGNORES_TRAILING_BYTES: bool = false;
 
     /// Validates a command before it is proposed. A refused command is not written to the log.
     ///
@@ -206,11 +216,12 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     ///
     /// The node serves reads from its current state meanwhile, so both states are in memory. The input may be
     /// corrupt: return an error for invalid data, do not panic, and do not allocate by a length that the input
-    /// claims before the data has arrived. The input need not be read to its end.
+    /// claims before the data has arrived. The input need not be read to its end, but the node warns of unread bytes,
+    /// which may be state of another release: begin the snapshot with a version, and refuse unknown ones.
     ///
     /// # Errors
-    /// The input could not be read or decoded. The current state stays; the node sets the snapshot aside and
-    /// fetches another one, and stops after a few failures.
+    /// The input could not be read or decoded. The current state stays. The node tries an older snapshot or that
+    /// of a peer, and gives up after a few failures. Its own files stay, for a release that can decode them.
     fn decode_snapshot(input: &mut dyn io::Read) -> io::Result<Self::Snapshot>;
 
     /// Replaces the state by a decoded snapshot. Must be cheap, because reads wait meanwhile: move data, do not

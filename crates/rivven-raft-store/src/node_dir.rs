@@ -328,6 +328,12 @@ impl NodeDir {
         }
     }
 
+    /// Whether a node has created its log in this directory, in this or an earlier process.
+    #[must_use]
+    pub fn has_log(&self) -> bool {
+        self.has_log.load(Ordering::Relaxed)
+    }
+
     /// Path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {

@@ -326,6 +326,13 @@ where
         aside.map(Some).map_err(SnapshotError::at(&path))
     }
 
+    /// Ignores an intact snapshot until the store is opened again, because this program cannot decode it. The file
+    /// stays as it is, for a program that can. An older snapshot or a peer's snapshot is used instead.
+    pub fn skip(&self, snapshot: &SnapshotFile<C>) {
+        let path = snapshot.path();
+        self.state().kept.retain(|_, kept| kept.path() != path);
+    }
+
     /// Snapshots set aside: first those found when the store was opened, newest first, then later ones.
     #[must_use]
     pub fn damaged(&self) -> Vec<DamagedSnapshot> {

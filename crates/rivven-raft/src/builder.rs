@@ -91,6 +91,9 @@ impl<S: StateMachine> RaftBuilder<S> {
     ///
     /// The caller keeps ownership: it tells the transport the peers' addresses, names the voters with
     /// [`RaftNode::initialize`], and shuts the transport down after the node.
+    ///
+    /// One node at a time can run on a transport or a router. With a [data directory](Self::data_dir), take cluster,
+    /// instance and boot epoch of the transport's identity from the [`NodeDir`]. [`Self::start`] checks both.
     #[must_use]
     pub fn transport(mut self, transport: Transport, router: Router) -> Self {
         self.settings.transport = Some((transport, router));

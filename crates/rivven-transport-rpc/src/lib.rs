@@ -34,7 +34,7 @@ pub use network::{
     tls::{ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer},
 };
 pub use peer::{LinkEstimate, LocalIdentity, PathStats, PeerIdentity};
-pub use router::{Router, refused::Refused};
+pub use router::{Router, claim::Claim, refused::Refused};
 pub use stream::{
     Incoming, Interruption, MAX_CHUNK_BYTES, MAX_TRANSFERS, MAX_WINDOW_BYTES, Offered, Transfer, TransferCtx,
     TransferError, TransferPipe, TransferSpec,

@@ -22,6 +22,10 @@ use crate::{
     identity::{PresentedCertificate, Revocations},
     metrics::{CallMetrics, CallSide},
     mutex::lock,
+    router::{
+        Router,
+        claim::{Claim, Claims},
+    },
     stream::TransferPermits,
     task::ticks::Ticks,
 };
@@ -170,6 +174,7 @@ pub struct Transport {
     /// Latest answer of each peer to a call of the class `Control`.
     answers: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
     ticks: Ticks,
+    claims: Claims,
 }
 
 impl fmt::Debug for Transport {
@@ -187,7 +192,18 @@ impl Transport {
             transfer_permits: Arc::default(),
             answers: Arc::default(),
             ticks: Ticks::starting_at(Instant::now()),
+            claims: Claims::default(),
         }
+    }
+
+    /// Reserves this transport and `router` for one instance of `service`, until the claim is dropped. `None` if
+    /// another instance holds either of them.
+    ///
+    /// Calls name a method, not an instance. A second instance would replace the handlers of the first, and its calls
+    /// would reach the peers of the first.
+    #[must_use]
+    pub fn claim(&self, router: &Router, service: &'static str) -> Option<Claim> {
+        Claim::of(service, [&self.claims, &router.claims])
     }
 
     /// Common times for the periodic checks of the node that uses this transport.

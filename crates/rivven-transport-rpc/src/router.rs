@@ -1,5 +1,6 @@
 //! Table of method handlers.
 
+pub(crate) mod claim;
 pub(crate) mod refused;
 
 use std::{
@@ -18,7 +19,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time::timeout_at;
 use tracing::error;
 
-use self::refused::RefusalObserver;
+use self::{claim::Claims, refused::RefusalObserver};
 use crate::{
     CallError, Caller, Class, Method, MethodSpec, Offered, Refused, Rejection, Transfer, TransferPipe,
     call::encode_answer,
@@ -46,6 +47,7 @@ pub struct Router {
     served: Arc<CallMetrics>,
     transfers: Handlers,
     refusals: RefusalObserver,
+    pub(crate) claims: Claims,
 }
 
 impl Default for Router {
@@ -55,6 +57,7 @@ impl Default for Router {
             served: Arc::new(CallMetrics::new(CallSide::Handler)),
             transfers: Handlers::default(),
             refusals: RefusalObserver::default(),
+            claims: Claims::default(),
         }
     }
 }

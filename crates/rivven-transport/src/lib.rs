@@ -16,7 +16,7 @@ pub use quic::{
 
 pub use rivven_transport_pki::{identity, issuer};
 pub use rivven_transport_rpc::{
-    AddressAnswer, ByteStream, CallCtx, CallError, Caller, Class, FairLimit, FairPermit, FairShare,
+    AddressAnswer, ByteStream, CallCtx, CallError, Caller, Claim, Class, FairLimit, FairPermit, FairShare,
     FaultLayer, FaultProfile, FaultStats, Incoming, Interruption, LinkEstimate, LinkProfile, LocalIdentity,
     MAX_CALL_TIME, MAX_CHUNK_BYTES, MAX_PRESENTED, MAX_TRANSFERS, MAX_WINDOW_BYTES, METRICS, MemoryNetwork,
     MemoryNetworkError, MemorySocket, MemoryStats, Method, MethodSpec, Network, Offered, Outcome, PathStats,

@@ -1,6 +1,6 @@
 //! Commands as they are sent to the leader, and the replies to them.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use rivven_kv::Refusal;
@@ -10,7 +10,7 @@ use rivven_raft_proto::{
         self, ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM,
         Sender,
     },
-    erased::Needs,
+    erased::{Needs, decode_exact},
     system::{Reply, SessionTag, SystemCommand, SystemResponse},
 };
 use serde::de::DeserializeOwned;
@@ -91,7 +91,7 @@ impl Proposal {
             });
         }
         // A committed command that cannot be decoded would stop every node, and again at each start.
-        postcard::from_bytes::<S::Command>(body.get(tag_len..).unwrap_or_default())
+        decode_exact::<S::Command>(body.get(tag_len..).unwrap_or_default())
             .map_err(|error| not_encodable(&error))?;
         Ok(Self {
             namespace,
@@ -138,10 +138,10 @@ impl Proposal {
     }
 }
 
-fn not_encodable(error: &postcard::Error) -> ProposeError {
+fn not_encodable(error: &dyn fmt::Display) -> ProposeError {
     let message = format!(
         "the type of the command cannot be written by postcard and read again ({error}); derive `Serialize` and \
-         `Deserialize` without attributes such as `tag`, `untagged` and `flatten`"
+         `Deserialize` without attributes such as `tag`, `untagged`, `flatten` and `skip_serializing_if`"
     );
     ProposeError::Refused(Refusal::new("command-not-encodable", message))
 }
@@ -157,7 +157,7 @@ pub(crate) fn response<R: DeserializeOwned>(
         cause: what.to_owned(),
     };
     match Reply::decode(reply) {
-        Some(Reply::Response(response)) => postcard::from_bytes(&response)
+        Some(Reply::Response(response)) => decode_exact(&response)
             // The command was applied; only its response cannot be decoded by this node.
             .map_err(|error| {
                 unknown(format!(
@@ -176,7 +176,7 @@ pub(crate) fn response<R: DeserializeOwned>(
 
 /// Decodes the log's response to a command of the system state.
 pub(crate) fn system_response(reply: &Bytes) -> Result<SystemResponse, ProposeError> {
-    match postcard::from_bytes(reply) {
+    match decode_exact(reply) {
         Ok(SystemResponse::Refused(refusal)) => Err(ProposeError::Refused(refusal)),
         Ok(response) => Ok(response),
         Err(error) => Err(ProposeError::Unknown {

@@ -3,7 +3,7 @@
 use std::{fmt, io};
 
 use crate::{
-    erased::{ErasedSnapshot, MachineType, contain},
+    erased::{ErasedSnapshot, LOG_TARGET, MachineType, contain},
     system::{Features, System},
 };
 
@@ -29,7 +29,14 @@ impl Decoded {
             let system = System::decode(features, input)?;
             let machine = (machine_type.decode_snapshot)(input)?;
             // Reading to the end verifies the checksum of the rest.
-            io::copy(input, &mut io::sink())?;
+            let unread = io::copy(input, &mut io::sink())?;
+            if unread > 0 {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    unread,
+                    "the state machine did not read its snapshot to the end; if another release wrote it, state may be missing"
+                );
+            }
             Ok::<_, io::Error>(Self { system, machine })
         });
         read?.map_err(|error| error.to_string())

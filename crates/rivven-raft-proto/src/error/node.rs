@@ -58,6 +58,26 @@ pub enum StartError {
         /// `transport` or `data directory`.
         what: &'static str,
     },
+    /// The transport names another instance or cluster than the new data directory.
+    #[error(
+        "the transport is {transport}, but the data directory is {directory}; take `cluster`, `instance` and \
+         `boot_epoch` of the `LocalIdentity` from the `NodeDir`"
+    )]
+    TransportOfOtherInstance {
+        /// Instance and cluster of the transport.
+        transport: String,
+        /// Instance and cluster of the data directory.
+        directory: String,
+    },
+    /// Another Raft node runs on the transport or the router, and would lose its calls to this one.
+    #[error(
+        "another Raft node runs on this transport or router; shut it down first, or give each group its own \
+         transport and router"
+    )]
+    TransportInUse,
+    /// The node is to join over a transport with sockets, but has no address at which the other members reach it.
+    #[error("a node that joins over a transport needs an address; set it with `JoinAs::addr`")]
+    NoAddress,
     /// The log or the snapshots of the data directory could not be opened or read.
     #[error("cannot open the data directory: {cause}")]
     Storage {
@@ -92,7 +112,9 @@ impl StartError {
             Self::DuplicateNode { .. } => "duplicate-node",
             Self::DifferentVoters { .. } => "different-voters",
             Self::NoStateMachine => "no-state-machine",
-            Self::IdentityMismatch { .. } => "identity-mismatch",
+            Self::IdentityMismatch { .. } | Self::TransportOfOtherInstance { .. } => "identity-mismatch",
+            Self::TransportInUse => "transport-in-use",
+            Self::NoAddress => "join-without-address",
             Self::Storage { code, .. } => code,
             Self::NoSnapshot { .. } => "snapshot-missing",
             Self::Core { .. } => "core-not-started",

@@ -16,7 +16,7 @@ use rivven_raft_proto::{
     system::membership::{MAX_VOTERS as MAX_VOTER_TARGET, Policy, Replace},
 };
 use rivven_raft_store::{MemLogStore, NodeDir, SimulatedDisk, WriterMode};
-use rivven_transport_rpc::{Router, TaskGroup, Transport};
+use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, Transport};
 use rivven_types::NodeId;
 use tokio::sync::watch;
 
@@ -135,18 +135,10 @@ impl Settings {
             if let Some(dir) = &self.dir {
                 check_identity(node_id, dir.node(), "data directory")?;
             }
-            let (transport, router, fabric) = match self.transport {
-                Some((transport, router)) => (transport, router, None),
-                None => {
-                    let fabric = self.fabric.unwrap_or_else(|| Fabric::named(&self.cluster_name));
-                    let founders = self.joining.is_none().then_some(&voters);
-                    let router = Router::new();
-                    let node = (node_id, self.cluster_name.as_str());
-                    let transport = fabric.join(node, self.dir.as_ref(), founders, router.clone())?;
-                    (transport, router, Some(fabric))
-                }
-            };
-            check_identity(node_id, transport.local().node, "transport")?;
+            let (transport, router, fabric) = self.network(&voters)?;
+            let claim = transport
+                .claim(&router, "raft")
+                .ok_or(StartError::TransportInUse)?;
             let tasks = self.tasks.unwrap_or_else(TaskGroup::current);
             let scope = NodeScope::new(tasks, self.seed.unwrap_or_else(entropy))
                 .with_clock_speed(self.clock_speed)
@@ -183,6 +175,7 @@ impl Settings {
                 snapshot_rate: Arc::new(SnapshotRate::new(self.max_snapshot_rate)),
             };
             let inner = Inner::start(factory, fabric).await?;
+            inner.source.hold(claim);
             serve(&router, &inner, self.auto_finalize);
             // From here on, dropping `owner` stops the node.
             let owner = Arc::new(Owner::new(Arc::clone(&inner)));
@@ -194,6 +187,33 @@ impl Settings {
             Ok(owner)
         }
         .boxed()
+    }
+
+    /// Checks the caller's transport, or joins a fabric.
+    fn network(&self, voters: &BTreeSet<NodeId>) -> Result<(Transport, Router, Option<Fabric>), StartError> {
+        let node_id = self.config.node_id;
+        if let Some((transport, router)) = self.transport.clone() {
+            check_identity(node_id, transport.local().node, "transport")?;
+            if let Some(dir) = &self.dir {
+                check_directory(transport.local(), dir)?;
+            }
+            // A network without sockets finds nodes by id.
+            if self.joining.as_ref().is_some_and(|join| join.addr.is_none())
+                && transport.local_addr().is_some()
+            {
+                return Err(StartError::NoAddress);
+            }
+            return Ok((transport, router, None));
+        }
+        let fabric = self
+            .fabric
+            .clone()
+            .unwrap_or_else(|| Fabric::named(&self.cluster_name));
+        let founders = self.joining.is_none().then_some(voters);
+        let router = Router::new();
+        let node = (node_id, self.cluster_name.as_str());
+        let transport = fabric.join(node, self.dir.as_ref(), founders, router.clone())?;
+        Ok((transport, router, Some(fabric)))
     }
 }
 
@@ -268,6 +288,30 @@ fn check_identity(configured: NodeId, found: NodeId, what: &'static str) -> Resu
         found,
         what,
     })
+}
+
+/// Refuses a transport that names another cluster or instance than a new data directory. The group binds the node to
+/// the instance of its transport, and only that of the directory is sure to survive a restart.
+///
+/// A directory with a log may be bound to an instance that the program stores itself, so it is accepted.
+fn check_directory(local: &LocalIdentity, dir: &NodeDir) -> Result<(), StartError> {
+    if (local.cluster, local.instance) == (dir.cluster(), dir.instance()) {
+        return Ok(());
+    }
+    let describe = |cluster, instance| format!("instance {instance} of cluster {cluster}");
+    let error = StartError::TransportOfOtherInstance {
+        transport: describe(local.cluster, local.instance),
+        directory: describe(dir.cluster(), dir.instance()),
+    };
+    if !dir.has_log() {
+        return Err(error);
+    }
+    tracing::warn!(
+        transport = %local.instance,
+        directory = %dir.instance(),
+        "the transport has another identity than the data directory; peers refuse this node unless it has the identity of its first start"
+    );
+    Ok(())
 }
 
 fn warn_not_durable(node_id: NodeId) {

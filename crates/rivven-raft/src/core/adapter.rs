@@ -214,9 +214,9 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     }
 }
 
-/// Decodes a stored snapshot; `None` if the state is already as far. A snapshot that cannot be restored is set
-/// aside, so that an older one or one of a peer is used. Blocks.
-pub(crate) fn decode_or_set_aside(
+/// Decodes a received snapshot; `None` if the state is already as far. One that cannot be restored is set aside, so
+/// that the leader, which has the original, sends it again. Blocks.
+fn decode_or_set_aside(
     shared: &Shared,
     snapshots: &Snapshots,
     meta: &SnapshotMeta,

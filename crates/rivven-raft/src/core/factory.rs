@@ -1,5 +1,7 @@
 //! Starts the consensus core: opens the log, restores the state and connects both.
 
+mod restore;
+
 use std::{
     collections::BTreeSet,
     io,
@@ -14,7 +16,7 @@ use rivven_raft_proto::{
     snapshots::{SnapshotRule, SnapshotState, rate::SnapshotRate},
     system::membership::Policy,
 };
-use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotGap, SnapshotStore, StoreError};
+use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
 use rivven_transport_rpc::Transport;
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
@@ -22,9 +24,7 @@ use tokio::{sync::watch, time::Instant};
 use crate::{
     core::{
         Core, CoreHandle, END_GRACE,
-        adapter::{
-            AppliedPosition, FaultCell, StateMachineAdapter, VERIFICATION_INTERVAL, decode_or_set_aside,
-        },
+        adapter::{AppliedPosition, FaultCell, StateMachineAdapter, VERIFICATION_INTERVAL},
         elections::pace_elections,
         give_way::{Silence, give_way},
         log_disk::LogDisk,
@@ -32,7 +32,6 @@ use crate::{
         network::PeerFactory,
         node_log::{NodeLog, Store},
         refill::Refill,
-        snapshot_repair::SnapshotRepair,
         snapshot_schedule::maintain_snapshots,
         tick::propose_ticks,
         timer::CoreTimer,
@@ -42,7 +41,7 @@ use crate::{
     runtime::scope::NodeScope,
     state::{applied::Shared, snapshot::Snapshots},
     status::StatusSource,
-    types::{SnapshotMeta, TypeConfig, codec::LogCodec},
+    types::{TypeConfig, codec::LogCodec},
 };
 
 /// Maximum number of entries read for one request to a follower. Enough small ones to fill a long link; their total
@@ -52,9 +51,6 @@ const MAX_PAYLOAD_ENTRIES: u64 = 2_048;
 /// Delays between attempts to reach a peer. Short, so that a peer that returns is used soon; the transport itself
 /// backs off between connection attempts.
 const BACKOFF: &str = "50ms 100ms ..200ms";
-
-/// Maximum number of snapshots fetched from peers during one start, if each of them proves useless.
-const MAX_FETCHED: usize = 3;
 
 /// Entries that a follower may lack before it is sent a snapshot instead. Not used if snapshots are taken by number
 /// of entries.
@@ -214,43 +210,6 @@ impl CoreFactory {
         }
     }
 
-    /// Restores the newest usable snapshot and checks that the log continues from it; otherwise fetches one from a
-    /// peer. Returns the position of the snapshot.
-    async fn restore_state<L>(
-        &self,
-        log: &mut L,
-        snapshots: &SnapshotStore<TypeConfig, LogCodec>,
-    ) -> Result<AppliedPosition, StartError>
-    where
-        L: RaftLogStorage<TypeConfig>,
-    {
-        let mut gap: Option<SnapshotGap<TypeConfig>> = None;
-        for _ in 0..=MAX_FETCHED {
-            let (shared, kept) = (Arc::clone(&self.shared), self.snapshots.clone());
-            let restored = self
-                .scope
-                .group()
-                .blocking(move || restore_newest(&shared, &kept));
-            let place = restored.await.map_err(ended)?.map_err(storage)?;
-            let state = log.get_log_state().await.map_err(storage)?;
-            gap = snapshots.gap(&state);
-            let Some(gap) = &gap else {
-                snapshots.reconcile(log).await.map_err(storage)?;
-                return Ok(place);
-            };
-            let repair = SnapshotRepair {
-                transport: &self.transport,
-                group: self.scope.group(),
-                peers: &self.peers,
-                snapshots,
-            };
-            repair.run(log, gap).await?;
-        }
-        Err(StartError::NoSnapshot {
-            gap: gap.map_or_else(String::new, |gap| gap.to_string()),
-        })
-    }
-
     async fn start_from(
         &self,
         log: Store,
@@ -352,30 +311,6 @@ impl CoreFactory {
         );
         drop(core.group.spawn(log_time));
     }
-}
-
-/// Restores the newest snapshot, or an older one if that fails. Skipped if the state is already as far. Blocks.
-fn restore_newest(shared: &Shared, snapshots: &Snapshots) -> io::Result<AppliedPosition> {
-    while let Some((meta, data)) = snapshots.latest() {
-        match decode_or_set_aside(shared, snapshots, &meta, &data) {
-            Ok(decoded) => {
-                if let Some(decoded) = decoded {
-                    shared.restore(&meta, decoded, data.len())?;
-                }
-                return Ok(AppliedPosition::of(&meta));
-            }
-            // The failed snapshot was set aside; the loop tries the next one.
-            Err(error) if !same(snapshots, &meta) => {
-                tracing::error!(%error, "a snapshot cannot be restored; an older one is used")
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(AppliedPosition::default())
-}
-
-fn same(snapshots: &Snapshots, meta: &SnapshotMeta) -> bool {
-    snapshots.latest().is_some_and(|(latest, _)| latest == *meta)
 }
 
 fn ended(error: tokio::task::JoinError) -> StartError {

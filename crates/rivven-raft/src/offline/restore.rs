@@ -83,7 +83,9 @@ pub(super) fn restore<'a>(
         }
         // Checks that this release and the application can decode the state.
         let features = Features::supporting(founder.features);
-        let tried = Decoded::read(machine_type, features, &mut backup.content());
+        // The signature follows the state, and is no part of it.
+        let state = || backup.content().take(state_len.unwrap_or(u64::MAX));
+        let tried = Decoded::read(machine_type, features, &mut state());
         tried.map_err(|cause| OfflineError::BackupNotUnderstood {
             path: file.to_path_buf(),
             cause,
@@ -111,10 +113,7 @@ pub(super) fn restore<'a>(
         };
         let mut log: RedbLogStore<TypeConfig, LogCodec> = dir.open_log(options)?;
         let snapshots = dir.open_snapshots::<TypeConfig, LogCodec>()?;
-        snapshots.write(&meta, |out| {
-            let state = &mut backup.content().take(state_len.unwrap_or(u64::MAX));
-            io::copy(state, out).map(drop)
-        })?;
+        snapshots.write(&meta, |out| io::copy(&mut state(), out).map(drop))?;
         let last = types::log_id(report.last.term, report.last.index);
         let appended = async {
             log.purge(last).await?;

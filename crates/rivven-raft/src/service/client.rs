@@ -8,7 +8,7 @@ use rivven_raft_client::submit::{Proposal, Proposer, none_done};
 use rivven_raft_proto::{
     Consistency, ReadError,
     command::{ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
-    erased::{MachineType, Needs},
+    erased::{MachineType, Needs, decode_exact},
     machine::not_allowed,
     observer::Observer,
     system::{SessionTag, SystemCommand},
@@ -173,8 +173,7 @@ fn check(machine_type: MachineType, role: Option<Role>, proposal: &WireProposal)
             return check(machine_type, role, &WireProposal { namespace, body });
         }
         NAMESPACE_SYSTEM => {
-            let command: SystemCommand =
-                postcard::from_bytes(&proposal.body).map_err(|error| malformed(&error))?;
+            let command: SystemCommand = decode_exact(&proposal.body).map_err(|error| malformed(&error))?;
             command.check_from(role)?;
             return Ok(Needs::of_system(&command));
         }

@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, Read, Write},
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -134,6 +135,17 @@ impl Snapshots {
                 Err(another_kind())
             }
         }
+    }
+
+    /// Stops using a snapshot whose file is intact, without changing the file, and returns its path. `None` if it is
+    /// damaged or in memory.
+    pub(crate) fn skip_if_intact(&self, data: &SnapshotData) -> Option<PathBuf> {
+        let (Self::Files(store), SnapshotData::File(file)) = (self, data) else {
+            return None;
+        };
+        SnapshotFile::<TypeConfig>::open::<LogCodec>(&file.path()).ok()?;
+        store.skip(file);
+        Some(file.path())
     }
 
     /// Index up to which the log can be purged: that of the older of the two snapshots kept.

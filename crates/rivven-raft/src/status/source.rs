@@ -16,6 +16,7 @@ use rivven_raft_proto::{
     snapshots::SnapshotState,
     system::membership::{Exclusion, MemberRefusal},
 };
+use rivven_transport_rpc::Claim;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
@@ -36,6 +37,8 @@ pub(super) struct Life {
     down: Option<Down>,
     divergence: Option<String>,
     is_refilling: bool,
+    /// Use of the transport, which the next node may have as soon as this one has stopped.
+    claim: Option<Claim>,
 }
 
 /// Leader that this node follows, and the start of that leadership.
@@ -198,6 +201,15 @@ impl StatusSource {
         self.refused.subscribe()
     }
 
+    /// Keeps `claim` until the node stops.
+    pub(crate) fn hold(&self, claim: Claim) {
+        self.life.send_if_modified(|life| {
+            let is_running = !matches!(life.down, Some(Down::Stopped(_)));
+            life.claim = is_running.then_some(claim);
+            false
+        });
+    }
+
     /// Marks the node as stopped for good. The first reason is kept.
     pub(crate) fn stop(&self, reason: String) {
         self.life.send_if_modified(|life| {
@@ -205,6 +217,7 @@ impl StatusSource {
                 return false;
             }
             life.down = Some(Down::Stopped(reason));
+            life.claim = None;
             true
         });
         self.forget_leader();

@@ -52,3 +52,5 @@ mod recover;
 mod stages;
 mod stalls;
 mod system;
+mod transport;
+mod upgrades;

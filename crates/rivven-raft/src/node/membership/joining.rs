@@ -5,8 +5,9 @@ use std::{
     time::Duration,
 };
 
+use rivven_kv::Refusal;
 use rivven_raft_proto::{
-    MemberError, StateMachine,
+    MemberError, MemberRefusal, StartError, StateMachine,
     system::membership::{DEFAULT_PRIORITY, JoinRequest, Joiner, MemberRole, WireAsk},
 };
 use rivven_transport_rpc::LocalIdentity;
@@ -26,7 +27,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JoinAs {
-    /// Address for other members. Required over a transport; a fabric finds nodes by id.
+    /// Address for other members. Required to join over a transport with sockets; a fabric finds nodes by id.
     pub addr: Option<PeerAddr>,
     /// Zone name. Default: empty, no zone.
     pub zone: String,
@@ -168,13 +169,22 @@ async fn ask_any(inner: &Arc<Inner>, contacts: &[NodeId], request: &JoinRequest)
 
 impl<S: StateMachine> RaftNode<S> {
     /// Sends this node's address, zone, role and priority to the leader, or its request to join if it is not
-    /// yet a member.
+    /// yet a member. Without [`JoinAs::addr`], a member keeps its address.
     ///
     /// # Errors
-    /// The node is refused because its id was removed or belongs to another data directory, or no leader
-    /// answered.
-    pub async fn announce(&self, join: JoinAs) -> Result<(), MemberError> {
-        let request = join.request(self.inner().transport.local());
+    /// The node is refused because its id was removed or belongs to another data directory, it needs an address, or no
+    /// leader answered.
+    pub async fn announce(&self, mut join: JoinAs) -> Result<(), MemberError> {
+        let (transport, source) = (&self.inner().transport, &self.inner().source);
+        join.addr = join
+            .addr
+            .or_else(|| source.addresses().remove(&transport.local().node));
+        if join.addr.is_none() && transport.local_addr().is_some() {
+            let error = StartError::NoAddress;
+            let refusal = Refusal::new(error.code(), error.to_string());
+            return Err(MemberError::Refused(MemberRefusal::Refused(refusal)));
+        }
+        let request = join.request(transport.local());
         joined(
             self.inner()
                 .ask(&WireAsk::Join(request), ANNOUNCE_TIMEOUT)

@@ -1,0 +1,39 @@
+//! [`Claim`]: exclusive use of a transport and a router by one instance of a service.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, Weak},
+};
+
+use crate::mutex::lock;
+
+/// Exclusive right to run a service on a transport, from [`Transport::claim`](crate::Transport::claim). Released on
+/// drop.
+#[derive(Debug)]
+pub struct Claim(Arc<()>);
+
+impl Claim {
+    /// Claims `service` in all `tables`; `None` if it is taken in one of them.
+    pub(crate) fn of(service: &'static str, tables: [&Claims; 2]) -> Option<Self> {
+        let claim = Self(Arc::new(()));
+        let is_granted = tables.iter().all(|table| table.grant(service, &claim));
+        is_granted.then_some(claim)
+    }
+}
+
+/// Claims on one transport or router, by the name of the service. Clones share the table.
+#[derive(Clone, Default)]
+pub(crate) struct Claims(Arc<Mutex<BTreeMap<&'static str, Weak<()>>>>);
+
+impl Claims {
+    /// Gives `service` to `claim`. Returns `false` if another claim holds it.
+    fn grant(&self, service: &'static str, claim: &Claim) -> bool {
+        let mut claims = lock(&self.0);
+        let holder = claims.entry(service).or_default();
+        let is_free = holder.strong_count() == 0;
+        if is_free {
+            *holder = Arc::downgrade(&claim.0);
+        }
+        is_free
+    }
+}
