@@ -64,6 +64,7 @@ pub(crate) enum CertCommand {
         #[arg(long, value_name = "PREFIX", value_parser = key_prefix, conflicts_with = "node")]
         read: Vec<String>,
         /// Let the holder read and change only keys with this prefix, or all with `*`. Can be repeated.
+        /// End it with its separator: `jobs/`, or `rivven/locks/NAME@` for one lock.
         #[arg(long, value_name = "PREFIX", value_parser = key_prefix, conflicts_with = "node")]
         write: Vec<String>,
         /// URI template that names the holder of a certificate, as given to `cert init`.

@@ -51,6 +51,7 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "PREFIX", value_parser = key_prefix)]
     read: Vec<String>,
     /// Let the holder read and change keys with this prefix, or all with `*`. Can be repeated.
+    /// End it with its separator: `jobs/`, or `rivven/locks/NAME@` for one lock.
     #[arg(long, value_name = "PREFIX", value_parser = key_prefix)]
     write: Vec<String>,
     /// Write the token to this new file, which only you can read, instead of standard output.

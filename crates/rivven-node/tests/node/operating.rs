@@ -101,6 +101,69 @@ fn the_commands_of_the_page_on_other_machines_work_in_order() {
     );
 }
 
+#[test]
+fn the_fenced_write_of_the_manual_changes_its_key_only_under_the_lock() {
+    let mut all = blocks("admin-api.md").into_iter();
+    let recipe = all.find(|block| block.contains("locks/report")).unwrap();
+    let (start, rest) = recipe.split_at(recipe.find("lease=$(").unwrap());
+    let (write, stop) = rest.split_at(rest.find("kill -TERM").unwrap());
+    let loses_lock = write.replace("post txn", "delete \"leases/$lease\"; post txn");
+    let script = format!(
+        r#"{start}
+        echo "Authorization: Bearer $(cat dev-data/admin.token)" > header
+        delete() {{ curl --fail --silent --header @header --request DELETE "http://127.0.0.1:9640/v1/$1"; }}
+        show() {{ echo "$1: [$(curl --fail --silent http://127.0.0.1:9640/v1/kv/report)]"; }}
+        other=$(post 'leases?ttl_ms=60000' | tr -dc 0-9)
+        post "locks/report?lease=$other"
+        {write}
+        show held
+        delete "leases/$other"
+        {loses_lock}
+        show lost
+        {write}
+        show free
+        {stop}"#
+    );
+    let shown = execute("admin-api.md", &script);
+    for line in [
+        "held: []",
+        "not written",
+        "lost: []",
+        "not confirmed",
+        "free: [done]",
+    ] {
+        assert!(shown.contains(line), "{line}: {shown}");
+    }
+}
+
+#[test]
+fn the_grants_of_the_manual_cover_one_name_each() {
+    let guide = include_str!("../../../../docs/operating/secure.md");
+    let grant = |kind: &str| {
+        let mut quoted = guide.split('`');
+        let grant = quoted.find(|text| text.starts_with(&format!("--write rivven/{kind}/")));
+        grant.unwrap().replace("NAME", "deploy")
+    };
+    let grants = ["locks", "elections", "topics", "groups"].map(grant).join(" ");
+    let script = format!(
+        r#"start_node
+        rivven-node cert issue --ca certs --client few {grants}
+        export RIVVEN_TLS_DIR=certs/client-few
+        try() {{ if rivven-node "$@" 2> error; then echo "$NAME allowed"; else echo "$NAME $(cat error)"; fi; }}
+        for NAME in deploy deploy-prod; do
+            try lock $NAME -- true
+            try election $NAME -- true
+            try kv put rivven/topics/$NAME/ ""
+            try kv put rivven/groups/$NAME/active ""
+        done
+        stop_node"#
+    );
+    let shown = execute("secure.md", &(practice_node() + &script));
+    let counts =
+        ["deploy allowed", "deploy-prod error[key-not-granted]"].map(|line| shown.matches(line).count());
+    assert_eq!(counts, [4, 4], "{shown}");
+}
+
 /// Lock for the default ports, which all pages use.
 static PORTS: Mutex<()> = Mutex::new(());
 
@@ -124,18 +187,26 @@ fn commands(page: &str, expected: &[&str]) -> String {
         shown.retain(|block| !block.contains("openssl "));
     }
     if all.contains("start_node") && !all.contains("start_node()") {
-        let mut first = blocks("README.md").into_iter();
-        let setup = first.find(|block| block.contains("start_node()"));
-        shown.insert(0, setup.expect("the setup of the practice node"));
+        shown.insert(0, practice_node());
     }
     shown.concat()
 }
 
+/// Commands that set up the practice node.
+fn practice_node() -> String {
+    let mut all = blocks("README.md").into_iter();
+    let setup = all.find(|block| block.contains("start_node()"));
+    setup.expect("the setup of the practice node")
+}
+
 /// Runs the commands of a page, which must contain `expected`, and returns their output.
 fn run(page: &str, expected: &[&str]) -> String {
-    let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
-    let commands = commands(page, expected);
+    execute(page, &commands(page, expected))
+}
 
+/// Runs `commands`, which come from `page`, and returns their output.
+fn execute(page: &str, commands: &str) -> String {
+    let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = tempfile::tempdir().unwrap();
     let programs = Path::new(env!("CARGO_BIN_EXE_rivven-node")).parent().unwrap();
     let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap());
