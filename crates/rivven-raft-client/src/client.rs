@@ -408,7 +408,7 @@ impl Inner {
         query: &WireQuery,
         deadline: Instant,
     ) -> Attempt<Result<Read<Bytes>, ReadError>> {
-        let (node, ctx) = (route.node, CallCtx::until(deadline));
+        let (node, ctx, sent) = (route.node, CallCtx::until(deadline), Instant::now());
         let call = async {
             if route.is_relayed() {
                 self.transport.call::<RelayQuery>(node, query, ctx).await
@@ -430,6 +430,9 @@ impl Inner {
         };
         let cause = match answer {
             Ok(WireQueryResponse::Answer { applied_index, body }) => {
+                if query.consistency != Consistency::Stale {
+                    self.search.served(node, sent);
+                }
                 return Attempt::Ended(Ok(Read::new(body, applied_index)));
             }
             Ok(WireQueryResponse::Refused(refusal)) => {
@@ -475,7 +478,7 @@ impl Proposer for Inner {
             } else {
                 &self.forwarder
             };
-            let call = forwarder.forward(node, proposals, deadline);
+            let (call, sent) = (forwarder.forward(node, proposals, deadline), Instant::now());
             let Some(responses) = unless_replaced(call, self.search.replaced(route)).await else {
                 return Ok(replaced(node, proposals.len()));
             };
@@ -486,6 +489,7 @@ impl Proposer for Inner {
                 Ok([ProposeResponse::Stopped { cause }, ..]) => {
                     self.search.failed(node, format!("node {node}: {cause}"))
                 }
+                Ok([ProposeResponse::Done { .. }, ..]) => self.search.served(node, sent),
                 Ok(_) => {}
                 Err(error) => self.search.call_failed(node, error),
             }

@@ -4,6 +4,7 @@
 //! reaches the leader and applies its entries. A client that has seen a recovered cluster serve uses no node of an
 //! earlier history.
 
+mod doubt;
 mod history;
 mod question;
 mod seeds;
@@ -17,7 +18,11 @@ use rivven_transport_rpc::CallError;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
-use self::{question::Asked, seeds::Seeds};
+use self::{
+    doubt::{Doubt, Due},
+    question::Asked,
+    seeds::Seeds,
+};
 
 pub(super) use self::question::{MIN_PAUSE, Question};
 
@@ -32,10 +37,6 @@ const MAX_EXPLAINED: usize = 5;
 
 /// Longest pause between two questions to a member during a search.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
-
-/// Time without an answer after which a client asks the other members for the leader, in addition to two round trips.
-/// Also the pause between such questions, in case the leader is only busy.
-pub(super) const DOUBT_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Time that the leader gets to answer before another node is used, in addition to four round trips.
 const PATIENCE: Duration = Duration::from_millis(200);
@@ -131,6 +132,7 @@ struct Search {
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     route: Option<Route>,
+    doubt: Doubt,
     members: BTreeMap<NodeId, Member>,
     seeds: Seeds,
     search: Option<Search>,
@@ -160,13 +162,48 @@ impl Routes {
             return Vec::new();
         }
         self.last_round = Some(now);
-        if self.route.is_some() {
-            return self.ask_members(now, DOUBT_INTERVAL);
+        match (self.route, self.doubt.due(self.round_trip(), now)) {
+            (None, _) => {}
+            (Some(route), _) if route.is_relayed() => return self.ask_members(now, MAX_PAUSE),
+            (Some(_), Due::Nothing { .. }) => return Vec::new(),
+            (Some(Route { node, .. }), Due::AskLeader) => {
+                return Vec::from_iter(self.doubt.ask(now).then_some(Question::StillLeads(node)));
+            }
+            (Some(_), Due::AskOthers { pause }) => return self.ask_members(now, pause),
         }
         let searched = self.continue_search(now);
         let mut questions = self.ask_members(now, (searched / 16).clamp(MIN_PAUSE, MAX_PAUSE));
         questions.extend(self.seeds.questions(now, searched, self.has_seen_leader));
         questions
+    }
+
+    /// Time after which a request that has just been sent is late.
+    pub(super) fn late_after(&self) -> Duration {
+        self.doubt.patience(self.round_trip())
+    }
+
+    /// Time at which a late request looks for due [questions](Self::questions) again.
+    pub(super) fn next_check(&self, now: Instant) -> Instant {
+        match self.route.map(|_| self.doubt.due(self.round_trip(), now)) {
+            Some(Due::Nothing { until }) => until,
+            Some(Due::AskOthers { pause }) => now + pause / 2,
+            Some(Due::AskLeader) | None => now + MIN_PAUSE,
+        }
+    }
+
+    /// Records that `node` has answered a request as the leader.
+    pub(super) fn served(&mut self, node: NodeId, took: Duration, now: Instant) {
+        if self.route == Some(Route::to(node)) {
+            self.doubt.served(took, now);
+        }
+    }
+
+    /// Records the end of [`Question::StillLeads`], with the leader that `node` names. A missing answer is no failure,
+    /// because it may wait behind large requests.
+    pub(super) fn doubt_ended(&mut self, node: NodeId, leader: Option<NodeId>, now: Instant) {
+        if self.route == Some(Route::to(node)) {
+            self.doubt.asked(leader == Some(node), now);
+        }
     }
 
     /// Questions that keep a relayed route true: whether the relay still works, and whether the leader answers again.
@@ -249,7 +286,11 @@ impl Routes {
             (member.asked, member.silent_since) = (Asked::Ended(now), None);
             member.is_abandoned = history.is_some_and(|history| history.is_abandoned);
         }
+        let before = self.route;
         self.set(node, standing);
+        if self.route != before {
+            self.served(node, round_trip, now);
+        }
         self.learn(nodes, leader.is_some())
     }
 
@@ -396,6 +437,9 @@ impl Routes {
             _ if in_use.is_some() => self.route = None,
             _ => {}
         }
+        if self.route != before {
+            self.doubt = Doubt::default();
+        }
         let member = self.members.get_mut(&node);
         let changed = member.filter(|member| member.standing != standing);
         if changed.map(|member| member.standing = standing).is_some() || self.route != before {
@@ -418,8 +462,7 @@ impl Routes {
         now - since
     }
 
-    /// Asks the most promising members and the leaders that they name. The node in use is left out: its answer would
-    /// wait behind the requests.
+    /// Asks the most promising members and the leaders that they name. The node in use is left out.
     fn ask_members(&mut self, now: Instant, pause: Duration) -> Vec<Question> {
         let (patience, route) = (self.patience(), self.route);
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);

@@ -7,10 +7,10 @@ use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, Transport}
 use rivven_types::{NodeId, PeerAddr};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
-use super::routes::{DOUBT_INTERVAL, MIN_PAUSE, Need, Question, Route, Routes};
+use super::routes::{MIN_PAUSE, Need, Question, Route, Routes};
 use crate::submit::SUPERSEDED_GRACE;
 
 /// Time limit of a question, a new connection included. Other members are asked meanwhile, so it costs no request any
@@ -136,15 +136,15 @@ impl Search {
         }
     }
 
-    /// Completes when the answer to a request on `route` is no longer worth waiting for. Asks the other members for the
-    /// leader meanwhile, because a killed node cannot report its end.
+    /// Completes when the answer to a request on `route` is no longer worth waiting for. Asks the leader meanwhile, and
+    /// the other members if it is silent, because a killed node cannot report its end.
     pub(super) async fn replaced(self: &Arc<Self>, route: Route) {
         // A relay notices a change of the leader by itself.
         if route.is_relayed() {
             return self.bypassed(route.node).await;
         }
-        let round_trip = self.routes.borrow().round_trip();
-        sleep(DOUBT_INTERVAL + 2 * round_trip).await;
+        let late_after = self.routes.borrow().late_after();
+        sleep(late_after).await;
         let mut answers = self.routes.subscribe();
         loop {
             let is_connected = self.is_connected(route.node);
@@ -153,8 +153,10 @@ impl Search {
                 break;
             }
             self.send(Routes::questions);
-            let _ = timeout(DOUBT_INTERVAL, answers.changed()).await;
+            let next = self.routes.borrow().next_check(Instant::now());
+            let _ = timeout_at(next, answers.changed()).await;
         }
+        let round_trip = self.routes.borrow().round_trip();
         sleep(SUPERSEDED_GRACE + round_trip).await;
     }
 
@@ -191,6 +193,15 @@ impl Search {
                 Ok(_) | Err(_) => sleep(MIN_PAUSE).await,
             }
         }
+    }
+
+    /// Records that `node` has answered a request, which was `sent` then, as the leader.
+    pub(super) fn served(&self, node: NodeId, sent: Instant) {
+        let now = Instant::now();
+        self.routes.send_if_modified(|routes| {
+            routes.served(node, now - sent, now);
+            false
+        });
     }
 
     /// Records that `node` has failed a request.
@@ -294,6 +305,7 @@ impl Search {
                 match question {
                     Question::Seed { addr, all } => search.ask_seed(addr, all).await,
                     Question::Leader(node) => search.ask_leader(node).await,
+                    Question::StillLeads(node) => search.ask_still_leads(node).await,
                     Question::Relay(node) => search.ask_relay(node).await,
                 }
             }));
@@ -339,6 +351,20 @@ impl Search {
                     routes.unanswered(node, cause, Instant::now());
                 }
             }
+            routes.has_news()
+        });
+    }
+
+    async fn ask_still_leads(&self, node: NodeId) {
+        let (asked, ctx) = (Instant::now(), CallCtx::timeout(ASK_TIMEOUT));
+        let answer = self.transport.call::<Members>(node, &(), ctx).await.ok();
+        let (leader, now) = (answer.as_ref().and_then(|answer| answer.leader), Instant::now());
+        self.routes.send_if_modified(|routes| {
+            let moved = answer.map(|answer| routes.answered(node, answer, now - asked, now));
+            for (node, addr) in moved.into_iter().flatten() {
+                self.transport.set_address(node, addr);
+            }
+            routes.doubt_ended(node, leader, now);
             routes.has_news()
         });
     }

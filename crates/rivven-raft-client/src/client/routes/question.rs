@@ -15,6 +15,8 @@ pub(crate) enum Question {
     Seed { addr: PeerAddr, all: bool },
     /// Asks a member for the leader and the other members.
     Leader(NodeId),
+    /// Asks the leader in use, whose answers are late, whether it still leads.
+    StillLeads(NodeId),
     /// Asks a follower to prove that it can relay.
     Relay(NodeId),
 }

@@ -1,15 +1,21 @@
 //! Tests of clients and watches beside nodes that answer, but cannot serve.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rivven_raft_client::{Client, ProposeOptions};
 use rivven_raft_proto::{
     Consistency, KvUpdate, KvWatchError, WatchFrom,
-    wire::{CheckRelay, Members, Query, WireQuery, WireWait},
+    wire::{CheckRelay, Members, Query, WireMembers, WireQuery, WireQueryResponse, WireWait},
 };
-use rivven_transport_rpc::{CallCtx, LinkProfile};
+use rivven_transport_rpc::{CallCtx, LinkProfile, Transport};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
@@ -288,4 +294,78 @@ async fn on_a_long_link_a_write_does_not_wait_for_the_reply_to_another() {
     };
     let slowest = join_all((0..60).map(write)).await.into_iter().max().unwrap();
     assert!(slowest < round_trip * 3 / 2, "{slowest:?}");
+}
+
+/// Three nodes, of which the first claims to lead and answers each read after `delay`. Counts the questions to each.
+fn slow_leader(network: &MemoryNetwork, delay: Duration) -> (Vec<Transport>, Arc<[AtomicUsize; 3]>) {
+    let questions = Arc::<[AtomicUsize; 3]>::default();
+    let join = |(index, node): (usize, NodeId)| {
+        let (router, questions) = (Router::new(), Arc::clone(&questions));
+        router.register::<Members, _, _>(move |_, ()| {
+            questions[index].fetch_add(1, Ordering::Relaxed);
+            std::future::ready(Ok(WireMembers {
+                leader: Some(1),
+                nodes: members(),
+                cause: None,
+                history: None,
+            }))
+        });
+        router.register::<Query, _, _>(move |_, _| async move {
+            sleep(delay).await;
+            let (applied_index, body) = (None, Bytes::new());
+            Ok(WireQueryResponse::Answer { applied_index, body })
+        });
+        network.join(identity(node), router).unwrap()
+    };
+    ((1..=3).enumerate().map(join).collect(), questions)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_leader_is_asked_a_few_times_and_no_other_member_however_many_requests_wait() {
+    for (delay_ms, callers) in [(50, 1), (300, 1), (300, 200), (1_500, 200)] {
+        let network = MemoryNetwork::new();
+        let (_nodes, questions) = slow_leader(&network, Duration::from_millis(delay_ms));
+        let client = &connect(&network, &[1]).await;
+        questions
+            .iter()
+            .for_each(|count| count.store(0, Ordering::Relaxed));
+        let caller = |number: u64| async move {
+            sleep(Duration::from_millis(number)).await;
+            for _ in 0..20 {
+                client
+                    .query(Consistency::Linearizable, "", secs(5))
+                    .await
+                    .unwrap();
+            }
+        };
+        join_all((0..callers).map(caller)).await;
+        let asked = questions.each_ref().map(|count| count.load(Ordering::Relaxed));
+        assert!(
+            matches!(asked, [1..=8, 0, 0]),
+            "{delay_ms} ms, {callers}: {asked:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_leaves_a_silent_leader_as_soon_as_another_is_elected() {
+    let network = MemoryNetwork::new();
+    let nodes = group(&network).await;
+    let (old, followers) = roles(&nodes);
+    let client = client(&network, Role::Client);
+    client.propose(KvCommand::put("k", "v")).await.unwrap();
+    network.partition(&[old], &[followers[0], followers[1], CLIENT]);
+    let elected = async {
+        while node(&nodes, followers[0])
+            .status()
+            .leader
+            .is_none_or(|leader| leader == old)
+        {
+            sleep(Duration::from_millis(1)).await;
+        }
+        Instant::now()
+    };
+    let (elected, _) = tokio::join!(elected, version(&client, Consistency::Linearizable));
+    let late = elected.elapsed();
+    assert!(late < Duration::from_millis(120), "{late:?}");
 }
