@@ -8,7 +8,7 @@ use rivven_cluster::{
     transport::{CallCtx, CallError, TaskGroup},
 };
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::watch,
     time::{Instant, sleep, sleep_until},
 };
 
@@ -18,10 +18,6 @@ use crate::{
     record::HEAD,
     wire::{Answer, Heartbeat, Request},
 };
-
-/// Most heartbeats that wait at the coordinator: a quarter of the calls that may be in flight to one node. Further
-/// workers learn of changes with their next heartbeat.
-const MAX_WAITING: usize = 64;
 
 /// Most attempts of one request that are in flight.
 const MAX_ATTEMPTS: usize = 8;
@@ -47,7 +43,6 @@ pub(crate) struct Link {
     origin: Origin,
     pub(crate) kv: Kv,
     route: Mutex<Route>,
-    waiting: Semaphore,
 }
 
 /// Nodes of the last reply.
@@ -63,7 +58,6 @@ impl Link {
             origin,
             kv,
             route: Mutex::default(),
-            waiting: Semaphore::new(MAX_WAITING),
         }
     }
 
@@ -99,14 +93,7 @@ impl Link {
         timeout: Duration,
     ) -> Result<Answer, GroupError> {
         request.check()?;
-        let prompt = Request {
-            wait: Duration::ZERO,
-            ..request.clone()
-        };
-        let permit = (!request.wait.is_zero())
-            .then(|| self.waiting.try_acquire().ok())
-            .flatten();
-        let mut next_request = if permit.is_some() { request } else { &prompt };
+        let (prompt, mut next_request) = (request.prompt(), request);
         let (mut due, deadline) = (Instant::now(), Instant::now() + timeout);
         let (mut attempts, mut count, mut pause) = (FuturesUnordered::new(), 0, RETRY_PAUSE);
         let mut cause = format!("no answer within {timeout:?}");

@@ -12,7 +12,12 @@ use crate::{
 
 methods! {
     /// Joins a group, stays in it, or leaves it. Any node passes it on to the coordinator. Idempotent.
-    pub(crate) Heartbeat = 0x0600, "group.heartbeat", Client, 1 << 20 => 2 << 20, Request => Reply, Roles::ANY;
+    pub(crate) Heartbeat = 0x0600, "group.heartbeat", Client, 1 << 20 => 2 << 20, Request => Reply, Roles::ANY, {
+        // A worker whose heartbeat does not wait learns of changes with its next one.
+        fn without_wait(request: &Request) -> Option<Request> {
+            (!request.wait.is_zero()).then(|| request.prompt())
+        }
+    };
 }
 
 /// Code of the rejection by a node that neither is the coordinator nor reaches it.
@@ -89,6 +94,14 @@ impl Request {
             step,
             wait: Duration::ZERO,
             is_relayed: false,
+        }
+    }
+
+    /// The same request, to be answered at once.
+    pub(crate) fn prompt(&self) -> Self {
+        Self {
+            wait: Duration::ZERO,
+            ..self.clone()
         }
     }
 

@@ -135,6 +135,28 @@ async fn a_worker_follows_its_topic_and_hands_over_to_its_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_workers_with_a_handle_each_leave_slots_for_other_calls() {
+    let (dir, node) = start().await;
+    let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
+        .await
+        .unwrap();
+    let mut workers = Vec::new();
+    for batch in 0..10 {
+        let join = async |_| {
+            let group = Groups::from(&client).group(&format!("idle-{batch}")).unwrap();
+            group
+                .join(Subscription::topics(["none"]).session(5 * PATIENCE))
+                .await
+                .unwrap()
+        };
+        workers.extend(join_all((0..32).map(join)).await);
+    }
+    sleep(Duration::from_secs(1)).await;
+    client.kv().put("key", "value").await.unwrap();
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_claim_that_is_never_given_up_is_taken_away() {
     let (_dir, node) = start().await;
     let group = Groups::from(&node).group("billing").unwrap();

@@ -8,7 +8,6 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use rivven_cluster::{Client, Cluster, TopicId};
-use tokio::sync::Semaphore;
 
 use self::{
     appender::{Appender, Records},
@@ -21,9 +20,6 @@ pub use self::reader::{Fetched, Record, Tail};
 /// Default of [`LogClient::with_timeout`].
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum number of reads of one client that wait at leaders. They must leave calls for appends and keys.
-const MAX_WAITING_READS: usize = 128;
-
 /// Access to the partitions of a cluster whose nodes run a [`Log`](crate::Log). Made from a `&Client` or a `&Cluster`.
 ///
 /// A client whose certificate is restricted to some keys needs the prefix `rivven/topics/NAME/` for a topic.
@@ -31,7 +27,6 @@ const MAX_WAITING_READS: usize = 128;
 pub struct LogClient {
     route: Route,
     timeout: Duration,
-    waiting_reads: Arc<Semaphore>,
 }
 
 impl From<&Client> for LogClient {
@@ -48,11 +43,10 @@ impl From<&Cluster> for LogClient {
 }
 
 impl LogClient {
-    fn over(route: Route) -> Self {
+    const fn over(route: Route) -> Self {
         Self {
             route,
             timeout: DEFAULT_TIMEOUT,
-            waiting_reads: Arc::new(Semaphore::new(MAX_WAITING_READS)),
         }
     }
 
@@ -77,7 +71,6 @@ impl LogClient {
             route: self.route.clone(),
             target,
             timeout: self.timeout,
-            waiting_reads: Arc::clone(&self.waiting_reads),
         });
         let appender = Appender::start(Arc::clone(&link));
         Ok(PartitionLog { link, appender })

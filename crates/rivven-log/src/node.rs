@@ -11,6 +11,7 @@ mod serve;
 mod state;
 mod supervisor;
 mod upkeep;
+mod waiting_reads;
 
 pub use self::{
     metrics::METRICS,

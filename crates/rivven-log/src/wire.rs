@@ -28,7 +28,12 @@ methods! {
         AppendRequest => Result<u64, Refusal>, Roles::ANY;
     /// Reads committed batches.
     pub(crate) Read = 0x0501, "log.read", Client, 1 << 10 => ONE_BATCH,
-        ReadRequest => Result<ReadResponse, Refusal>, Roles::ANY;
+        ReadRequest => Result<ReadResponse, Refusal>, Roles::ANY, {
+        // Reads that do not wait count too, so that no number of readers takes the slots of `Replicate`.
+        fn without_wait(request: &ReadRequest) -> Option<ReadRequest> {
+            Some(ReadRequest { wait_ms: 0, ..request.clone() })
+        }
+    };
     /// Recent batches and probes of many partitions, from their leader.
     pub(crate) Replicate = 0x0502, "log.replicate", Client, 7 << 20 => 64 << 10, Vec<Addressed> => Vec<Answer>;
     /// Older batches of one partition, which never delay [`Replicate`].
@@ -51,7 +56,7 @@ pub(crate) struct AppendRequest {
     pub(crate) body: Bytes,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReadRequest {
     pub(crate) target: Target,
     /// Offset of the first record; `None` asks only for the start and the end.

@@ -41,7 +41,12 @@ methods! {
     /// Reply that did not fit into the response to [`ProposeMany`].
     pub HeldReply = 0x0116, "raft.held-reply", Client, 64 => MAX_COMMAND_MESSAGE_BYTES, u64 => Option<Bytes>, USERS;
     /// Read of the application's state.
-    pub Query = 0x0117, "raft.query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, USERS;
+    pub Query = 0x0117, "raft.query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, USERS, {
+        fn without_wait(query: &WireQuery) -> Option<WireQuery> {
+            let wait = Some(WireWait { at_most_ms: 0, ..query.wait? });
+            Some(WireQuery { wait, ..query.clone() })
+        }
+    };
     /// Members and leader of the group.
     pub Members = 0x0118, "raft.members", Client, 64 => MAX_SMALL_BYTES, () => WireMembers, USERS;
     /// Proof that a follower can relay: returns the leader, once that has confirmed a linearizable read of the

@@ -2,6 +2,7 @@
 
 pub(crate) mod deadline;
 pub(crate) mod limits;
+pub(crate) mod long_polls;
 pub(crate) mod trace;
 
 use std::time::Duration;

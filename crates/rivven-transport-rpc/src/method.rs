@@ -74,10 +74,20 @@ pub trait Method: Send + Sync + 'static {
     type Request: Serialize + DeserializeOwned + Send + Sync + 'static;
     /// Response body.
     type Response: Serialize + DeserializeOwned + Send + Sync + 'static;
+
+    /// For a long poll, whose handler holds `request` until something happens: the same request, to be answered at
+    /// once. Default: `None`, which stands for any other request.
+    ///
+    /// Long polls leave slots for other calls. At most 128 of one method, and 160 in all, wait at one peer. Instead of
+    /// further ones, the request returned here is sent, 32 of a method at a time. So pause after an early answer
+    /// without news.
+    fn without_wait(_request: &Self::Request) -> Option<Self::Request> {
+        None
+    }
 }
 
 /// Declares methods: id, name, class, longest request and response in bytes, and their types. Only nodes may call them,
-/// unless other [`Roles`] follow.
+/// unless other [`Roles`] follow. After the roles, a block may hold further items of [`Method`].
 ///
 /// ```
 /// use rivven_transport::{identity::Roles, methods};
@@ -94,7 +104,7 @@ macro_rules! methods {
     ($(
         $(#[$doc:meta])*
         $vis:vis $name:ident = $id:expr, $text:literal, $class:ident,
-        $max_request:expr => $max_response:expr, $request:ty => $response:ty $(, $roles:expr)?;
+        $max_request:expr => $max_response:expr, $request:ty => $response:ty $(, $roles:expr $(, { $($item:item)* })?)?;
     )*) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, Debug)]
@@ -106,7 +116,7 @@ macro_rules! methods {
             const CLASS: $crate::Class = $crate::Class::$class;
             const MAX_REQUEST: usize = $max_request;
             const MAX_RESPONSE: usize = $max_response;
-            $(const ROLES: $crate::identity::Roles = $roles;)?
+            $(const ROLES: $crate::identity::Roles = $roles; $($($item)*)?)?
             type Request = $request;
             type Response = $response;
         }

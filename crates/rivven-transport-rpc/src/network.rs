@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::{
     CallCtx, CallError, Class, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
     PeerIdentity, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
+    call::long_polls::LongPolls,
     identity::{PresentedCertificate, Revocations},
     metrics::{CallMetrics, CallSide},
     mutex::lock,
@@ -171,6 +172,7 @@ pub struct Transport {
     network: Arc<dyn Network>,
     calls: Arc<CallMetrics>,
     transfer_permits: Arc<TransferPermits>,
+    long_polls: Arc<LongPolls>,
     /// Latest answer of each peer to a call of the class `Control`.
     answers: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
     ticks: Ticks,
@@ -190,6 +192,7 @@ impl Transport {
             network: Arc::new(network),
             calls: Arc::new(CallMetrics::new(CallSide::Caller)),
             transfer_permits: Arc::default(),
+            long_polls: Arc::default(),
             answers: Arc::default(),
             ticks: Ticks::starting_at(Instant::now()),
             claims: Claims::default(),
@@ -254,15 +257,39 @@ impl Transport {
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
         let spec = MethodSpec::of::<M>();
-        let body = postcard::to_allocvec(request).map_err(|error| CallError::NotSent {
-            cause: format!("{}: cannot encode: {error}", spec.name),
-        })?;
-        let response = self.call_encoded(to, spec, body, ctx).await?;
+        let encode = |request: &M::Request| {
+            postcard::to_allocvec(request).map_err(|error| CallError::NotSent {
+                cause: format!("{}: cannot encode: {error}", spec.name),
+            })
+        };
+        let body = encode(request)?;
+        // A call to this node takes no slot.
+        let prompt = M::without_wait(request).filter(|_| to != self.local().node);
+        let response = match prompt.map(|prompt| encode(&prompt)).transpose()? {
+            None => self.call_encoded(to, spec, body, ctx).await?,
+            Some(prompt) => Box::pin(self.long_poll(to, spec, body, prompt, ctx)).await?,
+        };
         // The handler has run; only its response cannot be decoded.
         postcard::from_bytes(&response).map_err(|error| CallError::MaybeExecuted {
             node: to,
             cause: format!("{}: the response is not understood: {error}", spec.name),
         })
+    }
+
+    /// Sends `body` if it may wait at the peer, and `prompt` otherwise; see [`Method::without_wait`].
+    async fn long_poll(
+        &self,
+        to: NodeId,
+        spec: MethodSpec,
+        body: Vec<u8>,
+        prompt: Vec<u8>,
+        ctx: CallCtx,
+    ) -> Result<Bytes, CallError> {
+        if let Some(_permits) = self.long_polls.try_hold(to, spec.id) {
+            return self.call_encoded(to, spec, body, ctx).await;
+        }
+        let _permit = self.long_polls.replace(to, spec.id, ctx.deadline).await?;
+        self.call_encoded(to, spec, prompt, ctx).await
     }
 
     /// Part of [`Self::call`] that does not depend on the method's types.

@@ -14,7 +14,7 @@ use crate::{
 /// Longest wait of one call at the leader. An idle reader makes one call in this time.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
-/// Interval at which a reader asks again if too many others wait at leaders.
+/// Interval at which a reader asks again if too many others wait at the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Committed record.
@@ -96,18 +96,16 @@ pub(super) async fn read(
 ) -> Result<Fetched, LogError> {
     let until = Instant::now() + wait.min(LONGEST_TIME);
     loop {
-        let waiting = link.waiting_reads.try_acquire().ok();
-        let remaining = until.saturating_duration_since(Instant::now());
-        let wait = waiting
-            .as_ref()
-            .map_or(Duration::ZERO, |_| remaining.min(MAX_WAIT));
+        let sent = Instant::now();
+        let wait = until.saturating_duration_since(sent).min(MAX_WAIT);
         let ReadResponse { start, end, batches } = call(link, Some(offset), max_bytes, wait).await?;
-        if !batches.is_empty() || wait == remaining {
+        // The leader waits whole milliseconds.
+        if !batches.is_empty() || Instant::now() + Duration::from_millis(1) >= until {
             let records = batches.iter().flat_map(records_of);
             let records = records.filter(|record| record.offset >= offset).collect();
             return Ok(Fetched { records, start, end });
         }
-        if waiting.is_none() {
+        if sent.elapsed() < wait / 2 {
             sleep_until(until.min(Instant::now() + POLL_INTERVAL)).await;
         }
     }

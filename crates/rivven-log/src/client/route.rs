@@ -1,6 +1,6 @@
 //! Calls to the leader of a partition, which are repeated until one serves them.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -8,10 +8,7 @@ use rivven_cluster::{
     Client, Consistency, Lapsed, LeaderError, Outcome, TopicId, WeakCluster,
     transport::{CallCtx, CallError, Method, TaskGroup},
 };
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep_until},
-};
+use tokio::time::{Instant, sleep_until};
 
 use crate::{
     LogError, Sequence,
@@ -95,7 +92,6 @@ pub(super) struct Link {
     pub(super) route: Route,
     pub(super) target: Target,
     pub(super) timeout: Duration,
-    pub(super) waiting_reads: Arc<Semaphore>,
 }
 
 /// Failure of a call after all attempts.

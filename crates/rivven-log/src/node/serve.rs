@@ -16,7 +16,10 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use super::state::{Node, Permits, Queued, Replica, Status, lock};
+use super::{
+    state::{Node, Permits, Queued, Replica, Status, lock},
+    waiting_reads::WaitingReads,
+};
 use crate::{
     Batch,
     batch::{MAX_BODY_BYTES, count_records},
@@ -72,8 +75,15 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
     router.serve(Append, node, async |node, request| {
         respond(append(&node, request).await)
     });
-    router.serve(Read, node, async |node, request| {
-        respond(read(&node, request).await)
+    let (reader, waiting) = (Arc::clone(node), Arc::<WaitingReads>::default());
+    router.register::<Read, _, _>(move |caller, mut request| {
+        let (node, peer) = (Arc::clone(&reader), caller.peer);
+        let is_remote = peer.node != node.cluster.me().node;
+        let wait = is_remote.then(|| waiting.admit(&peer, &mut request.wait_ms));
+        async move {
+            let _wait = wait;
+            respond(read(&node, request).await)
+        }
     });
     router.serve(Replicate, node, async |node, pieces| {
         Ok(replicate(&node, pieces).await)

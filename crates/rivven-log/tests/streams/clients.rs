@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rivven_cluster::{
-    Client, ClientConfig, Outcome, TopicSpec,
-    identity::{self, KeyGrant, KeyGrants, Label, SanTemplate},
+    Client, ClientConfig, Outcome, TopicId, TopicSpec,
+    identity::{self, KeyGrant, KeyGrants, Label, Roles, SanTemplate},
+    transport::{CallCtx, methods},
 };
-use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, Sequence};
+use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, PartitionLog, Sequence};
+use tokio::time::{sleep, timeout};
 
 use crate::rig::{PATIENCE, Rig, append, check, record, until};
 
@@ -101,6 +103,51 @@ async fn concurrent_appends_share_batches_and_more_readers_than_calls_leave_room
         written < 2_000 * 30,
         "{written} bytes: each record has a batch of its own"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_readers_with_a_handle_each_leave_slots_for_appends_and_keys() {
+    let rig = Rig::start(1).await;
+    let log = rig.create(&[]).await;
+    let mut readers = Vec::new();
+    for _ in 0..400 {
+        readers.push(LogClient::from(&rig.client).partition("log", 0).await.unwrap());
+    }
+    let reads = join_all(readers.iter().map(|log| log.read(0, 0, PATIENCE)));
+    let (reads, ()) = tokio::join!(reads, write_beside_readers(&rig, &log));
+    assert!(reads.into_iter().all(|read| read.unwrap().records.len() == 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_readers_of_an_earlier_release_leave_slots_too() {
+    /// Topic, topic id, partition, offset, bytes, and milliseconds to wait.
+    type Request = (String, TopicId, u32, Option<u64>, u32, u32);
+    methods! {
+        /// The read without a limit at the caller. Returns the start and the end.
+        Read = 0x0501, "log.read", Client, 1 << 10 => 1 << 20, Request => Result<(u64, Option<u64>), ()>, Roles::ANY;
+    }
+    let rig = Rig::start(1).await;
+    let log = rig.create(&[]).await;
+    assert_eq!(log.offsets().await.unwrap(), 0..0);
+    let request = ("log".to_owned(), log.topic_id(), 0, Some(0), 0, 50_000);
+    let follow = async |_| {
+        let read = || {
+            rig.client
+                .call_leader::<Read>("log", 0, &request, CallCtx::timeout(PATIENCE))
+        };
+        while read().await.unwrap().unwrap().1 != Some(1) {}
+    };
+    tokio::join!(join_all((0..400).map(follow)), write_beside_readers(&rig, &log));
+}
+
+/// Writes a key and a record, in less time than an idle read waits at the leader.
+async fn write_beside_readers(rig: &Rig, log: &PartitionLog) {
+    sleep(Duration::from_secs(1)).await;
+    let writes = async {
+        rig.client.kv().put("key", "value").await.unwrap();
+        log.append("first").await.unwrap();
+    };
+    timeout(Duration::from_secs(7), writes).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

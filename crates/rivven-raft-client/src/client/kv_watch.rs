@@ -21,6 +21,9 @@ use super::{
 /// Longest time that a node may delay its answer to a query while nothing changes.
 const WAIT: Duration = Duration::from_secs(10);
 
+/// Delay after the answer of a node that has applied nothing new. It comes at once if too many queries wait there.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Delay after an answer without changes, so that writes of other keys do not cause one query each.
 const REST: Duration = Duration::from_millis(10);
 
@@ -275,6 +278,9 @@ async fn changes<S: StateMachine + AsRef<KvStore>>(
         from: reading.next,
     })?;
     let read = client.query_beyond(reading.applied, query, WAIT).await?;
+    if read.applied_index <= reading.applied {
+        sleep(POLL_INTERVAL).await;
+    }
     match kv::decode(&read.value)? {
         // An answer that announces more changes but makes no progress would cause an endless loop.
         KvAnswer::Changes { next, more: true, .. } if next == reading.next => Err(KvWatchError::Lost {

@@ -5,8 +5,8 @@ mod links;
 use std::time::Duration;
 
 use rivven_transport_rpc::{
-    CallCtx, CallError, LinkProfile, MAX_CALL_TIME, MemoryNetwork, MemoryNetworkError, PeerStatus, Router,
-    TaskGroup, Transport,
+    CallCtx, CallError, Class, LinkProfile, MAX_CALL_TIME, MemoryNetwork, MemoryNetworkError, Method,
+    PeerStatus, Router, TaskGroup, Transport,
     identity::Role,
     internal::{MAX_IN_FLIGHT, MAX_WAITING},
 };
@@ -216,6 +216,60 @@ async fn calls_over_the_limits_wait_and_then_fail_unsent() {
     assert_eq!(codes["overloaded"], MAX_WAITING + 1);
     assert_eq!(other, "ok");
     assert_eq!(counts(&events)[0], MAX_IN_FLIGHT);
+}
+
+/// Answers after the requested number of milliseconds, and one more. Returns that number.
+struct Poll<const ID: u16>;
+
+impl<const ID: u16> Method for Poll<ID> {
+    const ID: u16 = ID;
+    const NAME: &'static str = "poll";
+    const CLASS: Class = Class::Client;
+    const MAX_REQUEST: usize = 16;
+    const MAX_RESPONSE: usize = 16;
+    type Request = u64;
+    type Response = u64;
+
+    fn without_wait(_: &u64) -> Option<u64> {
+        Some(0)
+    }
+}
+
+/// Reaches the limit "long polls that wait at one node".
+#[tokio::test(start_paused = true)]
+async fn long_polls_beyond_their_limit_are_answered_at_once_and_delay_no_other_call() {
+    async fn held<const ID: u16>(from: &Transport, to: NodeId) -> usize {
+        let polls = (0..2 * MAX_WAITING).map(|_| from.call::<Poll<ID>>(to, &5_000, ctx(9_000)));
+        let waits = futures_util::future::join_all(polls).await.into_iter();
+        waits.map(Result::unwrap).filter(|wait| *wait > 0).count()
+    }
+    let network = MemoryNetwork::new();
+    let [one, _two, _three] = [1, 2, 3].map(|node| {
+        let router = router(&Events::default());
+        let answer = async |_, wait| {
+            sleep(ms(wait + 1)).await;
+            Ok(wait)
+        };
+        router.register::<Poll<0x8100>, _, _>(answer);
+        router.register::<Poll<0x8101>, _, _>(answer);
+        network.join(first_start(node), router).unwrap()
+    });
+    let others = async {
+        for _ in 0..100 {
+            sleep(ms(10)).await;
+            assert_eq!(said(&one, 2, 5).await, "ok");
+        }
+    };
+    let (first, second, elsewhere, here, ()) = tokio::join!(
+        held::<0x8100>(&one, 2),
+        held::<0x8101>(&one, 2),
+        held::<0x8100>(&one, 3),
+        held::<0x8100>(&one, 1),
+        others
+    );
+    assert!(first.max(second) <= 128);
+    assert_eq!([first + second, elsewhere, here], [160, 128, 2 * MAX_WAITING]);
+    assert_eq!(held::<0x8101>(&one, 2).await, 128, "the permits have returned");
 }
 
 #[tokio::test]
