@@ -31,7 +31,7 @@ use std::{
 use self::names::temporary_path;
 pub use self::{
     access::{is_foreign, is_open_for_writing, restrict_dir},
-    file::{File, is_full, write_anew},
+    file::{File, is_full, is_unreadable, write_anew},
     names::{create_dir, exists, is_dir, is_writable, names, remove, remove_dir, rename, sync_dir},
     paced::{PacedSync, PacedWriter},
     pages::Pages,

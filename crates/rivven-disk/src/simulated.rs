@@ -15,7 +15,10 @@ use std::{
 
 pub(crate) use self::state::Access;
 pub use self::state::DiskCounts;
-use self::{guard::Guard, state::State};
+use self::{
+    guard::Guard,
+    state::{PAGE, State},
+};
 
 /// First byte of the path of a simulated disk. Real paths cannot contain it, so code that bypasses this crate fails
 /// at its first call.
@@ -98,6 +101,18 @@ impl SimulatedFiles {
     /// Makes every sync of a file fail with this error, until called with `None`.
     pub fn fail_all_syncs(&self, error: Option<ErrorKind>) {
         self.state().sync_error = error;
+    }
+
+    /// Makes the 4 KiB page at `offset` of a file [unreadable](crate::is_unreadable). A write to a part of it fails too,
+    /// because it needs the rest; a write of the whole page repairs it.
+    ///
+    /// # Errors
+    /// The file does not exist.
+    pub fn make_unreadable(&self, path: &Path, offset: u64) -> io::Result<()> {
+        let mut state = self.state();
+        let (file, _) = state.open(path, Access::Read)?;
+        state.unreadable.insert((file, to_usize(offset)? / PAGE));
+        Ok(())
     }
 
     /// Makes the disk ignore most syncs but report success, so that a power cut restores an older state. No program can
@@ -308,6 +323,7 @@ impl OpenFile {
         if let (Some(out), Some(there)) = (out.get_mut(..len), there.get(..len)) {
             out.copy_from_slice(there);
         }
+        state.check_readable(self.file, start..start.saturating_add(len))?;
         Ok(len)
     }
 
@@ -326,6 +342,7 @@ impl OpenFile {
         if start.saturating_add(bytes.len()) > state.pages(self.file).cached().len() {
             state.check_space()?;
         }
+        state.overwrite_unreadable(self.file, start..start.saturating_add(bytes.len()))?;
         state.pages(self.file).write(start, bytes);
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use rivven_disk::is_full;
+use rivven_disk::{is_full, is_unreadable};
 
 use crate::{
     codec::CodecError,
@@ -245,6 +245,10 @@ impl StoreError {
         if is_full(&source) {
             return Self::Full { path, source };
         }
+        if source.kind() == ErrorKind::InvalidData {
+            let detail = source.to_string();
+            return Self::Damaged { path, detail };
+        }
         Self::Open {
             path,
             source: source.into(),
@@ -313,7 +317,18 @@ impl StoreError {
 /// Start of redb's message for a file of a newer redb, which has no error variant of its own.
 const OTHER_FORMAT: &str = "Expected file format version";
 
-/// Returns whether a file is truncated or lacks redb's magic number.
+/// Converts the error of a read, so that unreadable bytes count as damage like wrong ones.
+pub(crate) fn of_read(error: io::Error) -> io::Error {
+    if !is_unreadable(&error) {
+        return error;
+    }
+    io::Error::new(
+        ErrorKind::InvalidData,
+        format!("the disk cannot read a part of it: {error}"),
+    )
+}
+
+/// Returns whether a file is truncated, unreadable or lacks redb's magic number.
 fn is_corrupt(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
 }

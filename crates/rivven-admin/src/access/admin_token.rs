@@ -77,7 +77,9 @@ impl AdminToken {
                     "the file of the admin token was empty; it has a new token"
                 );
             }
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Err(error)
+                if error.kind() == io::ErrorKind::InvalidData || rivven_disk::is_unreadable(&error) =>
+            {
                 let kept = path.with_extension("token.damaged");
                 std::fs::rename(path, &kept)?;
                 tracing::warn!(

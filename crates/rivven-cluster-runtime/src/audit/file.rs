@@ -49,7 +49,7 @@ impl RotatedFile {
         }
         let mut open = match self.open.take() {
             Some(open) => open,
-            None => Open::new(&self.path)?,
+            None => self.open()?,
         };
         if open.size > 0 && open.size.saturating_add(lines.len() as u64) > self.max_bytes {
             drop(open);
@@ -64,6 +64,17 @@ impl RotatedFile {
         open.size += lines.len() as u64;
         self.open = Some(open);
         Ok(())
+    }
+
+    /// Opens the file. One with an unreadable end cannot be appended to, so it becomes the newest earlier file.
+    fn open(&self) -> io::Result<Open> {
+        match Open::new(&self.path) {
+            Err(error) if rivven_disk::is_unreadable(&error) && is_end_unreadable(&self.path) => {
+                self.rotate()?;
+                Open::new(&self.path)
+            }
+            opened => opened,
+        }
     }
 
     fn rotate(&self) -> io::Result<()> {
@@ -112,6 +123,17 @@ impl Open {
         }
         Ok(Self { file, size })
     }
+}
+
+/// Whether the file opens, but the disk cannot read its last byte.
+fn is_end_unreadable(path: &Path) -> bool {
+    let Ok(mut file) = fs::File::open(path) else {
+        return false;
+    };
+    let read = file
+        .seek(SeekFrom::End(-1))
+        .and_then(|_| file.read_exact(&mut [0]));
+    read.is_err_and(|error| rivven_disk::is_unreadable(&error))
 }
 
 /// Takes a file from everybody but its owner, and from its group the right to change it. The group may read it, for a

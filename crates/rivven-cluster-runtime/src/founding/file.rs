@@ -50,6 +50,7 @@ pub(crate) fn read(path: &Path, local: &LocalIdentity) -> Result<Option<Founding
     let file = match rivven_disk::read(path, MAX_BYTES) {
         Ok(text) => parse(&text, path, local).map(Some),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if rivven_disk::is_unreadable(&error) => Err(StartError::file(path, error)),
         Err(error) => return Err(StartError::file(path, error)),
     };
     match (file, read_copy(path, local)) {

@@ -3,13 +3,17 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, ErrorKind},
+    ops::Range,
     path::{Path, PathBuf},
 };
 
 use rivven_types::SplitMix64;
 
 use super::guard::Guard;
-use crate::Pages;
+use crate::{Pages, file::UNREADABLE};
+
+/// Size in bytes of the unit that becomes unreadable.
+pub(super) const PAGE: usize = 4096;
 
 /// Mode in which a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +34,8 @@ pub(super) struct State {
     dirs: BTreeMap<PathBuf, Dir>,
     /// Locked files.
     pub(super) locks: BTreeSet<u64>,
+    /// Unreadable pages, by file and number.
+    pub(super) unreadable: BTreeSet<(u64, usize)>,
     next_file: u64,
     /// Number of the running process; files that earlier processes opened are closed.
     pub(super) process: u64,
@@ -110,6 +116,7 @@ impl State {
             files: BTreeMap::new(),
             dirs: BTreeMap::from([(root.to_path_buf(), Dir::default())]),
             locks: BTreeSet::new(),
+            unreadable: BTreeSet::new(),
             next_file: 0,
             process: 0,
             fail_one_in: 0,
@@ -138,6 +145,22 @@ impl State {
             return Err(ErrorKind::StorageFull.into());
         }
         Ok(())
+    }
+
+    /// An error if one of these bytes of a file is in an unreadable page.
+    pub(super) fn check_readable(&self, file: u64, bytes: Range<usize>) -> io::Result<()> {
+        let pages = (file, bytes.start / PAGE)..(file, bytes.end.div_ceil(PAGE));
+        if !bytes.is_empty() && self.unreadable.range(pages).next().is_some() {
+            return Err(io::Error::from_raw_os_error(UNREADABLE));
+        }
+        Ok(())
+    }
+
+    /// Repairs the unreadable pages that a write of these bytes covers; an error if it covers one in part.
+    pub(super) fn overwrite_unreadable(&mut self, file: u64, bytes: Range<usize>) -> io::Result<()> {
+        let whole = (file, bytes.start.div_ceil(PAGE))..(file, bytes.end / PAGE);
+        self.unreadable.retain(|page| !whole.contains(page));
+        self.check_readable(file, bytes)
     }
 
     /// Counts a write; an error if the disk accepts no more.

@@ -8,9 +8,9 @@ use std::{
 };
 
 use redb::{BackendError, StorageBackend};
-use rivven_disk::{File, PacedSync, write_anew};
+use rivven_disk::{File, PacedSync, is_unreadable, write_anew};
 
-use crate::error::StoreError;
+use crate::error::{StoreError, of_read};
 
 /// Magic number of a redb file, and the "not closed" bit in the byte after it. redb sets the bit before its first
 /// change, and clears it at close, after it has synced everything else.
@@ -54,11 +54,21 @@ impl LogFile {
         }
         if mode == LockMode::Exclusive
             && is_unclosed(&file).map_err(at)?
-            && let Some(copy) = file.0.renew(path).map_err(at)?
+            && let Some(copy) = file.renew(path).map_err(at)?
         {
             file.0 = copy;
         }
         Ok(file)
+    }
+
+    /// [`File::renew`], whose error tells an unreadable log from a failed write of its copy.
+    fn renew(&self, path: &Path) -> io::Result<Option<File>> {
+        self.0.renew(path).or_else(|error| {
+            if is_unreadable(&error) {
+                io::copy(&mut &File::open(path)?, &mut io::sink()).map_err(of_read)?;
+            }
+            Err(error)
+        })
     }
 }
 
@@ -105,7 +115,7 @@ impl StorageBackend for LogFile {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
-        self.0.read_exact_at(out, offset)
+        self.0.read_exact_at(out, offset).map_err(of_read)
     }
 
     fn set_len(&self, len: u64) -> Result<(), io::Error> {

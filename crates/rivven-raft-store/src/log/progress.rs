@@ -109,8 +109,10 @@ impl ProgressFile {
     /// Opens or creates the file of the log at `log`, and makes `progress` its durable content.
     pub(super) fn begin(log: &Path, progress: Progress) -> io::Result<Self> {
         let path = progress_path(log);
-        // An existing file is changed in place, which needs no space and keeps its owner.
-        let file = File::change(&path).or_else(|_| {
+        // An existing file is changed in place, which needs no space and keeps its owner. That fails for an unreadable
+        // page.
+        let existing = rivven_disk::read(&path, MAX_BYTES).and_then(|_| File::change(&path));
+        let file = existing.or_else(|_| {
             rivven_disk::replace(&path, &[], 0o600)?;
             File::change(&path)
         })?;

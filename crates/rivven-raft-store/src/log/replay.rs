@@ -101,14 +101,17 @@ fn apply_all(
         return Err(redb::Error::Corrupted(detail));
     }
     let end = apply_readable(txn, file, first)?;
-    // An incomplete frame is harmless only if it is the last one, and was never acknowledged.
+    // An incomplete frame is harmless only if it is the last one, and was never acknowledged. An unreadable one
+    // may have been, so reading it again ends with its error.
+    file.read(end, &mut Vec::new())?;
     if end.sequence < due.frames || file.has_later(end.sequence)? {
         return Err(damaged(end));
     }
     forget_journal(txn, ended)
 }
 
-/// Applies the frames from `first` up to the first one that is missing or incomplete, and returns its position.
+/// Applies the frames from `first` up to the first one that is missing, incomplete or unreadable, and returns its
+/// position.
 pub(super) fn apply_readable(
     txn: &WriteTransaction,
     file: &JournalFile,
@@ -116,9 +119,12 @@ pub(super) fn apply_readable(
 ) -> Result<Position, redb::Error> {
     let mut log = txn.open_table(LOG)?;
     let (mut at, mut changes) = (first, Vec::new());
-    while let Some(next) = file.read(at, &mut changes)? {
+    loop {
+        at = match file.read(at, &mut changes) {
+            Ok(Some(next)) => next,
+            Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error.into()),
+            Ok(None) | Err(_) => return Ok(at),
+        };
         apply(txn, &mut log, &changes)?;
-        at = next;
     }
-    Ok(at)
 }

@@ -82,7 +82,9 @@ impl Identity {
                 Ok(Some((file, Source::EarlierRelease)))
             }
             (Ok(Some(file)), _) => Ok(Some((file, Source::File))),
-            (Err(error @ NodeDirError::NotReadable { .. }), _) => Err(error),
+            (Err(NodeDirError::NotReadable { path, source }), _) if !rivven_disk::is_unreadable(&source) => {
+                Err(NodeDirError::NotReadable { path, source })
+            }
             // Also for an unknown version, which a flipped bit can cause: a newer release changes both files.
             (_, Some(mut copy)) => {
                 tracing::warn!(path = %path.display(), "the identity is damaged or missing; its copy is used");

@@ -74,6 +74,9 @@ pub(super) fn read(path: &Path) -> Result<Option<KeyRing>, KeyFileError> {
             Ok(_) | Err(_) => Err(KeyFileError::Malformed { path: path_buf() }),
         },
         Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(ReadError::Io(error)) if rivven_disk::is_unreadable(&error) => {
+            Err(KeyFileError::Malformed { path: path_buf() })
+        }
         Err(ReadError::Io(source)) => Err(KeyFileError::Io {
             path: path_buf(),
             source,

@@ -94,6 +94,9 @@ impl QuicKeys {
                 })?;
                 Ok(keys)
             }
+            Err(ReadError::Io(error)) if rivven_disk::is_unreadable(&error) => {
+                Err(QuicKeysError::Malformed { path: path_buf() })
+            }
             Err(ReadError::Io(source)) => Err(QuicKeysError::Io {
                 path: path_buf(),
                 source,

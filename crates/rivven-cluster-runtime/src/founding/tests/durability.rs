@@ -123,3 +123,14 @@ async fn an_acceptance_survives_failed_syncs_and_power_cuts() {
     }
     assert!(failed > rounds / 2, "only {failed} syncs failed");
 }
+
+#[test]
+fn an_unreadable_founding_is_taken_from_its_copy_and_never_counts_as_missing() {
+    let disk = rivven_disk::SimulatedFiles::mount(1);
+    let path = disk.path().join("founding.json");
+    file::write(&path, &local(), &founding(7, THREE)).unwrap();
+    disk.make_unreadable(&path, 0).unwrap();
+    assert_eq!(file::read(&path, &local()).unwrap(), Some(founding(7, THREE)));
+    disk.make_unreadable(&path.with_extension("copy"), 0).unwrap();
+    file::read(&path, &local()).unwrap_err();
+}

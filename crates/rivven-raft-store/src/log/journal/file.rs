@@ -10,7 +10,10 @@ use std::{
 use rivven_disk::File;
 
 use super::super::batch_bytes::{BatchBytes, HEADER};
-use crate::codec::{CodecError, FieldReader, put_u64};
+use crate::{
+    codec::{CodecError, FieldReader, put_u64},
+    error::of_read,
+};
 
 /// Block size in bytes, that of a disk sector. Every frame starts at a block, so an interrupted write cannot damage
 /// earlier frames.
@@ -104,7 +107,7 @@ impl JournalFile {
         let file = File::open(path)?;
         let mut head = [0; 16];
         let allocated = AtomicU64::new(file.size()? / BLOCK);
-        match file.read_exact_at(&mut head, 0) {
+        match file.read_exact_at(&mut head, 0).map_err(of_read) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
             other => other?,
         }
@@ -191,7 +194,7 @@ impl JournalFile {
             return Ok(false);
         }
         let (start, mut header) = (block.saturating_mul(BLOCK), [0; HEADER]);
-        self.file.read_exact_at(&mut header, start)?;
+        self.read_at(&mut header, start)?;
         let len = (self.sequence_of(&header) == sequence).then(|| length(&header));
         let Some(len) = len
             .flatten()
@@ -200,8 +203,7 @@ impl JournalFile {
             return Ok(false);
         };
         out.resize(len, 0);
-        self.file
-            .read_exact_at(out, start.saturating_add(HEADER as u64))?;
+        self.read_at(out, start.saturating_add(HEADER as u64))?;
         Ok(self.header(sequence, out) == header)
     }
 
@@ -214,14 +216,17 @@ impl JournalFile {
         let later = sequence.saturating_add(1)..=sequence.saturating_add(blocks);
         for block in Position::FIRST.block..blocks {
             let mut header = [0; HEADER];
-            self.file
-                .read_exact_at(&mut header, block.saturating_mul(BLOCK))?;
+            self.read_at(&mut header, block.saturating_mul(BLOCK))?;
             let found = self.sequence_of(&header);
             if later.contains(&found) && self.read_frame(block, found, &mut out)? {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read_exact_at(out, offset).map_err(of_read)
     }
 
     /// Sequence number in a header.

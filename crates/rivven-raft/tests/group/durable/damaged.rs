@@ -426,3 +426,73 @@ async fn no_damage_of_one_file_loses_an_acknowledged_write() {
         "only {refills} of {count} damages needed a refill"
     );
 }
+
+/// Names of the files in `dir`, with the offset of each page that is not empty.
+fn used_pages(dir: &Path) -> Vec<(String, u64)> {
+    let mut pages = Vec::new();
+    for name in rivven_disk::names(dir).unwrap() {
+        let bytes = rivven_disk::read(&dir.join(&name), u64::MAX).unwrap_or_default();
+        let used = (0..).step_by(PAGE).zip(bytes.chunks(PAGE));
+        let used = used.filter(|(_, page)| page.iter().any(|byte| *byte != 0));
+        pages.extend(used.map(|(offset, _)| (name.clone(), offset)));
+    }
+    pages.sort();
+    pages
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_page_of_any_file_loses_no_acknowledged_write() {
+    let mut files = std::collections::BTreeSet::new();
+    for is_killed in [true, false] {
+        for number in 0.. {
+            let mut group = Group::new(9, 3, 1000).await;
+            let [leader, damaged, outdated] = group.roles().await;
+            group.stop(outdated).await;
+            group.write(10).await;
+            match is_killed {
+                true => group.kill(damaged).await,
+                false => group.stop(damaged).await,
+            }
+            let Some((name, offset)) = used_pages(&group.dir(damaged)).into_iter().nth(number) else {
+                break;
+            };
+            println!("{name} at {offset}, killed: {is_killed}");
+            let path = group.dir(damaged).join(&name);
+            group.disks[&damaged].make_unreadable(&path, offset).unwrap();
+            group.start(damaged).await;
+            group.start(outdated).await;
+            group.assert_whole().await;
+            group.kill(leader).await;
+            group.write(1).await;
+            files.insert(name);
+        }
+    }
+    let expected = [
+        "identity.copy",
+        "identity.json",
+        "log.journal",
+        "log.progress",
+        "log.redb",
+    ];
+    assert!(files.iter().eq(expected), "{files:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_voter_keeps_an_unreadable_log_and_recovers_the_entries_before_the_damage() {
+    let mut group = Group::new(10, 1, 1000).await;
+    group.write(30).await;
+    group.kill(1).await;
+    let dir = group.dir(1);
+    let mut pages = used_pages(&dir).into_iter();
+    let (name, last) = pages.rfind(|(name, _)| name == "log.journal").unwrap();
+    group.disks[&1].make_unreadable(&dir.join(&name), last).unwrap();
+    let error = group.try_start(1).await.unwrap_err();
+    assert!(
+        error.code() == "log-damaged" && error.to_string().contains("cannot read"),
+        "{error}"
+    );
+    assert!(rivven_disk::exists(&dir.join(name)).unwrap());
+    recover(&NodeDir::open_existing(dir).unwrap(), 0).await.unwrap();
+    group.start(1).await;
+    assert!((25..=33).contains(&read(&group.running[&1], KvStore::len).await));
+}
