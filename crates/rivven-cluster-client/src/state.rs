@@ -23,7 +23,7 @@ use std::{
 
 use rivven_kv::{KvCommand, KvQuotas, KvResponse, KvStore, KvUse, Refusal};
 use rivven_partition::{PartitionCommand, PartitionResponse, PartitionState, Quotas, ReplicaCommand};
-use rivven_raft_proto::{ApplyCtx, ClientLimits, REFOUNDING_GAP, RIVVEN_FEATURE, StateMachine};
+use rivven_raft_proto::{ApplyCtx, ClientLimits, RIVVEN_FEATURE, StateMachine};
 use rivven_transport::{
     identity::{KeyGrants, Role},
     join::{TokenBook, TokenRefusal},
@@ -372,7 +372,8 @@ impl StateMachine for ClusterState {
     /// of the assignments.
     fn refounded(&mut self, ctx: &ApplyCtx) {
         self.kv.refounded(ctx);
-        self.partitions.refounded(ctx.log_index, REFOUNDING_GAP);
+        self.partitions
+            .refounded_to(ctx.log_index, |last| ctx.after_refounding(last));
     }
 
     /// The join tokens name the authority of the earlier cluster, so no node can use them.

@@ -172,6 +172,17 @@ async fn restore_checked(
         Some(authorities) => rivven_raft::verify_backup_from(backup, authorities)?,
         None => verify_backup(backup)?,
     };
+    if verified
+        .signature
+        .as_ref()
+        .is_some_and(|signature| signature.at_s > clock::unix_ms() / 1_000)
+    {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "the backup is newer than the clock of this machine, by which fencing tokens continue; if the clock is \
+             wrong, set it and restore again before the node starts"
+        );
+    }
     let random = random_bytes().map_err(StartError::from)?;
     let partial = PartialDir::create(&config.data_dir, cluster, node, random)?;
     let refounding = restore_into(partial.dir(), addr, (backup, authorities.as_ref())).await?;

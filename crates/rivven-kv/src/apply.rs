@@ -60,9 +60,14 @@ impl KvStore {
     /// Skips this many revisions and lease ids, which a lost part of the log may have assigned. Earlier revisions
     /// can no longer be read or watched from.
     pub fn skip(&mut self, count: u64) {
-        self.revision = self.revision.saturating_add(count);
+        self.skip_to(|last| last.saturating_add(count));
+    }
+
+    /// Like [`Self::skip`]: revisions and lease ids each continue at `next` of their last value, but never go back.
+    pub fn skip_to(&mut self, next: impl Fn(u64) -> u64) {
+        self.revision = next(self.revision).max(self.revision);
         self.history.compact(self.revision);
-        self.leases.skip(count);
+        self.leases.skip_to(next);
     }
 
     fn put(&mut self, key: &str, value: Bytes, lifetime: Lifetime) -> KvResponse {

@@ -55,8 +55,8 @@ impl Leases {
     }
 
     /// Skips the next `ids` lease ids.
-    pub(super) const fn skip(&mut self, ids: u64) {
-        self.granted = self.granted.saturating_add(ids);
+    pub(super) fn skip_to(&mut self, next: impl Fn(u64) -> u64) {
+        self.granted = next(self.granted).max(self.granted);
     }
 
     pub(super) fn get(&self, id: LeaseId) -> Option<(Lease, Deadline)> {

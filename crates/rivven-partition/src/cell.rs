@@ -238,15 +238,15 @@ impl Cell {
         self.set_hand_over(None);
     }
 
-    /// State after a recovery of the cluster: no leader, and an earlier leader may still act. Epochs skip `gap`.
-    pub(crate) fn refounded(&self, gap: u64) -> Self {
+    /// State after a recovery of the cluster: no leader, and an earlier leader may still act. Epochs continue at `next`.
+    pub(crate) fn refounded(&self, next: &dyn Fn(u64) -> u64) -> Self {
         let mut cell = self.clone();
         cell.set_leader(None);
         cell.set_hand_over(None);
         cell.set_eligible(0);
         cell.cleared = false;
-        cell.leader_epoch.0 = cell.leader_epoch.0.saturating_add(gap);
-        cell.partition_epoch.0 = cell.partition_epoch.0.saturating_add(gap);
+        cell.leader_epoch.0 = next(cell.leader_epoch.0);
+        cell.partition_epoch.0 = next(cell.partition_epoch.0);
         cell
     }
 

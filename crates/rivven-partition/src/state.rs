@@ -118,10 +118,23 @@ impl PartitionState {
     /// entries that can have been lost, and topic ids skip 2^32. All partitions lose their leader: the last leader of
     /// the old history is unknown, so the next one waits until a lease has expired.
     pub fn refounded(&mut self, log_index: u64, gap: u64) {
-        self.offset = self.offset.saturating_add(gap);
+        let next_topic = self.next_topic.saturating_add(TOPIC_GAP);
+        self.refound(log_index, next_topic, &|last| last.saturating_add(gap));
+    }
+
+    /// Like [`Self::refounded`]: each epoch and the generation continue at `next` of their last value, which must be
+    /// higher and keep their order. Topic ids have fewer bits, so they count as multiples of 256.
+    pub fn refounded_to(&mut self, log_index: u64, next: impl Fn(u64) -> u64) {
+        const SCALE: u64 = 256;
+        let next_topic = next(self.next_topic.saturating_mul(SCALE)).div_ceil(SCALE);
+        self.refound(log_index, next_topic, &next);
+    }
+
+    fn refound(&mut self, log_index: u64, next_topic: u64, next: &dyn Fn(u64) -> u64) {
+        self.offset = next(log_index.saturating_add(self.offset)).saturating_sub(log_index);
         let generation = self.generation_at(log_index);
-        self.next_topic = self.next_topic.saturating_add(TOPIC_GAP).min(MAX_TOPIC_ID);
-        let unled = |(key, cell): (PartitionKey, &Cell)| (key, cell.refounded(gap));
+        self.next_topic = next_topic.min(MAX_TOPIC_ID);
+        let unled = |(key, cell): (PartitionKey, &Cell)| (key, cell.refounded(next));
         let cells = self.map.topics.cells().map(unled).collect();
         self.replace(cells);
         self.refound_lease(generation);

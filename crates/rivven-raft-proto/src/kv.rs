@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use rivven_kv::{KeyRange, KeyUse, KvCommand, KvQuotas, KvResponse, KvStore, Refusal};
 use rivven_transport_rpc::identity::{KeyGrants, Role};
 
-use crate::{ApplyCtx, REFOUNDING_GAP, StateMachine, machine::not_allowed};
+use crate::{ApplyCtx, StateMachine, machine::not_allowed};
 
 impl StateMachine for KvStore {
     type Command = KvCommand;
@@ -70,8 +70,8 @@ impl StateMachine for KvStore {
         self.expire(ctx.log_time_ms);
     }
 
-    fn refounded(&mut self, _ctx: &ApplyCtx) {
-        self.skip(REFOUNDING_GAP);
+    fn refounded(&mut self, ctx: &ApplyCtx) {
+        self.skip_to(|last| ctx.after_refounding(last));
     }
 
     fn size_hint(&self) -> u64 {

@@ -6,6 +6,8 @@ use rivven_kv::{KvStore, Refusal};
 use rivven_transport_rpc::identity::{KeyGrants, Role};
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::system::continue_at;
+
 /// Default of the maximum number of sessions that one client may have open.
 pub const CLIENT_SESSIONS: usize = 2_000;
 
@@ -176,8 +178,8 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// Adjusts the state after a recovery that lost the end of the log: the group was founded again from a backup
     /// or from the log of one surviving node.
     ///
-    /// Names and fencing tokens that were issued before must not be issued again: continue numbering
-    /// [`REFOUNDING_GAP`](crate::REFOUNDING_GAP) higher. Terms and session ids do so by themselves;
+    /// Names and fencing tokens that were issued before must not be issued again: continue each counter at
+    /// [`ApplyCtx::after_refounding`]. Session ids do so by themselves;
     /// [`ApplyCtx::log_index`] continues where the log ends. Must be deterministic like [`Self::apply`].
     fn refounded(&mut self, _ctx: &ApplyCtx) {}
 
@@ -272,6 +274,8 @@ pub struct ApplyCtx {
     /// Finalised level of the feature [`RIVVEN_FEATURE`](crate::RIVVEN_FEATURE). A command may have another effect from
     /// some level on.
     pub rivven_level: u32,
+    /// Time in milliseconds since 1970 by which numbers continue after this entry, if it is a refounding; otherwise 0.
+    refounded_at_ms: u64,
 }
 
 impl ApplyCtx {
@@ -284,6 +288,7 @@ impl ApplyCtx {
             log_time_ms: 0,
             of_restricted_client: false,
             rivven_level: 0,
+            refounded_at_ms: 0,
         }
     }
 
@@ -299,6 +304,24 @@ impl ApplyCtx {
     pub const fn at(mut self, log_time_ms: u64) -> Self {
         self.log_time_ms = log_time_ms;
         self
+    }
+
+    /// The same log position as a refounding at this time, in milliseconds since 1970.
+    #[must_use]
+    pub const fn refounded_at(mut self, at_ms: u64) -> Self {
+        self.refounded_at_ms = at_ms;
+        self
+    }
+
+    /// Value at which a counter that has reached `last` continues in [`StateMachine::refounded`].
+    ///
+    /// From level 7 of the feature `rivven` on, it is the time of the refounding in microseconds since 1970. That exceeds
+    /// the numbers of every earlier history, also of another restore of the same backup, if the clocks were right and
+    /// the counter grows by less than a million per second. Below that level it is
+    /// [`REFOUNDING_GAP`](crate::REFOUNDING_GAP) above `last`, and up to twice that if the clock is visibly wrong.
+    #[must_use]
+    pub fn after_refounding(&self, last: u64) -> u64 {
+        continue_at(last, self.refounded_at_ms)
     }
 }
 

@@ -23,11 +23,17 @@ use crate::command::client::{Client, OWN_LEASES_LEVEL};
 
 pub use self::membership::change::MemberError;
 pub use self::membership::change::MemberOptions;
-pub(crate) use self::{refounding::Refoundings, reply::encode_response, session::Sessions};
+pub(crate) use self::{
+    refounding::{Refoundings, continue_at},
+    reply::encode_response,
+    session::Sessions,
+};
 pub use command::{SystemCommand, SystemResponse, encode_system_response};
 pub use feature::{Features, Levels, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
 pub use published::{Numbers, Published};
-pub use refounding::{MAX_REFOUNDINGS, REFOUNDING_GAP, Refound, Refounding, RefoundingCause};
+pub use refounding::{
+    MAX_REFOUNDINGS, REFOUNDING_GAP, Refound, Refounding, RefoundingCause, TIMED_REFOUNDING_LEVEL,
+};
 pub use reply::Reply;
 pub use session::{
     Admission, MAX_KEPT_REPLY_BYTES, MAX_SESSION_TTL_MS, MAX_SESSIONS, MIN_SESSION_TTL_MS, SESSION_WINDOW,
@@ -91,7 +97,7 @@ impl System {
 
     /// Opens a session, for a client with its quota if one is named.
     pub fn open_session(&mut self, index: u64, ttl_ms: u64, client: Option<(&str, usize)>) -> SystemResponse {
-        let id = index.saturating_add(self.refoundings.offset());
+        let id = index.saturating_add(self.refoundings.offset);
         match self.sessions.open(id, ttl_ms, client) {
             Ok(session) => SystemResponse::SessionOpened { session },
             Err(refusal) => SystemResponse::Refused(refusal),
@@ -114,10 +120,14 @@ impl System {
         self.sessions.keep(tag, index, crc, reply, fairly);
     }
 
-    /// Restarts the group with a single member and fences the data directories of all others.
-    pub fn refound(&mut self, refound: Refound) {
+    /// Restarts the group with a single member and fences the data directories of all others. Returns the time by
+    /// which numbers continue: that of the refounding, or 0 below the level that uses it.
+    pub fn refound(&mut self, refound: Refound) -> u64 {
+        let is_timed = self.features.rivven_level() >= TIMED_REFOUNDING_LEVEL;
+        let at_ms = if is_timed { refound.record.at_ms } else { 0 };
         self.members.refound(&refound);
-        self.refoundings.add(refound.record);
+        self.refoundings.add(refound.record, at_ms);
+        at_ms
     }
 
     /// Advances the log time. It never goes back: a new leader may not know the last tick yet.

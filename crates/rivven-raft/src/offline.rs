@@ -1,7 +1,7 @@
 //! Operations on a stopped node: verifying and restoring a backup, and recovering from a lost quorum.
 //!
-//! A restore and a recovery both write two entries to the log in one transaction: a membership with a single voter,
-//! and a command that records this in the replicated state and excludes all other members. Both are marked as
+//! A restore and a recovery both write entries to the log in one transaction: a membership with a single voter, and a
+//! command that records this in the replicated state and excludes all other members. They are marked as
 //! committed without a quorum. The term is raised by [`TERM_GAP`], so that no entry and no fencing token of the
 //! abandoned history exists in the new one too.
 
@@ -25,8 +25,8 @@ use openraft::{
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
 use rivven_raft_proto::{
-    Refounding,
-    system::{Refound, SystemCommand},
+    RIVVEN_FEATURE, Refounding, RefoundingCause,
+    system::{Refound, SystemCommand, TIMED_REFOUNDING_LEVEL},
 };
 use rivven_raft_store::{NodeDirError, SnapshotError, StoreError};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
@@ -220,28 +220,35 @@ async fn append_refounding<L: RaftLogStorage<TypeConfig>>(
     let configs = vec![BTreeSet::from([sole.node])];
     let membership =
         Membership::new(configs, BTreeMap::from([(sole.node, member)])).map_err(io::Error::other)?;
+    // A restore creates a new cluster, whose only member is of this release. After a recovery, members of an earlier
+    // release may return.
+    let finalize = (record.cause == RefoundingCause::Restored).then(|| SystemCommand::Finalize {
+        feature: RIVVEN_FEATURE.to_owned(),
+        level: TIMED_REFOUNDING_LEVEL,
+        checked: true,
+    });
     let refound = Refound {
         record,
         addr: sole.addr,
         lost,
     };
-    let command = SystemCommand::Refound(Box::new(refound)).to_log();
-    let command = command.map_err(io::Error::other)?;
-    let id = |behind| log_id(term, last.index.saturating_add(behind));
-    let entries = vec![
-        LogEntry {
-            log_id: id(1),
-            payload: EntryPayload::Membership(membership),
-        },
-        LogEntry {
-            log_id: id(2),
-            payload: EntryPayload::Normal(command),
-        },
-    ];
+    let mut payloads = vec![EntryPayload::Membership(membership)];
+    for command in finalize
+        .into_iter()
+        .chain([SystemCommand::Refound(Box::new(refound))])
+    {
+        payloads.push(EntryPayload::Normal(command.to_log().map_err(io::Error::other)?));
+    }
+    let entry = |(behind, payload)| LogEntry {
+        log_id: log_id(term, last.index.saturating_add(behind)),
+        payload,
+    };
+    let entries: Vec<LogEntry> = (1..).zip(payloads).map(entry).collect();
     log.save_vote(&vote(term, sole.node, false)).await?;
     // The store writes the committed id together with the next entries, so either all of it is stored or nothing.
     let committed = log.read_committed().await?;
-    log.save_committed(Some(id(2))).await?;
+    log.save_committed(entries.last().map(|entry| entry.log_id))
+        .await?;
     if let Err(error) = log.blocking_append(entries).await {
         log.save_committed(committed).await?;
         return Err(io::Error::other(error));

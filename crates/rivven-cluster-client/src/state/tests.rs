@@ -233,6 +233,42 @@ fn no_number_of_a_partition_is_given_out_again_when_the_cluster_begins_anew() {
 }
 
 #[test]
+fn a_later_refounding_of_the_same_state_exceeds_all_numbers_of_an_earlier_one() {
+    let topic = |name: String| {
+        Op::Partitions(PartitionCommand::CreateTopic {
+            name,
+            replication_factor: 1,
+            allow_fewer_replicas: false,
+            settings: std::collections::BTreeMap::new(),
+            assignment: vec![vec![1]],
+        })
+    };
+    let numbers_after = |at_ms: u64, topics: u64| {
+        let mut state = state();
+        apply(&mut state, 1, vec![register(1)]);
+        apply(&mut state, 2, vec![topic("orders".into())]);
+        state.refounded(&ApplyCtx::new(3, 1).refounded_at(at_ms));
+        for number in 1..=topics {
+            apply(&mut state, 3 + number, vec![topic(format!("t{number}"))]);
+        }
+        let map = state.partitions.map();
+        let partition = map.partition("orders", 0).unwrap();
+        [
+            state.kv.revision(),
+            state.partitions.generation(),
+            partition.leader_epoch().0,
+            partition.partition_epoch().0,
+            map.topic(&format!("t{topics}")).unwrap().get().id.0,
+        ]
+    };
+    let at_ms = 1_800_000_000_000;
+    let (earlier, later) = (numbers_after(at_ms, 100), numbers_after(at_ms + 1_000, 1));
+    for (earlier, later) in earlier.into_iter().zip(later) {
+        assert!(earlier < later && later < 1 << 53, "{earlier}, {later}");
+    }
+}
+
+#[test]
 fn settings_of_quotas_apply_to_clients_and_not_to_members() {
     let mut state = state();
     let defaults = state.quotas;

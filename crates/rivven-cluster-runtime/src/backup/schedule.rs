@@ -49,9 +49,24 @@ pub async fn run(raft: Arc<LocalRaft>, config: BackupConfig, tasks: TaskGroup) {
         failure: None,
     };
     let mut next = Next::after(status.last.as_ref(), interval);
+    raft.backups.send_replace(Some(status.clone()));
+    let is_serving = || raft.context.stage() == Stage::Up && node.status().leader.is_some();
+    while !is_serving() {
+        sleep(CHECK_INTERVAL).await;
+    }
+    // Another history shows only until this one has overtaken it, so the first backup does not wait then.
+    let started = node.status();
+    let is_beyond = |name: &BackupName| name.is_beyond(started.term, started.applied_index.unwrap_or(0));
+    if directory
+        .names()
+        .await
+        .is_ok_and(|names| names.iter().any(is_beyond))
+    {
+        next = Next::after(None, interval);
+    }
     loop {
         raft.backups.send_replace(Some(status.clone()));
-        while raft.context.stage() != Stage::Up || node.status().leader.is_none() || !next.is_due(interval) {
+        while !is_serving() || !next.is_due(interval) {
             sleep(CHECK_INTERVAL).await;
         }
         status.failure = match directory.save(&node).await {
@@ -150,6 +165,12 @@ impl Directory {
         .await
     }
 
+    /// [`Self::list`] on a thread that may block.
+    async fn names(&self) -> Result<Vec<BackupName>, String> {
+        let own = self.clone();
+        self.blocking(move || own.list()).await
+    }
+
     /// Complete backups of this node.
     fn list(&self) -> io::Result<Vec<BackupName>> {
         let names = rivven_disk::names(&self.path)?;
@@ -216,11 +237,24 @@ impl Directory {
         Ok((name, finished.await?))
     }
 
-    /// Deletes the oldest backups of this node beyond the configured number.
+    /// Deletes the oldest backups of this node beyond the configured number, and sets aside those of another history.
     async fn delete_surplus(&self, newest: BackupName) -> Result<(), String> {
         let own = self.clone();
         let deleted = self.blocking(move || {
-            for name in surplus(own.list()?, newest, own.keep) {
+            let all = own.list()?;
+            for name in all
+                .iter()
+                .filter(|name| name.is_beyond(newest.term, newest.index))
+            {
+                let aside = own.path.join(name.set_aside_name(&own.prefix));
+                rename(&own.path.join(name.file_name(&own.prefix)), &aside)?;
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    file = %aside.display(),
+                    "an earlier backup has writes that this cluster lacks; it is kept until you delete it"
+                );
+            }
+            for name in surplus(all, newest, own.keep) {
                 remove(&own.path.join(name.file_name(&own.prefix)))?;
             }
             Ok(())

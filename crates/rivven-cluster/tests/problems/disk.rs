@@ -210,3 +210,29 @@ async fn a_backup_is_repeated_once_its_directory_exists() {
     fs::create_dir(&dir).unwrap();
     lab.healthy().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_founding_sets_the_backups_of_the_earlier_one_aside_at_once() {
+    let mut lab = Lab::new(1);
+    let dir = lab.dir.path().join("backups");
+    fs::create_dir(&dir).unwrap();
+    lab.start(1).await;
+    lab.healthy().await;
+    for _ in 0..50 {
+        lab.node(1).kv().put("k", "v").await.unwrap();
+    }
+    let are_set_aside = async || {
+        sleep(Duration::from_secs(30)).await;
+        let names = rivven_cluster::disk::names(&dir).unwrap();
+        let mut found: Vec<bool> = names.iter().map(|name| name.contains("other-history")).collect();
+        found.sort_unstable();
+        found
+    };
+    lab.config(1).backup.dir = Some(dir.clone());
+    lab.restart(1).await;
+    assert_eq!(are_set_aside().await, [false]);
+    lab.restart(1).await;
+    assert_eq!(are_set_aside().await, [false]);
+    lab.swap_disk(1, Disk::empty()).await;
+    assert_eq!(are_set_aside().await, [false, true]);
+}

@@ -23,6 +23,9 @@ const VERSION: u8 = 0;
 /// Version of a state that ends with the clients of sessions.
 const VERSION_WITH_CLIENTS: u8 = 1;
 
+/// Version of a state that ends with the clients of sessions and the offset of session ids.
+const VERSION_WITH_OFFSET: u8 = 2;
+
 /// Size limit in bytes of one record: a kept reply with its numbers, or all feature levels.
 const MAX_RECORD_BYTES: usize = MAX_KEPT_REPLY_BYTES + 128;
 
@@ -34,17 +37,20 @@ impl System {
     /// sessions, replies and members, each list preceded by its length; removed nodes and fenced data
     /// directories; total number of refoundings, then the list of kept ones, preceded by its length. If there are
     /// sessions of clients, the version is 1, and the number of these sessions follows, then each with its client.
+    /// Version 2 adds the offset of session ids.
     ///
     /// # Errors
     /// The output has failed.
     pub fn encode(&self, out: &mut dyn Write) -> io::Result<()> {
         let owners = &self.sessions.owners;
-        let with_clients = owners.len() > 0;
-        out.write_all(&[if with_clients {
+        let version = if !self.refoundings.has_fixed_gaps() {
+            VERSION_WITH_OFFSET
+        } else if owners.len() > 0 {
             VERSION_WITH_CLIENTS
         } else {
             VERSION
-        }])?;
+        };
+        out.write_all(&[version])?;
         write_u64(out, self.log_time_ms)?;
         write_record(out, &self.chain.last())?;
         write_record(out, self.features.finalized())?;
@@ -72,11 +78,14 @@ impl System {
         for refounding in self.refoundings.iter() {
             write_record(out, refounding)?;
         }
-        if with_clients {
+        if version >= VERSION_WITH_CLIENTS {
             write_u64(out, owners.len() as u64)?;
             for session in owners.iter() {
                 write_record(out, &session)?;
             }
+        }
+        if version >= VERSION_WITH_OFFSET {
+            write_u64(out, self.refoundings.offset)?;
         }
         Ok(())
     }
@@ -89,7 +98,7 @@ impl System {
     pub fn decode(features: Features, input: &mut dyn Read) -> io::Result<Self> {
         let mut version = [0];
         input.read_exact(&mut version)?;
-        if version > [VERSION_WITH_CLIENTS] {
+        if version > [VERSION_WITH_OFFSET] {
             return Err(invalid(
                 "the snapshot of the system state has an unknown version; upgrade this node",
             ));
@@ -129,12 +138,15 @@ impl System {
         for _ in 0..read_u64(input)? {
             system.refoundings.keep(read_record(input, MAX_RECORD_BYTES)?);
         }
-        if version == [VERSION_WITH_CLIENTS] {
+        if version >= [VERSION_WITH_CLIENTS] {
             for _ in 0..read_u64(input)? {
                 let (session, client): (u64, String) = read_record(input, MAX_RECORD_BYTES)?;
                 let known = system.sessions.restore_owner(session, &client);
                 known.ok_or_else(|| invalid("a client in the snapshot has an unknown session"))?;
             }
+        }
+        if version >= [VERSION_WITH_OFFSET] {
+            system.refoundings.offset = read_u64(input)?;
         }
         // Replies are counted for the client of their session, which is known only now.
         for (id, seq, kept) in replies {

@@ -83,7 +83,8 @@ pub fn plan_recovery(dir: &NodeDir) -> Result<RecoveryPlan, OfflineError> {
 ///
 /// The complete log is kept, including entries that may not be committed. After its start the node leads alone. The
 /// data directories of all other members are excluded; these nodes can join again, under any id, with an empty one.
-/// Numbers used as names or fencing tokens skip [`REFOUNDING_GAP`](crate::REFOUNDING_GAP). The recovery is recorded
+/// Numbers used as names or fencing tokens [continue higher](crate::ApplyCtx::after_refounding), by `at_ms`, the
+/// current time in milliseconds since 1970. The recovery is recorded
 /// in the replicated state ([`RaftNode::refoundings`](crate::RaftNode::refoundings)). It is written in one
 /// transaction, so an interruption leaves it done or not done. Blocks.
 ///

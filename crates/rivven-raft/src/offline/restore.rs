@@ -38,7 +38,7 @@ pub struct RestoreAs {
     /// Levels of the application's features that this program supports, as passed to
     /// [`RaftBuilder::feature`](crate::RaftBuilder::feature).
     pub features: Levels,
-    /// Current time in milliseconds since 1970, for the record of the restore.
+    /// Current time in milliseconds since 1970, for the record of the restore. Ids and fencing tokens continue by it.
     pub at_ms: u64,
 }
 
@@ -46,7 +46,8 @@ pub struct RestoreAs {
 ///
 /// The replicated state is restored completely: the application's state, sessions and feature levels. The members
 /// are not: the node leads alone, the data directories of the old group are excluded, and other nodes join as
-/// usual. Numbers used as names or fencing tokens skip [`REFOUNDING_GAP`](crate::REFOUNDING_GAP). The backup is
+/// usual. Numbers used as names or fencing tokens [continue higher](crate::ApplyCtx::after_refounding), for which
+/// level 7 of the feature `rivven` is finalised. The backup is
 /// first decoded as a state of `S` to check it. Blocks, and holds one state in memory.
 ///
 /// Pass the directory of a [`PartialDir`](crate::PartialDir), and finish it after success. An interrupted restore

@@ -395,8 +395,8 @@ impl Applied {
             }
             SystemCommand::Refound(refound) => {
                 let cause = refound.record.cause;
-                self.system.refound(*refound);
-                let ctx = self.ctx(id);
+                let at_ms = self.system.refound(*refound);
+                let ctx = self.ctx(id).refounded_at(at_ms);
                 contain(|| self.machine.refounded(&ctx, cause)).map_err(|cause| at(id.index, &cause))?;
                 self.sender_check.update(&self.system.members);
                 SystemResponse::Done

@@ -169,7 +169,7 @@ async fn a_restored_group_keeps_its_state_and_gives_no_number_out_again() {
     );
     put(&node, "after", "2").await;
     let revision = read(&node, KvStore::revision).await;
-    assert_eq!(revision, last + REFOUNDING_GAP + 1);
+    assert_eq!(revision, founder().at_ms * 1_000 + 1);
     let again = node.open_session(Duration::from_secs(600)).await.unwrap();
     assert!(again.id().0 > session.id().0 + REFOUNDING_GAP / 2);
     // A watch from beyond the backup has seen revisions that no longer exist.
@@ -218,6 +218,38 @@ async fn a_node_without_a_directory_gives_the_same_kind_of_backup() {
     restore(&file, &root.path().join("9"), 9).await.unwrap();
     let node = start_restored(&Fabric::new(), root.path()).await;
     assert_eq!(get(&node, "a").await.as_deref(), Some("1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_restore_of_a_backup_exceeds_the_numbers_of_the_first() {
+    let root = TempDir::new().unwrap();
+    let file = some_backup(root.path()).await;
+    let mut highest = [0; 3];
+    for (minute, rounds) in [(0, 20), (1, 1)] {
+        let new = root.path().join(format!("minute-{minute}"));
+        let mut founder = founder();
+        founder.at_ms += minute * 60_000;
+        let partial = PartialDir::create(new.join("9"), NEW, 9, [9; 16]).unwrap();
+        restore_backup::<KvStore>(&file, partial.dir(), founder)
+            .await
+            .unwrap();
+        partial.finish().unwrap();
+        let node = start_restored(&Fabric::new(), &new).await;
+        for _ in 0..rounds {
+            put(&node, "k", "v").await;
+            let granted = node.propose(KvCommand::GrantLease { ttl_ms: 60_000 }).await;
+            let Ok(rivven_raft::KvResponse::Leased { lease, .. }) = granted else {
+                panic!("{granted:?}");
+            };
+            let session = node.open_session(WAIT).await.unwrap().id();
+            let numbers = [read(&node, KvStore::revision).await, lease.0, session.0];
+            assert!(
+                numbers.iter().zip(highest).all(|(new, old)| *new > old),
+                "{numbers:?} after {highest:?}"
+            );
+            highest = numbers;
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
