@@ -1,42 +1,39 @@
 //! Backups: a consistent copy of the state, read in chunks.
 
+mod create;
 #[cfg(feature = "signed-backups")]
 pub(super) mod sign;
 
 use std::{fmt, io, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{FutureExt, future::BoxFuture};
-use openraft::async_runtime::watch::WatchReceiver;
-use rivven_raft_proto::{Consistency, ReadError, Refounding, StateMachine, system::System};
-use rivven_raft_store::write_snapshot;
+use rivven_raft_proto::{ReadError, Refounding, StateMachine, system::System};
+use rivven_raft_store::SnapshotTransfer;
 use rivven_transport_rpc::TaskGroup;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
     RaftNode,
-    node::Inner,
-    state::snapshot::{SnapshotData, Snapshots},
-    types::{SnapshotMeta, codec::LogCodec, term_of},
+    state::snapshot::SnapshotData,
+    types::{SnapshotMeta, term_of},
 };
 
 /// Size of one chunk of a backup, and so the memory that a reader needs.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Interval at which a snapshot is requested again. One that was already in progress may not contain the required
-/// index.
-const ASK_INTERVAL: Duration = Duration::from_millis(200);
-
 /// Error of a backup. Nothing was changed in any case.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// No quorum confirmed the current index, or the node has stopped. Retry once there is a leader.
+    /// No quorum confirmed the current index, or the node has stopped. Retry once there is a leader, or use
+    /// [`RaftNode::backup_stale`].
     #[error(transparent)]
     Read(#[from] ReadError),
     /// The disk of this node has no space for a snapshot, or had none within the last minute. Free some space, or
     /// use another node.
-    #[error("this node has no disk space for a snapshot: {cause}; free some, or back up from another node")]
+    #[error(
+        "this node has no disk space for a snapshot: {cause}; free some, back up from another node, or use `--stale`"
+    )]
     NoRoom {
         /// Error of the disk.
         cause: String,
@@ -47,12 +44,15 @@ pub enum BackupError {
         /// Time waited.
         waited: Duration,
     },
-    /// The snapshot of a node without a data directory could not be encoded.
-    #[error("the snapshot cannot be encoded: {cause}; ask a node with a data directory")]
+    /// The state could not be encoded in memory.
+    #[error("the snapshot cannot be encoded: {cause}; ask another node")]
     NotEncoded {
         /// Error of the encoder.
         cause: String,
     },
+    /// The node has applied no entry, so it has no state. Ask another node.
+    #[error("this node has no state to back up; ask a node that has its data")]
+    Empty,
 }
 
 impl BackupError {
@@ -64,6 +64,7 @@ impl BackupError {
             Self::NoRoom { .. } => "snapshot-not-written",
             Self::Timeout { .. } => "backup-timeout",
             Self::NotEncoded { .. } => "snapshot-not-encodable",
+            Self::Empty => "not-ready",
         }
     }
 }
@@ -74,6 +75,10 @@ impl BackupError {
 /// a stored copy; [`restore_backup`](crate::restore_backup) creates a new group from it.
 pub struct Backup {
     data: SnapshotData,
+    /// Length and checksum of `data`.
+    transfer: SnapshotTransfer,
+    /// Held while `data` takes memory.
+    _memory: Option<OwnedSemaphorePermit>,
     meta: SnapshotMeta,
     tasks: TaskGroup,
     /// Offset of the next chunk.
@@ -107,7 +112,7 @@ impl Backup {
     pub fn total_bytes(&self) -> u64 {
         match &self.signed {
             Some(signed) => signed.before + signed.end.len() as u64,
-            None => self.data.transfer().len,
+            None => self.transfer.len,
         }
     }
 
@@ -116,7 +121,7 @@ impl Backup {
     pub fn checksum(&self) -> u32 {
         match &self.signed {
             Some(signed) => signed.checksum,
-            None => self.data.transfer().checksum,
+            None => self.transfer.checksum,
         }
     }
 
@@ -172,8 +177,10 @@ impl<S: StateMachine> RaftNode<S> {
     /// Creates a backup of the state, with everything that was acknowledged on any node before this call.
     ///
     /// A node with a data directory reads the backup from its newest snapshot, and writes a new one first if that
-    /// is too old; the node continues to work meanwhile. Without a data directory the encoded state is in memory
-    /// while the backup exists.
+    /// is too old; the node continues to work meanwhile. Without a data directory, or if its files were deleted, the
+    /// encoded state is in memory while the backup exists. A backup never stops the node.
+    ///
+    /// Waits for a quorum for at most 10 s; [`Self::backup_stale`] needs none.
     ///
     /// Cancel safety: a dropped future may leave a newer snapshot behind.
     ///
@@ -183,84 +190,23 @@ impl<S: StateMachine> RaftNode<S> {
         self.inner().backup(within).await
     }
 
+    /// Creates a backup of the state that this node has applied, without a quorum and without a write to its disk. It
+    /// may lack acknowledged writes: among several nodes, prefer the highest [`Backup::last_index`].
+    ///
+    /// Unless the newest snapshot is current, the encoded state is in memory while the backup exists, and a second
+    /// such backup waits for its end.
+    ///
+    /// # Errors
+    /// The node has no state or has stopped, or no backup was available within `within`.
+    pub async fn backup_stale(&self, within: Duration) -> Result<Backup, BackupError> {
+        self.inner().backup_stale(within).await
+    }
+
     /// Restores and recoveries that founded this group again, newest first. Empty for most groups.
     pub async fn refoundings(&self) -> Vec<Refounding> {
         let read = |system: &System| system.refoundings.iter().cloned().collect();
         let mut refoundings: Vec<Refounding> = self.inner().shared.read_system(read).await;
         refoundings.reverse();
         refoundings
-    }
-}
-
-impl Inner {
-    fn backup(&self, within: Duration) -> BoxFuture<'_, Result<Backup, BackupError>> {
-        async move {
-            let deadline = Instant::now() + within;
-            let confirmed = self
-                .read_erased(Consistency::Linearizable, within, |_| ())
-                .await?;
-            let snapshot = self.snapshot_from(confirmed.applied_index);
-            let late = |_| BackupError::Timeout { waited: within };
-            let (meta, data) = timeout_at(deadline, snapshot).await.map_err(late)??;
-            let data = match data {
-                SnapshotData::Memory(content) => self.framed(&meta, content).await?,
-                data @ SnapshotData::File(_) => data,
-            };
-            Ok(Backup {
-                data,
-                meta,
-                tasks: self.scope.group().clone(),
-                offset: 0,
-                signed: None,
-            })
-        }
-        .boxed()
-    }
-
-    /// Returns a snapshot that contains `index`, and has one written if necessary.
-    async fn snapshot_from(&self, index: Option<u64>) -> Result<(SnapshotMeta, SnapshotData), BackupError> {
-        let mut metrics = self.source.metrics();
-        let found = |snapshots: &Snapshots| {
-            let latest = snapshots.latest();
-            latest.filter(|(meta, _)| meta.last_log_id.map(|id| id.index) >= index)
-        };
-        loop {
-            if let Some(found) = found(&self.snapshots) {
-                return Ok(found);
-            }
-            let raft = self.raft().map_err(ReadError::from)?;
-            let asked = raft.call(|raft| async move { raft.trigger().snapshot().await });
-            asked.await.map_err(|fatal| ReadError::Stopped {
-                cause: fatal.to_string(),
-            })?;
-            // Waits for the snapshot, or asks again after the interval if another snapshot was in progress.
-            let pause = Instant::now() + ASK_INTERVAL;
-            while Instant::now() < pause && found(&self.snapshots).is_none() {
-                let stopped = |_| ReadError::Stopped {
-                    cause: "the consensus core has ended".into(),
-                };
-                if let Ok(news) = timeout_at(pause, metrics.changed()).await {
-                    news.map_err(stopped)?;
-                }
-            }
-            if let Some(cause) = self.source.no_snapshot() {
-                return Err(BackupError::NoRoom { cause });
-            }
-        }
-    }
-
-    /// Encodes a snapshot in memory in the format of a file.
-    async fn framed(&self, meta: &SnapshotMeta, content: Bytes) -> Result<SnapshotData, BackupError> {
-        let (cluster, meta) = (self.transport.local().cluster, meta.clone());
-        let frame = move || {
-            let mut bytes = Vec::new();
-            write_snapshot::<_, LogCodec>(cluster, &meta, &mut bytes, |out| out.write_all(&content))?;
-            Ok::<_, io::Error>(bytes)
-        };
-        let framed = self.scope.group().blocking(frame).await.map_err(io::Error::other);
-        let bytes = framed.flatten().map_err(|error| BackupError::NotEncoded {
-            cause: error.to_string(),
-        })?;
-        Ok(SnapshotData::Memory(bytes.into()))
     }
 }

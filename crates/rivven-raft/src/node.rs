@@ -36,13 +36,13 @@ use rivven_raft_proto::{
     config::Timing,
     consistency::read_index::ReadIndexBatchers,
     error::Down,
-    snapshots::rate::SnapshotRate,
+    snapshots::{SnapshotState, rate::SnapshotRate},
     system::Levels,
 };
 use rivven_raft_store::NodeDir;
 use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Transport};
-use rivven_types::{InstanceId, NodeId, PeerAddr};
-use tokio::sync::watch;
+use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
+use tokio::sync::{Semaphore, watch};
 
 use crate::{
     Fabric, NoLeader, RaftStatus, RaftWatch,
@@ -116,6 +116,9 @@ pub(crate) struct Inner {
     core: Arc<CoreSlot>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) snapshots: Snapshots,
+    pub(crate) snapshot_state: watch::Sender<SnapshotState>,
+    /// Permit to hold the encoded state in memory for a backup.
+    pub(crate) backup_memory: Arc<Semaphore>,
     pub(crate) transport: Transport,
     /// The process-local fabric that the node has joined; `None` if the caller provides the transport.
     pub(crate) fabric: Option<Fabric>,
@@ -328,6 +331,8 @@ impl Inner {
             core: Arc::clone(&slot),
             shared: Arc::clone(&factory.shared),
             snapshots: factory.snapshots.clone(),
+            snapshot_state: factory.snapshot_state.clone(),
+            backup_memory: Arc::new(Semaphore::new(1)),
             transport: factory.transport.clone(),
             fabric,
             scope: factory.scope.clone(),
@@ -394,6 +399,13 @@ impl Inner {
         // The core updates its own value only after the next turn of its loop.
         status.applied_index = self.shared.applied_index().max(status.applied_index);
         status
+    }
+
+    /// Cluster that the snapshots of this node name.
+    pub(crate) fn cluster(&self) -> ClusterId {
+        let dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner);
+        dir.as_ref()
+            .map_or(self.transport.local().cluster, |dir| dir.cluster())
     }
 
     /// Leader that this node knows, or the reason why it has no core to ask.

@@ -40,11 +40,13 @@ const STALL_TIME: Duration = Duration::from_secs(60);
 const BUFFERED_CHUNKS: usize = 2;
 
 /// Answers with a backup as the body. An aborted body is shorter than its `Content-Length`.
-pub(crate) fn save(_: &mut Params<'_>) -> Prepared<Raw> {
-    respond(async |api, _| serve(&api).await)
+pub(crate) fn save(params: &mut Params<'_>) -> Prepared<Raw> {
+    let levels = [("linearizable", false), ("stale", true)];
+    let is_stale = params.query.take_choice("consistency", &levels)?.unwrap_or(false);
+    respond(async move |api, _| serve(&api, is_stale).await)
 }
 
-async fn serve(api: &Api) -> Answer {
+async fn serve(api: &Api, is_stale: bool) -> Answer {
     let permit = Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
         ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -53,7 +55,10 @@ async fn serve(api: &Api) -> Answer {
             "wait until a backup is done, or ask another node",
         )
     })?;
-    let backup = api.cluster.backup(SNAPSHOT_TIME).await?;
+    let backup = match is_stale {
+        true => api.cluster.backup_stale(SNAPSHOT_TIME).await?,
+        false => api.cluster.backup(SNAPSHOT_TIME).await?,
+    };
     let headers = [
         (CONTENT_LENGTH.as_str(), backup.total_bytes().to_string()),
         (SNAPSHOT_INDEX_HEADER, backup.last_index().to_string()),

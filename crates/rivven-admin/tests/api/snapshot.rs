@@ -25,6 +25,10 @@ pub(crate) async fn backups(api: &Api) {
     assert_eq!(text(SNAPSHOT_INDEX_HEADER), report.last.index.to_string());
     assert_eq!(report.cluster.to_string(), api.cluster.status().cluster_id);
 
+    let stale = api.ask(Method::GET, "/v1/snapshot?consistency=stale", "").await;
+    std::fs::write(file.path(), &stale.body).unwrap();
+    assert!(verify_backup(file.path()).unwrap().last.index >= report.last.index);
+
     let none: RefoundingsBody = api.get("/v1/refoundings").await;
     assert_eq!(none.refoundings, []);
     api.refuses("POST /v1/snapshot", "", 405, "method-not-allowed")

@@ -35,6 +35,7 @@ impl BackupError {
 impl Cluster {
     /// Takes a consistent snapshot of the replicated state, including every write acknowledged before this call:
     /// key-value map, partitions, sessions, leases and settings. Works on any node; the cluster keeps serving.
+    /// Fails after 10 s without a quorum; [`Self::backup_stale`] needs none.
     ///
     /// Read it in chunks and store it; [`offline::verify_backup`](crate::offline::verify_backup) checks the file,
     /// [`offline::restore`](crate::offline::restore) creates a new cluster from it. The backup contains no keys and no
@@ -47,7 +48,23 @@ impl Cluster {
     pub async fn backup(&self, within: Duration) -> Result<Backup, BackupError> {
         let raft = self.raft().running();
         let raft = raft.map_err(|cause| BackupError::NotReady { cause })?;
-        let backup = raft.backup(within).await?;
+        self.sign(raft.backup(within).await?).await
+    }
+
+    /// Like [`Self::backup`], with the state that this node has applied: it needs no quorum and writes no file, but may
+    /// lack acknowledged writes. Among several nodes, prefer the highest [`Backup::last_index`].
+    ///
+    /// The encoded state is in memory while the backup exists, unless the newest snapshot is current.
+    ///
+    /// # Errors
+    /// The node has no state, or no backup was ready within `within`.
+    pub async fn backup_stale(&self, within: Duration) -> Result<Backup, BackupError> {
+        let raft = self.raft().running();
+        let raft = raft.map_err(|cause| BackupError::NotReady { cause })?;
+        self.sign(raft.backup_stale(within).await?).await
+    }
+
+    async fn sign(&self, backup: Backup) -> Result<Backup, BackupError> {
         let unread = |error: std::io::Error| BackupError::NotReady {
             cause: format!("its snapshot cannot be read: {error}; ask another node"),
         };

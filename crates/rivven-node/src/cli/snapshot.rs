@@ -12,6 +12,7 @@ use std::{
     fs::{self, File},
     io::{self, Write as _},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use clap::{Args, Subcommand};
@@ -29,6 +30,7 @@ use super::{
     run::{config, log},
     runtime::block_on,
 };
+use crate::client::SnapshotStream;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -43,7 +45,7 @@ pub(crate) enum SnapshotCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        ask: ChangeArgs,
+        source: SourceArgs,
     },
     /// Read a whole backup, verify its checksums, and show its contents.
     Verify {
@@ -60,6 +62,30 @@ pub(crate) enum SnapshotCommand {
     ///
     /// Run as root, it gives the files to the owner of the data directory, or else of the certificates.
     Restore(RestoreArgs),
+}
+
+/// Time limit for the first answer of the node. It exceeds the 600 s that the node allows itself for a snapshot, so
+/// that a timeout is reported by the node, with its cause.
+const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
+
+#[derive(Debug, Args)]
+pub(crate) struct SourceArgs {
+    /// Save what the asked node has, without a quorum. The backup may lack acknowledged writes.
+    #[arg(long)]
+    stale: bool,
+    #[command(flatten)]
+    ask: ChangeArgs,
+}
+
+impl SourceArgs {
+    /// Starts to receive the backup.
+    async fn open(&self) -> Result<SnapshotStream, Failure> {
+        let client = self.ask.client().await?.with_timeout(SNAPSHOT_TIME);
+        Ok(match self.stale {
+            true => client.stale_snapshot().await?,
+            false => client.snapshot().await?,
+        })
+    }
 }
 
 #[derive(Clone, Debug, Args)]
@@ -90,8 +116,8 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
-        SnapshotCommand::Save { file, ask, .. } if pipe::is_standard(&file) => pipe::save(&ask),
-        SnapshotCommand::Save { file, force, ask } => save(&file, force, &ask, out),
+        SnapshotCommand::Save { file, source, .. } if pipe::is_standard(&file) => pipe::save(&source),
+        SnapshotCommand::Save { file, force, source } => save(&file, force, &source, out),
         SnapshotCommand::Verify { file, origin } => {
             let report = pipe::read_backup(&file, pipe::temporary_file, |path| {
                 Ok(match &origin.ca {
@@ -106,7 +132,7 @@ pub(crate) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Fail
     }
 }
 
-fn save(file: &Path, force: bool, ask: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
+fn save(file: &Path, force: bool, source: &SourceArgs, out: &mut Output) -> Result<(), Failure> {
     let exists = |file: &Path| {
         let message = format!(
             "{} exists; choose another name, or replace it with --force",
@@ -127,8 +153,7 @@ fn save(file: &Path, force: bool, ask: &ChangeArgs, out: &mut Output) -> Result<
     }
     let mut partial = partial_file(file)?;
     let checksum = block_on(async {
-        let client = ask.client().await?;
-        let mut stream = client.with_timeout(pipe::SNAPSHOT_TIME).snapshot().await?;
+        let mut stream = source.open().await?;
         let mut progress = Progress::of_bytes("received", stream.total_bytes);
         while let Some(bytes) = stream.next().await? {
             progress.add(bytes.len());

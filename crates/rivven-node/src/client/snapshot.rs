@@ -37,7 +37,17 @@ impl AdminClient {
     /// Starts to receive a backup, on a connection of its own. The client's time limit covers the wait for the first
     /// bytes, while the node writes its snapshot.
     pub async fn snapshot(&self) -> Result<SnapshotStream, ClientError> {
-        let (head, body) = self.open(Ask::get(&endpoints::SNAPSHOT.target)).await?;
+        self.download(&endpoints::SNAPSHOT.target).await
+    }
+
+    /// Like [`Self::snapshot`], with the state that the asked node has applied. Needs no quorum.
+    pub(crate) async fn stale_snapshot(&self) -> Result<SnapshotStream, ClientError> {
+        self.download(&endpoints::SNAPSHOT.query("consistency=stale").target)
+            .await
+    }
+
+    async fn download(&self, target: &str) -> Result<SnapshotStream, ClientError> {
+        let (head, body) = self.open(Ask::get(target)).await?;
         let text = |name: &str| head.headers.get(name)?.to_str().ok();
         let number = |name: &str| text(name)?.parse().ok();
         let announced = (

@@ -11,6 +11,9 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// Longest delay before a retry.
 const MAX_RETRY: Duration = Duration::from_secs(60);
 
+/// Time after the request of a backup in which a snapshot that begins counts as requested.
+const REQUEST_TIME: Duration = Duration::from_secs(10);
+
 /// State of a node's snapshots.
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotState {
@@ -18,6 +21,10 @@ pub struct SnapshotState {
     pub kept: u64,
     /// Failures since the last one that was stored.
     pub failure: Option<Failure>,
+    /// Time at which a backup last requested one.
+    pub requested_at: Option<Instant>,
+    /// Number of requested ones that failed for another reason than a full disk.
+    pub failed_requests: u64,
 }
 
 /// Consecutive snapshots that failed for lack of disk space.
@@ -38,6 +45,11 @@ impl SnapshotState {
     /// Reason why no snapshot is written at present; `None` if one may be written.
     pub fn refusal(&self, now: Instant) -> Option<String> {
         self.failure().filter(|_| !self.may_write(now))
+    }
+
+    /// Whether a snapshot that begins `now` serves a backup, so that its failure must not stop the node.
+    pub fn is_requested(&self, now: Instant) -> bool {
+        self.requested_at.is_some_and(|at| now < at + REQUEST_TIME)
     }
 
     /// Records a snapshot that was stored.

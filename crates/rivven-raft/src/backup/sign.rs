@@ -15,7 +15,7 @@ impl Backup {
     /// # Errors
     /// Error of the disk.
     pub async fn signed_by(mut self, signer: &NodeIdentity) -> io::Result<Self> {
-        let total = self.data.transfer().len;
+        let total = self.transfer.len;
         let before = total.saturating_sub(SNAPSHOT_END_BYTES as u64);
         let (mut digest, mut checksum, mut offset) = (Sha256::default(), 0, 0);
         while offset < before {

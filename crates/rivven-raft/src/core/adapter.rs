@@ -132,6 +132,7 @@ impl StateMachineAdapter {
             snapshot_state: self.snapshot_state.clone(),
             growth: Arc::clone(self.shared.growth()),
             reach,
+            is_requested: self.snapshot_state.borrow().is_requested(Instant::now()),
             scope: self.scope.clone(),
         }
     }
@@ -245,6 +246,8 @@ pub(crate) struct SnapshotTask {
     snapshot_state: watch::Sender<SnapshotState>,
     growth: Arc<LogGrowth>,
     reach: AppliedBytes,
+    /// True if a backup has asked for the snapshot.
+    is_requested: bool,
     scope: NodeScope,
 }
 
@@ -278,18 +281,29 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotTask {
                 Ok(snapshot)
             }
             Err(error) if is_full(&error) => Ok(self.not_written(&error)),
+            // The state in memory may be the last copy, and the backup its rescue.
+            Err(error) if self.is_requested => {
+                tracing::error!(%error, "the snapshot for a backup cannot be written; the backup is made in memory");
+                let failed = |state: &mut SnapshotState| state.failed_requests += 1;
+                self.snapshot_state.send_modify(failed);
+                Ok(self.previous())
+            }
             Err(error) => Err(error),
         }
     }
 }
 
 impl SnapshotTask {
-    /// Keeps the log and schedules another attempt if the disk has no space. The core is given the previous
-    /// snapshot, which changes nothing; any error would end it.
+    /// Keeps the log and schedules another attempt if the disk has no space.
     fn not_written(&self, error: &io::Error) -> Snapshot<SnapshotData> {
         tracing::warn!(%error, "no disk space for a snapshot; the log is kept and the snapshot is retried");
         let failed = |state: &mut SnapshotState| state.failed(error.to_string(), Instant::now());
         self.snapshot_state.send_modify(failed);
+        self.previous()
+    }
+
+    /// Result of a failed snapshot that changes nothing; any error would end the core.
+    fn previous(&self) -> Snapshot<SnapshotData> {
         let known = self.snapshots.latest();
         let (meta, snapshot) =
             known.unwrap_or_else(|| (SnapshotMeta::default(), SnapshotData::Memory(Bytes::new())));

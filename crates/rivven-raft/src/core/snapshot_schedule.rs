@@ -24,7 +24,7 @@ pub(crate) async fn maintain_snapshots(
 ) {
     let (mut seen, mut purged) = (None, None);
     loop {
-        let SnapshotState { kept, failure } = state.borrow_and_update().clone();
+        let SnapshotState { kept, failure, .. } = state.borrow_and_update().clone();
         if seen != Some(kept) {
             seen = Some(kept);
             // The core does not purge by itself, because it knows only one snapshot.

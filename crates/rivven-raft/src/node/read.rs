@@ -152,7 +152,8 @@ impl Inner {
         true
     }
 
-    async fn await_applied(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {
+    /// Waits until this node has applied `index`.
+    pub(crate) async fn await_applied(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {
         if self.shared.applied_index() >= Some(index) {
             return Ok(());
         }

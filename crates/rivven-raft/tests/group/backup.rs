@@ -263,6 +263,63 @@ async fn without_a_leader_there_is_no_backup() {
     assert_eq!(refused.code(), "no-leader", "{refused}");
 }
 
+/// Restores `backup` under `root`, and returns the value of the key `k`.
+async fn restored_value(backup: rivven_raft::Backup, root: &Path) -> Option<String> {
+    let (file, new) = (root.join("backup"), TempDir::new_in(root).unwrap());
+    save(backup, &file).await;
+    assert_eq!(verify_backup(&file).unwrap().cluster, CLUSTER);
+    restore(&file, &new.path().join("9"), 9).await.unwrap();
+    let node = start_restored(&Fabric::new(), new.path()).await;
+    let value = get(&node, "k").await;
+    node.shutdown().await;
+    value
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_survivor_without_a_quorum_names_the_stale_backup_and_gives_it() {
+    let root = TempDir::new().unwrap();
+    let nodes = old_group(&Fabric::new(), root.path()).await;
+    put(&nodes[0], "k", "v").await;
+    get(&nodes[0], "k").await;
+    for node in &nodes[1..] {
+        node.shutdown().await;
+    }
+    let begun = tokio::time::Instant::now();
+    let refused = nodes[0].backup(Duration::from_secs(600)).await.unwrap_err();
+    assert!(
+        refused.code() == "no-leader" && refused.to_string().contains("--stale"),
+        "{refused}"
+    );
+    assert!(begun.elapsed() < Duration::from_secs(11));
+    let backup = nodes[0].backup_stale(WAIT).await.unwrap();
+    let second = nodes[0].backup_stale(WAIT).await.unwrap_err();
+    assert_eq!(second.code(), "backup-timeout", "the memory holds one copy");
+    assert_eq!(restored_value(backup, root.path()).await.as_deref(), Some("v"));
+    nodes[0].backup_stale(WAIT).await.unwrap();
+
+    let empty = in_memory(&Fabric::new(), 4, 3)
+        .joining(JoinAs::new())
+        .start()
+        .await
+        .unwrap();
+    assert_eq!(empty.backup_stale(WAIT).await.unwrap_err().code(), "not-ready");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_files_were_deleted_is_backed_up_and_goes_on() {
+    let root = TempDir::new().unwrap();
+    let node = durable(&Fabric::new(), root.path(), 1, 1).start().await.unwrap();
+    put(&node, "k", "before").await;
+    fs::remove_dir_all(root.path().join("1")).unwrap();
+    for value in ["first", "second"] {
+        put(&node, "k", value).await;
+        let backup = node.backup(WAIT).await.unwrap();
+        assert_eq!(restored_value(backup, root.path()).await.as_deref(), Some(value));
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert_eq!(node.status().stopped, None);
+    }
+}
+
 fn names(dir: &Path) -> Vec<String> {
     let mut names: Vec<_> = fs::read_dir(dir)
         .unwrap()

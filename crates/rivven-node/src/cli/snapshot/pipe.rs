@@ -4,16 +4,12 @@ use std::{
     fs::File,
     io::{self, IsTerminal as _, Read, Write as _},
     path::Path,
-    time::Duration,
 };
 
 use tempfile::NamedTempFile;
 
-use crate::cli::{args::ChangeArgs, failure::Failure, output::progress::Progress, runtime::block_on};
-
-/// Time limit for the first answer of the node. It exceeds the 600 s that the node allows itself for a snapshot, so
-/// that a timeout is reported by the node, with its cause.
-pub(super) const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
+use super::SourceArgs;
+use crate::cli::{failure::Failure, output::progress::Progress, runtime::block_on};
 
 /// Whether `file` stands for standard input or output.
 pub(super) fn is_standard(file: &Path) -> bool {
@@ -21,7 +17,7 @@ pub(super) fn is_standard(file: &Path) -> bool {
 }
 
 /// Writes a backup to standard output, without a file, and compares its checksum with that of the node.
-pub(super) fn save(ask: &ChangeArgs) -> Result<(), Failure> {
+pub(super) fn save(source: &SourceArgs) -> Result<(), Failure> {
     if io::stdout().is_terminal() {
         let message = "a backup is not written to a terminal; name a file, or redirect the output, and leave out `-t` of \
                        ssh, docker or kubectl";
@@ -34,8 +30,7 @@ pub(super) fn save(ask: &ChangeArgs) -> Result<(), Failure> {
         Failure::runtime("file-not-written", message)
     };
     block_on(async {
-        let client = ask.client().await?;
-        let mut stream = client.with_timeout(SNAPSHOT_TIME).snapshot().await?;
+        let mut stream = source.open().await?;
         let (mut progress, mut checksum) = (Progress::of_bytes("received", stream.total_bytes), 0);
         while let Some(bytes) = stream.next().await? {
             progress.add(bytes.len());
