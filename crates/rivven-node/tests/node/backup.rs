@@ -442,3 +442,27 @@ async fn new_ones_join(harness: &mut Harness) {
     })
     .await;
 }
+
+#[cfg(unix)]
+#[tokio::test]
+async fn root_recovers_a_directory_that_its_owner_cannot_reach_and_leaves_no_file_of_its_own() {
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+    const USER: u32 = 65_534;
+    let mut harness = cluster(2).await;
+    harness.kill_all().unwrap();
+    let data = &harness.node(1).unwrap().spec().data_dir;
+    let files = || fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
+    // Only root can give files to somebody else.
+    if files()
+        .chain([data.clone()])
+        .any(|path| chown(path, Some(USER), Some(USER)).is_err())
+    {
+        return;
+    }
+    fs::set_permissions(data.parent().unwrap(), fs::Permissions::from_mode(0o700)).unwrap();
+    prints(program(["recover", "--yes-data-may-be-lost", "--data-dir"]).arg(data));
+    let of_root: Vec<_> = files()
+        .filter(|path| path.metadata().unwrap().uid() != USER)
+        .collect();
+    assert!(of_root.is_empty(), "{of_root:?}");
+}

@@ -8,7 +8,7 @@ use crate::cli::{args::LogFormat, failure::Failure, output::Output, run::log};
 
 pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
     log::start(LogFormat::Text)?;
-    super::owner::become_owner(data_dir)?;
+    let _root_files = super::owner::become_owner(data_dir)?;
     let DirCheck {
         log,
         snapshot,

@@ -22,8 +22,8 @@ mod other {
 
     use crate::cli::failure::Failure;
 
-    pub(crate) const fn become_owner(_data_dir: &Path) -> Result<(), Failure> {
-        Ok(())
+    pub(crate) const fn become_owner(_data_dir: &Path) -> Result<Option<()>, Failure> {
+        Ok(None)
     }
 
     pub(crate) struct Handover;

@@ -54,8 +54,9 @@ impl fmt::Display for Owner {
 }
 
 /// Lets a process of root continue as the owner of the node in `data_dir`, so that even an interrupted command leaves
-/// no file that the node cannot read.
-pub(crate) fn become_owner(data_dir: &Path) -> Result<(), Failure> {
+/// no file that the node cannot read. If the owner cannot reach the directory by this path, the process stays root, and
+/// the result gives the files to the owner when it is dropped.
+pub(crate) fn become_owner(data_dir: &Path) -> Result<Option<RootFiles>, Failure> {
     let mut files = ["identity.json", "identity.copy"]
         .into_iter()
         .map(|name| data_dir.join(name));
@@ -64,7 +65,7 @@ pub(crate) fn become_owner(data_dir: &Path) -> Result<(), Failure> {
         Owner::of(data_dir).filter(|_| !geteuid().is_root())
     });
     let Some(owner) = owner.and_then(|owner| owner.if_root(data_dir)) else {
-        return Ok(());
+        return Ok(None);
     };
     let (group, own_group) = (Gid::from_raw(owner.group), getegid());
     let change = || {
@@ -72,16 +73,14 @@ pub(crate) fn become_owner(data_dir: &Path) -> Result<(), Failure> {
         nix::unistd::setgroups(&[group])?;
         setegid(group)?;
         seteuid(Uid::from_raw(owner.user))?;
-        // A copy in a place that only root may enter is of no use to the service.
-        if fs::read_dir(data_dir).is_err() {
-            seteuid(Uid::from_raw(0))?;
-            setegid(own_group)?;
-            tracing::warn!(
-                "{owner} cannot reach {}, so new files there belong to root",
-                data_dir.display()
-            );
+        if fs::read_dir(data_dir).is_ok() {
+            return Ok(None);
         }
-        nix::Result::Ok(())
+        // The service may reach it by another path, such as a volume of a container.
+        seteuid(Uid::from_raw(0))?;
+        setegid(own_group)?;
+        let dir = data_dir.to_owned();
+        nix::Result::Ok(Some(RootFiles { dir, owner }))
     };
     change().map_err(|error| {
         let path = data_dir.display();
@@ -89,6 +88,33 @@ pub(crate) fn become_owner(data_dir: &Path) -> Result<(), Failure> {
             format!("cannot continue as {owner}, who owns {path}: {error}; run the command as that user");
         Failure::runtime("data-dir-not-writable", message)
     })
+}
+
+/// Files of a node that root may have written, also in an earlier command that was interrupted. Given to their owner on
+/// drop.
+#[derive(Debug)]
+pub(crate) struct RootFiles {
+    dir: PathBuf,
+    owner: Owner,
+}
+
+impl Drop for RootFiles {
+    fn drop(&mut self) {
+        let Self { dir, owner } = self;
+        // The directory may hold files of other programs.
+        let is_of_node = |path: &PathBuf| {
+            let name = path.file_name().and_then(|name| name.to_str()?.split('.').next());
+            matches!(name, Some("audit" | "founding" | "identity" | "lock" | "log"))
+        };
+        for path in entries(dir).into_iter().filter(is_of_node) {
+            if let Err(error) = give(CWD, &path, *owner) {
+                tracing::warn!(
+                    "cannot give {} to {owner}: {error}; do that with `chown`",
+                    path.display()
+                );
+            }
+        }
+    }
 }
 
 /// Gives the files that a restore by root creates to the user of the service. The restore itself stays root, to read a
