@@ -75,18 +75,21 @@ pub async fn run(raft: Arc<LocalRaft>) {
     }
 }
 
-/// Finalises the feature level of this release in a new cluster, once all founders are reachable. If one of them runs
-/// an earlier release, an operator does so after its upgrade.
+/// Finalises the newest feature level that all founders of a new cluster support, once they are reachable. If one of
+/// them runs an earlier release, an operator raises it after the upgrade.
 async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState>) {
     let node_id = context.local.node;
-    let mut backoff = RETRY;
+    let (mut backoff, mut newest) = (RETRY, RIVVEN_LEVEL);
     loop {
-        match node.finalize_feature(RIVVEN_FEATURE, RIVVEN_LEVEL).await {
+        match node.finalize_feature(RIVVEN_FEATURE, newest).await {
             Ok(level) => {
                 tracing::info!(target: LOG_TARGET, node_id, level, "the cluster begins with this feature level");
                 let object = format!("{RIVVEN_FEATURE} {level}");
                 let reason = "the cluster is new, and every member supports the level";
                 return context.audit.record_own("feature.finalize", object, reason);
+            }
+            Err(FinalizeError::Unsupported { supported, .. }) if (1..newest).contains(&supported) => {
+                newest = supported
             }
             Err(error @ FinalizeError::Unsupported { .. }) => {
                 return tracing::info!(target: LOG_TARGET, node_id, %error, "the cluster begins with an earlier feature level");
