@@ -443,6 +443,16 @@ async fn new_ones_join(harness: &mut Harness) {
     .await;
 }
 
+#[tokio::test]
+async fn a_survivor_without_a_quorum_saves_a_stale_backup() {
+    let mut harness = cluster(2).await;
+    harness.node_mut(2).unwrap().kill().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let saved = save(harness.node(1).unwrap(), &dir.path().join("backup"), &["--stale"]);
+    assert!(saved.status.success(), "{saved:?}");
+    assert_eq!(names(dir.path()), ["backup"]);
+}
+
 #[cfg(unix)]
 #[tokio::test]
 async fn root_recovers_a_directory_that_its_owner_cannot_reach_and_leaves_no_file_of_its_own() {
