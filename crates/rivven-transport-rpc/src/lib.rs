@@ -20,7 +20,7 @@ mod stream;
 mod task;
 mod udp;
 
-pub use call::{CallCtx, CallError, Caller, Outcome, Rejection, trace::TraceContext};
+pub use call::{CallCtx, CallError, Caller, Outcome, Rejection, check::PeerVerdict, trace::TraceContext};
 pub use fault::{FaultLayer, FaultProfile, FaultStats};
 pub use limits::{
     MAX_CALL_TIME,

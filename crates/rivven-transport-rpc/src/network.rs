@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::{
     CallCtx, CallError, Class, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
-    PeerIdentity, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
+    PeerIdentity, PeerVerdict, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
     call::long_polls::LongPolls,
     identity::{PresentedCertificate, Revocations},
     metrics::{CallMetrics, CallSide},
@@ -166,6 +166,8 @@ pub trait Network: Send + Sync + 'static {
     fn shutdown(&self, grace: Duration) -> BoxFuture<'_, ()>;
 }
 
+type CalleeCheck = dyn Fn(&Transport, NodeId, &'static str, Instant) -> PeerVerdict<CallError> + Send + Sync;
+
 /// Handle to a [`Network`] for typed calls to peers. Cheap to clone; clones share the network.
 #[derive(Clone)]
 pub struct Transport {
@@ -177,6 +179,7 @@ pub struct Transport {
     answers: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
     ticks: Ticks,
     claims: Claims,
+    check: Arc<OnceLock<Box<CalleeCheck>>>,
 }
 
 impl fmt::Debug for Transport {
@@ -196,6 +199,7 @@ impl Transport {
             answers: Arc::default(),
             ticks: Ticks::starting_at(Instant::now()),
             claims: Claims::default(),
+            check: Arc::default(),
         }
     }
 
@@ -207,6 +211,46 @@ impl Transport {
     #[must_use]
     pub fn claim(&self, router: &Router, service: &'static str) -> Option<Claim> {
         Claim::of(service, [&self.claims, &router.claims])
+    }
+
+    /// Sets a check that a node must pass before a call or transfer is sent to it. It gets the name of the method and
+    /// the deadline, and must not block. If the node restarts during a call, it is checked again, and the outcome is
+    /// unknown if it fails. Only the first check that is set has an effect; a `Cluster` and its `Client` set one.
+    pub fn check_callees(
+        &self,
+        check: impl Fn(&Self, NodeId, &'static str, Instant) -> PeerVerdict<CallError> + Send + Sync + 'static,
+    ) {
+        let _ = self.check.set(Box::new(check));
+    }
+
+    async fn check_callee(&self, to: NodeId, name: &'static str, deadline: Instant) -> Result<(), CallError> {
+        match self.check.get().and_then(|check| check(self, to, name, deadline)) {
+            Some(verdict) => verdict.await,
+            None => Ok(()),
+        }
+    }
+
+    async fn call_checked(
+        &self,
+        to: NodeId,
+        spec: MethodSpec,
+        body: Bytes,
+        ctx: CallCtx,
+    ) -> Result<Bytes, CallError> {
+        if self.check.get().is_none() {
+            return self.network.call(to, spec, body, ctx).await;
+        }
+        self.check_callee(to, spec.name, ctx.deadline).await?;
+        let checked = self.peer(to);
+        let response = self.network.call(to, spec, body, ctx).await?;
+        if self.peer(to).is_some_and(|peer| Some(peer) != checked) {
+            let again = self.check_callee(to, spec.name, ctx.deadline).await;
+            again.map_err(|error| CallError::MaybeExecuted {
+                node: to,
+                cause: error.to_string(),
+            })?;
+        }
+        Ok(response)
     }
 
     /// Common times for the periodic checks of the node that uses this transport.
@@ -308,7 +352,7 @@ impl Transport {
             trace: ctx.trace.or_else(TraceContext::sampled),
         };
         let begun = self.calls.begin(to, spec.class, body.len());
-        match self.network.call(to, spec, body.into(), ctx).await {
+        match self.call_checked(to, spec, body.into(), ctx).await {
             Ok(response) => {
                 begun.answered(response.len());
                 if spec.class == Class::Control {

@@ -21,8 +21,9 @@ use tracing::error;
 
 use self::{claim::Claims, refused::RefusalObserver};
 use crate::{
-    CallError, Caller, Class, Method, MethodSpec, Offered, Refused, Rejection, Transfer, TransferPipe,
-    call::encode_answer,
+    CallError, Caller, Class, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection, Transfer,
+    TransferPipe,
+    call::{check::CallerCheck, encode_answer},
     identity::Role,
     method::is_taken,
     metrics::{CallInProgress, CallMetrics, CallSide},
@@ -48,6 +49,7 @@ pub struct Router {
     transfers: Handlers,
     refusals: RefusalObserver,
     pub(crate) claims: Claims,
+    check: CallerCheck,
 }
 
 impl Default for Router {
@@ -58,6 +60,7 @@ impl Default for Router {
             transfers: Handlers::default(),
             refusals: RefusalObserver::default(),
             claims: Claims::default(),
+            check: CallerCheck::default(),
         }
     }
 }
@@ -147,6 +150,15 @@ impl Router {
         self.transfers.register::<T, _, _>(handler);
     }
 
+    /// Sets a check that the caller of every method and transfer must pass before the handler runs. It gets the name of
+    /// the method, and must not block. Replaces an earlier check; a `Cluster` has one on its router.
+    pub fn check_callers(
+        &self,
+        check: impl Fn(&Caller, &'static str) -> PeerVerdict<Rejection> + Send + Sync + 'static,
+    ) {
+        self.check.set(Some(Box::new(check)));
+    }
+
     /// Reports connections and requests of peers that this node refuses before a handler learns of them, for example
     /// for an audit log. `observe` must be fast. Only the first call has an effect.
     pub fn observe_refusals(&self, observe: impl Fn(Refused<'_>) + Send + Sync + 'static) {
@@ -158,16 +170,19 @@ impl Router {
         self.refusals.report(refused);
     }
 
-    /// Removes all handlers, so that their captured state can be dropped.
+    /// Removes all handlers and the check of callers, so that their captured state can be dropped.
     pub fn clear(&self) {
         self.table.store(Arc::default());
         self.transfers.clear();
+        self.check.set(None);
     }
 
     /// Receives one transfer, from its announcement to the final frame of this end.
     #[doc(hidden)]
     pub async fn receive(&self, caller: Caller, check: TransferCheck, pipe: TransferPipe) {
-        self.transfers.receive(&self.served, caller, check, pipe).await;
+        self.transfers
+            .receive(&self.served, (caller, &self.check), check, pipe)
+            .await;
     }
 
     /// Constants of method `id`, if it is registered.
@@ -255,7 +270,7 @@ impl Router {
         match self.table.load().get(&id) {
             Some((spec, handler)) => {
                 let (node, trace) = (caller.peer.node, caller.trace);
-                let handler = handler(caller, body);
+                let handler = self.check.then(caller, spec.name, |caller| handler(caller, body));
                 Handling {
                     begun: Some(self.served.begin(node, spec.class, len)),
                     handler: match trace {

@@ -127,6 +127,8 @@ async fn run(
     counter: Counter,
 ) -> Result<Bytes, TransferError> {
     let begin_by = ctx.until(after(ctx.idle));
+    let checked = transport.check_callee(to, spec.name, begin_by).await;
+    checked.map_err(TransferError::NotBegun)?;
     let permit = transport.transfer_permits().acquire(to, begin_by).await;
     let _permit = permit.map_err(TransferError::NotBegun)?;
     let mut reached = 0;

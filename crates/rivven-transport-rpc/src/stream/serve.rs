@@ -12,7 +12,7 @@ use tracing::{debug, error};
 use super::{Broken, Frame, FrameReader, FrameWriter, Transfer, TransferPipe, TransferSpec};
 use crate::{
     Caller, Class, Rejection,
-    call::encode_answer,
+    call::{check::CallerCheck, encode_answer},
     identity::Role,
     method::is_taken,
     metrics::{CallMetrics, Direction, TransferMetrics, refused},
@@ -70,7 +70,7 @@ impl Handlers {
     pub(crate) async fn receive(
         &self,
         served: &CallMetrics,
-        caller: Caller,
+        (caller, callers): (Caller, &CallerCheck),
         check: TransferCheck,
         pipe: TransferPipe,
     ) {
@@ -108,7 +108,9 @@ impl Handlers {
             }
             (None, None) => return,
             (None, Some((_, handler))) => {
-                let handling = AssertUnwindSafe(handler(caller, header, Arc::clone(&pipe))).catch_unwind();
+                let handling =
+                    callers.then(caller, name, |caller| handler(caller, header, Arc::clone(&pipe)));
+                let handling = AssertUnwindSafe(handling).catch_unwind();
                 let answer = tokio::select! {
                     biased;
                     answer = handling => answer,
