@@ -171,6 +171,12 @@ impl SwimNode {
         self.inner.shared.command(Command::Forget(node, instance));
     }
 
+    /// Forgets `node` if it has the data directory `instance`, and ignores all gossip from and about that directory. See
+    /// [`Command::Ignore`].
+    pub fn ignore(&self, node: NodeId, instance: InstanceId) {
+        self.inner.shared.command(Command::Ignore(node, instance));
+    }
+
     /// Leaves the cluster gracefully, so that others do not suspect this member. Returns when the departure has been
     /// gossiped, or after five seconds.
     ///

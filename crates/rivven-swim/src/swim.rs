@@ -74,6 +74,9 @@ pub enum Command {
     /// an authoritative membership. Gossip from members without this command adds the member again: repeat it until all
     /// members have received it.
     Forget(NodeId, InstanceId),
+    /// Forgets the member with this data directory, and ignores everything from and about it, for example because it
+    /// belongs to another cluster with the same key. The latest 1,024 such directories are remembered.
+    Ignore(NodeId, InstanceId),
     /// Leaves the cluster gracefully. Ends with [`Event::LeaveComplete`]; only a restart can join again.
     Leave,
 }
@@ -144,6 +147,8 @@ pub struct Swim {
     fetches: Fetches,
     /// End of the time for which a problem with a member is not reported again.
     muted: BTreeMap<(NodeId, Problem), Time>,
+    /// Data directories of [`Command::Ignore`], oldest first.
+    ignored: Vec<InstanceId>,
     seeds: Vec<SocketAddr>,
     /// Known peers whose address turned out to be this node's own.
     own_seeds: Vec<SocketAddr>,
@@ -197,6 +202,7 @@ impl Swim {
             backoffs: BTreeMap::new(),
             fetches: Fetches::default(),
             muted: BTreeMap::new(),
+            ignored: Vec::new(),
             seeds: Vec::new(),
             own_seeds: Vec::new(),
             transmits: VecDeque::new(),
@@ -268,15 +274,8 @@ impl Swim {
             }
             Command::Hint(node) => self.probe_for_user(now, node),
             Command::Refused(node) => self.probe_refused(now, node),
-            Command::Forget(node, instance) => {
-                if self
-                    .members
-                    .get(node)
-                    .is_some_and(|member| member.instance == instance)
-                {
-                    self.forget(node);
-                }
-            }
+            Command::Forget(node, instance) => self.forget_instance(node, instance),
+            Command::Ignore(node, instance) => self.ignore(node, instance),
             Command::Leave => self.leave(now),
         }
     }
@@ -370,6 +369,9 @@ impl Swim {
 
     fn handle_incoming(&mut self, now: Time, incoming: &Incoming, items: &[Item<'_>]) {
         let sender = incoming.sender;
+        if self.ignored.contains(&sender.instance) {
+            return;
+        }
         if sender.node == self.me.identity.node {
             self.handle_own_name(now, incoming.from, sender, items);
             return;

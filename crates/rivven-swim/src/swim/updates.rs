@@ -36,6 +36,9 @@ pub(super) const MAX_MUTED: usize = 256;
 /// Upper limit for the outdated updates of a page that this node answers with newer ones.
 const MAX_OUTDATED: usize = 24;
 
+/// Upper limit for ignored data directories; the oldest is dropped first.
+const MAX_IGNORED: usize = 1_024;
+
 /// Member that forwarded an update.
 #[derive(Clone, Copy, Debug)]
 struct Source {
@@ -70,8 +73,34 @@ impl Swim {
         outdated
     }
 
+    /// Forgets `node` if it has the data directory `instance`.
+    pub(super) fn forget_instance(&mut self, node: NodeId, instance: InstanceId) {
+        if self
+            .members
+            .get(node)
+            .is_some_and(|member| member.instance == instance)
+        {
+            self.forget(node);
+        }
+    }
+
+    /// Executes [`Command::Ignore`](super::Command::Ignore).
+    pub(super) fn ignore(&mut self, node: NodeId, instance: InstanceId) {
+        if instance == self.me.identity.instance || self.ignored.contains(&instance) {
+            return;
+        }
+        if self.ignored.len() == MAX_IGNORED {
+            self.ignored.remove(0);
+        }
+        self.ignored.push(instance);
+        self.forget_instance(node, instance);
+    }
+
     /// Applies one update.
     fn apply_update(&mut self, now: Time, update: &MemberUpdate<'_>, source: &Source) {
+        if self.ignored.contains(&update.instance) {
+            return;
+        }
         if update.node == self.me.identity.node {
             self.apply_update_about_self(now, update, source.from);
             return;

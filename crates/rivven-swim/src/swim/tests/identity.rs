@@ -92,3 +92,15 @@ fn a_second_node_of_this_id_and_a_later_start_are_reported() {
     );
     assert_eq!(swim.incarnation(), incarnation(1, 0));
 }
+
+#[test]
+fn an_ignored_data_directory_is_neither_a_member_nor_a_source() {
+    let mut swim = machine(addr(ME));
+    let (stranger, itself) = (identity(50, 1), (50, incarnation(1, 0), Alive));
+    tell_updates(&mut swim, &[itself]);
+    swim.command(Time::ZERO, Command::Ignore(50, stranger.instance));
+    tell_updates(&mut swim, &[itself]);
+    let rumour = payload(&[Item::Update(update(51, incarnation(1, 0), Alive))]);
+    swim.handle_datagram(Time::ZERO, addr(50), stranger, &rumour);
+    assert_eq!((swim.member(50), swim.member(51)), (None, None));
+}
