@@ -2,6 +2,7 @@
 
 pub(crate) mod admin_token;
 pub(crate) mod check;
+pub(crate) mod founding;
 pub(crate) mod host_check;
 pub(crate) mod permission;
 pub(crate) mod site_check;

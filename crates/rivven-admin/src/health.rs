@@ -104,6 +104,7 @@ impl HealthService {
             },
             Err(error) => error.into_response(),
         };
+        let response = crate::access::founding::named(&self.cluster, response);
         if *request.method() == Method::HEAD {
             without_body(response)
         } else {

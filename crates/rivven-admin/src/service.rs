@@ -29,6 +29,7 @@ use crate::{
     access::{
         admin_token::AdminToken,
         check::{AccessCheck, Invalid, Sender, await_new_token, name_of},
+        founding,
         host_check::check_host,
         site_check,
     },
@@ -147,7 +148,7 @@ impl AdminService {
             Some(trace) => trace.scope(answering).await,
             None => answering.await,
         };
-        let response = answer.unwrap_or_else(ApiError::into_response);
+        let response = founding::named(&self.0.cluster, answer.unwrap_or_else(ApiError::into_response));
         if is_head { without_body(response) } else { response }
     }
 }
@@ -247,6 +248,7 @@ where
     }
     let needed = (rules.needs, rules.keys.as_str());
     let sender = api.access.check(&request, sender, needed)?;
+    founding::check(&api.cluster, headers)?;
     let connection = request.extensions().get::<Connection>().cloned();
     if let Some(connection) = &connection {
         if rules.needs.acts() {

@@ -2,6 +2,7 @@
 
 pub mod call_leader;
 pub mod dev;
+pub mod founding;
 mod topics;
 
 use std::{
@@ -210,6 +211,9 @@ impl ClientError {
 /// no effect. Passes over nodes that are empty, removed, hung or cut off, and goes through a follower while it cannot
 /// reach the leader. Outcomes are the same as those of a `Cluster`.
 ///
+/// A client stays with the cluster that first served it, also through recoveries. If the nodes lose their data and found
+/// another one, its calls and watches fail with the code `other-founding`.
+///
 /// Clones share their connections. Dropping the last clone closes them; calls in flight, including those of its [`Kv`],
 /// then have an unknown outcome.
 ///
@@ -276,6 +280,7 @@ impl Client {
         nodes: &[PeerAddr],
         timeout: Duration,
     ) -> Result<Self, ClientError> {
+        founding::keep(&transport);
         let endpoint = Arc::new(Endpoint(transport.clone()));
         let raft = rivven_raft_client::Client::connect(transport, nodes, timeout).await?;
         let topics = Arc::new(Topics::start(raft.clone()));

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::{
     AuditEntry, AuditOutcome, ProblemKind, context::Context, links::Contacts, local_raft::LocalRaft,
+    members::may_register,
 };
 use rivven_partition::{
     Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration, Start,
@@ -48,7 +49,9 @@ pub async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneKind) {
         if status.leader.is_some() && raft.context.abandonment().is_none() {
             // Must precede readiness, so that a ready node names the leader through an election.
             contacts.steady_leader(&status);
-            register(raft, &plane, &mut failures).await;
+            if may_register(raft).await {
+                register(raft, &plane, &mut failures).await;
+            }
         }
         tokio::select! {
             biased;

@@ -5,7 +5,7 @@ mod joining;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster_client::state::ClusterState;
+use rivven_cluster_client::{clock, state::ClusterState};
 use rivven_raft::{FinalizeError, InitializeError, RIVVEN_FEATURE, RIVVEN_LEVEL, RaftNode};
 use rivven_transport::{CallCtx, CallError, Transport, random_bytes};
 use rivven_types::{Backoff, NodeId};
@@ -34,6 +34,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Initial and maximum delay between rounds: doubles each round, and resets when there is news.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+
+/// Time for which a certificate counts as new, including the hour by which it is backdated.
+const NEW_CERTIFICATE: Duration = Duration::from_secs(2 * 3600);
 
 /// Key for problems that concern no single peer. No node has id 0.
 const NOBODY: NodeId = 0;
@@ -170,6 +173,7 @@ async fn round(context: &Context, began: Instant) -> Option<Arc<Founding>> {
         discovery: &discovery,
         replies: &replies,
         waited: began.elapsed(),
+        may_have_run: may_have_run(context),
     };
     let step = planner.next();
     founders.set_findings(Findings {
@@ -189,6 +193,11 @@ async fn round(context: &Context, began: Instant) -> Option<Arc<Founding>> {
         Step::Found(others) => found(context, others).await,
         Step::Wait(_) => None,
     }
+}
+
+fn may_have_run(context: &Context) -> bool {
+    let valid_from = Duration::from_secs(context.identity.current().validity().not_before.as_secs());
+    Duration::from_millis(clock::unix_ms()) > valid_from + NEW_CERTIFICATE
 }
 
 /// Queries the view and report of every node that was discovered or has called.
@@ -239,7 +248,7 @@ async fn found(context: &Context, others: BTreeMap<NodeId, Founder>) -> Option<A
             return None;
         }
     };
-    let founding = Founding::new(FoundingId::from_random(random), all);
+    let founding = Founding::new(FoundingId::at(clock::unix_ms(), random), all);
     // This node accepts first, so that it proposes the same founding again after a restart.
     if let Err(rejection) = Arc::clone(founders).proposed(local.node, founding).await {
         tracing::error!(

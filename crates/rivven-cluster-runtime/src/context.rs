@@ -23,7 +23,7 @@ use crate::{
     AuditLog, Problem,
     catalogue::problems::Problems,
     certificates,
-    founding::{Founders, Resolver},
+    founding::{Founders, Resolver, Starts},
     status::Stage,
 };
 
@@ -44,6 +44,8 @@ pub struct Context {
     pub swim: SwimNode,
     /// Founding, or the agreement on one.
     pub founders: Arc<Founders>,
+    /// Starts of this data directory that the cluster may know.
+    pub starts: Arc<Starts>,
     /// Finder of the nodes behind `raft.peers`.
     pub resolver: Arc<Resolver>,
     /// Problems that tasks of this node have run into.
@@ -78,7 +80,8 @@ impl Context {
 
     /// Problems recorded by failed operations, as opposed to those derived from health observations.
     pub fn problems(&self) -> Vec<Problem> {
-        let mut problems = self.problems.list();
+        let mut problems = Vec::from_iter(self.starts.problem());
+        problems.extend(self.problems.list());
         problems.extend(self.founders.problems());
         problems.extend(self.resolver.rejection());
         problems.extend(certificates::problem(&self.identity, &self.config));
@@ -87,7 +90,7 @@ impl Context {
         problems
     }
 
-    /// Cause and remedy while this node serves no programs, because a recovery has given up its history.
+    /// Cause and remedy while this node serves no programs, because its history must not be continued.
     pub fn abandonment(&self) -> Option<String> {
         let cause = self.founders.refusal.borrow().clone()?;
         Some(format!("this node {cause}"))

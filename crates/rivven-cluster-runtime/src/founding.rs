@@ -22,8 +22,10 @@ mod founders;
 mod other_side;
 pub(super) mod plan;
 mod resolver;
+pub(crate) mod rival;
 #[cfg(test)]
 mod simulation;
+pub(crate) mod starts;
 #[cfg(test)]
 mod tests;
 
@@ -40,13 +42,21 @@ use serde::{Deserialize, Serialize};
 pub use self::founders::Founders;
 pub use self::other_side::Sides;
 pub use self::resolver::Resolver;
+pub use self::starts::Starts;
 
 /// Maximum size in bytes of the messages below: enough for the maximum number of founders with the longest host names.
-const MAX_MESSAGE: usize = 64 * 1024;
+pub(crate) const MAX_MESSAGE: usize = 64 * 1024;
 
 /// Maximum number of abandoned foundings recorded in a founding; the oldest are dropped first. Nodes of a dropped one
 /// are refused too, but with an error about two clusters instead of a recovery.
 const MAX_PREDECESSORS: usize = 16;
+
+/// Position of the version in a UUID (RFC 9562, section 4.2), and the version of an id with a time.
+const VERSION_SHIFT: u32 = 76;
+const TIMED_VERSION: u128 = 8;
+
+/// Bits of a founding id that hold its time.
+const TIME_MASK: u128 = (1 << 48) - 1;
 
 /// Id of a founding. It distinguishes clusters under one certificate authority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +65,22 @@ pub struct FoundingId(pub(crate) InstanceId);
 impl FoundingId {
     pub(crate) const fn from_random(random: [u8; 16]) -> Self {
         Self(InstanceId::from_random(random))
+    }
+
+    /// Id of a founding at `unix_ms`: a UUID of version 8 that ends with the time. Earlier releases store and forward
+    /// it like any other, so all members agree on the age.
+    pub(crate) fn at(unix_ms: u64, random: [u8; 16]) -> Self {
+        let bits = u128::from_be_bytes(Self::from_random(random).0.to_bytes());
+        let kept = bits & !(0xf << VERSION_SHIFT) & !TIME_MASK;
+        let bits = kept | (TIMED_VERSION << VERSION_SHIFT) | (u128::from(unix_ms) & TIME_MASK);
+        Self(InstanceId::from_bytes(bits.to_be_bytes()))
+    }
+
+    /// Time of the founding by the clock of its proposer; `None` if that ran an earlier release.
+    pub(crate) fn unix_ms(self) -> Option<u64> {
+        let bits = u128::from_be_bytes(self.0.to_bytes());
+        let time = u64::try_from(bits & TIME_MASK).ok();
+        time.filter(|_| (bits >> VERSION_SHIFT) & 0xf == TIMED_VERSION)
     }
 }
 
@@ -132,6 +158,17 @@ impl Founding {
     /// Whether this founding results from a recovery that abandoned `other`.
     fn succeeds(&self, other: &Self) -> bool {
         self.predecessors.contains(&other.id)
+    }
+
+    /// Id of this founding, followed by those that it was recovered from.
+    pub fn lineage(&self) -> Vec<InstanceId> {
+        let ids = std::iter::once(&self.id).chain(&self.predecessors);
+        ids.map(|id| id.0).collect()
+    }
+
+    /// Whether the two are different clusters, neither of which is a recovery of the other.
+    pub(crate) fn is_rival_of(&self, other: &Self) -> bool {
+        self.id != other.id && !self.succeeds(other) && !other.succeeds(self)
     }
 
     /// Equality without addresses, which may change.

@@ -16,7 +16,7 @@ use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 
 use crate::{
     AuditLog, StartError, certificates,
-    founding::{Founder, Founding, FoundingId, file},
+    founding::{Founder, Founding, FoundingId, file, starts},
 };
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -305,7 +305,9 @@ pub fn finish_recovery(dir: &NodeDir) -> Result<(), StartError> {
     }
     let settled = match rivven_raft::plan_recovery(dir) {
         // This node is the only voter in the log, so the log was changed.
-        Err(rivven_raft::OfflineError::NotNeeded { .. }) => file::rename(&next, &path),
+        Err(rivven_raft::OfflineError::NotNeeded { .. }) => {
+            starts::reset(dir.path()).and_then(|()| file::rename(&next, &path))
+        }
         Ok(_) => file::remove(&next),
         Err(error) => Err(io::Error::other(error)),
     };
@@ -319,7 +321,7 @@ fn found(
     addr: PeerAddr,
     before: Option<&Founding>,
 ) -> Result<FoundingId, StartError> {
-    let id = FoundingId::from_random(random_bytes()?);
+    let id = FoundingId::at(clock::unix_ms(), random_bytes()?);
     let founder = Founder {
         instance: dir.instance(),
         addr,

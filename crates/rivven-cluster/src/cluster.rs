@@ -203,6 +203,14 @@ impl Cluster {
         self.raft().context.local.node
     }
 
+    /// Id of the founding of this node, followed by those that recoveries have replaced by it, the latest first. Empty
+    /// until the node belongs to a cluster. Revisions, leases and fencing tokens mean nothing under any other founding.
+    #[must_use]
+    pub fn foundings(&self) -> Vec<rivven_types::InstanceId> {
+        let founding = self.raft().context.founders.accepted();
+        founding.map(|founding| founding.lineage()).unwrap_or_default()
+    }
+
     /// This process: node, data directory and boot epoch.
     #[must_use]
     pub fn me(&self) -> Start {

@@ -32,11 +32,11 @@ use rivven_cluster_runtime::{
     certificates,
     context::Context,
     error::discard_damaged,
-    founding::{Founders, Resolver},
+    founding::{Founders, Resolver, Starts},
     links,
     local_raft::LocalRaft,
     machine::{self, Machine},
-    members::{self, RingMeta, compare_foundings, watch_gossip},
+    members::{self, PeerCheck, RingMeta, compare_foundings, watch_gossip},
     offline::{self, FOUNDING_FILE},
     quotas::memory,
     status::Stage,
@@ -93,20 +93,19 @@ impl LocalNode {
             offline::finish_recovery(&dir)?;
             let machine = machine::machine(&config.data_dir);
             let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
+            let starts = Starts::open(dir.path(), local.clone(), tasks.clone());
             let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await;
             let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
             let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
             let founding = dir.path().join(FOUNDING_FILE);
             let founders = Arc::new(Founders::open(local.clone(), founding, tasks.clone())?);
             let router = Router::new();
-            founders.serve(&router);
-            failure_detector::serve(&router, &founders);
-            links::serve(&router);
+            let check = serve_founding(&router, &founders, &starts);
             let identity = IdentityWatch::from(identity);
-            let endpoints = (&local, &identity);
+            let (endpoints, served) = ((&local, &identity), (&router, &check));
             let connected = match &machine {
-                Some(machine) => connect_simulated(machine, &config, &local, &router, &keys.keyring).await,
-                None => connect(&config, endpoints, &router, &keys.keyring, dir.path()).await,
+                Some(machine) => connect_simulated(machine, &config, &local, served, &keys.keyring).await,
+                None => connect(&config, endpoints, served, &keys.keyring, dir.path()).await,
             };
             let (transport, swim) = connected?;
             failure_detector::serve_others(&router, &transport, &founders);
@@ -121,11 +120,13 @@ impl LocalNode {
                 transport,
                 swim,
                 founders,
+                starts,
                 problems: Problems::new(node),
                 stage: stage.subscribe(),
                 joins: Mutex::default(),
             };
             let raft = Arc::new(LocalRaft::new(context, router.clone(), dir, machine));
+            check.describe(&raft);
             client::serve(&router, Arc::clone(&raft.published));
             let monitor = Arc::new(Monitor::new(&raft, &keys.keyring));
             let node = Self {
@@ -142,7 +143,7 @@ impl LocalNode {
                 plane: Mutex::new(plane),
                 report: tokio::sync::Mutex::default(),
             };
-            if let Err(error) = node.launch(kind).await {
+            if let Err(error) = node.launch(kind, check).await {
                 node.kill().await;
                 return Err(error);
             }
@@ -153,7 +154,7 @@ impl LocalNode {
 
     /// Starts the background tasks, and Raft at once if this disk holds an accepted founding; otherwise
     /// [`bootstrap::run`] starts it.
-    async fn launch(&self, mut plane: DataPlaneKind) -> Result<(), StartError> {
+    async fn launch(&self, mut plane: DataPlaneKind, check: Arc<PeerCheck>) -> Result<(), StartError> {
         plane.restart = self.plane().map(|host| Arc::clone(&host.restart));
         let Self {
             tasks, raft, keys, ..
@@ -172,6 +173,7 @@ impl LocalNode {
         if let Some(founding) = context.founders.accepted() {
             raft.start(&founding).await?;
         }
+        tasks.spawn(check.follow_rivals(context.transport.clone()));
         tasks.spawn(bootstrap::run(Arc::clone(raft)));
         tasks.spawn(fitness::run(Arc::clone(raft), tasks.clone()));
         tasks.spawn(Arc::clone(&self.monitor.disk).run(tasks.clone()));
@@ -295,11 +297,19 @@ async fn take_part(monitor: Arc<Monitor>, keys: Arc<GossipKeys>, plane: DataPlan
     FuturesUnordered::from_iter(tasks).count().await;
 }
 
+/// Registers the handlers that answer from the first packet on.
+fn serve_founding(router: &Router, founders: &Arc<Founders>, starts: &Arc<Starts>) -> Arc<PeerCheck> {
+    founders.serve(router);
+    failure_detector::serve(router, founders);
+    links::serve(router);
+    PeerCheck::serve(router, founders, starts)
+}
+
 /// Opens the QUIC endpoint and starts gossip.
 async fn connect(
     config: &CheckedConfig,
     (local, identity): (&LocalIdentity, &IdentityWatch),
-    router: &Router,
+    (router, check): (&Router, &Arc<PeerCheck>),
     keyring: &KeyRingStore,
     data_dir: &Path,
 ) -> Result<(Transport, SwimNode), StartError> {
@@ -320,6 +330,7 @@ async fn connect(
         .max_client_connections(config.max_client_connections)
         .tolerate_silence(Duration::from_millis(config.election_timeout_ms.start))
         .start()?;
+    check.enforce(&transport, router);
     let gossip =
         gossip(config, local, (&transport, router), keyring).peers_file(data_dir.join("gossip.peers"));
     match gossip.start().await {
@@ -336,7 +347,7 @@ async fn connect_simulated(
     machine: &Machine,
     config: &CheckedConfig,
     local: &LocalIdentity,
-    router: &Router,
+    (router, check): (&Router, &Arc<PeerCheck>),
     keyring: &KeyRingStore,
 ) -> Result<(Transport, SwimNode), StartError> {
     let (network, tasks) = (&machine.network, &machine.tasks);
@@ -346,6 +357,7 @@ async fn connect_simulated(
     };
     let joined = network.join_in(local.clone(), router.clone(), tasks.clone());
     let transport = joined.map_err(|error| failed(io::Error::other(error)))?;
+    check.enforce(&transport, router);
     network.bind(config.bind_address.into(), local.node);
     let socket = network
         .bind_datagrams(local.node, config.gossip_bind)

@@ -13,7 +13,8 @@ use futures_util::{FutureExt, future::BoxFuture};
 use rivven_kv::Refusal;
 use rivven_raft_proto::{
     Consistency, ProposeError, Read, ReadError, StateMachine,
-    error::{CLUSTER_RECOVERED, leader_replaced, not_leader},
+    clients::abandonment::read_error,
+    error::{leader_replaced, not_leader},
     wire::{ProposeResponse, Query, RelayQuery, WireQuery, WireQueryResponse, WireWait},
 };
 use rivven_transport_rpc::{CallCtx, CallError, Method, TaskGroup, Transport};
@@ -392,7 +393,7 @@ impl Inner {
                 }
             };
             Err(match self.search.abandonment() {
-                Some(cause) => ReadError::Abandoned { cause },
+                Some(refusal) => read_error(refusal),
                 None => ReadError::NoLeader {
                     waited: within,
                     cause,
@@ -465,10 +466,13 @@ impl Proposer for Inner {
             let route = match self.search.find(Need::Leader, deadline).await {
                 Ok(route) => route,
                 Err(NoRoute::Late(cause)) => {
-                    return Ok(self.search.abandonment().map_or(Attempt::Retry(cause), |cause| {
-                        let refused = ProposeError::Refused(Refusal::new(CLUSTER_RECOVERED, cause));
-                        Attempt::Ended(vec![Err(refused); proposals.len()])
-                    }));
+                    return Ok(self
+                        .search
+                        .abandonment()
+                        .map_or(Attempt::Retry(cause), |refusal| {
+                            let refused = ProposeError::Refused(refusal);
+                            Attempt::Ended(vec![Err(refused); proposals.len()])
+                        }));
                 }
                 Err(revoked) => return Ok(answered(0, proposals.len(), Err(revoked.into()))),
             };

@@ -19,6 +19,9 @@ pub const MAX_PROPOSAL_BYTES: usize = 64 << 20;
 /// Code of a request that a node refuses because a recovery has given up its history.
 pub const CLUSTER_RECOVERED: &str = "cluster-recovered";
 
+/// Code of refusals between two clusters under one certificate authority.
+pub const OTHER_FOUNDING: &str = "other-founding";
+
 /// Reason why `node` did not answer as the leader, with the leader that it follows.
 pub fn not_leader(node: NodeId, leader: Option<NodeId>) -> String {
     match leader {
@@ -164,6 +167,13 @@ pub enum ReadError {
         /// Nodes concerned, and the remedy.
         cause: String,
     },
+    /// The nodes belong to another cluster than the one that this client has used, or give way to another cluster with
+    /// the same certificate authority. An operator must decide which one is kept.
+    #[error("{cause}")]
+    OtherFounding {
+        /// The two foundings, and the remedy.
+        cause: String,
+    },
     /// The node has stopped.
     #[error("the node has stopped: {cause}")]
     Stopped {
@@ -182,6 +192,7 @@ impl ReadError {
             Self::Refused(_) => "query-refused",
             Self::Revision(error) => error.code(),
             Self::Abandoned { .. } => CLUSTER_RECOVERED,
+            Self::OtherFounding { .. } => OTHER_FOUNDING,
             Self::DiskFull { .. } => "disk-full",
             Self::Stopped { .. } => "stopped",
         }

@@ -71,7 +71,8 @@ pub enum KvWatchError {
         /// State of the node, or of those that a client has asked.
         cause: String,
     },
-    /// A client's watch was refused, usually because of the role in its certificate.
+    /// A client's watch was refused, because of the role in its certificate, or because the nodes have another
+    /// history (`other-founding`).
     #[error("the watch was refused: {0}")]
     Refused(Refusal),
 }
@@ -94,6 +95,7 @@ impl From<ReadError> for KvWatchError {
         match error {
             ReadError::Revision(KvReadError::Compacted { oldest }) => Self::Compacted { oldest },
             ReadError::Refused(refusal) => Self::Refused(refusal),
+            ReadError::OtherFounding { .. } => Self::Refused(Refusal::new(error.code(), error.to_string())),
             error => Self::Lost {
                 cause: error.to_string(),
             },

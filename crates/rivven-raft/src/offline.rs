@@ -148,7 +148,9 @@ pub enum OfflineError {
         purged: u64,
     },
     /// The node's log does not contain it as a member: it never joined, or was removed.
-    #[error("node {node} is not a member according to its own log; recover a node that is")]
+    #[error(
+        "node {node} is not a member according to its own log, so it has none of the cluster's data; use the data directory of a surviving member, or restore a backup"
+    )]
     NoMember {
         /// Id of the node.
         node: NodeId,

@@ -33,6 +33,9 @@ const CONFLICTS: [&str; 11] = [
     "session-number-reused",
 ];
 
+/// Refusals of a node whose history must not be continued. Another node may serve.
+const OF_HISTORY: [&str; 3] = ["cluster-recovered", "other-founding", "superseded"];
+
 /// Error with the form "cause; remedy". A message without a remedy gets `transient` only if waiting can help.
 fn explained(status: StatusCode, code: &str, message: &str, transient: &str) -> ApiError {
     let remedy = match (code, status) {
@@ -107,7 +110,7 @@ impl From<WriteError> for ApiError {
                 StatusCode::PAYLOAD_TOO_LARGE
             }
             WriteError::Refused(refusal) if refusal.code == "request-quota" => StatusCode::TOO_MANY_REQUESTS,
-            WriteError::Refused(refusal) if refusal.code == "cluster-recovered" => {
+            WriteError::Refused(refusal) if OF_HISTORY.contains(&refusal.code.as_str()) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             WriteError::Refused(refusal) if refusal.code == "lease-not-found" => StatusCode::NOT_FOUND,

@@ -15,7 +15,7 @@ use super::{
     schema::{Describe, Described as _, Schemas, choice, unsigned},
 };
 use crate::{
-    access::permission::Permission,
+    access::{founding, permission::Permission},
     error::{BYTES, EVENT_STREAM, ErrorBody, JSON, TEXT},
     handlers::{Params, Rules},
     query::{Asked, Kind, Query},
@@ -51,6 +51,10 @@ fn make() -> Result<Value, String> {
         "paths": paths,
         "components": {
             "schemas": schemas,
+            "headers": { founding::NAME: {
+                "description": "Id of the history of the node. Send it in a request to be refused by any other history.",
+                "schema": { "type": "string" },
+            } },
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
     }))
@@ -164,6 +168,7 @@ fn parameter_list(route: &Route, rules: &Rules, query: &[Parameter]) -> Vec<Valu
     }
     let has_tag = rules.shows_partition_map || route.path.starts_with("/v1/kv") && route.method == "GET";
     for (header, applies) in [
+        (founding::NAME, true),
         ("If-Match", rules.changes_key),
         ("If-None-Match", rules.changes_key || has_tag),
     ] {
@@ -210,6 +215,11 @@ fn responses(route: &Route, has_pages: bool, schemas: &mut Schemas) -> Result<Va
             "304".to_owned(),
             json!({ "description": "The tag is in If-None-Match." }),
         );
+    }
+    let headers = json!({ founding::NAME: { "$ref": format!("#/components/headers/{}", founding::NAME) } });
+    let all = responses.as_object_mut().into_iter().flat_map(Map::values_mut);
+    for response in all.filter_map(Value::as_object_mut) {
+        response.insert("headers".to_owned(), headers.clone());
     }
     Ok(responses)
 }

@@ -27,6 +27,26 @@ fn tag(headers: &HeaderMap) -> String {
     headers[ETAG].to_str().unwrap().to_owned()
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_name_the_founding_and_requests_can_expect_one() {
+    let api = Api::start(None).await;
+    let name = HeaderName::from_static("rivven-founding");
+    let missing = api.ask(Method::GET, "/v1/kv/a", "").await;
+    let own = missing.headers[&name].to_str().unwrap();
+    let other = "00000000-0000-4000-8000-000000000000";
+    for (method, path, expected, status) in [
+        (Method::PUT, "/v1/kv/a", other, 409),
+        (Method::GET, "/v1/kv/a", own, 404),
+        (Method::GET, "/v1/watch?from_revision=1", other, 409),
+        (Method::PUT, "/v1/kv/a", "yesterday", 400),
+        (Method::PUT, "/v1/kv/a", own, 200),
+    ] {
+        let answer = ask_if(&api, method, path, (name.clone(), expected)).await;
+        assert_eq!(answer.status.as_u16(), status, "{path}, {expected}");
+        assert_eq!(answer.headers[&name], own);
+    }
+}
+
 pub(crate) async fn conditions(api: &Api) {
     let path = "/v1/kv/conditions";
     let check = async |method: Method, header: HeaderName, value: &str, status: u16| {

@@ -1,6 +1,6 @@
 //! Findings of a survey: what is wrong, and the command that resolves it.
 
-use rivven_cluster_runtime::{HealthState, ProblemKind};
+use rivven_cluster_runtime::{HealthState, ProblemKind, founding::Starts};
 use rivven_types::NodeId;
 
 use super::{
@@ -25,7 +25,10 @@ pub(super) use self::recovery::put_first as put_recovery_first;
 /// All findings, causes and effects alike; within a state the most important first. Takes the nodes that they impair
 /// out of the counts of `group`.
 pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<HealthFinding> {
-    let cut_off = recovery::abandoned(survey).or_else(|| removed(survey));
+    let cut_off = recovery::abandoned(survey).or_else(|| recovery::gives_way(survey));
+    let cut_off = cut_off
+        .or_else(|| removed(survey))
+        .or_else(|| rolled_back(survey));
     if let Some(cut_off) = cut_off.or_else(|| expired(survey, now_s)) {
         return vec![cut_off];
     }
@@ -63,6 +66,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     findings.extend(partitions::of(survey, group));
     findings.extend(drained(survey));
     findings.extend(releases::of(survey));
+    findings.extend(lone_founders(survey, group));
     if findings.iter().all(|found| found.state == HealthState::Healthy) {
         findings.extend(replication::writes_slow(survey, group));
     }
@@ -82,6 +86,27 @@ fn removed(survey: &Survey) -> Option<HealthFinding> {
                  or readmit its id and start it with an empty data directory.",
             );
         HealthFinding { state: HealthState::Unhealthy, ..finding }
+    })
+}
+
+/// Finding if the asked node runs on an old copy and reaches no other node: its view of the cluster is outdated.
+fn rolled_back(survey: &Survey) -> Option<HealthFinding> {
+    let (node, kind) = (survey.asked, ProblemKind::Superseded);
+    let problems = &survey.report(node)?.problems;
+    let problem = problems.iter().find(|problem| problem.kind() == Some(kind))?;
+    if survey.reports().count() > 1 {
+        return None;
+    }
+    let finding = survey
+        .finding(kind, &[node])
+        .title(format!("node {node} runs on an old copy of its data directory"))
+        .message(format!(
+            "{}. This node cannot judge the cluster: ask another one.",
+            problem.message
+        ));
+    Some(HealthFinding {
+        state: HealthState::Unhealthy,
+        ..finding
     })
 }
 
@@ -162,7 +187,10 @@ fn stopping(survey: &Survey) -> Vec<HealthFinding> {
 
 /// Information about drained nodes.
 fn drained(survey: &Survey) -> Vec<HealthFinding> {
-    let drained = survey.drained.iter().filter(|node| survey.is_drained(**node));
+    let drained = survey
+        .drained
+        .iter()
+        .filter(|node| survey.is_drained(**node) && survey.takes_part(**node));
     let findings = drained.map(|&node| {
         HealthFinding::of(ProblemKind::NodeDrained, &[node])
             .title(format!("node {node} is drained"))
@@ -171,6 +199,21 @@ fn drained(survey: &Survey) -> Vec<HealthFinding> {
                  other nodes count it as stopped.",
             )
             .command(format!("rivven-node node resume {node}"))
+    });
+    findings.collect()
+}
+
+/// Information about members that would found a second cluster beside the others.
+fn lone_founders(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
+    let has_grown = group.voters.len() + group.learners.len() > 1;
+    let lone = survey
+        .reports()
+        .filter(|(_, report)| has_grown && report.founds_alone && report.member().is_some());
+    let findings = lone.map(|(node, _)| {
+        survey
+            .finding(ProblemKind::WouldFoundAgain, &[node])
+            .title(format!("node {node} would found a second cluster if it lost its disk"))
+            .message("Set `raft.found: never` in its configuration, name other members in `raft.peers`, and restart it.")
     });
     findings.collect()
 }
@@ -193,6 +236,12 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
             Ok(_) | Err(NoReport::EarlierRelease | NoReport::Removed(_) | NoReport::CutOff(_)) => None,
         });
     let findings = silent.map(|(node, cause)| {
+        if Starts::refuses_peer(cause) {
+            return survey
+                .finding(ProblemKind::Superseded, &[node])
+                .title(format!("node {node} runs on an old copy of its data directory"))
+                .message(format!("{cause}. It has forgotten votes and writes: {}.", Starts::remedy(node)));
+        }
         let finding = survey.finding(ProblemKind::MemberUnreachable, &[node]);
         // A node that joins is no member either, but holds no partitions. Only a leader knows the members for sure.
         if group.leader.is_some() && !group.contains(node) && group.partitions.nodes.contains_key(&node) {

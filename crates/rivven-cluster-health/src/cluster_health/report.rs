@@ -7,7 +7,11 @@ use std::{
 };
 
 use rivven_cluster_client::mutex::lock;
-use rivven_cluster_config::{Renewal, settings::AuditOutput, validate::CheckedConfig};
+use rivven_cluster_config::{
+    Renewal,
+    settings::{AuditOutput, Rule},
+    validate::CheckedConfig,
+};
 use rivven_cluster_runtime::{Members, context::Context, founding::Sides};
 use rivven_partition::PartitionState;
 use rivven_raft::{RaftNode, RaftStatus};
@@ -46,6 +50,10 @@ pub(super) struct NodeReport {
     /// Id of the accepted founding.
     pub(super) founding: Option<String>,
     pub(super) sides: Sides,
+    /// Comparison with another cluster that this one gives way to.
+    pub(super) gives_way: Option<String>,
+    /// Whether the node, with an empty data directory, would found a cluster without any other.
+    pub(super) founds_alone: bool,
     /// Time of the last scheduled backup, in seconds since 1970-01-01 UTC.
     pub(super) backup_s: Option<u64>,
     /// Condition that a node without a founding waits for.
@@ -222,7 +230,10 @@ impl Reporter {
             None => None,
         };
         let status = monitor.status();
-        let raft_status = raft.map(RaftNode::status);
+        let mut raft_status = raft.map(RaftNode::status);
+        if let Some(raft) = raft_status.as_mut().filter(|_| context.starts.is_old_copy()) {
+            raft.suspended = Some("its data directory is an old copy".to_owned());
+        }
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
         let members = Members::new(context.swim.clone()).list().into_iter();
         NodeReport {
@@ -230,6 +241,12 @@ impl Reporter {
             phase: status.phase.as_str().to_owned(),
             founding: status.founding_id,
             sides: context.founders.sides(),
+            gives_way: context.founders.gives_way(),
+            founds_alone: match context.config.founding {
+                Rule::Peers => context.config.peers.is_empty(),
+                Rule::Count(count) => (count, context.local.node) == (1, 1),
+                Rule::Never => false,
+            },
             backup_s: status.backup.and_then(|backup| Some(backup.last?.taken_s)),
             waits: (!is_member).then(|| context.waiting_for()),
             age_s: monitor.contacts.age().as_secs(),

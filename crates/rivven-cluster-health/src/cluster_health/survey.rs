@@ -7,8 +7,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_runtime::links::learner_pause;
 use rivven_cluster_runtime::links::{Clock, call_repeatedly};
+use rivven_cluster_runtime::{ProblemKind, links::learner_pause};
 use rivven_partition::NodeStatus;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallError, Transport};
@@ -169,6 +169,11 @@ impl Survey {
             if own.is_some() && report.founding.is_some() && report.founding != own {
                 (report.raft, report.partitions) = (None, PartitionReport::default());
                 report.waits = Some("it belongs to another founding".to_owned());
+                // The remedies of its other problems would be applied to this cluster.
+                let of_both = [ProblemKind::OtherFounding, ProblemKind::ClusterRecovered].map(Some);
+                report
+                    .problems
+                    .retain(|problem| of_both.contains(&problem.kind()));
             }
         }
         self

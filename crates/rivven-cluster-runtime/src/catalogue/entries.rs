@@ -96,9 +96,14 @@ catalogue! {
         command: OnNode(CHECK_CONFIG),
         explains: &[NotFounded],
     }
+    /// A member of a larger cluster is configured as its only founder. After the loss of its disk it would found a second cluster.
+    WouldFoundAgain("would-found-again", Healthy, "it would found a second cluster if it lost its disk") {
+        remedy: "give it `raft.found: never`, and other members in `raft.peers`",
+        command: OnNode(CHECK_CONFIG),
+    }
     /// Two nodes belong to different clusters under one certificate authority.
     OtherFounding("other-founding", Degraded, "two histories: it has met a node of another cluster with the same authority") {
-        remedy: "empty the data directories of the unwanted cluster",
+        remedy: "stop the nodes of the unwanted cluster, and move their data directories away",
         command: OnNode("rivven-node status --node"),
         explains: &[DuplicateNodeId, FollowerStalled, PartitionsLeaderless, PartitionsUnderReplicated],
     }
@@ -132,10 +137,10 @@ catalogue! {
     }
     /// The members know a later start of this data directory: it is an old copy, or in use twice.
     Superseded("superseded", Degraded, "its data directory is an old copy, or in use twice") {
-        remedy: "stop the other process, or restore the latest copy",
+        remedy: "stop the other process; start the node with the newest copy, or replace the member",
         command: OnNode("rivven-node status --node"),
         impairs: Both,
-        explains: &[GossipBlocked],
+        explains: &[GossipBlocked, PeerUnreachable],
     }
     /// The node was removed from the cluster, and still runs.
     MemberRemoved("member-removed", Degraded, "it was removed from the cluster") {

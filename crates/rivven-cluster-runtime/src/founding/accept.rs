@@ -162,8 +162,8 @@ fn two_clusters(me: NodeId, mine: &Founding, peer: NodeId, theirs: &Founding) ->
         .any(|id| theirs.predecessors.contains(id))
     {
         let message = format!(
-            "nodes {me} and {peer} come from separate recoveries, and are two clusters that both accept writes and \
-             grant the same locks; stop one of them, and start its nodes with empty data directories"
+            "nodes {me} and {peer} come from separate recoveries, and are two clusters; \
+             stop one of them, and start its nodes with empty data directories"
         );
         return Problem::new(ProblemKind::OtherFounding, message);
     }
@@ -171,8 +171,8 @@ fn two_clusters(me: NodeId, mine: &Founding, peer: NodeId, theirs: &Founding) ->
         ProblemKind::OtherFounding,
         format!(
             "node {me} accepted founding {} of nodes {}, node {peer} speaks of founding {} of nodes {}; these \
-             are two clusters under one certificate authority: empty the data directories of the one that is \
-             not wanted",
+             are two clusters under one certificate authority: stop the nodes of the unwanted one, and move \
+             their data directories away",
             mine.id,
             names(mine.founders.keys()),
             theirs.id,

@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use rivven_cluster_client::mutex::lock;
+use rivven_cluster_client::{clock, mutex::lock};
 use rivven_transport::{LocalIdentity, Rejection, Router, TaskGroup};
 use rivven_types::NodeId;
 use tokio::{
@@ -23,8 +23,9 @@ use super::{
     accept::{Decision, Findings, decide, judge, other_founding},
     file,
     other_side::{OtherSide, Sides},
+    rival::{History, Rivals},
 };
-use crate::{Problem, StartError, catalogue::problems::Problems};
+use crate::{Problem, ProblemKind, StartError, catalogue::problems::Problems};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::founding::founders";
@@ -51,9 +52,12 @@ pub struct Founders {
     /// Notifies the bootstrap loop of changes on this node or a caller.
     news: Notify,
     other_side: Mutex<OtherSide>,
+    rivals: Mutex<Rivals>,
+    /// Notified when a node of another cluster is met.
+    pub(crate) met_rival: Notify,
     /// Notified after each comparison with a peer.
     pub(crate) compared: Notify,
-    /// Cause with which Raft refuses programs after a recovery. Set after Raft's, so that readiness never runs ahead.
+    /// Cause with which Raft refuses programs. Set after Raft's, so that readiness never runs ahead.
     pub(crate) refusal: watch::Sender<Option<String>>,
     /// Whether Raft has no other member, as after a restore or a recovery.
     is_sole_member: AtomicBool,
@@ -83,6 +87,8 @@ impl Founders {
             callers: Mutex::default(),
             news: Notify::new(),
             other_side: Mutex::default(),
+            rivals: Mutex::default(),
+            met_rival: Notify::new(),
             compared: Notify::new(),
             refusal: watch::Sender::new(None),
             is_sole_member: AtomicBool::new(false),
@@ -113,14 +119,58 @@ impl Founders {
     }
 
     fn forget_stopped(&self) {
-        for peer in lock(&self.other_side).take_stopped(Instant::now()) {
+        let mut stopped = lock(&self.other_side).take_stopped(Instant::now());
+        stopped.extend(lock(&self.rivals).take_stopped(Instant::now()));
+        for peer in stopped {
             self.note(peer, None);
         }
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
         self.forget_stopped();
-        self.problems.list()
+        // The comparisons change with every write, so only the first notice of a rival is logged.
+        let mut problems = lock(&self.rivals).problems();
+        let is_compared = !problems.is_empty();
+        let noted = self.problems.list().into_iter();
+        problems.extend(
+            noted.filter(|problem| !is_compared || problem.kind() != Some(ProblemKind::OtherFounding)),
+        );
+        problems
+    }
+
+    /// Running nodes of other clusters.
+    pub(crate) fn rivals(&self) -> Vec<NodeId> {
+        self.forget_stopped();
+        lock(&self.rivals).nodes()
+    }
+
+    /// Whether a node of another cluster ran at `time` or later.
+    pub(crate) fn had_rival_since(&self, time: Instant) -> bool {
+        lock(&self.rivals).ran_since(time)
+    }
+
+    /// Compares this cluster with that of `peer`. Returns the comparison with any rival that this node gives way to.
+    pub(crate) fn compare_histories(&self, mine: History, peer: NodeId, theirs: History) -> Option<String> {
+        let mut rivals = lock(&self.rivals);
+        rivals.compare(
+            (self.local.node, mine),
+            (peer, theirs),
+            (Instant::now(), clock::unix_ms()),
+        );
+        self.compared.notify_one();
+        rivals.outranked()
+    }
+
+    /// Makes this node give way for a while, because another member does.
+    pub(crate) fn give_way(&self, comparison: String) {
+        lock(&self.rivals).tell(comparison, Instant::now());
+        self.compared.notify_one();
+    }
+
+    /// Comparison with another cluster that this one gives way to.
+    pub fn gives_way(&self) -> Option<String> {
+        self.forget_stopped();
+        lock(&self.rivals).gives_way()
     }
 
     /// Peers on the other side of a recovery.
@@ -132,6 +182,15 @@ impl Founders {
     /// Records the problem, if any, between this node and a peer with the view `theirs`.
     pub(crate) fn compare(&self, mine: &View, peer: NodeId, theirs: &View) {
         lock(&self.other_side).note(peer, (mine, theirs), Instant::now());
+        let rival = match (mine, theirs) {
+            (View::Accepted(mine), View::Accepted(theirs)) => {
+                Some(theirs).filter(|theirs| mine.is_rival_of(theirs))
+            }
+            _ => None,
+        };
+        if lock(&self.rivals).note(peer, rival, Instant::now()) {
+            self.met_rival.notify_one();
+        }
         self.note(peer, judge(&self.local, mine, peer, theirs));
         self.compared.notify_one();
     }

@@ -30,6 +30,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) replies: &'a BTreeMap<NodeId, PeerReply>,
     /// Time since this node started the discovery.
     pub(crate) waited: Duration,
+    /// Whether the certificate is so old that the node may have run before, with a disk that is lost.
+    pub(crate) may_have_run: bool,
 }
 
 /// Answer of a node: its view and report.
@@ -300,7 +302,9 @@ impl Planner<'_> {
         if !self.discovery.all_tried() {
             return waits("looking for an existing cluster".into());
         }
-        if founders.len() == 1 && !self.discovery.missing().is_empty() && self.waited < ALONE_AFTER {
+        // The members of an earlier cluster call this node, even if it knows none of their addresses.
+        let has_doubts = self.may_have_run || !self.discovery.missing().is_empty();
+        if founders.len() == 1 && has_doubts && self.waited < ALONE_AFTER {
             return waits(format!(
                 "this node founds the cluster alone in a moment; {}",
                 self.contacted_addresses()

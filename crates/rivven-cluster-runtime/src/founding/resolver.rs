@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::discovery::Discovery;
+use super::{Starts, discovery::Discovery};
 use crate::{Problem, ProblemKind};
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -203,6 +203,13 @@ fn refusal(node: NodeId, error: &CallError) -> Option<Problem> {
             format!(
                 "node {node} was removed from the cluster; stop it, or let its id in again with `rivven-node \
                  member add {node}` and start it with an empty data directory"
+            ),
+        )),
+        CallError::Unreachable { cause, .. } if Starts::is_refused_by_peer(cause) => Some(Problem::new(
+            ProblemKind::Superseded,
+            format!(
+                "node {node} runs on an old copy of its data directory: {cause}; {}",
+                Starts::remedy(node)
             ),
         )),
         _ => None,

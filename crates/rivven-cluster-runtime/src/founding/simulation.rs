@@ -296,6 +296,7 @@ impl World {
             discovery: &process.discovery,
             replies: &replies,
             waited: self.now - process.began,
+            may_have_run: false,
         };
         let step = planner.next();
         process.findings = Findings {

@@ -7,16 +7,17 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use rivven_cluster_client::Refusal;
 use rivven_raft::RaftNode;
-use rivven_swim::{MemberEvent, MemberState};
+use rivven_swim::{MemberEvent, MemberState, MemberView};
 use rivven_transport::{LocalIdentity, PeerStatus};
 use rivven_types::{Backoff, InstanceId, NodeId, PeerAddr};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 
 use super::ring_meta::RingMeta;
 use crate::{
-    ProblemKind, bootstrap::introduce_to, context::Context, links::contacts::MAX_CALLING_MEMBERS,
-    local_raft::LocalRaft,
+    ProblemKind, bootstrap::introduce_to, context::Context, founding::Starts,
+    links::contacts::MAX_CALLING_MEMBERS, local_raft::LocalRaft,
 };
 
 /// Interval at which lost connections trigger gossip probes.
@@ -53,12 +54,24 @@ pub async fn run(raft: &LocalRaft) {
                 swim.hint(member.node);
             }
             // The id of a removed member can be used again with another disk.
-            if raft.is_shut_out(member.node, member.instance) {
+            if raft.is_shut_out(member.node, member.instance) || is_displacing(raft, &member) {
                 swim.forget(member.node, member.instance);
             }
         }
         raft.context.pause(TICK).await;
     }
+}
+
+/// Whether gossip has `member` in the place of the registered node that this one is connected with, for example from the
+/// gossip of another cluster.
+fn is_displacing(raft: &LocalRaft, member: &MemberView) -> bool {
+    let (transport, node) = (&raft.context.transport, member.node);
+    let registered = raft
+        .published
+        .read(|state| Some(state.map().node(node)?.registration.instance));
+    registered.is_some_and(|registered| registered != member.instance)
+        && transport.status(node) == PeerStatus::Up
+        && transport.peer(node).map(|peer| peer.instance) == registered
 }
 
 /// Updates the transport with the addresses of registered nodes, so that a node that moved is found again.
@@ -81,6 +94,8 @@ pub async fn watch_gossip(raft: Arc<LocalRaft>) {
         local,
         swim,
         problems,
+        founders,
+        starts,
         ..
     } = &raft.context;
     let mut events = swim.events();
@@ -94,6 +109,8 @@ pub async fn watch_gossip(raft: Arc<LocalRaft>) {
             _ = tick.tick() => {
                 // Gossip also reports the disk that this one replaces.
                 duplicate.take_if(|(other, at)| at.elapsed() > CONFLICT_LIFE || raft.is_shut_out(local.node, *other));
+                // Another cluster has its own node with this id.
+                duplicate.take_if(|(_, at)| founders.had_rival_since(*at));
                 let other = duplicate.filter(|_| !problems.explains(ProblemKind::DuplicateNodeId));
                 problems.note(ProblemKind::DuplicateNodeId, other.map(|(other, _)| duplicate_id(local, other)));
                 problems.note(ProblemKind::RingDiffers, other_ring(&raft.context));
@@ -109,11 +126,12 @@ pub async fn watch_gossip(raft: Arc<LocalRaft>) {
                     tick.reset();
                 }
             }
-            Some(MemberEvent::Superseded { known }) => {
+            Some(MemberEvent::Superseded { known }) if !starts.is_old_copy() => {
                 let problem = format!(
                     "the members know start {known} of this data directory, and this is start {}: it is an old \
-                     copy, or in use twice; stop the other process, or restore the newest copy",
-                    local.boot_epoch
+                     copy, or in use twice; stop the other process if there is one, otherwise {}",
+                    local.boot_epoch,
+                    Starts::remedy(local.node)
                 );
                 problems.note(ProblemKind::Superseded, Some(problem));
             }
@@ -151,7 +169,7 @@ fn other_ring(context: &Context) -> Option<String> {
 }
 
 /// Compares the founding with that of the other nodes, so that both detect two clusters under one certificate
-/// authority. Makes this node refuse requests while a recovered one runs. Never returns.
+/// authority. Makes this node refuse requests while its history must not be continued. Never returns.
 pub async fn compare_foundings(raft: &LocalRaft) {
     tokio::join!(introduce_regularly(raft), refuse_while_abandoned(raft));
 }
@@ -159,16 +177,33 @@ pub async fn compare_foundings(raft: &LocalRaft) {
 async fn refuse_while_abandoned(raft: &LocalRaft) {
     let (node, founders) = (raft.started().await, &raft.context.founders);
     loop {
-        let cause = founders.sides().abandonment();
-        let may_end = cause.is_some();
-        node.set_abandoned(cause.clone());
-        founders.refusal.send_replace(cause);
+        let refusal = refusal(&raft.context);
+        let may_end = refusal.is_some();
+        node.set_abandoned(refusal.clone());
+        founders
+            .refusal
+            .send_replace(refusal.map(|refusal| refusal.message));
         tokio::select! {
             biased;
             () = founders.compared.notified() => {}
             () = sleep(TICK), if may_end => {}
         }
     }
+}
+
+/// Reason why this node serves no programs, as the rest of a sentence about the node.
+fn refusal(Context { founders, starts, .. }: &Context) -> Option<Refusal> {
+    let gives_way = founders
+        .gives_way()
+        .map(|comparison| format!("gives way to another cluster: {comparison}"));
+    let causes = [
+        (ProblemKind::Superseded, starts.cause()),
+        (ProblemKind::ClusterRecovered, founders.sides().abandonment()),
+        (ProblemKind::OtherFounding, gives_way),
+    ];
+    causes
+        .into_iter()
+        .find_map(|(kind, cause)| Some(Refusal::new(kind.code(), cause?)))
 }
 
 /// In a large cluster only the leader calls all nodes, and the others call the voters.

@@ -83,6 +83,47 @@ async fn a_recovery_that_was_interrupted_was_never_begun_or_is_ended_by_the_next
     assert!(fs::read(&founding).unwrap() == again && !next.exists());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_copy_elects_nobody_however_often_it_starts() {
+    let nodes = Nodes::new(3);
+    let (data, old) = (nodes.path().join("data-3"), nodes.path().join("old"));
+    stop(nodes.start_all().await).await;
+    copy(&data, &old);
+    let mut all = nodes.start_all().await;
+    all[1].kv().put("early", "1").await.unwrap();
+    all.remove(1).shutdown().await;
+    all[0].kv().with_timeout(PATIENCE).put("late", "2").await.unwrap();
+    for node in all {
+        node.kill().await;
+    }
+    copy(&old, &data);
+    // No member sees these starts, after which the boot epoch is higher than ever.
+    for _ in 0..3 {
+        nodes.start(3).await.kill().await;
+    }
+    let mut all = vec![nodes.start(2).await, nodes.start(3).await];
+    let is_named = || {
+        all[1]
+            .status()
+            .problems
+            .iter()
+            .any(|problem| problem.code == "superseded")
+    };
+    eventually(&all, "the old copy is recognised", is_named).await;
+    let refused = all[0].kv().with_timeout(BRIEFLY).put("late", "lost").await;
+    assert_eq!(refused.unwrap_err().code(), "no-leader");
+    all.push(nodes.start(1).await);
+    let kv = all[0].kv().with_timeout(PATIENCE);
+    let entry = kv.get("late", Consistency::Linearizable).await.unwrap();
+    assert_eq!(entry.unwrap().value, "2");
+    let health = format!("{:?}", all[0].health().await.findings);
+    assert!(
+        health.contains("old copy") && health.contains("member replace 3"),
+        "{health}"
+    );
+    stop(all).await;
+}
+
 /// Time for requests that are to fail. A client looks for a recovered node for so long.
 const BRIEFLY: Duration = Duration::from_secs(2);
 

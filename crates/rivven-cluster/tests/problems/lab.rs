@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 use rivven_cluster::{
-    Cluster, ClusterConfig, ClusterHealth, DataPlane, HealthFinding, HealthState, MemberChange,
+    Client, Cluster, ClusterConfig, ClusterHealth, DataPlane, HealthFinding, HealthState, MemberChange,
     MemberOptions, MetadataOnly, NodeId, ProblemKind, Renewal, TopicSpec,
     disk::SimulatedFiles,
     identity,
     raft::{DiskPace, MemoryNetwork, SimulatedDisk, TaskGroup},
     simulation::{self, Machine},
-    transport::LinkProfile,
+    transport::{BootEpoch, InstanceId, LinkProfile, LocalIdentity, Router},
 };
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -158,6 +158,25 @@ impl Lab {
         let previous = self.disks.insert(node, disk).unwrap();
         self.start(node).await;
         previous
+    }
+
+    /// Client that knows the addresses of `nodes`.
+    pub(crate) async fn client(&self, nodes: &[NodeId]) -> Client {
+        let identity = LocalIdentity {
+            cluster: self.node(nodes[0]).status().cluster_id.parse().unwrap(),
+            node: 0,
+            instance: InstanceId::from_random([0; 16]),
+            boot_epoch: BootEpoch(1),
+        };
+        let transport = self
+            .network
+            .join_as(identity, identity::Role::Client, Router::new())
+            .unwrap();
+        let addrs: Vec<_> = nodes
+            .iter()
+            .map(|node| self.configs[node].bind_address.into())
+            .collect();
+        simulation::connect(transport, &addrs).await.unwrap()
     }
 
     pub(crate) async fn change_members(&self, change: MemberChange) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{MemberChange, MemberRefusal, ProblemKind, Refusal, disk, transport::methods};
+use rivven_cluster::{Found, MemberChange, MemberRefusal, ProblemKind, Refusal, disk, transport::methods};
 use tokio::time::sleep;
 
 use crate::lab::{Disk, Lab, mentions};
@@ -101,6 +101,9 @@ async fn a_node_that_stops_is_not_counted() {
 #[tokio::test(start_paused = true)]
 async fn a_full_cluster_admits_a_node_after_another_was_removed() {
     let mut lab = Lab::cluster(1).await;
+    lab.config(1).founding.found = Found::Never;
+    lab.restart(1).await;
+    lab.healthy().await;
     for node in 3..130 {
         lab.change_members(MemberChange::Add { node, role: None }).await;
     }
@@ -123,6 +126,7 @@ async fn a_refusal_of_a_later_release_is_shown() {
     lab.start(2).await;
     let found = lab.finds(2, ProblemKind::NotLetIn).await;
     assert!(found.message.contains("restart node 1"), "{found:?}");
+    lab.config(1).founding.found = Found::Never;
     lab.restart(1).await;
     lab.healthy().await;
 }

@@ -6,6 +6,7 @@ use futures_util::Stream;
 use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent, KvQuery, KvStore};
 use rivven_raft_proto::{
     Consistency, KvUpdate, KvWatchError, ReadError, StateMachine, WatchFrom,
+    error::OTHER_FOUNDING,
     watch::{SNAPSHOT_KEYS, wire::fits},
 };
 use tokio::{
@@ -192,7 +193,8 @@ impl<S: StateMachine + AsRef<KvStore>> KvClientWatch<S> {
     ///
     /// # Errors
     /// After [`KvWatchError::Compacted`] the watch has ended. After [`KvWatchError::Lost`], when no node with a quorum
-    /// answered within the client's timeout, the next call resumes at the same position.
+    /// answered within the client's timeout, the next call resumes at the same position. If the nodes have
+    /// founded another cluster, the error is [`KvWatchError::Refused`] with the code `other-founding`.
     pub async fn next(&mut self) -> Result<KvUpdate, KvWatchError> {
         loop {
             match &mut self.state {
@@ -209,7 +211,12 @@ impl<S: StateMachine + AsRef<KvStore>> KvClientWatch<S> {
                     let pushed = self
                         .pushed
                         .answer(&self.range, reading, self.client.timeout)
-                        .await?;
+                        .await
+                        .map_err(|lost| {
+                            let refusal = self.client.inner.search.abandonment();
+                            let foreign = refusal.filter(|refusal| refusal.code == OTHER_FOUNDING);
+                            foreign.map_or(lost, ReadError::Refused)
+                        })?;
                     let events = match pushed {
                         Some(KvAnswer::Changes { events, next, .. }) => {
                             reading.applied = None;

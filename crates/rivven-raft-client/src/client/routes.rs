@@ -95,6 +95,8 @@ struct Member {
     standing: Standing,
     /// Whether its latest answer came from a history that a recovery has given up.
     is_abandoned: bool,
+    /// Whether the last question has failed because the member has another founding, or gives way to one.
+    is_foreign: bool,
     asked: Asked,
     relay_asked: Asked,
     /// Start of the first question since its last answer.
@@ -284,6 +286,7 @@ impl Routes {
         };
         if let Some(member) = self.add(node) {
             (member.asked, member.silent_since) = (Asked::Ended(now), None);
+            member.is_foreign = false;
             member.is_abandoned = history.is_some_and(|history| history.is_abandoned);
         }
         let before = self.route;
@@ -298,6 +301,7 @@ impl Routes {
     pub(super) fn unanswered(&mut self, node: NodeId, cause: String, now: Instant) {
         if let Some(member) = self.members.get_mut(&node) {
             (member.asked, member.is_abandoned) = (Asked::Ended(now), false);
+            member.is_foreign = false;
         }
         self.failed(node, cause);
     }

@@ -216,8 +216,8 @@ impl Search {
         }
     }
 
-    /// Cause and remedy if all members that answer have a history that a recovery has given up.
-    pub(super) fn abandonment(&self) -> Option<String> {
+    /// Code, cause and remedy if all members that answer have a history that this client must not use.
+    pub(super) fn abandonment(&self) -> Option<rivven_kv::Refusal> {
         self.routes.borrow().abandonment()
     }
 
@@ -349,6 +349,7 @@ impl Search {
                 Err(error) => {
                     let cause = cause_at(node, noted(routes, &error));
                     routes.unanswered(node, cause, Instant::now());
+                    routes.note_foreign(node, &error);
                 }
             }
             routes.has_news()

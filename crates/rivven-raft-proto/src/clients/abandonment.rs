@@ -1,20 +1,24 @@
-//! [`Abandonment`]: refusals of a node whose history a recovery has given up.
+//! [`Abandonment`]: refusals of a node whose history must not be continued.
 //!
 //! Raft continues, so that backups work and the node can serve again. It refuses proposals, reads that must not be
 //! stale, and the watches of clients.
 
 use rivven_kv::Refusal;
-use rivven_transport_rpc::identity::Role;
+use rivven_transport_rpc::{Rejection, identity::Role};
 use rivven_types::NodeId;
 use tokio::sync::watch;
 
-use crate::{ReadError, error::CLUSTER_RECOVERED, wire::ProposeResponse};
+use crate::{
+    ReadError,
+    error::{CLUSTER_RECOVERED, OTHER_FOUNDING},
+    wire::ProposeResponse,
+};
 
 /// Reason why a node refuses requests, if it does.
 #[derive(Debug)]
 pub struct Abandonment {
     node: NodeId,
-    cause: watch::Sender<Option<String>>,
+    cause: watch::Sender<Option<Refusal>>,
 }
 
 impl Abandonment {
@@ -24,25 +28,38 @@ impl Abandonment {
         Self { node, cause }
     }
 
-    /// Makes the node refuse requests, or serve again with `None`.
-    pub fn set(&self, cause: Option<String>) {
+    /// Makes the node refuse requests, or serve again with `None`. The message is the rest of a sentence about the
+    /// node.
+    pub fn set(&self, cause: Option<Refusal>) {
         self.cause.send_replace(cause);
     }
 
     /// Cause and remedy, as the rest of a sentence about the node.
     pub fn cause(&self) -> Option<String> {
-        self.cause.borrow().clone()
+        Some(self.cause.borrow().as_ref()?.message.clone())
+    }
+
+    /// Code, with cause and remedy as a whole sentence.
+    fn explained(&self) -> Option<Refusal> {
+        let Refusal { code, message, .. } = self.cause.borrow().clone()?;
+        Some(Refusal::new(code, format!("node {} {message}", self.node)))
+    }
+
+    /// Answer to a client that looks for the members, unless a recovery is the cause: then they lead to the recovered
+    /// nodes.
+    pub fn rejection(&self) -> Option<Rejection> {
+        let Refusal { code, message, .. } = self.explained()?;
+        (code != CLUSTER_RECOVERED).then(|| Rejection::new(code, message))
     }
 
     /// Cause and remedy, as a whole sentence.
     pub fn message(&self) -> Option<String> {
-        Some(format!("node {} {}", self.node, self.cause()?))
+        Some(self.explained()?.message)
     }
 
     /// Final response to a proposal.
     pub fn refusal(&self) -> Option<ProposeResponse> {
-        let refusal = Refusal::new(CLUSTER_RECOVERED, self.message()?);
-        Some(ProposeResponse::Refused(refusal))
+        self.explained().map(ProposeResponse::Refused)
     }
 
     /// Response to a proposal of a caller with `role`. After it, a client looks for a recovered node.
@@ -58,7 +75,20 @@ impl Abandonment {
     /// # Errors
     /// The node refuses requests.
     pub fn check_read(&self) -> Result<(), ReadError> {
-        self.message()
-            .map_or(Ok(()), |cause| Err(ReadError::Abandoned { cause }))
+        self.explained()
+            .map_or(Ok(()), |refusal| Err(read_error(refusal)))
+    }
+}
+
+/// Error of a read that is refused because of the history of a node.
+pub fn read_error(
+    Refusal {
+        code, message: cause, ..
+    }: Refusal,
+) -> ReadError {
+    match code.as_str() {
+        CLUSTER_RECOVERED => ReadError::Abandoned { cause },
+        OTHER_FOUNDING => ReadError::OtherFounding { cause },
+        _ => ReadError::Stopped { cause },
     }
 }

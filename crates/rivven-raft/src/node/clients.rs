@@ -66,10 +66,10 @@ impl Inner {
 }
 
 impl<S: StateMachine> RaftNode<S> {
-    /// Makes the node refuse programs after a recovery, or serve again with `None`. `cause` is the rest of a sentence about
-    /// the node.
+    /// Makes the node refuse programs because of its history, or serve again with `None`. The message is the rest of a
+    /// sentence about the node.
     #[doc(hidden)]
-    pub fn set_abandoned(&self, cause: Option<String>) {
+    pub fn set_abandoned(&self, cause: Option<Refusal>) {
         self.inner().abandoned.set(cause);
     }
 

@@ -304,6 +304,9 @@ async fn applied_beyond(node: Arc<Inner>, wait: Option<WireWait>) -> Option<Arc<
 
 /// Returns the members and the leader that this node knows.
 pub(super) async fn members(node: Arc<Inner>, _caller: Caller, (): ()) -> Result<WireMembers, Rejection> {
+    if let Some(rejection) = node.abandoned.rejection() {
+        return Err(rejection);
+    }
     let abandoned = node.abandoned.cause();
     let history = WireHistory {
         refoundings: node.shared.numbers().refoundings,

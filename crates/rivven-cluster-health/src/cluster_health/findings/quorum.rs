@@ -45,9 +45,6 @@ fn too_few(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> HealthFi
     let missing: Vec<NodeId> = group.voters.difference(&group.live).copied().collect();
     let verb = if missing.len() == 1 { "does" } else { "do" };
     let title = format!("no quorum: {} {verb} not take part", nodes(&missing));
-    let data_dir = survey
-        .report(survey.asked)
-        .map_or("DIR", |report| &report.data_dir);
     let is_alone = |voter: &NodeId| *voter == survey.asked || !survey.answers(*voter);
     let cut_off = if group.voters.iter().all(is_alone) && missing.len() > 1 {
         " The asked node reaches no other voter, so it may be the one that is cut off: ask another one too."
@@ -65,18 +62,44 @@ fn too_few(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> HealthFi
     let causes: String = causes.collect();
     let message = format!(
         "Nothing can be written: {} of {} voters take part, and {} must agree.{causes} Start more of them, or repair the \
-         network between them.{cut_off} Only if their disks are lost for good: stop node {}, and see what `rivven-node recover \
-         --plan --data-dir {}` says.",
+         network between them.{cut_off} {}",
         group.live.len(),
         group.voters.len(),
         group.needed,
-        survey.asked,
-        shell_quoted(data_dir),
+        last_resort(survey),
     );
     survey
         .finding(ProblemKind::NoQuorum, &missing)
         .title(title)
         .message(message)
+}
+
+/// Advice for a quorum that is lost for good. Names the best copy that answers, and never an emptied or old one.
+fn last_resort(survey: &Survey) -> String {
+    let unfit = [ProblemKind::Superseded, ProblemKind::InstanceFenced].map(Some);
+    let copies = survey.reports().filter_map(|(node, report)| {
+        let is_fit = !report
+            .problems
+            .iter()
+            .any(|problem| unfit.contains(&problem.kind()));
+        let raft = report.member().filter(|_| is_fit)?;
+        Some((
+            (raft.committed, raft.last, node == survey.asked),
+            node,
+            &report.data_dir,
+        ))
+    });
+    match copies.max() {
+        Some((_, node, data_dir)) => format!(
+            "Only if their disks are lost for good: stop node {node}, and see there what `rivven-node recover --plan \
+             --data-dir {}` says.",
+            shell_quoted(data_dir)
+        ),
+        None => {
+            "No node that answers has a current copy of the data; if all disks are lost, restore a backup."
+                .to_owned()
+        }
+    }
 }
 
 /// Problem that keeps a voter from voting, although it answers.

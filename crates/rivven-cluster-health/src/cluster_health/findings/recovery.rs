@@ -1,4 +1,4 @@
-//! Findings about nodes that run on both sides of a recovery. The old side refuses writes while it reaches the other.
+//! Findings about two histories: both sides of a recovery, or two clusters. One refuses writes while it reaches the other.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +18,23 @@ pub(super) fn abandoned(survey: &Survey) -> Option<HealthFinding> {
              data directories, and start them. To keep this side instead, do that with {recovered}, wait 30 s, and run \
              `rivven-node member replace ID`."
         ));
+    Some(HealthFinding {
+        state: HealthState::Unhealthy,
+        ..finding
+    })
+}
+
+/// Finding if the cluster of the asked node gives way to another one. Everything else is an effect of that.
+pub(super) fn gives_way(survey: &Survey) -> Option<HealthFinding> {
+    let founding = &survey.report(survey.asked)?.founding;
+    let mut own_side = survey
+        .reports()
+        .filter(|(_, report)| report.founding == *founding);
+    let (node, comparison) = own_side.find_map(|(node, report)| Some((node, report.gives_way.as_ref()?)))?;
+    let finding = survey
+        .finding(ProblemKind::OtherFounding, &[node])
+        .title("two histories: this cluster gives way to another one with the same authority")
+        .message(comparison);
     Some(HealthFinding {
         state: HealthState::Unhealthy,
         ..finding

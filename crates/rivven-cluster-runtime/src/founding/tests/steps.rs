@@ -43,6 +43,7 @@ fn next(rule: Rule, peers: &[(&str, &[NodeId])], others: &[(NodeId, Rule, View)]
         discovery: &discovery,
         replies: &others.iter().map(reply).collect(),
         waited,
+        may_have_run: false,
     };
     planner.next()
 }
@@ -194,7 +195,7 @@ fn a_node_that_founds_alone_first_looks_for_a_cluster() {
         ..local()
     };
     let now = Instant::now();
-    let step = |answers: bool, waited| {
+    let step = |answers: bool, may_have_run, waited| {
         let name: PeerAddr = "r:1".parse().unwrap();
         let mut discovery = Discovery::new([name.clone()]);
         let identity = PeerIdentity {
@@ -209,9 +210,10 @@ fn a_node_that_founds_alone_first_looks_for_a_cluster() {
             discovery: &discovery,
             replies: &BTreeMap::new(),
             waited,
+            may_have_run,
         };
         matches!(planner.next(), Step::Found(_))
     };
-    assert!(step(true, Duration::ZERO) && step(false, ALONE_AFTER));
-    assert!(!step(false, Duration::ZERO));
+    assert!(step(true, false, Duration::ZERO) && step(false, true, ALONE_AFTER));
+    assert!(!step(false, false, Duration::ZERO) && !step(true, true, Duration::ZERO));
 }

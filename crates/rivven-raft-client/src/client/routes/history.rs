@@ -1,8 +1,14 @@
-//! Choice between the two histories that exist if old nodes return after a recovery.
+//! Choice between two histories: after a recovery, or after nodes have founded a second cluster.
 
 use std::collections::BTreeMap;
 
-use rivven_raft_proto::wire::{WireHistory, WireMembers};
+use rivven_kv::Refusal;
+use rivven_raft_proto::{
+    error::{CLUSTER_RECOVERED, OTHER_FOUNDING},
+    wire::{WireHistory, WireMembers},
+};
+use rivven_transport_rpc::CallError;
+use rivven_types::NodeId;
 
 use super::{Routes, Standing};
 
@@ -37,13 +43,26 @@ impl Routes {
         answer
     }
 
-    /// Cause and remedy if all members that answer have a history that was given up.
-    pub(crate) fn abandonment(&self) -> Option<String> {
+    /// Records if `error`, with which a question to `node` has failed, names another founding.
+    pub(crate) fn note_foreign(&mut self, node: NodeId, error: &CallError) {
+        if let (CallError::Rejected(rejection), Some(member)) = (error, self.members.get_mut(&node))
+            && rejection.code == OTHER_FOUNDING
+        {
+            member.is_foreign = true;
+            member.standing = Standing::Unusable(rejection.message.clone());
+        }
+    }
+
+    /// Code, cause and remedy if all members that answer have a history that was given up, or another founding.
+    pub(crate) fn abandonment(&self) -> Option<Refusal> {
         let mut others = self.members.values().filter(|member| !member.is_abandoned);
         if others.any(|member| matches!(member.standing, Standing::Names(_) | Standing::Leaderless(_))) {
             return None;
         }
-        let mut abandoned = self.members.values().filter(|member| member.is_abandoned);
-        abandoned.find_map(|member| member.trouble().map(str::to_owned))
+        self.members.values().find_map(|member| {
+            let recovered = member.is_abandoned.then_some(CLUSTER_RECOVERED);
+            let code = recovered.or(member.is_foreign.then_some(OTHER_FOUNDING))?;
+            Some(Refusal::new(code, member.trouble()?))
+        })
     }
 }

@@ -99,7 +99,13 @@ fn a_client_follows_a_recovery_and_never_goes_back() {
     routes.questions(now);
     routes.answered(1, leads(1, 0), ms(0), now);
     assert_eq!(routes.pick(Need::Member, now + 2 * PATIENCE), None);
-    assert!(routes.abandonment().unwrap().contains("restart this program"));
+    assert!(
+        routes
+            .abandonment()
+            .unwrap()
+            .message
+            .contains("restart this program")
+    );
     routes.answered(2, names(Some(2), 3), ms(0), now);
     assert_eq!(
         routes.route(),

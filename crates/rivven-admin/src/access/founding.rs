@@ -1,0 +1,51 @@
+//! Header `Rivven-Founding`: names the history that an answer comes from, and that a request expects.
+
+use hyper::{HeaderMap, Response, StatusCode, header::HeaderValue};
+use rivven_cluster::Cluster;
+
+use crate::error::{ApiError, Body};
+
+/// Name of the header, as the OpenAPI document writes it.
+pub(crate) const NAME: &str = "Rivven-Founding";
+
+const HEADER: &str = "rivven-founding";
+
+/// Adds the founding of the node to `response`, if it has one.
+pub(crate) fn named(cluster: &Cluster, mut response: Response<Body>) -> Response<Body> {
+    let own = cluster.foundings().into_iter().next();
+    if let Some(own) = own.and_then(|id| HeaderValue::try_from(id.to_string()).ok()) {
+        response.headers_mut().insert(HEADER, own);
+    }
+    response
+}
+
+/// Refuses a request that expects another founding than that of the node, or one that it was recovered from.
+pub(crate) fn check(cluster: &Cluster, headers: &HeaderMap) -> Result<(), ApiError> {
+    for value in headers.get_all(HEADER) {
+        let Some(expected) = value.to_str().ok().and_then(|text| text.parse().ok()) else {
+            let (message, remedy) = (
+                format!("the header {NAME} is no UUID"),
+                "send the value of an earlier answer",
+            );
+            return Err(ApiError::bad_request("bad-parameter", message, remedy));
+        };
+        let foundings = cluster.foundings();
+        let (status, code, own) = match foundings.first() {
+            _ if foundings.contains(&expected) => continue,
+            Some(own) => (
+                StatusCode::CONFLICT,
+                "other-founding",
+                format!("belongs to another cluster, with founding {own}"),
+            ),
+            None => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "not-ready",
+                "belongs to no cluster yet".to_owned(),
+            ),
+        };
+        let message = format!("the request expects founding {expected}, and this node {own}");
+        let remedy = "ask another node; to use a new cluster, forget the revisions, leases and tokens of the earlier one";
+        return Err(ApiError::new(status, code, message, remedy));
+    }
+    Ok(())
+}

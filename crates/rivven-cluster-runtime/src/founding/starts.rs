@@ -1,0 +1,243 @@
+//! [`Starts`]: recognises that the data directory is an old copy, from the starts that the cluster has registered.
+//!
+//! Before a start registers in the partition map, the directory records its boot epoch. So the cluster never knows a
+//! higher one, unless this is a copy from before that start. Such a copy has forgotten votes and acknowledged entries.
+//! It never registers, so further starts do not hide it.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+};
+
+use rivven_cluster_client::mutex::lock;
+use rivven_transport::{LocalIdentity, Sha256, TaskGroup};
+use rivven_types::{BootEpoch, InstanceId, NodeId};
+
+use crate::{Problem, ProblemKind};
+
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::founding::starts";
+
+/// Name of the file in the data directory.
+const FILE: &str = "starts";
+
+/// Length of the file in bytes: three numbers and a SHA-256.
+const FILE_BYTES: u64 = 3 * 8 + 32;
+
+/// Parts of the error of a handshake with a lower boot epoch than before, of which the transport has only the text.
+const ROLLED_BACK: &str = "its disk was rolled back";
+const BY_PEER: &str = "refused this node";
+
+/// Content of the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Record {
+    /// Boot epoch of the start that wrote the file.
+    written_by: u64,
+    /// Highest boot epoch that this copy of the directory may have registered.
+    registered: u64,
+    /// Higher boot epoch that the cluster has registered; 0 if none is known.
+    superseded_by: u64,
+}
+
+impl Record {
+    /// Record of start `epoch`. Earlier releases register without the file, so it counts only if the previous start
+    /// wrote it.
+    fn of_start(epoch: u64, found: Option<Self>) -> Self {
+        let previous = epoch.saturating_sub(1);
+        let found = found.filter(|found| found.written_by == previous);
+        Self {
+            written_by: epoch,
+            registered: found.map_or(previous, |found| found.registered),
+            superseded_by: found.map_or(0, |found| found.superseded_by),
+        }
+    }
+
+    fn encode(self, instance: InstanceId) -> Vec<u8> {
+        let numbers = [self.written_by, self.registered, self.superseded_by].map(u64::to_le_bytes);
+        let mut digest = Sha256::default();
+        digest.update(&instance.to_bytes());
+        digest.update(numbers.as_flattened());
+        [numbers.as_flattened(), &digest.finish()].concat()
+    }
+
+    /// `None` for a damaged file, and for that of another directory.
+    fn decode(bytes: &[u8], instance: InstanceId) -> Option<Self> {
+        let (written_by, rest) = bytes.split_first_chunk()?;
+        let (registered, rest) = rest.split_first_chunk()?;
+        let record = Self {
+            written_by: u64::from_le_bytes(*written_by),
+            registered: u64::from_le_bytes(*registered),
+            superseded_by: u64::from_le_bytes(*rest.first_chunk()?),
+        };
+        (record.encode(instance) == bytes).then_some(record)
+    }
+}
+
+/// Starts of this data directory that the cluster may know.
+#[derive(Debug)]
+pub struct Starts {
+    dir: PathBuf,
+    local: LocalIdentity,
+    tasks: TaskGroup,
+    record: Mutex<Record>,
+    /// Content of the file. Locked during a write.
+    stored: Mutex<Record>,
+}
+
+impl Starts {
+    /// Reads the record in `dir`, and continues it for this start. Blocks.
+    pub fn open(dir: &Path, local: LocalIdentity, tasks: TaskGroup) -> Arc<Self> {
+        let bytes = rivven_disk::read(&dir.join(FILE), FILE_BYTES).unwrap_or_default();
+        let record = Record::of_start(local.boot_epoch.0, Record::decode(&bytes, local.instance));
+        // After a failure the next start finds no record of this one, and suspects nothing.
+        drop(rivven_disk::replace(
+            &dir.join(FILE),
+            &record.encode(local.instance),
+            0o600,
+        ));
+        Arc::new(Self {
+            dir: dir.to_owned(),
+            local,
+            tasks,
+            record: Mutex::new(record),
+            stored: Mutex::new(record),
+        })
+    }
+
+    /// Compares with the start of this node that a member has stored. Returns whether the directory is an old copy.
+    pub(crate) fn compare(self: &Arc<Self>, stored: Option<(InstanceId, BootEpoch)>) -> bool {
+        let mut record = lock(&self.record);
+        if let Some((instance, BootEpoch(epoch))) = stored
+            && instance == self.local.instance
+            && epoch > record.registered
+            && record.superseded_by == 0
+        {
+            record.superseded_by = epoch;
+            let node_id = self.local.node;
+            tracing::error!(target: LOG_TARGET, node_id, epoch, "the data directory is an old copy; the node takes no part");
+            let this = Arc::clone(self);
+            self.tasks.spawn(async move { this.store().await });
+        }
+        record.superseded_by > 0
+    }
+
+    /// Whether this start has been recorded by [`Self::record`].
+    pub(crate) fn is_recorded(&self) -> bool {
+        let is_stored = self
+            .stored
+            .try_lock()
+            .is_ok_and(|stored| stored.registered == self.local.boot_epoch.0);
+        is_stored && !self.is_old_copy()
+    }
+
+    /// Durably records that this start may register. Returns `false` if it must not.
+    pub(crate) async fn record(self: &Arc<Self>) -> bool {
+        {
+            let mut record = lock(&self.record);
+            if record.superseded_by > 0 {
+                return false;
+            }
+            record.registered = self.local.boot_epoch.0;
+        }
+        self.store().await
+    }
+
+    /// Whether the directory was recognised as an old copy, in this start or an earlier one.
+    pub fn is_old_copy(&self) -> bool {
+        lock(&self.record).superseded_by > 0
+    }
+
+    /// Cause and remedy for an old copy, as the rest of a sentence about the node.
+    pub(crate) fn cause(&self) -> Option<String> {
+        let known = Some(lock(&self.record).superseded_by).filter(|known| *known > 0)?;
+        Some(format!(
+            "runs on an old copy of its data directory, from before its start {known}, and takes no part because it has \
+             forgotten votes and writes; {}",
+            Self::remedy(self.local.node)
+        ))
+    }
+
+    /// Remedy for an old copy of the data directory of `node`.
+    pub fn remedy(node: NodeId) -> String {
+        format!(
+            "start it with the newest copy, or stop it, move the directory away, start it with an empty one, and run \
+             `rivven-node member replace {node}`"
+        )
+    }
+
+    /// Whether a connection has failed with `cause` because the peer has known a later start of this node.
+    pub(crate) fn is_refused_by_peer(cause: &str) -> bool {
+        cause.contains(ROLLED_BACK) && cause.contains(BY_PEER)
+    }
+
+    /// Whether a connection has failed with `cause` because this node has known a later start of the peer.
+    pub fn refuses_peer(cause: &str) -> bool {
+        cause.contains(ROLLED_BACK) && !cause.contains(BY_PEER)
+    }
+
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let message = format!("node {} {}", self.local.node, self.cause()?);
+        Some(Problem::new(ProblemKind::Superseded, message))
+    }
+
+    /// Writes the record. Returns whether the file no longer has an earlier one.
+    async fn store(self: &Arc<Self>) -> bool {
+        let this = Arc::clone(self);
+        let write = move || {
+            let mut stored = lock(&this.stored);
+            let record = *lock(&this.record);
+            let written =
+                rivven_disk::replace(&this.dir.join(FILE), &record.encode(this.local.instance), 0o600);
+            // On a full disk the node does without the file: an outdated one would accuse the next start.
+            let is_done = written.is_ok() || (record.superseded_by == 0 && reset(&this.dir).is_ok());
+            if is_done {
+                *stored = record;
+            }
+            is_done
+        };
+        self.tasks.blocking(write).await.unwrap_or(false)
+    }
+}
+
+/// Removes the record, so that the next start trusts the directory.
+pub(crate) fn reset(dir: &Path) -> io::Result<()> {
+    rivven_disk::remove(&dir.join(FILE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RECORD: Record = Record {
+        written_by: 7,
+        registered: 2,
+        superseded_by: 5,
+    };
+
+    #[test]
+    fn a_record_counts_only_if_the_previous_start_wrote_it() {
+        let kept = |epoch, found| {
+            let record = Record::of_start(epoch, found);
+            (record.registered, record.superseded_by)
+        };
+        assert_eq!(kept(8, Some(RECORD)), (2, 5));
+        assert_eq!(kept(9, Some(RECORD)), (8, 0));
+        assert_eq!(kept(8, None), (7, 0));
+    }
+
+    #[test]
+    fn a_damaged_or_foreign_record_is_not_believed() {
+        let instance = InstanceId::from_bytes([1; 16]);
+        let bytes = RECORD.encode(instance);
+        assert_eq!(bytes.len() as u64, FILE_BYTES);
+        assert_eq!(Record::decode(&bytes, instance), Some(RECORD));
+        assert_eq!(Record::decode(&bytes, InstanceId::from_bytes([2; 16])), None);
+        for at in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 1;
+            assert_eq!(Record::decode(&damaged, instance), None);
+            assert_eq!(Record::decode(&bytes[..at], instance), None);
+        }
+    }
+}

@@ -1,0 +1,391 @@
+//! [`PeerCheck`]: lets calls pass only between nodes of one founding, and none from or to an old copy.
+//!
+//! A running node never changes a founding that it has accepted. So two nodes greet each other once per start, before
+//! their first other call, and later calls cost a look-up. Both ends check, so one of them may run an earlier release.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, OnceLock, Weak},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, future::join_all};
+use rivven_cluster_client::{
+    client::founding::{FoundingAnswer, not_sent, serve_founding},
+    mutex::lock,
+};
+use rivven_raft::Consistency;
+use rivven_transport::{
+    CallCtx, CallError, Caller, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,
+    identity::Role, methods,
+};
+use rivven_types::{BootEpoch, InstanceId, NodeId};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    ProblemKind,
+    founding::{
+        Founders, FoundingId, Introduce, MAX_MESSAGE, Starts, View,
+        rival::{History, Summary},
+    },
+    local_raft::LocalRaft,
+};
+
+/// Methods that pass between any two nodes: they change no history, and serve to find and report a difference, or to
+/// get a certificate.
+const UNCHECKED: [&str; 10] = [
+    "cluster.greet",
+    "cluster.introduce",
+    "cluster.found",
+    "cluster.compare-founders",
+    "cluster.ping",
+    "cluster.clock",
+    "cluster.health",
+    "cluster.issuer",
+    "join",
+    "renew",
+];
+
+/// Interval at which this cluster is compared with those of rivals.
+const RIVAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time limit for the calls to a rival, and for the read that precedes the registration.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+methods! {
+    /// Call that exchanges [`Greeting`]s. Nodes of earlier releases know only [`Introduce`].
+    Greet = 0x0240, "cluster.greet", Control, MAX_MESSAGE => MAX_MESSAGE, Greeting => Greeting;
+    /// Call that makes the leader refuse programs, because a member has met a rival. The text compares the two.
+    GiveWay = 0x0241, "cluster.give-way", Control, 4 << 10 => 0, String => ();
+}
+
+/// Founding of a node, and what it has stored about the node that it greets.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Greeting {
+    instance: InstanceId,
+    boot_epoch: BootEpoch,
+    view: View,
+    /// Whether Raft has started, so that the other fields come from the stored state.
+    is_started: bool,
+    /// Registered start of the greeted node.
+    registered: Option<(InstanceId, BootEpoch)>,
+    /// Only in the answer to a rival.
+    summary: Option<Summary>,
+}
+
+/// Check of the founding of every node that this one calls or answers.
+#[derive(Debug)]
+pub struct PeerCheck {
+    founders: Arc<Founders>,
+    starts: Arc<Starts>,
+    /// Weak, since the node owns the router that holds this check.
+    raft: OnceLock<Weak<LocalRaft>>,
+    /// Founding of the latest greeted start of each node with a certificate.
+    greeted: Mutex<BTreeMap<NodeId, (PeerIdentity, FoundingId)>>,
+}
+
+impl PeerCheck {
+    /// Creates the check, and answers greetings. Must precede the start of the transport: a node that does not know the
+    /// call is taken for one of an earlier release.
+    pub fn serve(router: &Router, founders: &Arc<Founders>, starts: &Arc<Starts>) -> Arc<Self> {
+        let check = Arc::new(Self {
+            founders: Arc::clone(founders),
+            starts: Arc::clone(starts),
+            raft: OnceLock::new(),
+            greeted: Mutex::default(),
+        });
+        let greeted = Arc::clone(&check);
+        router.register::<Greet, _, _>(move |caller, theirs| {
+            let mine = greeted.answer(caller.peer, &theirs);
+            async move { Ok(mine) }
+        });
+        let asked = Arc::clone(&check);
+        serve_founding(router, move || asked.tell_client());
+        check
+    }
+
+    /// Checks all further calls of `transport` and `router`.
+    pub fn enforce(self: &Arc<Self>, transport: &Transport, router: &Router) {
+        let check = Arc::clone(self);
+        transport.check_callees(move |transport, to, method, deadline| {
+            check.callee(transport, to, method, deadline)
+        });
+        let (check, transport) = (Arc::clone(self), transport.clone());
+        router.check_callers(move |caller, method| check.caller(&transport, caller, method));
+        router.serve(GiveWay, &self.founders, |founders, comparison| async move {
+            founders.give_way(comparison);
+            Ok(())
+        });
+    }
+
+    /// Sets the node whose state the greetings describe.
+    pub fn describe(&self, raft: &Arc<LocalRaft>) {
+        let _ = self.raft.set(Arc::downgrade(raft));
+    }
+
+    /// Compares this cluster with that of every running rival. Never returns.
+    pub async fn follow_rivals(self: Arc<Self>, transport: Transport) {
+        loop {
+            let rivals = self.founders.rivals();
+            join_all(rivals.iter().map(|node| self.compare_with(&transport, *node))).await;
+            tokio::select! {
+                biased;
+                () = self.founders.met_rival.notified() => {}
+                () = sleep(RIVAL_INTERVAL), if !rivals.is_empty() => {}
+            }
+        }
+    }
+
+    async fn compare_with(&self, transport: &Transport, node: NodeId) -> Option<()> {
+        let theirs = self
+            .greet(transport, node, Instant::now() + TIMEOUT)
+            .await
+            .ok()??;
+        let raft = self.raft()?;
+        let mine = History {
+            id: self.founders.accepted()?.id,
+            summary: summary(&raft),
+        };
+        let comparison = self.founders.compare_histories(mine, node, theirs)?;
+        // The rival may reach no other member, and only the leader can refuse all writes.
+        let leader = raft.get()?.status().leader?;
+        transport
+            .call::<GiveWay>(leader, &comparison, CallCtx::timeout(TIMEOUT))
+            .await
+            .ok()
+    }
+
+    fn raft(&self) -> Option<Arc<LocalRaft>> {
+        self.raft.get()?.upgrade()
+    }
+
+    fn tell_client(&self) -> Option<FoundingAnswer> {
+        let (founding, raft) = (self.founders.accepted()?, self.raft());
+        let has_leader = raft.and_then(|raft| raft.get()?.status().leader).is_some();
+        Some(FoundingAnswer {
+            id: founding.id.0,
+            predecessors: founding.predecessors.iter().map(|id| id.0).collect(),
+            serves: has_leader && self.founders.refusal.borrow().is_none(),
+        })
+    }
+
+    /// Founding of this node, if a call of `method` with `peer` must be checked against it.
+    fn founding_for(&self, peer: NodeId, method: &str) -> Option<FoundingId> {
+        if peer == self.founders.local.node || UNCHECKED.contains(&method) {
+            return None;
+        }
+        Some(self.founders.accepted()?.id)
+    }
+
+    fn known(&self, peer: &PeerIdentity) -> Option<FoundingId> {
+        let greeted = lock(&self.greeted);
+        let (identity, founding) = greeted.get(&peer.node)?;
+        (identity == peer).then_some(*founding)
+    }
+
+    /// Decides about a call with `peer`, which has no founding if `theirs` is `None`.
+    fn judge(&self, mine: FoundingId, peer: NodeId, theirs: Option<FoundingId>) -> Result<(), Rejection> {
+        let me = self.founders.local.node;
+        if let Some(cause) = self.starts.cause() {
+            return Err(Rejection::new(
+                ProblemKind::Superseded.code(),
+                format!("node {me} {cause}"),
+            ));
+        }
+        match theirs.filter(|theirs| *theirs != mine) {
+            None => Ok(()),
+            Some(theirs) => Err(Rejection::new(
+                ProblemKind::OtherFounding.code(),
+                format!("node {me} has founding {mine}, node {peer} has {theirs}; see `rivven-node status`"),
+            )),
+        }
+    }
+
+    fn caller(
+        self: &Arc<Self>,
+        transport: &Transport,
+        caller: &Caller,
+        method: &str,
+    ) -> PeerVerdict<Rejection> {
+        let (peer, deadline) = (caller.peer.clone(), caller.deadline);
+        let mine = self
+            .founding_for(peer.node, method)
+            .filter(|_| caller.role == Some(Role::Node))?;
+        if let Some(theirs) = self.known(&peer) {
+            let refusal = self.judge(mine, peer.node, Some(theirs)).err()?;
+            return Some(async { Err(refusal) }.boxed());
+        }
+        let (this, transport) = (Arc::clone(self), transport.clone());
+        let verdict = async move {
+            let unknown = |cause: String| {
+                let text = format!("the founding of the caller is not known yet: {cause}; call again");
+                Rejection::new("founding-unknown", text)
+            };
+            let theirs = this.greet(&transport, peer.node, deadline).await;
+            let theirs = theirs.map_err(|error| unknown(error.to_string()))?;
+            if transport.peer(peer.node).as_ref() != Some(&peer) {
+                return Err(unknown("another process has answered under its id".into()));
+            }
+            this.judge(mine, peer.node, theirs.map(|theirs| theirs.id))
+        };
+        Some(verdict.boxed())
+    }
+
+    fn callee(
+        self: &Arc<Self>,
+        transport: &Transport,
+        to: NodeId,
+        method: &str,
+        deadline: Instant,
+    ) -> PeerVerdict<CallError> {
+        let mine = self.founding_for(to, method)?;
+        // The next connection may lead to another process.
+        let connected = transport
+            .peer(to)
+            .filter(|_| transport.status(to) == PeerStatus::Up);
+        if let Some(theirs) = connected.and_then(|peer| self.known(&peer)) {
+            let refusal = self.judge(mine, to, Some(theirs)).err()?;
+            return Some(async { Err(CallError::Rejected(refusal)) }.boxed());
+        }
+        let (this, transport) = (Arc::clone(self), transport.clone());
+        let verdict = async move {
+            let theirs = this.greet(&transport, to, deadline).await;
+            let theirs = theirs.map_err(|error| not_sent(to, error))?;
+            this.judge(mine, to, theirs.map(|theirs| theirs.id))
+                .map_err(CallError::Rejected)
+        };
+        Some(verdict.boxed())
+    }
+
+    /// Asks `node` for its history; `None` if it has none yet.
+    async fn greet(
+        &self,
+        transport: &Transport,
+        node: NodeId,
+        deadline: Instant,
+    ) -> Result<Option<History>, CallError> {
+        let (mine, ctx) = (self.greeting(node), CallCtx::until(deadline));
+        let theirs = match transport.call::<Greet>(node, &mine, ctx).await {
+            Err(error) if error.code() == "unknown-method" => {
+                introduce(transport, node, &mine.view, ctx).await?
+            }
+            answer => answer?,
+        };
+        let peer = PeerIdentity {
+            node,
+            instance: theirs.instance,
+            boot_epoch: theirs.boot_epoch,
+        };
+        let id = self.learn(peer, &theirs);
+        Ok(id.map(|id| History {
+            id,
+            summary: theirs.summary,
+        }))
+    }
+
+    fn answer(&self, peer: PeerIdentity, theirs: &Greeting) -> Greeting {
+        let mut mine = self.greeting(peer.node);
+        if self.learn(peer, theirs) != self.founders.accepted().map(|founding| founding.id) {
+            mine.summary = self.raft().and_then(|raft| summary(&raft));
+        }
+        mine
+    }
+
+    fn greeting(&self, peer: NodeId) -> Greeting {
+        let (local, raft) = (&self.founders.local, self.raft());
+        Greeting {
+            instance: local.instance,
+            boot_epoch: local.boot_epoch,
+            view: self.founders.view(),
+            is_started: raft.as_ref().is_some_and(|raft| raft.get().is_some()),
+            registered: raft.and_then(|raft| registered(&raft, peer)),
+            summary: None,
+        }
+    }
+
+    /// Records a greeting. Returns the founding that it names.
+    fn learn(&self, peer: PeerIdentity, theirs: &Greeting) -> Option<FoundingId> {
+        let mine = self.founders.view();
+        if let (View::Accepted(mine), View::Accepted(founding)) = (&mine, &theirs.view) {
+            if mine.id == founding.id {
+                self.starts.compare(theirs.registered);
+            } else if let Some(raft) = self.raft().filter(|_| mine.is_rival_of(founding)) {
+                raft.context.swim.ignore(peer.node, peer.instance);
+            }
+        }
+        // Last, because it makes the node review whether it serves.
+        self.founders.compare(&mine, peer.node, &theirs.view);
+        let View::Accepted(founding) = &theirs.view else {
+            return None;
+        };
+        if theirs.is_started {
+            lock(&self.greeted).insert(peer.node, (peer, founding.id));
+        }
+        Some(founding.id)
+    }
+}
+
+/// Greets a node of an earlier release, with which there is a connection.
+async fn introduce(
+    transport: &Transport,
+    node: NodeId,
+    mine: &View,
+    ctx: CallCtx,
+) -> Result<Greeting, CallError> {
+    let before = transport.peer(node);
+    let view = match transport.call::<Introduce>(node, mine, ctx).await {
+        // A program with the certificate of a node, but without a data directory.
+        Err(error) if error.code() == "unknown-method" => View::Looking,
+        answer => answer?,
+    };
+    let peer = before.filter(|before| transport.peer(node).as_ref() == Some(before));
+    let peer = peer.ok_or_else(|| CallError::NotSent {
+        cause: format!("node {node} has just restarted"),
+    })?;
+    Ok(Greeting {
+        instance: peer.instance,
+        boot_epoch: peer.boot_epoch,
+        view,
+        is_started: true,
+        registered: None,
+        summary: None,
+    })
+}
+
+fn registered(raft: &LocalRaft, node: NodeId) -> Option<(InstanceId, BootEpoch)> {
+    raft.published.read(|state| {
+        let registration = &state.map().node(node)?.registration;
+        Some((registration.instance, registration.boot_epoch))
+    })
+}
+
+fn summary(raft: &LocalRaft) -> Option<Summary> {
+    let status = raft.get()?.status();
+    Some(Summary {
+        members: (status.voters.len() + status.learners.len()) as u64,
+        // After a start, a node names the leader of its stored vote before it has heard of it.
+        has_leader: status
+            .leader
+            .is_some_and(|leader| leader == raft.context.local.node || raft.context.starts.is_recorded()),
+        entries: status.last_log_index.unwrap_or(0),
+        keys: raft.published.kv_use().keys,
+    })
+}
+
+/// Whether this start may register in the partition map: it has caught up, and knows every start that is registered.
+pub async fn may_register(raft: &LocalRaft) -> bool {
+    let starts = &raft.context.starts;
+    if starts.is_recorded() {
+        return true;
+    }
+    let is_current = raft
+        .read(Consistency::Linearizable, TIMEOUT, |_| ())
+        .await
+        .is_ok();
+    if starts.compare(registered(raft, raft.context.local.node)) {
+        raft.context.founders.compared.notify_one();
+        return false;
+    }
+    is_current && starts.record().await
+}
