@@ -80,6 +80,8 @@ spec:
         - name: rivven
           image: rivven-node:0.1.0
           args: [run, --config, /etc/rivven/rivven.yaml]
+          envFrom:
+            - configMapRef: { name: rivven-founded, optional: true } # create it once the cluster exists
           env:
             - name: RIVVEN_CLUSTER__ZONE # empty before Kubernetes 1.35, which copies the label from the machine
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }

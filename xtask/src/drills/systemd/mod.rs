@@ -39,7 +39,7 @@ ssh node1 'process=/proc/$(systemctl show --value -p MainPID rivven-node)
     grep "Seccomp:.2" $process/status && grep "^[^ ]* /etc [^ ]* ro" $process/mounts'
 ssh node1 'systemctl kill --signal KILL rivven-node; systemctl restart rivven-node'
 timeout 60 sh -c 'until ssh node1 rivven-node status; do sleep 0.2; done'"#;
-const STEPS: &[Step] = &[
+const INSTALL: &[Step] = &[
     Script("boot", BOOTED),
     Page("certificates and configuration", &[]),
     Page("install", &["HEALTHY"]),
@@ -48,14 +48,17 @@ const STEPS: &[Step] = &[
         "write a key",
         "rivven-node cert issue --ca certs --client test; ln -s certs/client-test client; kv put place kept",
     ),
+];
+/// Steps of the drills, which run twice.
+const DRILLS: &[Step] = &[
     Page("back up", &["origin    proven"]),
     Page("lose everything", &[]),
     Script("mount a new disk", "ssh node1 chown root: /var/lib/rivven"),
     Page("restore", &["belong to user rivven"]),
-    Page("the others join", &["survives 1 more"]),
+    Page("the others join", &["survives 1 more", "the key is back"]),
     Script(
         "the key is restored",
-        "rivven-node cert issue --ca new-certs --client test; ln -sfn new-certs/client-test client; intact node1",
+        "rivven-node cert issue --ca certs --client test; intact node1",
     ),
     Page("lose the quorum", &["no quorum"]),
     Page("recover", &["valid again"]),
@@ -69,7 +72,7 @@ const STEPS: &[Step] = &[
         "rivven-node kv put side recovered --server node1:9093 --tls-dir client
         [ \"$(rivven-node kv get side --server node3:9093 --tls-dir client)\" = recovered ]",
     ),
-    Page("the others join", &["survives 1 more"]),
+    Page("the others join", &["survives 1 more", "the key is back"]),
     Script("the key is kept", "intact node1 node2 node3"),
 ];
 /// State of the hosts, for failure reports.
@@ -104,10 +107,16 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
     let (install, drills) = (read("install.md")?, read("drills.md")?);
     let blocks = blocks(&install, "sh")
         .chain(blocks(&install, "text"))
+        .chain(blocks(&drills, "text"))
         .chain(blocks(&drills, "text"));
     let machine = Machine::start(include_str!("hosts.sh"), Path::new("/usr"), &program)?;
     machine.run("ln -s \"$1\" docs", &[&docs])?;
-    let result = steps::run(&machine, (&drills, blocks), PRELUDE, STEPS);
+    let result = steps::run(
+        &machine,
+        (&drills, blocks),
+        PRELUDE,
+        &[INSTALL, DRILLS, DRILLS].concat(),
+    );
     if result.is_err() {
         let report = machine.run(REPORT, &[]);
         println!("{}", report.unwrap_or_else(|error| format!("{error:#}")));
