@@ -119,6 +119,33 @@ async fn idle_readers_with_a_handle_each_leave_slots_for_appends_and_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn idle_readers_on_a_node_leave_slots_for_its_replication() {
+    let rig = Rig::start(2).await;
+    let (node, partitions) = (rig.any(), rig.any().partitions());
+    let spec = TopicSpec::new(2)
+        .replication_factor(2)
+        .setting("min-in-sync-replicas", "2");
+    partitions.create_topic("both", spec).await.unwrap();
+    let led_by = |id| {
+        (0..2).find(|number| {
+            partitions
+                .leader("both", *number)
+                .is_ok_and(|leader| leader.node == id)
+        })
+    };
+    let (own, other) = until("each node leads a partition", || led_by(1).zip(led_by(2))).await;
+    let open = async |number| LogClient::from(node).partition("both", number).await.unwrap();
+    let readers = join_all((0..300).map(|_| open(other))).await;
+    let log = open(own).await;
+    log.append("before").await.unwrap();
+    tokio::select! {
+        biased;
+        _ = join_all(readers.iter().map(|log| log.read(0, 0, PATIENCE))) => panic!("the readers have ended"),
+        () = write_beside_readers(&rig, &log) => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn idle_readers_of_an_earlier_release_leave_slots_too() {
     /// Topic, topic id, partition, offset, bytes, and milliseconds to wait.
     type Request = (String, TopicId, u32, Option<u64>, u32, u32);
