@@ -110,6 +110,7 @@ async fn workers_end_before_the_lock_is_free() {
     workers_end_although_nobody_reads_the_errors(&laptop);
     a_command_reads_from_its_terminal(&laptop);
     nohup_protects_a_command(&laptop);
+    a_worker_that_proc_hides_keeps_the_lock(&laptop);
     a_suspended_contender_queues_again(&laptop).await;
 }
 
@@ -131,6 +132,28 @@ fn wrapper(program: &str, laptop: &Laptop) -> Command {
             .filter_map(|(name, value)| Some((name, value?))),
     );
     wrapper
+}
+
+fn a_worker_that_proc_hides_keeps_the_lock(laptop: &Laptop) {
+    let without_proc = |words: &[&str]| {
+        let mut command = wrapper("unshare", laptop);
+        let script = r#"mount -t tmpfs none /proc && exec "$@""#;
+        command.args(["--map-root-user", "--mount", "sh", "-c", script, "sh"]);
+        command.args(words);
+        command
+    };
+    if !without_proc(&["true"])
+        .status()
+        .is_ok_and(|status| status.success())
+    {
+        return eprintln!("skipped the hidden worker: there are no user namespaces here");
+    }
+    let script = "(setsid sh -c 'echo $$; exec sleep 2' &)";
+    let mut lock = Running::start(&mut without_proc(&[
+        BINARY, "lock", "a", "--", "sh", "-c", script,
+    ]));
+    let worker = lock.worker();
+    assert_eq!((lock.exit_code(), exists(worker)), (Some(0), false));
 }
 
 fn nohup_protects_a_command(laptop: &Laptop) {

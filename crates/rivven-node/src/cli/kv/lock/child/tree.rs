@@ -2,10 +2,14 @@
 //!
 //! On Linux this process adopts the orphans among them, so it finds those that have left their process group or
 //! session too. Other systems lose a process whose parent has ended, unless it is in the group of the command.
+//!
+//! `/proc` may hide processes (`hidepid`). Each has an ancestor that is a child of this process, or becomes one itself,
+//! and the kernel always tells whether there are children.
 
 use std::{collections::BTreeSet, fs, process};
 
 use nix::unistd::{Pid, getpid};
+use rustix::process::{WaitId, WaitIdOptions, waitid};
 
 /// Entry of the process table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +23,8 @@ struct Process {
 pub(super) struct Tree {
     /// Children from before: a shell that executes this program leaves it its own.
     foreign: BTreeSet<Pid>,
+    /// Whether there were such children, also hidden ones.
+    had_children: bool,
 }
 
 impl Tree {
@@ -31,6 +37,7 @@ impl Tree {
         let children = processes().into_iter().filter(|process| process.parent == own);
         Self {
             foreign: children.map(|process| process.pid).collect(),
+            had_children: has_children(),
         }
     }
 
@@ -38,6 +45,11 @@ impl Tree {
     /// while the table was read.
     pub(super) fn members(&self, command: Pid) -> BTreeSet<Pid> {
         self.members_in(&processes(), getpid(), command)
+    }
+
+    /// Whether a child that belongs to the command is left, although [`Self::members`] may not show it.
+    pub(super) fn has_child(&self) -> bool {
+        !self.had_children && has_children()
     }
 
     /// Forgets a child that was reaped, because its id may be used again.
@@ -73,7 +85,27 @@ fn processes() -> Vec<Process> {
         let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
         parse_stat(&String::from_utf8_lossy(&stat))
     };
-    entries.filter_map(read).collect()
+    entries.filter_map(read).chain(own_children()).collect()
+}
+
+/// Children of this process, also those whose own entries are hidden. Empty if the kernel does not list them.
+fn own_children() -> Vec<Process> {
+    let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let lists = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+    let (parent, list) = (getpid(), lists.collect::<Vec<_>>().join(" "));
+    let pids = list.split_whitespace().filter_map(|pid| pid.parse().ok());
+    // The group is unknown, and decides nothing for a child.
+    let child = |pid| Process {
+        pid: Pid::from_raw(pid),
+        parent,
+        group: parent,
+    };
+    pids.map(child).collect()
+}
+
+fn has_children() -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::All, options).is_ok()
 }
 
 fn listed_by_ps() -> Option<Vec<Process>> {
@@ -120,6 +152,7 @@ mod tests {
         let table = table.map(|stat| parse_stat(stat).unwrap());
         let tree = Tree {
             foreign: [Pid::from_raw(14)].into(),
+            had_children: true,
         };
         let members = tree.members_in(&table, Pid::from_raw(10), Pid::from_raw(11));
         assert_eq!(members, [3, 11, 12, 13].map(Pid::from_raw).into());

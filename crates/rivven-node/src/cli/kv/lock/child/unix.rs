@@ -121,9 +121,12 @@ impl Child {
             return;
         }
         let left: Vec<String> = self.members().iter().map(Pid::to_string).collect();
+        let left = match left.is_empty() {
+            true => "/proc hides them".to_owned(),
+            false => left.join(", "),
+        };
         self.tell(format!(
-            "waiting for processes of the command that SIGKILL has not ended: {}; end them as their user",
-            left.join(", ")
+            "waiting for processes of the command that SIGKILL has not ended: {left}; end them as their user"
         ));
         self.ended(Some(Signal::SIGKILL)).await;
     }
@@ -173,7 +176,7 @@ impl Child {
 
     /// Waits until no process is left, and keeps sending them `signal`.
     async fn ended(&mut self, signal: Option<Signal>) {
-        while !self.members().is_empty() {
+        while !self.members().is_empty() || self.tree.has_child() {
             if let Some(signal) = signal {
                 // Reaches a whole group at once, also if the process table cannot be read.
                 if !self.shares_terminal {
