@@ -10,6 +10,7 @@
 mod group;
 mod member;
 mod timers;
+mod usage;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,10 +21,10 @@ use rivven_cluster::KvOp;
 use tokio::time::Instant;
 
 use self::group::Group;
-pub(crate) use self::timers::Timers;
+pub(crate) use self::{timers::Timers, usage::Room};
 use crate::{
     assign::Lookup,
-    record::{Record, active_key, encode, member_key},
+    record::{Record, active_key, encode, member_key, quota_bytes},
     wire::{Answer, Request, Step},
 };
 
@@ -195,6 +196,35 @@ impl Coordinator {
         let needs_no_write = matches!(request.step, Step::Renew { .. }) && !request.wait.is_zero();
         let answer = answer.or(needs_no_write.then_some(Answer::Unchanged));
         answer.filter(|answer| has_waited || *answer != Answer::Unchanged)
+    }
+
+    /// Refuses a request of a client whose member would grow beyond `room`. Members that do not grow always pass.
+    pub(crate) fn check_room(&self, request: &Request, room: Room) -> Result<(), Answer> {
+        let (Some(client), Some(sources)) = (&request.client, request.sources()) else {
+            return Ok(());
+        };
+        let group = self.groups.get(&request.group);
+        let known = group.and_then(|group| group.members.get(&request.member.name));
+        let before = known.map_or(0, |member| quota_bytes(&member.record.sources));
+        let after = quota_bytes(sources);
+        if after <= before {
+            return Ok(());
+        }
+        let used: u64 = self.groups.values().map(|group| group.usage.of(client)).sum();
+        let own = known.filter(|member| member.record.client == request.client);
+        if (used + after).saturating_sub(own.map_or(0, |_| before)) > room.client {
+            return Err(Answer::Full(format!(
+                "the members of {client} count as {used} bytes, and its keys leave {} of its quota; stop some workers, \
+                 or ask an operator to raise `client-bytes`",
+                room.client
+            )));
+        }
+        if after - before > room.total {
+            let cause = "the cluster has no room for further members of clients; delete keys, or ask an operator to raise \
+                `total-bytes` or the memory of the nodes";
+            return Err(Answer::Full(cause.into()));
+        }
+        Ok(())
     }
 
     /// Time of the next call of [`Self::handle_timeout`].

@@ -18,7 +18,7 @@ pub enum GroupError {
         /// Caller, and the permission that it lacks.
         cause: String,
     },
-    /// A fixed limit is reached. Retry later.
+    /// A fixed limit or a quota is reached. Retry later.
     #[error("{cause}")]
     Limit {
         /// Limit and remedy.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use rivven_cluster::{KeyRange, KvCompare, KvOp, KvTxn, NodeId, TopicId};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
 use crate::{
     error::GroupError,
@@ -20,6 +20,9 @@ pub(crate) const HEAD: &str = "rivven/group-coordinator";
 
 /// First byte of every value.
 const VERSION: u8 = 1;
+
+/// Bytes that a member counts for besides its subscription: about the most that its key and its names can take.
+const MEMBER_BYTES: u64 = 1_024;
 
 /// Number of epochs. They fit the positive `i32` of other protocols.
 const EPOCHS: u64 = i32::MAX as u64;
@@ -48,6 +51,9 @@ pub(crate) struct Record {
     pub(crate) revoked_at: u64,
     /// Names of the topics in `assigned`.
     pub(crate) topics: BTreeMap<TopicId, String>,
+    /// Client against whose quota the member counts; `None` for one of a node.
+    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    pub(crate) client: Option<String>,
 }
 
 impl Record {
@@ -58,6 +64,10 @@ impl Record {
         let is_valid = TIMEOUTS.contains(&record.session)
             && TIMEOUTS.contains(&record.revoke_timeout)
             && record.id.as_ref().is_none_or(|id| id.len() <= MAX_NAME_BYTES)
+            && record
+                .client
+                .as_ref()
+                .is_none_or(|name| name.len() <= MAX_NAME_BYTES)
             && record.assigned.len() + record.revoking.len() <= MAX_SHARE
             && record.sources.check().is_ok()
             && check_topics(record.topics.values().map(String::as_str)).is_ok();
@@ -139,6 +149,16 @@ pub(crate) fn decode<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, 
         [VERSION, body @ ..] => postcard::from_bytes(body).map_err(|_| unreadable(key)),
         _ => Err(unreadable(key)),
     }
+}
+
+/// Reads a last field that earlier releases neither write nor read.
+pub(crate) fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::deserialize(deserializer).unwrap_or_default())
+}
+
+/// Bytes for which a member with `sources` counts against the quota of its client.
+pub(crate) fn quota_bytes(sources: &Sources) -> u64 {
+    MEMBER_BYTES + encode(sources).len() as u64
 }
 
 pub(crate) fn unreadable(key: &str) -> GroupError {

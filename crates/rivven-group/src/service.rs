@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use self::state::Service;
 use crate::{
+    coordinator::Room,
     error::GroupError,
     lock,
     record::{HEAD, Head, decode, group_prefix},
@@ -53,19 +54,39 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
 }
 
 impl Service {
-    async fn handle(self: Arc<Self>, request: Request, deadline: Instant) -> Result<Reply, Rejection> {
+    async fn handle(self: Arc<Self>, mut request: Request, deadline: Instant) -> Result<Reply, Rejection> {
         let checked = request.check().and_then(|()| check_access(&request.group));
         checked.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
+        if let Some(caller) = Principal::current() {
+            request.client = Some(caller.name.clone());
+        }
         let active = lock(&self.active).clone();
         let Some(active) = active else {
             return self.relay(request, deadline).await;
         };
-        let answer = active.answer(&request).await?;
+        let answer = active.answer(&request, self.room_for(&request).await?).await?;
         Ok(Reply {
             answer,
             coordinator: self.cluster.me().node,
             nodes: lock(&active.state).nodes.clone(),
         })
+    }
+
+    /// Room for a request that sets a subscription; `None` for others, and if no quota applies.
+    async fn room_for(&self, request: &Request) -> Result<Option<Room>, Rejection> {
+        let (Some(client), Some(_)) = (&request.client, request.sources()) else {
+            return Ok(None);
+        };
+        let Some(cluster) = self.cluster.upgrade().filter(Cluster::limits_clients) else {
+            return Ok(None);
+        };
+        let all = cluster.client_use().await;
+        let all = all.map_err(|error| Rejection::new(NO_COORDINATOR, error.to_string()))?;
+        let own = all.clients.get(client).map_or(0, |used| used.bytes);
+        Ok(Some(Room {
+            client: all.quota.bytes.saturating_sub(own),
+            total: all.total.limit.bytes.saturating_sub(all.total.used.bytes),
+        }))
     }
 
     /// Passes a request on to the coordinator. It does not wait there, because nodes have few calls to each other.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     error::{GroupError, require},
+    record::appended,
     types::{Assignment, MAX_SHARE, MemberId, PartitionId, Sources, Subscription, check_group_name},
 };
 
@@ -32,6 +33,9 @@ pub(crate) struct Request {
     pub(crate) wait: Duration,
     /// Whether a node has passed the request on. No node does so a second time.
     pub(crate) is_relayed: bool,
+    /// Client that has sent the request. The first node sets it from the certificate.
+    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    pub(crate) client: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +86,7 @@ pub(crate) enum Answer {
     Replaced,
     Unknown,
     Fenced,
-    /// The join exceeds the limit that the text names.
+    /// The join or the subscription exceeds the limit that the text names.
     Full(String),
 }
 
@@ -94,6 +98,16 @@ impl Request {
             step,
             wait: Duration::ZERO,
             is_relayed: false,
+            client: None,
+        }
+    }
+
+    /// Subscription that the request sets.
+    pub(crate) const fn sources(&self) -> Option<&Sources> {
+        match &self.step {
+            Step::Join { subscription, .. } => Some(&subscription.sources),
+            Step::Renew { sources, .. } => sources.as_ref(),
+            Step::Leave { .. } => None,
         }
     }
 

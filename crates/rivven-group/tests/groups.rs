@@ -157,6 +157,52 @@ async fn idle_workers_with_a_handle_each_leave_slots_for_other_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_count_against_the_quota_of_their_client_and_the_room_of_the_cluster() {
+    let (dir, node) = start().await;
+    let set = async |key: &str, value: &str| {
+        let settings = [(key.to_owned(), Some(value.to_owned()))].into();
+        node.partitions().configure(settings).await.unwrap();
+    };
+    let (ann, bob) = (
+        client(dir.path(), "ann", true).await,
+        client(dir.path(), "bob", true).await,
+    );
+    let [ann, bob, own] = [Groups::from(&ann), Groups::from(&bob), Groups::from(&node)]
+        .map(|groups| groups.group("billing").unwrap());
+    // Each topic has 100 bytes.
+    let topics = |count: usize| {
+        patient(Subscription::topics(
+            (0..count).map(|topic| format!("{topic:099}")),
+        ))
+    };
+    let join = async |group: &Group, name: &str, count| {
+        group
+            .heartbeat(&MemberId::new(name), 0, Some(&topics(count)), None)
+            .await
+    };
+    set("client-bytes", "25000").await;
+    let first = join(&ann, "a1", 100).await.unwrap();
+    join(&ann, "a2", 100).await.unwrap();
+    let refused = join(&ann, "a3", 100).await.unwrap_err();
+    assert!(refused.to_string().contains("`client-bytes`"), "{refused}");
+    let (a1, more) = (MemberId::new("a1"), topics(150));
+    assert_eq!(
+        code(ann.heartbeat(&a1, first.epoch, Some(&more), None).await),
+        "group-limit"
+    );
+    join(&bob, "b1", 100).await.unwrap();
+    ann.leave(&MemberId::new("a2"), false).await.unwrap();
+    join(&ann, "a3", 100).await.unwrap();
+
+    set("total-bytes", "25000").await;
+    let refused = join(&bob, "b2", 1).await.unwrap_err();
+    assert!(refused.to_string().contains("`total-bytes`"), "{refused}");
+    join(&ann, "a1", 100).await.unwrap();
+    join(&own, "n1", 100).await.unwrap();
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_claim_that_is_never_given_up_is_taken_away() {
     let (_dir, node) = start().await;
     let group = Groups::from(&node).group("billing").unwrap();

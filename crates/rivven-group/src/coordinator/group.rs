@@ -8,7 +8,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::member::Member;
+use super::{member::Member, usage::Usage};
 use crate::{
     assign::{Lookup, Share, Topics, assign},
     planted::is_planted,
@@ -23,6 +23,7 @@ type Changes = BTreeMap<String, Vec<PartitionId>>;
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) members: BTreeMap<String, Member>,
+    pub(super) usage: Usage,
     /// Partitions that have an owner, in memory or in a stored record.
     owned: BTreeSet<PartitionId>,
     /// Subscribed topics, as the assignor has last seen them.
@@ -49,7 +50,7 @@ impl Group {
             member.expires = now;
         }
         self.owned.extend(member.partitions());
-        self.members.insert(name.to_owned(), member);
+        self.insert(name, member);
     }
 
     pub(super) fn handle_request(
@@ -65,7 +66,8 @@ impl Group {
                 replaces,
                 subscription,
             } => {
-                let joiner = Member::new(now, id, *attempt, subscription, session);
+                let mut joiner = Member::new(now, id, *attempt, subscription, session);
+                joiner.record.client.clone_from(&request.client);
                 self.join(name, joiner, replaces.as_deref())
             }
             Step::Renew {
@@ -83,7 +85,9 @@ impl Group {
                     .as_ref()
                     .filter(|sources| **sources != member.record.sources);
                 if let Some(sources) = sources {
-                    member.record.sources = sources.clone();
+                    self.usage.remove(&member.record);
+                    (member.record.sources, member.record.client) = (sources.clone(), request.client.clone());
+                    self.usage.add(&member.record);
                     self.needs_targets = true;
                 }
                 if sources.is_some() || !released.is_empty() {
@@ -250,10 +254,17 @@ impl Group {
             released.extend(member.partitions());
             joiner.target = mem::take(&mut member.target);
         }
-        self.members.insert(name.to_owned(), joiner);
+        self.insert(name, joiner);
         self.needs_targets = true;
         self.change(name, released);
         Ok(())
+    }
+
+    fn insert(&mut self, name: &str, member: Member) {
+        self.usage.add(&member.record);
+        if let Some(replaced) = self.members.insert(name.to_owned(), member) {
+            self.usage.remove(&replaced.record);
+        }
     }
 
     fn end_session(&mut self, now: Instant, name: &str, keeps_share: bool) {
@@ -262,11 +273,11 @@ impl Group {
             Some(member) if keeps_share && member.record.stamp > 0 => member.vacate(now),
             Some(_) | None => {
                 self.needs_targets = true;
-                self.members
+                let member = self
+                    .members
                     .remove(name)
-                    .iter()
-                    .flat_map(Member::partitions)
-                    .collect()
+                    .inspect(|member| self.usage.remove(&member.record));
+                member.iter().flat_map(Member::partitions).collect()
             }
         };
         self.may_advance = true;

@@ -49,6 +49,7 @@ impl Member {
             revoking: Grants::new(),
             revoked_at: 0,
             topics: Default::default(),
+            client: None,
         };
         Self {
             is_current: true,

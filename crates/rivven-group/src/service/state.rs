@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use crate::{
-    coordinator::{Coordinator, Timers},
+    coordinator::{Coordinator, Room, Timers},
     lock,
     types::TIMEOUTS,
     wire::{Answer, NO_COORDINATOR, Request},
@@ -52,12 +52,13 @@ pub(super) struct State {
 
 impl Active {
     /// Applies a request, and waits until there is news for its member or [`Request::wait`] is over.
-    pub(super) async fn answer(&self, request: &Request) -> Result<Answer, Rejection> {
+    pub(super) async fn answer(&self, request: &Request, room: Option<Room>) -> Result<Answer, Rejection> {
         let now = Instant::now();
         let handled = {
             let core = &mut lock(&self.state).core;
             let timeout = core.poll_timeout();
-            let handled = core.handle_request(now, request);
+            let fits = room.map_or(Ok(()), |room| core.check_room(request, room));
+            let handled = fits.and_then(|()| core.handle_request(now, request));
             if core.has_work() || core.poll_timeout() != timeout {
                 self.work.notify_one();
             }

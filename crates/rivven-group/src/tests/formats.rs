@@ -26,6 +26,7 @@ fn record() -> Record {
         revoking: [(PartitionId::shard(4), 8)].into(),
         revoked_at: 12,
         topics: [(TopicId(7), "t".into())].into(),
+        client: None,
     }
 }
 
@@ -45,6 +46,11 @@ fn keys_and_values_keep_their_bytes() {
     let bytes =
         b"\x01\x01\x01p\x01\x01\x01t\x02\0\x1e\0\x0c\x0a\x01\x01\x07\x03\x09\x01\0\x04\x08\x0c\x01\x07\x01t";
     check_stored(&record(), bytes);
+    let client = Some("c".into());
+    check_stored(
+        &Record { client, ..record() },
+        &[bytes, &b"\x01\x01c"[..]].concat(),
+    );
     check_stored(&Offset::new(300, "m"), b"\x01\xac\x02\x01m");
     let (node, token, after) = (2, 5, 9);
     check_stored(&Head { node, token, after }, b"\x01\x02\x05\x09");

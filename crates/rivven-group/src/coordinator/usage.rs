@@ -1,0 +1,38 @@
+//! [`Usage`]: the bytes for which the members of a group count against the quotas of clients.
+
+use std::collections::BTreeMap;
+
+use crate::record::{Record, quota_bytes};
+
+/// Bytes by client.
+#[derive(Debug, Default)]
+pub(super) struct Usage(BTreeMap<String, u64>);
+
+/// Bytes that the keys of a cluster leave for a client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room {
+    /// Its quota, less its own keys.
+    pub(crate) client: u64,
+    /// The limit for all clients, less all keys.
+    pub(crate) total: u64,
+}
+
+impl Usage {
+    pub(super) fn add(&mut self, record: &Record) {
+        if let Some(client) = &record.client {
+            *self.0.entry(client.clone()).or_default() += quota_bytes(&record.sources);
+        }
+    }
+
+    pub(super) fn remove(&mut self, record: &Record) {
+        let Some(client) = &record.client else { return };
+        match self.of(client).saturating_sub(quota_bytes(&record.sources)) {
+            0 => self.0.remove(client),
+            left => self.0.insert(client.clone(), left),
+        };
+    }
+
+    pub(super) fn of(&self, client: &str) -> u64 {
+        self.0.get(client).copied().unwrap_or(0)
+    }
+}
