@@ -123,6 +123,8 @@ pub(crate) struct Rules {
     pub(crate) shows_partition_map: bool,
     /// True if the request may wait for other clients, so that it counts as a watch.
     pub(crate) waits: bool,
+    /// True if the answer depends on the header `Accept`.
+    pub(crate) varies: bool,
     /// Entries of the audit log that replace the one of the endpoint.
     pub(crate) record: Option<Record>,
 }
@@ -153,6 +155,7 @@ impl Rules {
             changes_key: false,
             shows_partition_map: false,
             waits: false,
+            varies: false,
             record: None,
         }
     }

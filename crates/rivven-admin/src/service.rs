@@ -8,21 +8,22 @@ use std::{
     pin::Pin,
     sync::{Arc, atomic::AtomicBool},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, future::BoxFuture};
+use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use http_body_util::{
     BodyExt as _, BodyStream, LengthLimitError, Limited, StreamBody, combinators::UnsyncBoxBody,
 };
 use hyper::{
     Method, Request, Response, StatusCode,
-    body::Body as HttpBody,
-    header::{CONNECTION, HeaderValue},
+    body::{Body as HttpBody, Frame},
+    header::{CONNECTION, CONTENT_RANGE, HeaderValue, VARY},
     service::Service,
 };
 use rivven_cluster::{AnonymousAccess, Cluster, TraceContext, transport::TlsServer};
-use tokio::{net::TcpListener, sync::Semaphore};
+use tokio::{net::TcpListener, sync::Semaphore, time::sleep};
 
 use crate::{
     MetricsRecorder,
@@ -39,7 +40,7 @@ use crate::{
     handlers::{Api, Input, Rules, Run, listing, snapshot::MAX_BACKUPS, watch},
     health::HealthService,
     pieces::FailIfCutOff,
-    query::refuse_parameters_in,
+    query::{bad_parameter, refuse_parameters_in},
     routing::{self, openapi},
     server::{self, Accepted, BODY_TIMEOUT, Connect, Connection, ConnectionPolicy, FileBudget},
 };
@@ -263,6 +264,9 @@ where
     // Contenders must not use up the connections with which a holder renews or releases its lock.
     let waiting = connection.as_ref().filter(|_| waits);
     let waiting = waiting.inspect(|connection| connection.watches(caller.clone()));
+    let is_charged =
+        sender.principal.is_some() && rules.needs.is_about_keys() && request.method() != Method::HEAD;
+    let varies = rules.varies;
     let answering = respond(api, request, (rules, run), audited);
     let answer = match sender.principal {
         Some(principal) => principal.scope(answering).await,
@@ -274,6 +278,14 @@ where
         Some(_) => error.with(CONNECTION, close.clone()),
         None => error,
     })?;
+    if varies {
+        response
+            .headers_mut()
+            .insert(VARY, HeaderValue::from_static("accept"));
+    }
+    if is_charged {
+        response = charged(&api.cluster, caller.clone(), response);
+    }
     if let Some(connection) = connection.filter(|_| waits || has_type(&response, EVENT_STREAM)) {
         if !waits {
             connection.watches(caller);
@@ -284,6 +296,33 @@ where
         // A listing shows the state of the time at which the token was valid.
         Some(token) if !has_type(&response, JSON) => until(api.cluster.api_token_ended(&token), response),
         _ => response,
+    })
+}
+
+/// Counts the bytes of an answer against the rate of `client`, whose next requests wait for them. A watch needs no next
+/// request, so it waits itself.
+fn charged(cluster: &Cluster, client: String, response: Response<Body>) -> Response<Body> {
+    if let Some(bytes) = response.body().size_hint().exact() {
+        let _ = cluster.charge_answer(&client, usize::try_from(bytes).unwrap_or(usize::MAX));
+        return response;
+    }
+    let (node, is_watch) = (cluster.downgrade(), has_type(&response, EVENT_STREAM));
+    response.map(|body| {
+        let state = (body, node, client, Duration::ZERO);
+        let frames = stream::unfold(state, move |(mut body, node, client, pause)| async move {
+            if is_watch && !pause.is_zero() {
+                sleep(pause).await;
+            }
+            let frame = body.frame().await?;
+            let bytes = frame
+                .as_ref()
+                .ok()
+                .and_then(Frame::data_ref)
+                .map_or(0, Bytes::len);
+            let pause = node.upgrade().map(|node| node.charge_answer(&client, bytes));
+            Some((frame, (body, node, client, pause.unwrap_or_default())))
+        });
+        StreamBody::new(frames.fuse()).boxed_unsync()
     })
 }
 
@@ -325,6 +364,12 @@ where
         }
         // For a read, an invalid condition is ignored: it only costs a transfer.
         return Ok(conditions.unwrap_or_default().check(response));
+    }
+    // The fragment would replace the whole value (RFC 9110, section 14.5).
+    if request.headers().contains_key(CONTENT_RANGE) {
+        return Err(bad_parameter(
+            "Content-Range is not supported, because a value is written whole",
+        ));
     }
     let revisions = conditions?.revisions();
     if !rules.changes_key {

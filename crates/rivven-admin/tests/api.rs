@@ -137,6 +137,7 @@ async fn keys_topics_and_views_work_and_mistakes_are_named() {
     partitions::topics(&api).await;
     protocol::conditions(&api).await;
     protocol::heads(&api).await;
+    protocol::ranges_and_media_types(&api).await;
     views(&api).await;
     traces::follow(&api).await;
     join_tokens(&api).await;

@@ -25,6 +25,7 @@ use futures_util::FutureExt as _;
 use rivven_kv::{KeyRange, KvCommand, KvEntry, KvLease, KvOpResult, KvResponse, KvTxn, LeaseId, Lifetime};
 use rivven_raft_client::{Client, ProposalId, ProposeOptions};
 use rivven_raft_proto::{Consistency, Read, SessionId, WatchFrom};
+use rivven_transport::identity::Principal;
 
 use crate::{
     ReadError, WriteError,
@@ -290,20 +291,29 @@ impl Kv {
         }
     }
 
-    /// Current state of a lease; `None` once it has ended.
+    /// Current state of a lease; `None` once it has ended. A client with few keys can read only its own leases.
     pub async fn lease(
         &self,
         lease: LeaseId,
         consistency: Consistency,
     ) -> Result<Option<KvLease>, ReadError> {
-        let lease = match &self.backend {
+        match &self.backend {
             Backend::Node(raft) => {
-                let read = |state: &ClusterState| state.kv.lease(lease);
-                read_on(raft, consistency, self.timeout, read).await?
+                let knows_owners = for_read(raft)?.knows_owners();
+                let restricted =
+                    Principal::current().filter(|caller| knows_owners && caller.access.keys().is_some());
+                let read = |state: &ClusterState| {
+                    let check = |caller: &Arc<Principal>| state.kv.check_lease_owner(&caller.name, lease);
+                    restricted
+                        .iter()
+                        .try_for_each(check)
+                        .map(|()| state.kv.lease(lease))
+                };
+                let found = read_on(raft, consistency, self.timeout, read).await?.value;
+                Ok(found.map_err(rivven_raft_proto::ReadError::Refused)?)
             }
-            Backend::Client(client) => self.within(client).lease(lease, consistency).boxed().await?,
-        };
-        Ok(lease.value)
+            Backend::Client(client) => Ok(self.within(client).lease(lease, consistency).boxed().await?.value),
+        }
     }
 
     /// Discards the history before `revision`. Returns the oldest readable revision.

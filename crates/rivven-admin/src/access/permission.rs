@@ -29,6 +29,11 @@ impl Permission {
         self >= Self::ChangeKeys
     }
 
+    /// Whether a request with this need uses keys, and so counts against the rate of its client.
+    pub(crate) const fn is_about_keys(self) -> bool {
+        matches!(self, Self::ReadKeys | Self::ChangeKeys | Self::Sessions)
+    }
+
     /// Lowest role that has the permission.
     pub(crate) const fn role(self) -> AccessRole {
         match self {

@@ -171,7 +171,10 @@ impl From<ReadError> for ApiError {
             ReadError::Revision(KvReadError::Compacted { .. }) => StatusCode::GONE,
             ReadError::Revision(_) => StatusCode::NOT_FOUND,
             ReadError::Raft(raft::ReadError::Refused(refusal)) => {
-                let status = StatusCode::TOO_MANY_REQUESTS;
+                let status = match refusal.code.as_str() {
+                    "lease-not-owned" => StatusCode::FORBIDDEN,
+                    _ => StatusCode::TOO_MANY_REQUESTS,
+                };
                 return Self::explained(status, &refusal.code, &refusal.message, WAIT);
             }
             _ => StatusCode::SERVICE_UNAVAILABLE,

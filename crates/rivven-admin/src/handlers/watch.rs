@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use super::{Api, Params, Prepared, Raw, caller, cluster::status_body, key_json, respond, view};
 use crate::{
     api::StatusBody,
-    error::{Answer, ApiError, Body, EVENT_STREAM, ErrorBody},
+    error::{Answer, ApiError, Body, EVENT_STREAM, ErrorBody, JSON},
     pieces::{Pieces, Step, Writer},
     query::bad_parameter,
     server::MAX_WATCHES,
@@ -98,10 +98,25 @@ pub(super) fn in_pieces<W>(watch: W, next: fn(W) -> NextText<W>) -> impl Stream<
     })
 }
 
-/// Whether the client requests server-sent events.
-pub(super) fn is_requested(params: &Params<'_>) -> bool {
-    let accepted = params.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    accepted.is_some_and(|accepted| accepted.contains(EVENT_STREAM))
+/// Whether the client requests server-sent events by name, and does not prefer JSON (RFC 9110, section 12.5.1).
+pub(super) fn is_requested(params: &mut Params<'_>) -> bool {
+    params.rules.varies = true;
+    let lines = params.headers.get_all(ACCEPT).iter();
+    let ranges = lines
+        .filter_map(|line| line.to_str().ok())
+        .flat_map(|line| line.split(','));
+    let ranges: Vec<_> = ranges.map(str::to_ascii_lowercase).collect();
+    let weight = |wanted: &str| {
+        ranges.iter().find_map(|range| {
+            let mut parts = range.split(';').map(str::trim);
+            (parts.next() == Some(wanted)).then(|| {
+                let weight = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok());
+                weight.unwrap_or(1.0_f32)
+            })
+        })
+    };
+    let json = [JSON, "application/*", "*/*"].into_iter().find_map(weight);
+    weight(EVENT_STREAM).is_some_and(|events| events > 0.0 && events >= json.unwrap_or(0.0))
 }
 
 /// Returns the current revision if this cluster has never reached the revision before `from`. The client has then

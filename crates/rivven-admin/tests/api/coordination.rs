@@ -7,7 +7,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::{Request, header};
 use rivven_cluster::{AuditTarget, TopicChange, TopicSpec};
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::Api;
 
@@ -95,6 +95,44 @@ async fn programs_coordinate_through_http() {
     few_keys(admin).await;
     audit(admin).await;
     assignments(admin).await;
+}
+
+#[tokio::test]
+async fn every_kind_of_answer_counts_against_the_rate_of_its_client() {
+    let api = Api::start_with(None, |_| {}).await;
+    let token = api.token.reveal().to_string();
+    let admin = Caller(&api, &token);
+    admin.ok("PUT /v1/kv/big", "x".repeat(1 << 20)).await;
+    let mut tokens = Vec::new();
+    for name in ["key", "listing", "txn", "watch"] {
+        let created = admin
+            .ok("POST /v1/tokens", json!({ "name": name, "role": "client" }))
+            .await;
+        tokens.push(created["token"].as_str().unwrap().to_owned());
+    }
+    // The value counts as 256 requests, of which a client may send 100 at once.
+    let wait = Duration::from_millis(1_500);
+    let settings = json!({ "settings": { "client-requests-per-second": "100" } });
+    admin.ok("PATCH /v1/settings", settings).await;
+    let txn = json!({ "then": [{ "get": { "key": "big" } }] }).to_string();
+    let requests = [
+        ("GET /v1/kv/big", ""),
+        ("GET /v1/kv?prefix=big", ""),
+        ("POST /v1/txn", &txn),
+    ];
+    for (token, (request, body)) in tokens.iter().zip(requests) {
+        let (caller, began) = (Caller(&api, token), Instant::now());
+        let answer = api.send(caller.request(request, body.to_owned())).await;
+        assert!(answer.body.len() >= 1 << 20, "{request}");
+        caller.refused("GET /v1/kv/none", "", "404 key-not-found").await;
+        assert!(began.elapsed() >= wait, "{request}");
+    }
+    let began = Instant::now();
+    let mut next = Caller(&api, &tokens[3]).watch("/v1/watch?prefix=big").await;
+    assert!(next().await.0.starts_with("snapshot"));
+    admin.ok("PUT /v1/kv/big", "small").await;
+    assert!(next().await.0.starts_with("changes"));
+    assert!(began.elapsed() >= wait, "a watch pauses");
 }
 
 async fn transactions(admin: Caller<'_>) {
@@ -304,6 +342,7 @@ async fn few_keys(admin: Caller<'_>) {
     }
     let (own, foreign) = (few.lease().await, admin.lease().await);
     few.ok(&format!("POST /v1/locks/own?lease={own}"), "").await;
+    few.ok(&format!("GET /v1/leases/{own}"), "").await;
     for request in [
         "DELETE /v1/kv?prefix=r/",
         "GET /v1/locks/a",
@@ -314,6 +353,7 @@ async fn few_keys(admin: Caller<'_>) {
     }
     for request in [
         "POST /v1/leases/",
+        "GET /v1/leases/",
         "DELETE /v1/leases/",
         "PUT /v1/kv/w/2?lease=",
         "POST /v1/locks/own?lease=",

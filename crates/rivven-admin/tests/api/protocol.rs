@@ -4,8 +4,8 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::{
     HeaderMap, Method, Request, StatusCode,
     header::{
-        ALLOW, AUTHORIZATION, CONTENT_LENGTH, ETAG, HOST, HeaderName, IF_MATCH, IF_NONE_MATCH,
-        WWW_AUTHENTICATE,
+        ACCEPT, ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, HOST, HeaderName,
+        IF_MATCH, IF_NONE_MATCH, VARY, WWW_AUTHENTICATE,
     },
 };
 use rivven_admin::{ErrorBody, MAX_WATCHES};
@@ -44,6 +44,38 @@ async fn answers_name_the_founding_and_requests_can_expect_one() {
         let answer = ask_if(&api, method, path, (name.clone(), expected)).await;
         assert_eq!(answer.status.as_u16(), status, "{path}, {expected}");
         assert_eq!(answer.headers[&name], own);
+    }
+}
+
+pub(crate) async fn ranges_and_media_types(api: &Api) {
+    let fragment = ask_if(
+        api,
+        Method::PUT,
+        "/v1/kv/fragment",
+        (CONTENT_RANGE, "bytes 3-3/9"),
+    )
+    .await;
+    assert_eq!(fragment.status, StatusCode::BAD_REQUEST);
+    let read = api.ask(Method::GET, "/v1/kv/fragment", "").await;
+    assert_eq!(read.status, StatusCode::NOT_FOUND);
+
+    let (events, json) = ("text/event-stream", "application/json");
+    for (accept, expected) in [
+        ("*/*", json),
+        ("text/event-stream;q=0", json),
+        ("text/event-stream; Q=0.5, application/json", json),
+        ("text/event-stream-x", json),
+        ("application/json;q=0.1, Text/Event-Stream;q=0.2", events),
+        ("text/event-stream, */*", events),
+    ] {
+        for path in ["/v1/status", "/v1/assignments", "/v1/elections/e"] {
+            let headers = ask_if(api, Method::HEAD, path, (ACCEPT, accept)).await.headers;
+            assert_eq!(
+                [&headers[CONTENT_TYPE], &headers[VARY]],
+                [expected, "accept"],
+                "{path}: {accept}"
+            );
+        }
     }
 }
 

@@ -29,6 +29,9 @@ pub trait KvNode: fmt::Debug + Send + Sync {
     /// Keeps `revision` readable for further pages. Returns the kept store once the current `store` has dropped it.
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore>;
 
+    /// Whether the state knows which client has created a lease.
+    fn knows_owners(&self) -> bool;
+
     /// Watches the keys in `range`.
     fn watch(&self, range: KeyRange, from: WatchFrom) -> Result<Box<dyn Updates>, ReadError>;
 

@@ -120,6 +120,10 @@ mod tests {
             Box::pin(async { Err(ReadError::dropped()) })
         }
 
+        fn knows_owners(&self) -> bool {
+            true
+        }
+
         fn kept_store(&self, _: &KvStore, _: u64) -> Option<KvStore> {
             None
         }

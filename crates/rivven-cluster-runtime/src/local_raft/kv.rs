@@ -38,6 +38,10 @@ impl KvNode for LocalRaft {
         async move { Ok(Self::read(self, consistency, timeout, read).await?.applied_index) }.boxed()
     }
 
+    fn knows_owners(&self) -> bool {
+        self.get().is_some_and(rivven_raft::RaftNode::limits_clients)
+    }
+
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore> {
         self.get()?.kept_store(store, revision)
     }

@@ -32,6 +32,14 @@ impl Cluster {
         quotas::client_use(self.raft()).await
     }
 
+    /// Counts `bytes` that your own server sends to `client` against its `client-requests-per-second` on this node.
+    /// Returns the time for which the client's next request waits, and for which a stream should pause.
+    #[must_use = "a stream must pause for this time"]
+    pub fn charge_answer(&self, client: &str, bytes: usize) -> Duration {
+        let raft = self.raft().get();
+        raft.map_or(Duration::ZERO, |raft| raft.charge_answer(client, bytes))
+    }
+
     /// Asks all members for their certificates and the authorities that they trust.
     ///
     /// An error with the code `unknown-method` means that the member runs an earlier release.

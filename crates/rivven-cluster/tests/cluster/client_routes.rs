@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use rivven_cluster::{
-    AuditTarget, Client, ClientConfig, Cluster, Consistency, MemberChange, MemberOptions, WriteError,
+    AuditTarget, Client, ClientConfig, Cluster, Consistency, KvOp, KvTxn, MemberChange, MemberOptions,
+    WriteError,
     identity::{AccessChange, KeyGrant, KeyGrants, Label, SanTemplate, Subject, issue_with_access},
     simulation,
     transport::{CallCtx, identity::Roles, methods},
@@ -70,6 +71,10 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
         matches!(&foreign, WriteError::Refused(refusal) if refusal.code == "lease-not-owned"),
         "{foreign}"
     );
+    let foreign = kv.lease(lease, Consistency::Linearizable).await.unwrap_err();
+    assert!(foreign.to_string().contains("lease-not-owned"), "{foreign}");
+    let own = kv.grant_lease(PATIENCE).await.unwrap();
+    assert!(kv.lease(own, Consistency::Linearizable).await.unwrap().is_some());
 
     nodes[0]
         .kv()
@@ -78,6 +83,21 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
         .unwrap();
     let used = nodes[0].client_use().await.unwrap().clients["client/billing"];
     assert_eq!((used.keys, used.sessions), (1, 1));
+
+    // The value counts as 256 requests, of which a client may send 100 at once.
+    kv.put("own/big", vec![0; 1 << 20]).await.unwrap();
+    let rate = [("client-requests-per-second".into(), Some("100".into()))];
+    nodes[0].partitions().configure(rate.into()).await.unwrap();
+    for node in &nodes {
+        node.kv().get("own/a", Consistency::Linearizable).await.unwrap();
+    }
+    let began = tokio::time::Instant::now();
+    kv.txn(KvTxn::new().then(KvOp::get("own/big"))).await.unwrap();
+    kv.put("own/a", "2").await.unwrap();
+    assert!(
+        began.elapsed().as_millis() >= 1_500,
+        "what a transaction reads counts"
+    );
     let is_recorded = |key: &str| {
         let log = |node| std::fs::read_to_string(hosts.path().join(format!("data-{node}/audit.log")));
         let logs: String = (1..=3).filter_map(|node| log(node).ok()).collect();

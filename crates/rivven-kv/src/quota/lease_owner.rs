@@ -38,14 +38,24 @@ impl KvStore {
         quotas: &KvQuotas,
         command: KvCommand,
     ) -> KvResponse {
-        let is_foreign = |lease: &LeaseId| {
-            let found = self.leases.get(*lease);
-            found.is_some_and(|(found, _)| !self.owners.is_counted_as(owner, found.owner))
-        };
-        if let Some(lease) = command.leases().into_iter().find(is_foreign) {
-            let message = format!("lease {lease} belongs to another client; create one of your own");
-            return KvResponse::Refused(Refusal::new("lease-not-owned", message));
+        let mut leases = command.leases().into_iter();
+        if let Err(refusal) = leases.try_for_each(|lease| self.check_lease_owner(owner, lease)) {
+            return KvResponse::Refused(refusal);
         }
         self.execute_for(owner, quotas, command)
+    }
+
+    /// Checks that `owner` has created `lease`, unless that has ended.
+    ///
+    /// # Errors
+    /// `lease-not-owned`.
+    pub fn check_lease_owner(&self, owner: &str, lease: LeaseId) -> Result<(), Refusal> {
+        match self.leases.get(lease) {
+            Some((found, _)) if !self.owners.is_counted_as(owner, found.owner) => {
+                let message = format!("lease {lease} belongs to another client; create one of your own");
+                Err(Refusal::new("lease-not-owned", message))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 }

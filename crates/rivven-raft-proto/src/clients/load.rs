@@ -21,6 +21,9 @@ const BYTES_PER_REQUEST: usize = 4 << 10;
 /// Time whose requests a client may send at once after a pause.
 const BURST: Duration = Duration::from_secs(1);
 
+/// Longest time for which answers make a client wait.
+const MAX_DEBT: Duration = Duration::from_secs(3_600);
+
 /// One client may have this fraction of all proposals in flight, so that others always find room.
 const SHARES: usize = 4;
 
@@ -218,14 +221,14 @@ impl ClientLoads {
         Ok(watch)
     }
 
-    /// Counts an answer of this many bytes, for which the next requests of the client wait.
-    pub fn charge(&self, client: &str, bytes: usize, per_second: u32) {
+    /// Counts an answer of this many bytes. Returns the time for which the next request of the client waits.
+    pub fn charge(&self, client: &str, bytes: usize, per_second: u32) -> Duration {
         let (cost, now) = (bytes / BYTES_PER_REQUEST, Instant::now());
-        if cost > 0 {
-            let mut loads = self.lock();
-            let never = now + Duration::from_secs(3_600);
-            load_of(&mut loads, client, now).take_turn(cost, per_second, now, never);
+        if cost == 0 {
+            return Duration::ZERO;
         }
+        let wait = load_of(&mut self.lock(), client, now).take_turn(cost, per_second, now, now + MAX_DEBT);
+        wait.unwrap_or(MAX_DEBT)
     }
 
     /// Adds what `grant` returns, numbers of proposals, bytes and watches, to the load of a client.

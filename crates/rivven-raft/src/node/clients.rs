@@ -1,6 +1,6 @@
 //! Clients of a node, as the replicated state knows them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use rivven_raft_proto::{
     StateMachine, clients::load::InFlight, command::CLIENT_COMMANDS_LEVEL, wire::ProposeResponse,
@@ -63,6 +63,29 @@ impl Inner {
             .pace(&client.name, 1, per_second, deadline)
             .await
     }
+
+    /// See [`RaftNode::charge_answer`].
+    pub(crate) fn charge_answer(&self, client: &str, bytes: usize) -> Duration {
+        let per_second = self.shared.numbers().client_limits.requests_per_second;
+        self.client_loads.charge(client, bytes, per_second)
+    }
+
+    /// Counts the replies to the client whose request the current task handles. A transaction can read much.
+    pub(crate) fn charge_replies(&self, responses: &[ProposeResponse]) {
+        let Some(client) = Principal::current() else {
+            return;
+        };
+        let bytes = responses.iter().map(|response| match response {
+            ProposeResponse::Done { reply } => reply.len(),
+            _ => 0,
+        });
+        self.charge_answer(&client.name, bytes.sum());
+    }
+
+    /// See [`RaftNode::limits_clients`].
+    pub(crate) fn limits_clients(&self) -> bool {
+        self.shared.numbers().rivven_level >= CLIENT_COMMANDS_LEVEL
+    }
 }
 
 impl<S: StateMachine> RaftNode<S> {
@@ -77,7 +100,14 @@ impl<S: StateMachine> RaftNode<S> {
     /// `rivven`.
     #[must_use]
     pub fn limits_clients(&self) -> bool {
-        self.inner().shared.numbers().rivven_level >= CLIENT_COMMANDS_LEVEL
+        self.inner().limits_clients()
+    }
+
+    /// Counts `bytes` that your own server sends to `client` against its rate on this node, where 4 KiB count as one
+    /// request. Returns the time for which the client's next request waits, and for which a stream should pause.
+    #[must_use = "a stream must pause for this time"]
+    pub fn charge_answer(&self, client: &str, bytes: usize) -> Duration {
+        self.inner().charge_answer(client, bytes)
     }
 
     /// Number of open sessions, as of the last batch of entries that this node has applied.

@@ -8,7 +8,7 @@ use rivven_raft_client::submit::{Proposal, Proposer, none_done};
 use rivven_raft_proto::{
     Consistency, ReadError,
     command::{ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
-    erased::{MachineType, Needs, decode_exact},
+    erased::{ErasedMachine, MachineType, Needs, decode_exact},
     machine::not_allowed,
     observer::Observer,
     system::{SessionTag, SystemCommand},
@@ -24,7 +24,7 @@ use rivven_transport_rpc::{
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    Refusal,
+    KvQuery, Refusal,
     node::{Inner, cut_off::without_leader},
     runtime::scope::entropy,
     service::{
@@ -84,6 +84,7 @@ pub(super) async fn propose_many(
         Via::Leader => node.propose_here(&accepted, caller.deadline).await,
         Via::Relay => relay::propose(&node, &accepted, caller.deadline).boxed().await,
     };
+    node.charge_replies(&responses);
     let mut room = ANSWER_BYTES;
     let mut responses = responses
         .into_iter()
@@ -235,9 +236,15 @@ pub(super) async fn query(
     } else {
         left
     };
+    let restricted = sender
+        .as_ref()
+        .filter(|_| keys.is_some() && node.limits_clients());
     let read = node
         .read_erased(query.consistency, within, |machine| {
             let answer = machine.query(role, keys, &query.body)?;
+            restricted.map_or(Ok(()), |client| {
+                check_lease_owner(machine, &client.name, &query.body)
+            })?;
             let kept = node.shared.readers.kept_store(machine, &query.body);
             kept.map_or(Ok(answer), |kept| kept.answer(&query.body))
         })
@@ -246,7 +253,7 @@ pub(super) async fn query(
         Ok(read) => match read.value {
             Ok(body) => {
                 if let Some(client) = &sender {
-                    loads.charge(&client.name, body.len(), limits.requests_per_second);
+                    node.charge_answer(&client.name, body.len());
                 }
                 WireQueryResponse::Answer {
                     applied_index: read.applied_index,
@@ -265,6 +272,14 @@ pub(super) async fn query(
             cause: error.to_string(),
         },
     })
+}
+
+/// Refuses a query about a lease of another client.
+fn check_lease_owner(machine: &dyn ErasedMachine, client: &str, query: &[u8]) -> Result<(), Refusal> {
+    match (machine.queried_store(), postcard::from_bytes(query)) {
+        (Some(store), Ok(KvQuery::Lease { lease })) => store.check_lease_owner(client, lease),
+        _ => Ok(()),
+    }
 }
 
 /// Response that makes the client ask another node, if this one must not answer `query`.
