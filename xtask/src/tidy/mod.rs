@@ -1,6 +1,7 @@
 //! `cargo xtask tidy`: checks conventions that the compiler does not. A test runs them too.
 
 mod codes;
+mod coupling;
 mod crypto;
 mod docs;
 mod edges;
@@ -65,6 +66,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
     findings.extend(methods::check(&files));
     findings.extend(modules::check(&files));
     findings.extend(sizes::check(root, &files)?);
+    findings.extend(coupling::check(root, &files)?);
     findings.extend(docs::check(root, &files));
     findings.extend(codes::check(root, &files)?);
     findings.extend(problems::check(root, &files)?);

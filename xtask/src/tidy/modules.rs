@@ -3,7 +3,7 @@
 //! Reads `use` declarations and paths that start with `crate`, `super`, `self` or a child module. A re-exported name
 //! counts as an import of the module that defines it. Tests are left out.
 
-mod scan;
+pub(super) mod scan;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

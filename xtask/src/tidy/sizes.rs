@@ -14,8 +14,6 @@ use super::{Files, Finding, modules};
 const UMBRELLA: &str = "rivven-cluster";
 /// Maximum number of lines in its `src`, comments and tests included.
 const MAX_UMBRELLA_LINES: usize = 3_000;
-/// Maximum number of lines of a crate, without comments, empty lines and tests.
-const MAX_CODE_LINES: usize = 11_000;
 /// Maximum number of top-level modules of a crate, without those for tests.
 const MAX_MODULES: usize = 15;
 
@@ -30,7 +28,6 @@ const BUILDS: [(&str, usize, &[&str]); 3] = [
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Size {
     lines: usize,
-    code_lines: usize,
     modules: usize,
 }
 
@@ -52,22 +49,10 @@ fn sizes(files: &Files) -> BTreeMap<&str, Size> {
         let size = sizes.entry(source.krate).or_default();
         size.lines += source.text.lines().count();
         if !source.is_test {
-            size.code_lines += code_lines(source.text);
             size.modules += usize::from(!source.module.is_empty() && !source.module.contains("::"));
         }
     }
     sizes
-}
-
-/// Lines before the tests of a file that are neither empty nor a comment.
-fn code_lines(text: &str) -> usize {
-    let code = text
-        .split_once("#[cfg(test)]\nmod tests {")
-        .map_or(text, |(code, _)| code);
-    let lines = code.lines().map(str::trim);
-    lines
-        .filter(|line| !line.is_empty() && !line.starts_with("//"))
-        .count()
 }
 
 fn check_size(name: &str, size: &Size) -> Vec<Finding> {
@@ -82,12 +67,6 @@ fn check_size(name: &str, size: &Size) -> Vec<Finding> {
             max_lines,
             "lines",
             "move the logic to the crate of its subject",
-        ),
-        (
-            size.code_lines,
-            MAX_CODE_LINES,
-            "lines of code",
-            "give a subject a crate of its own",
         ),
         (
             size.modules,
@@ -142,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tests_and_comments_are_no_code() {
+    fn test_modules_and_nested_ones_are_not_counted() {
         let file = |path: &str, text: &str| (format!("crates/x/src/{path}").into(), text.to_owned());
         let rust = vec![
             file("lib.rs", "//! X.\n\nmod a;\n#[cfg(test)]\nmod model;\n"),
@@ -156,7 +135,6 @@ mod tests {
         };
         let expected = Size {
             lines: 12,
-            code_lines: 5,
             modules: 1,
         };
         assert_eq!(sizes(&files), BTreeMap::from([("x", expected)]));
@@ -166,12 +144,11 @@ mod tests {
     fn each_limit_can_fail() {
         let size = |more| Size {
             lines: MAX_UMBRELLA_LINES + more,
-            code_lines: MAX_CODE_LINES + more,
             modules: MAX_MODULES + more,
         };
         assert_eq!(check_size(UMBRELLA, &size(0)).len(), 0);
-        assert_eq!(check_size(UMBRELLA, &size(1)).len(), 3);
-        assert_eq!(check_size("other", &size(1)).len(), 2);
+        assert_eq!(check_size(UMBRELLA, &size(1)).len(), 2);
+        assert_eq!(check_size("other", &size(1)).len(), 1);
         let compiled = BTreeSet::from(["quinn v1".to_owned(), "rustls-pki-types v1".to_owned()]);
         assert_eq!(check_build("x", &compiled, 2, &["rustls"]).len(), 0);
         assert_eq!(check_build("x", &compiled, 1, &["quinn"]).len(), 2);

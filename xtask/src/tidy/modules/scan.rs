@@ -17,9 +17,9 @@ const ITEMS: [&str; 9] = [
 
 /// Imports and items of a module, without its tests.
 #[derive(Debug, Default)]
-pub(super) struct Module {
+pub(crate) struct Module {
     /// Imports by `use`.
-    pub(super) uses: Vec<Use>,
+    pub(crate) uses: Vec<Use>,
     /// Names of items.
     pub(super) defines: BTreeSet<String>,
     /// Child modules that are compiled for tests only.
@@ -30,11 +30,11 @@ pub(super) struct Module {
 
 /// Import of one name.
 #[derive(Debug)]
-pub(super) struct Use {
+pub(crate) struct Use {
     /// Name in this module, or `*`.
     pub(super) name: String,
     /// Imported path.
-    pub(super) path: Vec<String>,
+    pub(crate) path: Vec<String>,
     /// Whether the module itself uses the name, and does not only re-export it.
     used: bool,
 }
@@ -52,7 +52,7 @@ impl Module {
 }
 
 /// Reads a file.
-pub(super) fn scan(text: &str) -> Module {
+pub(crate) fn scan(text: &str) -> Module {
     let tokens = tokens(text);
     let mut module = Module::default();
     let (mut rest, mut names, mut children) = (&tokens[..], BTreeSet::new(), BTreeSet::new());
