@@ -22,6 +22,8 @@ pub(crate) enum Condition {
     Failed { at_ms: u64 },
     /// Other replicas are preferred as leaders. Holds until this one leads again, or until the node restarts.
     Resigned,
+    /// Acknowledged position of data that the replica had before a crash, and lacks. Holds as long as `Stored`.
+    Lacks(Position),
 }
 
 /// Index of a node in the node table; never reused for another node.

@@ -146,13 +146,17 @@ fn later_commands() -> [PartitionCommand; 3] {
     ]
 }
 
-fn replica_commands() -> [ReplicaCommand; 4] {
+fn replica_commands() -> [ReplicaCommand; 5] {
     let (start, replicas) = (registration(1).start(), vec![(TopicId(0), 0, LeaderEpoch::FIRST)]);
     let boot_epoch = BootEpoch(start.boot_epoch.0 + 1);
     [
         ReplicaCommand::Crashed {
             start: Start { boot_epoch, ..start },
             positions: Some(vec![(TopicId(0), 0, rivven_partition::Position::EMPTY)]),
+        },
+        ReplicaCommand::Lacks {
+            start: Start { boot_epoch, ..start },
+            positions: vec![(TopicId(0), 0, rivven_partition::Position::EMPTY)],
         },
         ReplicaCommand::Fail {
             start,

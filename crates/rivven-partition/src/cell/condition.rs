@@ -48,11 +48,30 @@ pub enum ReplicaCommand {
         /// Topic, partition and ending leader epoch.
         replicas: Vec<(TopicId, u32, LeaderEpoch)>,
     },
+    /// Records that unverified replicas [lack](crate::Partition::lacking) data that they had. Follows
+    /// [`Self::Crashed`], and precedes the registration. Needs level 7.
+    Lacks {
+        /// Start that the crash was recorded for; refused otherwise.
+        start: Start,
+        /// Topic, partition, and the position up to which the node knows that data was acknowledged.
+        positions: Vec<(TopicId, u32, Position)>,
+    },
 }
 
 impl ReplicaCommand {
-    /// Level of the feature `rivven` that must be finalised before a command is proposed.
+    /// Level of the feature `rivven` that must be finalised before any of these commands is proposed.
     pub const LEVEL: u32 = 6;
+
+    /// Level of the feature `rivven` that this command needs.
+    #[must_use]
+    pub const fn level(&self) -> u32 {
+        match self {
+            Self::Crashed { .. } | Self::Fail { .. } | Self::Repaired { .. } | Self::Resign { .. } => {
+                Self::LEVEL
+            }
+            Self::Lacks { .. } => 7,
+        }
+    }
 }
 
 /// Last crash of a node.

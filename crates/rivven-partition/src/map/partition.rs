@@ -1,10 +1,10 @@
 //! [`Partition`]: read-only view of a partition.
 
-use std::fmt;
+use std::{fmt, ops::Range};
 
 use rivven_types::NodeId;
 
-use crate::{LeaderEpoch, MovePhase, PartitionEpoch, Start, cell::Cell, nodes::Nodes};
+use crate::{LeaderEpoch, MovePhase, PartitionEpoch, Position, Start, cell::Cell, nodes::Nodes};
 
 /// Replicas, leader and epochs of a partition.
 ///
@@ -54,6 +54,18 @@ impl<'a> Partition<'a> {
     /// [`Position`](crate::Position) does.
     pub fn unverified(self) -> impl Iterator<Item = NodeId> + use<'a> {
         self.ids(self.cell.unverified(self.nodes) & !self.cell.failed(self.nodes))
+    }
+
+    /// Unverified replicas whose storage is missing, or older than it was. The range goes from the position that a
+    /// replica has to the one that its node knows as acknowledged; more may be missing, also if it is empty.
+    ///
+    /// Only an operator can elect such a replica, or one that ends before that range does.
+    pub fn lacking(self) -> impl Iterator<Item = (NodeId, Range<Position>)> + use<'a> {
+        let (nodes, cell) = (self.nodes, self.cell);
+        cell.lacking(nodes).map(move |(slot, acknowledged)| {
+            let stored = cell.position(slot, nodes).unwrap_or(Position::EMPTY);
+            (nodes.id(slot), stored..acknowledged)
+        })
     }
 
     /// Replicas that their node has reported as failed. They are neither in sync nor eligible until they are repaired

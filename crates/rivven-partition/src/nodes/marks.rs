@@ -45,7 +45,7 @@ impl Cell {
             let (by, at) = (mark.by, self.index_of(mark.by.slot)?);
             let is_current = by == nodes.current_replica(by.slot);
             let holds = match mark.condition {
-                Condition::Stored(_) => {
+                Condition::Stored(_) | Condition::Lacks(_) => {
                     let is_latest = nodes.crash(by.slot).is_some_and(|crash| crash.restart == by);
                     is_latest
                         && self
@@ -89,7 +89,7 @@ impl Cell {
         self.conditions(slot, nodes)
             .find_map(|condition| match condition {
                 Condition::Failed { at_ms } => Some(at_ms),
-                Condition::Stored(_) | Condition::Resigned => None,
+                Condition::Stored(_) | Condition::Resigned | Condition::Lacks(_) => None,
             })
     }
 
@@ -100,9 +100,17 @@ impl Cell {
             .conditions(slot, nodes)
             .find_map(|condition| match condition {
                 Condition::Stored(position) => Some(position),
-                Condition::Failed { .. } | Condition::Resigned => None,
+                Condition::Failed { .. } | Condition::Resigned | Condition::Lacks(_) => None,
             });
         Some(stored.unwrap_or(Position::EMPTY))
+    }
+
+    /// Unverified replicas that lack data, each with the position up to which it knows that data was acknowledged.
+    pub(crate) fn lacking(&self, nodes: &Nodes) -> impl Iterator<Item = (Slot, Position)> {
+        self.holding(nodes).filter_map(|(_, mark)| match mark.condition {
+            Condition::Lacks(acknowledged) => Some((mark.by.slot, acknowledged)),
+            Condition::Stored(_) | Condition::Failed { .. } | Condition::Resigned => None,
+        })
     }
 
     pub(crate) fn has_resigned(&self, slot: Slot, nodes: &Nodes) -> bool {

@@ -16,6 +16,9 @@ impl View<'_> {
     ///
     /// The election waits for nodes that are not known to be gone. A single replica also waits for those that are gone
     /// or failed, unless its program reports no positions: then no later election would know more.
+    ///
+    /// A replica that lacks data counts as heard, but is not elected, nor is one that ends before data that another
+    /// knows as acknowledged.
     pub(super) fn best_unverified(&self, cell: &Cell) -> Option<usize> {
         let nodes = &self.map.nodes;
         let failed = cell.failed(nodes);
@@ -35,7 +38,12 @@ impl View<'_> {
         if missing & !gone & !failed != 0 {
             return None;
         }
-        let best = cell.among(heard).min_by_key(|replica| {
+        let may_be_whole = |replica: &Replica| {
+            let position = cell.position(replica.slot, nodes);
+            cell.lacking(nodes)
+                .all(|(slot, acknowledged)| slot != replica.slot && position >= Some(acknowledged))
+        };
+        let best = cell.among(heard).filter(may_be_whole).min_by_key(|replica| {
             let slot = replica.slot;
             let is_leaving = self.of(slot).availability == Availability::Leaving;
             let has_led = cell.leader() == Some(*replica);

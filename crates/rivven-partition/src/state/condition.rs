@@ -24,6 +24,7 @@ impl PartitionState {
             } => self.fail_all(start, &replicas, at_ms),
             ReplicaCommand::Repaired { start, replicas } => self.change_own(start, &replicas, Self::repaired),
             ReplicaCommand::Resign { start, replicas } => self.change_own(start, &replicas, Self::resign),
+            ReplicaCommand::Lacks { start, positions } => self.lacks(start, &positions),
         }
     }
 
@@ -47,18 +48,47 @@ impl PartitionState {
             Arc::make_mut(&mut self.map.nodes).set_crash(crash);
             effect.changed.push(Changed::Node(start.node));
         }
+        effect
+            .changed
+            .extend(self.mark_all(restart, keys, listed, Condition::Stored));
+        Ok(effect)
+    }
+
+    fn lacks(
+        &mut self,
+        start: Start,
+        positions: &[(TopicId, u32, Position)],
+    ) -> Result<Effect, PartitionError> {
+        let restart = self.check_restart(start)?;
+        if self.map.nodes.crash(restart.slot).map(|crash| crash.restart) != Some(restart) {
+            return Err(PartitionError::StaleStart { node: start.node });
+        }
+        let keys = self.check_batch(positions.iter().map(|(topic, partition, _)| (*topic, *partition)))?;
+        Ok(Effect {
+            changed: self.mark_all(restart, keys, positions, Condition::Lacks),
+            ..Effect::none()
+        })
+    }
+
+    /// Marks the replica `by` of each partition with the condition for its position.
+    fn mark_all(
+        &mut self,
+        by: Replica,
+        keys: Vec<PartitionKey>,
+        positions: &[(TopicId, u32, Position)],
+        condition: fn(Position) -> Condition,
+    ) -> Vec<Changed> {
         let cells = keys
             .into_iter()
-            .zip(listed)
+            .zip(positions)
             .filter_map(|(key, (_, _, position))| {
                 let cell = self.map.topics.cell(key)?;
                 let mut next = cell.clone();
-                next.mark(restart, Condition::Stored(*position));
+                next.mark(by, condition(*position));
                 self.finish(key, cell, next)
             });
         let cells = cells.collect();
-        effect.changed.extend(self.replace(cells));
-        Ok(effect)
+        self.replace(cells)
     }
 
     /// Replica under a start that follows the registered one, and every crash that is recorded.

@@ -116,6 +116,11 @@ impl World {
     /// Starts a node after a crash, with the offsets of its partitions if it knows them. The controller acts in
     /// between.
     fn restart(&mut self, node: NodeId, offsets: Option<&[u64]>) {
+        self.restart_lacking(node, offsets, None);
+    }
+
+    /// The same for a node that knows that partition 0 was `acknowledged` up to an offset that it lacks.
+    fn restart_lacking(&mut self, node: NodeId, offsets: Option<&[u64]>, acknowledged: Option<u64>) {
         let boot = self.start(node).boot_epoch.0 + 1;
         let at =
             |(partition, offset): (u32, &u64)| (ORDERS, partition, Position::new(LeaderEpoch(1), *offset));
@@ -124,6 +129,10 @@ impl World {
         self.members.insert(node, Liveness::Alive);
         self.propose(ReplicaCommand::Crashed { start, positions })
             .unwrap();
+        if let Some(offset) = acknowledged {
+            let positions = vec![at((0, &offset))];
+            self.propose(ReplicaCommand::Lacks { start, positions }).unwrap();
+        }
         self.settle();
         self.register(node, boot);
         self.settle();
@@ -190,6 +199,43 @@ fn a_leader_that_crashed_yields_to_an_intact_replica_and_is_in_sync_once_it_is_r
         world.report(&[1, 2, 3]).unwrap();
         assert_eq!(world.shape(), (Some(2), vec![1, 2, 3]));
     }
+}
+
+/// Starts all nodes after a crash, each with its offset and the one that it lacks.
+fn after_a_crash_of_all(found: [(u64, Option<u64>); 3]) -> World {
+    let mut world = World::three("2");
+    world.kill(&[1, 2, 3]);
+    for (node, (offset, acknowledged)) in (1..).zip(found) {
+        world.restart_lacking(node, Some(&[offset]), acknowledged);
+    }
+    world
+}
+
+#[test]
+fn no_replica_is_elected_that_lacks_acknowledged_data() {
+    let leader = |found| after_a_crash_of_all(found).partition().leader();
+    assert_eq!(leader([(0, Some(100)), (0, Some(90)), (0, Some(0))]), None);
+    assert_eq!(leader([(0, Some(100)), (0, Some(0)), (100, None)]), Some(3));
+    assert_eq!(leader([(0, Some(100)), (50, None), (60, None)]), None);
+    assert_eq!(leader([(0, Some(100)), (50, None), (100, None)]), Some(3));
+    assert_eq!(leader([(0, Some(0)), (0, None), (0, None)]), Some(2));
+}
+
+#[test]
+fn a_replica_lacks_data_until_it_restarts_with_it() {
+    let mut world = after_a_crash_of_all([(40, Some(100)); 3]);
+    let at = |offset| Position::new(LeaderEpoch(1), offset);
+    assert_eq!(world.partition().lacking().next(), Some((1, at(40)..at(100))));
+    let bytes = postcard::to_allocvec(&world.state).unwrap();
+    assert_eq!(
+        postcard::from_bytes::<PartitionState>(&bytes).unwrap(),
+        world.state
+    );
+
+    world.restart(2, Some(&[100]));
+    assert_eq!(world.shape(), (Some(2), vec![2]));
+    world.report(&[1, 2, 3]).unwrap();
+    assert_eq!(world.partition().lacking().count(), 0);
 }
 
 #[test]
