@@ -2,14 +2,19 @@
 
 mod driver;
 mod erased;
+mod holdings;
 pub(super) mod host;
 mod inventory;
+mod label;
 mod leftovers;
+mod positions;
 pub(super) mod restart;
+mod sealed;
 mod stranded;
 mod watchdog;
 
 pub use driver::Driver;
 pub use erased::{AnyPlane, Call};
+pub use holdings::Extent;
 pub use host::PlaneHost;
 pub use restart::Restart;

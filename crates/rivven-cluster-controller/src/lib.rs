@@ -16,6 +16,7 @@ pub mod shutdown;
 pub mod singleton;
 mod successors;
 
+pub use data_plane::Extent;
 pub use drain::{DrainBlocker, DrainStatus};
 pub use duty::{
     Duties, Duty, Failure, FailureCause, Fence, Follow, LEADER_LEASE, Lead, Release, Replica, ReportError,

@@ -83,6 +83,12 @@ pub enum StartError {
         /// Node named in the file.
         node: NodeId,
     },
+    /// The storage of the data plane belongs to another node. Give this node its own.
+    #[error("{message}")]
+    ForeignStore {
+        /// Both identities, and the remedy.
+        message: String,
+    },
     /// The QUIC endpoint could not be opened, usually because its port is in use.
     #[error(transparent)]
     Transport(#[from] rivven_transport::BindError),
@@ -119,6 +125,7 @@ impl StartError {
             Self::File { .. } => "data-file-unusable",
             Self::DiskFull { .. } => "disk-full",
             Self::ForeignFounding { .. } => "foreign-founding",
+            Self::ForeignStore { .. } => "foreign-store",
             Self::Transport(error) => error.code(),
             Self::Raft(error) => error.code(),
             Self::Gossip(error) => error.code(),

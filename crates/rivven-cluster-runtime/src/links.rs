@@ -1,5 +1,6 @@
 //! Links of this node to the other members: whether they answer, and how fast.
 
+mod clocks;
 pub(crate) mod contacts;
 mod slow;
 

@@ -1,10 +1,15 @@
 //! [`DataPlane`]: the user's program that stores partition data on this node.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_controller::{
-    Duty, Failure, FailureCause, Follow, Lead, Release, Replica, data_plane::Call, duty::PartitionKey,
+    Duty, Extent, Failure, FailureCause, Follow, Lead, Release, Replica, data_plane::Call, duty::PartitionKey,
 };
 use rivven_partition::{Position, TopicId};
 
@@ -80,6 +85,28 @@ pub trait DataPlane: Send + Sync + 'static {
     /// reaches the caller.
     fn stored(&self) -> impl Future<Output = Option<Vec<((TopicId, u32), Position)>>> + Send {
         async { None }
+    }
+
+    /// Directory of the storage, or any directory that is mounted, copied and lost with it. By default `None`. Has an
+    /// effect only together with [`Self::stored`].
+    ///
+    /// The node keeps the file `owner.json` there. It refuses the storage of another node or cluster with
+    /// `foreign-store`, and notices after a crash that it has got another one, such as an empty mount point. Its
+    /// replicas then [lack data](crate::Partition::lacking).
+    fn storage_dir(&self) -> Option<PathBuf> {
+        None
+    }
+
+    /// Data that a replica has now, from memory: the call must not block. [`Extent::EMPTY`] for one without data. By
+    /// default `None`: unknown.
+    ///
+    /// Called every 5 s and after [`Self::stopping`], and the result is kept in the data directory. A replica for which
+    /// [`Self::stored`] later reports less [lacks data](crate::Partition::lacking): it is filled from the others, or
+    /// its partition waits until the storage returns or an operator accepts the loss. Unclean elections
+    /// [compare](crate::PartitionManager::positions) the ends.
+    fn extent(&self, replica: (TopicId, u32)) -> Option<Extent> {
+        let _ = replica;
+        None
     }
 
     /// Called once, before any duty, while [`Cluster::start_with`](crate::Cluster::start_with) waits. Keep a clone
@@ -192,6 +219,14 @@ impl<D: DataPlane> AnyPlane for Erased<D> {
             Some(stored)
         }
         .boxed()
+    }
+
+    fn storage_dir(&self) -> Option<PathBuf> {
+        self.0.storage_dir()
+    }
+
+    fn extent(&self, replica: PartitionKey) -> Option<Extent> {
+        catch_unwind(AssertUnwindSafe(|| self.0.extent(replica))).ok()?
     }
 
     fn flush(&self) -> BoxFuture<'_, ()> {

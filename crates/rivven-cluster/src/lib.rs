@@ -77,9 +77,9 @@ pub use rivven_cluster_config::{
     PartitioningSection, Profile, RaftSection, Renewal, TlsSection,
 };
 pub use rivven_cluster_controller::{
-    AssignmentUpdate, AssignmentWatch, DrainBlocker, DrainStatus, Duties, Duty, Failure, FailureCause, Fence,
-    Follow, LEADER_LEASE, Lead, PartitionManager, RebalanceAction, Release, Replica, ReportError,
-    ShutdownReport, Singleton, SingletonRun, TopicChange,
+    AssignmentUpdate, AssignmentWatch, DrainBlocker, DrainStatus, Duties, Duty, Extent, Failure,
+    FailureCause, Fence, Follow, LEADER_LEASE, Lead, PartitionManager, RebalanceAction, Release, Replica,
+    ReportError, ShutdownReport, Singleton, SingletonRun, TopicChange,
 };
 pub use rivven_cluster_health::{
     ClusterHealth, ClusterWatch, Diagnosis, FailureLimit, FailureTolerance, HealthFinding, HealthProblem,

@@ -94,7 +94,7 @@ impl LocalNode {
             let machine = machine::machine(&config.data_dir);
             let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
             let starts = Starts::open(dir.path(), local.clone(), tasks.clone());
-            let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await;
+            let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await?;
             let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
             let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
             let founding = dir.path().join(FOUNDING_FILE);
@@ -169,6 +169,7 @@ impl LocalNode {
         gossip_keys::serve(&self.router, keys, raft);
         authorities::serve(&self.router, &self.tokens, tasks);
         fitness::serve(&self.router, raft);
+        self.plane().inspect(|host| host.serve(&self.router));
         tasks.spawn(gossip_keys::follow(Arc::clone(&keys.keyring), Arc::clone(raft)));
         if let Some(founding) = context.founders.accepted() {
             raft.start(&founding).await?;
@@ -210,7 +211,8 @@ impl LocalNode {
             if let Some(plane) = plane {
                 // A duty that blocks its thread may still write.
                 let is_intact = have_tasks_ended && !self.duties.has_failures();
-                report.warnings.extend(plane.stop(is_intact).await);
+                let map = self.raft.published.read(|state| state.map().clone());
+                report.warnings.extend(plane.stop(&map, is_intact).await);
             }
             lock(&self.plane).take();
             tracing::info!(node_id, ?report, "shut down");

@@ -18,6 +18,7 @@ use tokio::{
 use super::{
     host::{Phase, PlaneHost},
     leftovers::Leftovers,
+    restart::{self, Finding},
     stranded::Stranded,
     watchdog::{Method, Outcome, Watchdog, is_set},
 };
@@ -92,7 +93,8 @@ impl Driver {
     /// Drives the data plane until the node stops.
     pub async fn run(mut self) {
         let host = Arc::clone(&self.watchdog.host);
-        tokio::join!(host.save(), self.drive(&host));
+        let assignments = Arc::clone(&self.watchdog.assignments);
+        tokio::join!(host.save(), host.track(|| assignments.map()), self.drive(&host));
     }
 
     async fn drive(&mut self, host: &PlaneHost) {
@@ -100,10 +102,23 @@ impl Driver {
         let mut phase = host.phase.subscribe();
         let stops = |phase: &Phase| *phase > Phase::Serving;
         // An older map could close a replica that this node holds again.
+        let registered = async {
+            let finding = *host.restart.finding.wait().await;
+            if finding == Finding::ForeignStore {
+                std::future::pending::<()>().await;
+            }
+            assignments.registered().await;
+            finding
+        };
         tokio::select! {
             biased;
             true = phase.wait_for(stops).map(|stops| stops.is_ok()) => {}
-            () = assignments.registered() => self.add_stored(host),
+            finding = registered => {
+                self.add_stored(host);
+                if finding == Finding::RepeatedStart {
+                    self.fail_all();
+                }
+            }
         }
         let mut conditions = assignments.conditions.subscribe();
         let mut tick = interval(TICK);
@@ -140,6 +155,20 @@ impl Driver {
         let known =
             stored.filter_map(|((topic, partition), _)| Some(replica(map.topic_of(*topic)?, *partition)));
         self.leftovers.extend(known);
+    }
+
+    /// Fails the replicas of an old copy, which the cluster counts as in sync.
+    fn fail_all(&mut self) {
+        let assignments = Arc::clone(&self.watchdog.assignments);
+        let reason =
+            "the machine or its data directory was reset to an old copy, so it may lack acknowledged data";
+        for replica in held(&assignments.map(), assignments.me.node) {
+            self.leftovers.claim(replica.key());
+            self.hold(&replica);
+            (assignments.conditions)
+                .send_modify(|conditions| conditions.fail_outdated(replica.key(), reason));
+        }
+        self.note_failures();
     }
 
     fn tick(&mut self) {
@@ -215,20 +244,23 @@ impl Driver {
         }
     }
 
-    /// Makes `duty` the next one of its partition, in place of an earlier one that has not begun.
-    fn enqueue(&mut self, duty: Duty) {
-        let key = duty.replica().key();
-        let held = self.replicas.entry(key).or_insert_with(|| {
+    fn hold(&mut self, replica: &Replica) -> &mut Held {
+        self.replicas.entry(replica.key()).or_insert_with(|| {
             let inventory = &self.watchdog.host.inventory;
-            inventory.send_if_modified(|inventory| inventory.insert(duty.replica()));
+            inventory.send_if_modified(|inventory| inventory.insert(replica));
             Held {
-                replica: duty.replica().clone(),
+                replica: replica.clone(),
                 running: None,
                 next: None,
                 lead: None,
                 retried: None,
             }
-        });
+        })
+    }
+
+    /// Makes `duty` the next one of its partition, in place of an earlier one that has not begun.
+    fn enqueue(&mut self, duty: Duty) {
+        let (key, held) = (duty.replica().key(), self.hold(duty.replica()));
         held.lead = match &duty {
             Duty::Lead(lead) => Some(lead.clone()),
             Duty::Follow(_) | Duty::Release(_) | Duty::Close(_) => None,
@@ -346,10 +378,5 @@ fn replica(topic: TopicRef<'_>, partition: u32) -> Replica {
 
 /// Replicas that `node` holds.
 fn held(map: &PartitionMap, node: rivven_types::NodeId) -> impl Iterator<Item = Replica> {
-    map.topics().flat_map(move |topic| {
-        let partitions = (0..).zip(topic.partitions());
-        let held =
-            partitions.filter(move |(_, partition)| partition.replicas().any(|replica| replica == node));
-        held.map(move |(number, _)| replica(topic, number))
-    })
+    restart::held(map, node).filter_map(|(topic, partition)| Some(replica(map.topic_of(topic)?, partition)))
 }

@@ -1,10 +1,11 @@
 //! [`AnyPlane`]: a [`DataPlane`](crate::DataPlane) as a trait object, so that the code that drives it is compiled once.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use futures_util::future::BoxFuture;
 use rivven_partition::Position;
 
+use super::Extent;
 use crate::duty::{Duty, Failure, PartitionKey};
 
 /// Call of the data plane about one partition.
@@ -23,6 +24,12 @@ pub trait AnyPlane: Send + Sync {
 
     /// `DataPlane::stored`, ascending and without repetitions.
     fn positions(&self) -> BoxFuture<'_, Option<Vec<(PartitionKey, Position)>>>;
+
+    /// `DataPlane::storage_dir`.
+    fn storage_dir(&self) -> Option<PathBuf>;
+
+    /// `DataPlane::extent`; `None` after a panic.
+    fn extent(&self, replica: PartitionKey) -> Option<Extent>;
 
     /// `DataPlane::stopping`.
     fn flush(&self) -> BoxFuture<'_, ()>;

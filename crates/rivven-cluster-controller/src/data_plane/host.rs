@@ -9,7 +9,8 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use rivven_partition::Start;
+use rivven_cluster_runtime::StartError;
+use rivven_partition::{PartitionMap, Start};
 use rivven_transport::{LocalIdentity, TaskGroup};
 use tokio::{
     sync::watch,
@@ -19,7 +20,9 @@ use tokio::{
 use super::{
     erased::AnyPlane,
     inventory::{self, CleanStop, Inventory, digest},
+    label::Store,
     restart::Restart,
+    sealed,
 };
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -27,6 +30,9 @@ const LOG_TARGET: &str = "rivven_cluster::data_plane::host";
 
 /// Minimum interval between writes of the inventory.
 const SAVE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Interval at which the extents of the replicas are written to the data directory, if they have changed.
+const EXTENT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time limit for releasing the partitions that no other node has taken over, and for the calls of `follow` to return.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,38 +60,52 @@ pub struct PlaneHost {
 impl PlaneHost {
     /// Asks the plane, if there is one, for its data, and compares it with the last stop. The caller has locked the
     /// data directory `dir`.
+    ///
+    /// # Errors
+    /// The storage of the plane belongs to another node.
     pub async fn open(
         plane: Option<Arc<dyn AnyPlane>>,
         dir: &Path,
         local: &LocalIdentity,
         tasks: &TaskGroup,
-    ) -> Option<Arc<Self>> {
-        let plane = plane?;
+    ) -> Result<Option<Arc<Self>>, StartError> {
+        let Some(plane) = plane else { return Ok(None) };
         let me = Start {
             node: local.node,
             instance: local.instance,
             boot_epoch: local.boot_epoch,
         };
         let path = dir.join(inventory::FILE);
-        let mut inventory = Inventory::read(&path);
+        let mut inventory: Inventory = sealed::read(&path).unwrap_or_default();
         let positions = plane.positions().await;
+        let has_data = positions.as_ref().is_some_and(|positions| !positions.is_empty());
+        let store = (plane.storage_dir()).map(|dir| Store::open(dir, (local.cluster, me), has_data));
+        if let Some(message) = store.as_ref().and_then(Store::of_other_node) {
+            return Err(StartError::ForeignStore { message });
+        }
         let found = digest(positions.as_deref());
         let clean_stop = inventory.clean_stop.take();
         let clean_stop = clean_stop.filter(|stop| stop.is_continued_by(me, found));
-        let boot_epoch = clean_stop.map_or(me.boot_epoch, |stop| stop.intact_since);
-        let intact_since = Start { boot_epoch, ..me };
-        Some(Arc::new(Self {
+        let intact_since = clean_stop.map_or(me.boot_epoch, |stop| stop.intact_since);
+        Ok(Some(Arc::new(Self {
             plane,
             tasks: tasks.clone(),
             inventory: watch::Sender::new(inventory),
             phase: watch::Sender::new(Phase::Serving),
-            restart: Arc::new(Restart {
-                intact_since,
-                positions,
-            }),
+            restart: Arc::new(Restart::new((me, intact_since), positions, store, (dir, tasks))),
             me,
             path,
-        }))
+        })))
+    }
+
+    /// Keeps the extents in the data directory up to date. No duty waits for that. Never returns.
+    pub(super) async fn track(&self, map: impl Fn() -> PartitionMap) {
+        loop {
+            sleep(EXTENT_INTERVAL).await;
+            if let Err(error) = self.note_extents(&map(), false).await {
+                tracing::debug!(target: LOG_TARGET, node_id = self.me.node, error, "the extents of the replicas were not written");
+            }
+        }
     }
 
     /// Writes the inventory whenever it changes. No duty waits for that. Never returns.
@@ -120,12 +140,13 @@ impl PlaneHost {
 
     /// Lets the plane flush after its last call, and records a clean stop if `is_intact`. Returns a warning if that
     /// fails.
-    pub async fn stop(&self, is_intact: bool) -> Option<String> {
+    pub async fn stop(&self, map: &PartitionMap, is_intact: bool) -> Option<String> {
         let stop = async {
             self.plane.flush().await;
+            self.note_extents(map, is_intact).await?;
             let clean_stop = CleanStop {
                 start: self.me,
-                intact_since: self.restart.intact_since.boot_epoch,
+                intact_since: self.restart.intact_since(),
                 digest: digest(self.plane.positions().await.as_deref()),
             };
             self.write(is_intact.then_some(clean_stop)).await
@@ -133,20 +154,31 @@ impl PlaneHost {
         let limit = self.plane.time_limit();
         let cause = match timeout(limit, AssertUnwindSafe(stop).catch_unwind()).await {
             Ok(Ok(Ok(()))) => return None,
-            Ok(Ok(Err(error))) => format!("{} was not written: {error}", self.path.display()),
+            Ok(Ok(Err(error))) => error,
             Ok(Err(_)) => "the data plane panicked while it stopped".to_owned(),
             Err(_) => format!("the data plane has not stopped within {limit:?}"),
         };
         Some(format!("{cause}; the next start counts as one after a crash"))
     }
 
+    async fn note_extents(&self, map: &PartitionMap, is_final: bool) -> Result<(), String> {
+        let keys: Vec<_> = self.inventory.borrow().keys().collect();
+        let extents = keys
+            .into_iter()
+            .filter_map(|key| Some((key, self.plane.extent(key)?)));
+        self.restart.note(map, extents.collect(), is_final).await
+    }
+
     async fn write(&self, clean_stop: Option<CleanStop>) -> Result<(), String> {
         let (mut inventory, path) = (self.inventory.borrow().clone(), self.path.clone());
         inventory.clean_stop = clean_stop;
-        let written = self.tasks.blocking(move || inventory.write(&path)).await;
+        let written = self
+            .tasks
+            .blocking(move || sealed::write(&path, &inventory))
+            .await;
         written
             .unwrap_or_else(|error| Err(error.into()))
-            .map_err(|error| error.to_string())
+            .map_err(|error| format!("{} was not written: {error}", self.path.display()))
     }
 }
 

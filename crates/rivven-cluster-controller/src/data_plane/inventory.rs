@@ -1,29 +1,16 @@
 //! [`Inventory`]: the file in which a node remembers the replicas of its data plane, and whether it stopped cleanly.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    path::Path,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_partition::{Position, Start, TopicId, TopicName};
 use rivven_types::BootEpoch;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::duty::{PartitionKey, Replica};
 
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::data_plane::inventory";
-
 /// Name of the file in the data directory.
 pub(super) const FILE: &str = "replicas";
-
-/// First byte of the file.
-const VERSION: u8 = 0;
-
-/// Limit for reading the file, in bytes: twice its size with the most topics and partitions.
-const MAX_BYTES: u64 = 64 << 20;
 
 /// Replicas that the data plane may hold data of. Losing the file is safe: the next start counts as one after a crash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,19 +54,6 @@ pub(super) fn digest(positions: Option<&[(PartitionKey, Position)]>) -> u64 {
 }
 
 impl Inventory {
-    /// Reads the file. One that is missing or damaged counts as empty.
-    pub(super) fn read(path: &Path) -> Self {
-        let damaged = || io::Error::from(io::ErrorKind::InvalidData);
-        let read =
-            rivven_disk::read(path, MAX_BYTES).and_then(|bytes| Self::decode(&bytes).ok_or_else(damaged));
-        read.unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "the list of replicas is unreadable and is written anew");
-            }
-            Self::default()
-        })
-    }
-
     /// Adds a replica. Returns whether it is new.
     pub(super) fn insert(&mut self, replica: &Replica) -> bool {
         let new = || (replica.topic.to_string(), BTreeSet::new());
@@ -99,6 +73,11 @@ impl Inventory {
         removed
     }
 
+    pub(super) fn keys(&self) -> impl Iterator<Item = PartitionKey> {
+        let topics = self.topics.iter();
+        topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|partition| (*id, *partition)))
+    }
+
     pub(super) fn replicas(&self) -> impl Iterator<Item = Replica> {
         self.topics.iter().flat_map(|(id, (name, partitions))| {
             let topic = TopicName::new(name).ok();
@@ -111,23 +90,6 @@ impl Inventory {
             })
         })
     }
-
-    /// Replaces the file durably.
-    pub(super) fn write(&self, path: &Path) -> io::Result<()> {
-        rivven_disk::replace(path, &self.encode()?, 0o600)
-    }
-
-    fn encode(&self) -> io::Result<Vec<u8>> {
-        let mut bytes = postcard::to_allocvec(&(VERSION, self)).map_err(io::Error::other)?;
-        bytes.extend(xxh3_64(&bytes).to_le_bytes());
-        Ok(bytes)
-    }
-
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let (body, checksum) = bytes.split_last_chunk()?;
-        let body = Some(body).filter(|body| xxh3_64(body).to_le_bytes() == *checksum)?;
-        postcard::from_bytes(body.strip_prefix(&[VERSION])?).ok()
-    }
 }
 
 #[cfg(test)]
@@ -136,6 +98,7 @@ mod tests {
     use rivven_types::InstanceId;
 
     use super::*;
+    use crate::data_plane::sealed::{decode, encode};
 
     fn start(disk: u8, boot: u64) -> Start {
         Start {
@@ -154,10 +117,10 @@ mod tests {
         };
         let mut inventory = Inventory::default();
         assert!(inventory.insert(&replica) && !inventory.insert(&replica));
-        let bytes = inventory.encode().unwrap();
+        let bytes = encode(&inventory).unwrap();
         assert_eq!(bytes[..bytes.len() - 8], [0, 0, 1, 7, 1, b't', 1, 3]);
         assert!(
-            Inventory::decode(&bytes)
+            decode::<Inventory>(&bytes)
                 .unwrap()
                 .replicas()
                 .eq([replica.clone()])
@@ -165,8 +128,8 @@ mod tests {
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1;
-            assert_eq!(Inventory::decode(&flipped), None);
-            assert_eq!(Inventory::decode(&bytes[..at]), None);
+            assert_eq!(decode::<Inventory>(&flipped), None);
+            assert_eq!(decode::<Inventory>(&bytes[..at]), None);
         }
         assert!(inventory.remove(replica.key()));
         assert_eq!(inventory, Inventory::default());

@@ -1,11 +1,24 @@
-//! [`Restart`]: what a node tells the cluster about its data before it registers.
+//! [`Restart`]: compares the data that a start has found with what the cluster expects, and tells the cluster the
+//! result before the node registers.
 
-use std::time::Duration;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use rivven_cluster_runtime::local_raft::LocalRaft;
-use rivven_partition::{Partition, PartitionMap, Position, ReplicaCommand, Start};
+use rivven_cluster_runtime::{ProblemKind, local_raft::LocalRaft};
+use rivven_partition::{PartitionMap, Position, ReplicaCommand, Start};
 use rivven_raft::Consistency;
+use rivven_transport::TaskGroup;
+use rivven_types::{BootEpoch, NodeId};
+use tokio::sync::{Mutex, SetOnce};
 
+use super::{
+    holdings::{self, Extent, Found, Holdings, Past},
+    label::Store,
+    sealed,
+};
 use crate::duty::{PartitionKey, batches};
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -17,63 +30,242 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Data that this start has found.
 #[derive(Debug)]
 pub struct Restart {
-    /// First start after the last crash: this one, unless it follows a clean stop.
-    pub(super) intact_since: Start,
-    /// Result of [`DataPlane::stored`](crate::DataPlane::stored), ascending.
+    me: Start,
+    /// First start after the last crash, by the data directory: this one, unless it follows a clean stop.
+    intact_since: BootEpoch,
+    /// Result of `DataPlane::stored`, ascending.
     pub(super) positions: Option<Vec<(PartitionKey, Position)>>,
+    /// Storage, if the data plane names one.
+    store: Option<Store>,
+    /// Content of the file at `path`. Locked while it is written.
+    holdings: Mutex<Holdings>,
+    path: PathBuf,
+    tasks: TaskGroup,
+    pub(super) finding: SetOnce<Finding>,
+}
+
+/// Result of the comparison with the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// The cluster knows the state of the data, which is intact since this start.
+    Recorded(BootEpoch),
+    /// The data directory is an old copy, and the cluster takes this process for one that had newer data.
+    RepeatedStart,
+    /// The storage belongs to another history. The node does not register.
+    ForeignStore,
 }
 
 impl Restart {
-    /// Records the last crash, unless a start after it is registered. Must precede the registration, which lets the
-    /// controller elect this process. Returns `false` if that failed.
-    pub(crate) async fn record(&self, raft: &LocalRaft) -> bool {
-        let node = self.intact_since.node;
-        let registered = raft
-            .published
-            .read(|state| Some(state.map().node(node)?.registration.start()));
-        if registered
-            .is_some_and(|start| start.instance == self.intact_since.instance && start >= self.intact_since)
-        {
-            return true;
+    /// Reads the holdings in the data directory `dir`.
+    pub(super) fn new(
+        (me, intact_since): (Start, BootEpoch),
+        positions: Option<Vec<(PartitionKey, Position)>>,
+        store: Option<Store>,
+        (dir, tasks): (&Path, &TaskGroup),
+    ) -> Self {
+        let path = dir.join(holdings::FILE);
+        Self {
+            me,
+            intact_since,
+            positions,
+            store,
+            holdings: Mutex::new(sealed::read(&path).unwrap_or(Holdings::unknown(me.boot_epoch))),
+            path,
+            tasks: tasks.clone(),
+            finding: SetOnce::new(),
         }
+    }
+
+    /// Checks the storage, and records the last crash and the data that is missing. Must precede the registration,
+    /// which lets the controller elect this process. Returns whether the node may register.
+    pub(crate) async fn record(&self, raft: &LocalRaft) -> bool {
+        if !self.finding.initialized() {
+            match self.compare(raft).await {
+                Ok(finding) => drop(self.finding.set(finding)),
+                Err(error) => {
+                    tracing::info!(target: LOG_TARGET, node_id = self.me.node, error, "not registered yet; trying again");
+                }
+            }
+        }
+        self.finding
+            .get()
+            .is_some_and(|finding| *finding != Finding::ForeignStore)
+    }
+
+    /// First start after the last crash.
+    pub(super) fn intact_since(&self) -> BootEpoch {
+        match self.finding.get() {
+            Some(Finding::Recorded(since)) => *since,
+            Some(Finding::RepeatedStart | Finding::ForeignStore) | None => self.intact_since,
+        }
+    }
+
+    /// Whether the storage is this node's, and the cluster knows its state.
+    pub(super) fn is_recorded(&self) -> bool {
+        matches!(self.finding.get(), Some(Finding::Recorded(_)))
+    }
+
+    /// Writes the `extents` of the replicas to the data directory, if they have changed. `is_final` says that the node
+    /// stops cleanly.
+    pub(super) async fn note(
+        &self,
+        map: &PartitionMap,
+        extents: Vec<(PartitionKey, Extent)>,
+        is_final: bool,
+    ) -> Result<(), String> {
+        if !self.is_recorded() {
+            return Ok(());
+        }
+        let mut stored = self.holdings.lock().await;
+        let mut holdings = stored.clone();
+        // An older map could lack replicas that this node holds.
+        if map.node(self.me.node).map(|node| node.registration.start()) == Some(self.me) {
+            holdings.settle(|key| in_sync_under(map, key, self.me));
+        }
+        holdings.note(extents.into_iter(), is_final);
+        if holdings != *stored {
+            *stored = self.write(holdings).await?;
+        }
+        Ok(())
+    }
+
+    async fn compare(&self, raft: &LocalRaft) -> Result<Finding, String> {
         // The local map and the local feature level may be outdated.
         let read = raft.read(Consistency::Linearizable, TIMEOUT, |state| {
             state.partitions.map().clone()
         });
-        let Ok(read) = read.await else { return false };
-        if !raft.records_replicas().await {
-            return true;
+        let map = read.await.map_err(|error| error.to_string())?.value;
+        let positions = self.positions.as_deref().unwrap_or_default();
+        let refusal = (self.store.as_ref()).and_then(|store| store.of_other_history(&map, positions));
+        if refusal.is_some() {
+            raft.context.problems.note(ProblemKind::ForeignStore, refusal);
+            return Ok(Finding::ForeignStore);
         }
-        for command in self.commands(&read.value) {
-            if let Err(error) = raft.propose_replicas(command, TIMEOUT).await {
-                tracing::info!(target: LOG_TARGET, node_id = node, code = error.code(), %error, "not registered yet; trying again");
-                return false;
+        let registered = map.node(self.me.node).map(|node| node.registration.start());
+        let registered = registered.filter(|start| start.instance == self.me.instance);
+        let registered = registered.map(|start| start.boot_epoch);
+        if registered >= Some(self.me.boot_epoch) {
+            return Ok(Finding::RepeatedStart);
+        }
+        let mut stored = self.holdings.lock().await;
+        let (holdings, boot_epoch) = self.judge(stored.clone(), &map, registered);
+        if registered.is_some_and(|registered| registered < boot_epoch) {
+            for command in self.commands(
+                &map,
+                Start {
+                    boot_epoch,
+                    ..self.me
+                },
+                &holdings,
+            ) {
+                if raft.has_level(command.level()).await {
+                    let proposed = raft.propose_replicas(command, TIMEOUT).await;
+                    proposed.map_err(|error| error.to_string())?;
+                }
             }
         }
-        true
+        self.claim_store().await?;
+        *stored = self.write(holdings).await?;
+        if let count @ 1.. = stored.lacking().count() {
+            tracing::warn!(
+                target: LOG_TARGET,
+                node_id = self.me.node,
+                replicas = count,
+                "the storage is missing or older than it was; its replicas lead only once they are filled again"
+            );
+        }
+        Ok(Finding::Recorded(boot_epoch))
     }
 
-    fn commands(&self, map: &PartitionMap) -> Vec<ReplicaCommand> {
-        let start = self.intact_since;
-        let precedes = |known: Start| known.instance == start.instance && known < start;
-        if !map
-            .node(start.node)
-            .is_some_and(|node| precedes(node.registration.start()))
-        {
-            return Vec::new();
-        }
+    /// Holdings of this start, and the first start after the last crash. `registered` is the start of this data
+    /// directory that the cluster knows.
+    fn judge(
+        &self,
+        mut holdings: Holdings,
+        map: &PartitionMap,
+        registered: Option<BootEpoch>,
+    ) -> (Holdings, BootEpoch) {
+        let past = match registered {
+            Some(registered) if registered > holdings.boot_epoch => Past::OldCopy,
+            Some(registered) if registered < self.intact_since => Past::Changed,
+            Some(_) | None => Past::Unchanged,
+        };
+        let found = Found {
+            boot_epoch: self.me.boot_epoch,
+            store: self.store.as_ref().and_then(Store::id),
+            positions: self.positions.as_deref().unwrap_or_default(),
+            past,
+        };
+        // A plane that names no storage and no extent may keep its data in memory, and expects to lead without it.
+        let is_tracked = self.positions.is_some() && (self.store.is_some() || holdings.has_extents());
+        holdings.settle(|key| in_sync_under(map, key, self.me));
+        let held = held(map, self.me.node).filter(|_| is_tracked && registered.is_some());
+        let has_changed = holdings.start(found, held) || past == Past::OldCopy;
+        (
+            holdings,
+            if has_changed {
+                self.me.boot_epoch
+            } else {
+                self.intact_since
+            },
+        )
+    }
+
+    /// Commands that record a crash before `start`.
+    fn commands(&self, map: &PartitionMap, start: Start, holdings: &Holdings) -> Vec<ReplicaCommand> {
         let crashed = |positions| ReplicaCommand::Crashed { start, positions };
         let Some(positions) = &self.positions else {
             return vec![crashed(None)];
         };
-        let is_held = |partition: Partition<'_>| partition.replicas().any(|node| node == start.node);
-        let held = positions.iter().filter_map(|&((topic, partition), position)| {
-            let found = map.partition_of(topic, partition);
-            found.is_some_and(is_held).then_some((topic, partition, position))
-        });
-        match held.collect::<Vec<_>>() {
-            held if held.is_empty() => vec![crashed(Some(held))],
-            held => batches(&held).map(Some).map(crashed).collect(),
-        }
+        let flat = |((topic, partition), position)| (topic, partition, position);
+        let held = positions
+            .iter()
+            .filter(|(key, _)| in_sync_under(map, *key, start).is_some());
+        let held: Vec<_> = held.copied().map(flat).collect();
+        let lacking: Vec<_> = holdings.lacking().map(flat).collect();
+        (held.is_empty().then(Vec::new).into_iter())
+            .chain(batches(&held))
+            .map(|positions| crashed(Some(positions)))
+            .chain(batches(&lacking).map(|positions| ReplicaCommand::Lacks { start, positions }))
+            .collect()
     }
+
+    async fn claim_store(&self) -> Result<(), String> {
+        let Some(store) = self.store.clone() else {
+            return Ok(());
+        };
+        let claim = move || match store.claim() {
+            // Only a node that serves can apply retention, and so make room for the next start.
+            Err(error) if rivven_disk::is_full(&error) => Ok(()),
+            claimed => claimed,
+        };
+        let claimed = self.tasks.blocking(claim).await.map_err(io::Error::from);
+        (claimed.flatten()).map_err(|error| format!("the owner of the storage was not written: {error}"))
+    }
+
+    async fn write(&self, holdings: Holdings) -> Result<Holdings, String> {
+        let path = self.path.clone();
+        let write = move || sealed::write(&path, &holdings).map(|()| holdings);
+        let written = self.tasks.blocking(write).await.map_err(io::Error::from);
+        (written.flatten()).map_err(|error| format!("{} was not written: {error}", self.path.display()))
+    }
+}
+
+/// Partitions of which `node` holds a replica.
+pub(super) fn held(map: &PartitionMap, node: NodeId) -> impl Iterator<Item = PartitionKey> {
+    map.topics().flat_map(move |topic| {
+        let partitions = (0..).zip(topic.partitions());
+        let held = partitions.filter(move |(_, of)| of.replicas().any(|replica| replica == node));
+        held.map(move |(number, _)| (topic.id, number))
+    })
+}
+
+/// Start of the data directory of `me` under which its replica is recorded as in sync. `None` if it holds no replica.
+fn in_sync_under(map: &PartitionMap, key: PartitionKey, me: Start) -> Option<Option<BootEpoch>> {
+    let partition = map.partition_of(key.0, key.1)?;
+    let own = partition
+        .in_sync_starts()
+        .find(|start| start.instance == me.instance);
+    let is_held = partition.replicas().any(|node| node == me.node);
+    is_held.then_some(own.map(|start| start.boot_epoch))
 }

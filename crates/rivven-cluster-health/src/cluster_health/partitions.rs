@@ -56,6 +56,10 @@ pub(super) struct ReplicaReport {
     pub(super) unverified: Vec<NodeId>,
     /// Whether the partition has no leader, and its last in-sync replicas were on data directories that are shut out.
     pub(super) disks_are_gone: bool,
+    /// Nodes whose storage is missing or older than it was.
+    pub(super) lacking: Vec<NodeId>,
+    /// Offsets from the greatest that one of those has to the greatest that they know as acknowledged.
+    pub(super) lacked: (u64, u64),
 }
 
 impl ReplicaReport {
@@ -130,6 +134,15 @@ impl PartitionReport {
             failed_last_copy: partition.failed().find(|node| partition.is_last_copy(*node)),
             unverified: partition.unverified().filter(lives).collect(),
             disks_are_gone: partition.leader().is_none() && disks_are_gone(map, partition),
+            lacking: partition.lacking().map(|(node, _)| node).collect(),
+            lacked: partition
+                .lacking()
+                .fold((0, 0), |(stored, acknowledged), (_, lacked)| {
+                    (
+                        stored.max(lacked.start.offset),
+                        acknowledged.max(lacked.end.offset),
+                    )
+                }),
         };
         if !is_led {
             self.leaderless += 1;

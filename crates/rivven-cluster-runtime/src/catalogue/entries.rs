@@ -330,6 +330,17 @@ catalogue! {
         command: OnNode("rivven-node status --node"),
         impairs: Voting,
     }
+    /// The storage of the data plane belongs to another cluster, or to another history of this one. It is not used.
+    ForeignStore("foreign-store", Degraded, "its partition data belongs to another cluster") {
+        remedy: "restart the node with its own storage, or with an empty one",
+        command: OnNode("rivven-node status --node"),
+        impairs: Both,
+    }
+    /// The data plane has kept data that a leader lacked, and that may have been acknowledged.
+    DataSetAside("data-set-aside", Degraded, "it has set aside data that its leader lacks") {
+        remedy: "append that data again or drop it, with the commands that the message names",
+        command: OnNode("rivven-node status --node"),
+    }
     /// A call of the data plane does not return, so its partition may not be served.
     DutyHung("duty-hung", Unhealthy, "a call of its data plane hangs") {
         remedy: "check the program and its disk; after the time limit of the data plane the replica fails",

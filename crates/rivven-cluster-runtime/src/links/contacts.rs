@@ -3,7 +3,7 @@
 //! Gossip detects that a node is gone, and Raft that there is no quorum, but neither reports the cause: a name that
 //! does not resolve, another certificate authority, a wrong clock, a firewall. Calls between the members do.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Mutex, time::Duration};
 
 use futures_util::future::{join_all, select_all};
 use rivven_cluster_client::{clock, mutex::lock};
@@ -11,6 +11,8 @@ use rivven_raft::RaftStatus;
 use rivven_transport::{CallCtx, CallError, Method, Router, Transport, methods};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until};
+
+use super::clocks::{Clocks, Now};
 
 /// Timeout of a call.
 const ASK_TIMEOUT: Duration = Duration::from_millis(750);
@@ -125,6 +127,7 @@ impl Known {
 #[derive(Debug)]
 pub struct Contacts {
     known: Mutex<BTreeMap<NodeId, Known>>,
+    clocks: Mutex<Clocks>,
     /// Last known leader.
     leader: Mutex<Option<NodeId>>,
     since: Instant,
@@ -141,6 +144,7 @@ impl Contacts {
     pub fn new() -> Self {
         Self {
             known: Mutex::default(),
+            clocks: Mutex::default(),
             leader: Mutex::default(),
             since: Instant::now(),
         }
@@ -183,7 +187,7 @@ impl Contacts {
             }
         }
         let asking = members.into_iter().map(|node| async move {
-            let answer = ask(transport, node).await;
+            let answer = ask(transport, node, &self.clocks).await;
             let answers = answer.is_ok();
             let mut known = lock(&self.known);
             let (before, asked) = (known.get(&node), Instant::now());
@@ -200,6 +204,24 @@ impl Contacts {
             answers
         });
         join_all(asking).await.into_iter().all(|answers| answers)
+    }
+
+    /// Median of the members' clocks, or the range between the two in the middle. `None` unless a majority of the
+    /// voters takes part. Calls voters only while too few readings are recent.
+    pub async fn agreed_ms(&self, transport: &Transport, raft: &RaftStatus) -> Option<RangeInclusive<u64>> {
+        let unread = || -> Vec<NodeId> {
+            let (clocks, now) = (lock(&self.clocks), now());
+            let others = raft.voters.iter().copied().filter(|node| *node != raft.node_id);
+            others.filter(|node| clocks.of(*node, now).is_none()).collect()
+        };
+        let is_majority = || 2 * unread().len() < raft.voters.len();
+        if !is_majority() {
+            let calls = unread()
+                .into_iter()
+                .map(|node| ask(transport, node, &self.clocks));
+            join_all(calls).await;
+        }
+        is_majority().then(|| lock(&self.clocks).median(now()))
     }
 
     /// Members that do not answer, with their last errors.
@@ -257,14 +279,19 @@ pub async fn call_repeatedly<M: Method>(
     select_all(calls).await.0
 }
 
+fn now() -> Now {
+    (Instant::now(), clock::unix_ms())
+}
+
 /// Difference of the local clock to that of `member`, or the reason why it does not answer.
-async fn ask(transport: &Transport, member: NodeId) -> Result<Option<i64>, String> {
+async fn ask(transport: &Transport, member: NodeId, clocks: &Mutex<Clocks>) -> Result<Option<i64>, String> {
     let asked = clock::unix_ms();
     match call_repeatedly::<Clock>(transport, member, &(), transport.patience(member, ASK_TIMEOUT))
         .await
         .0
     {
         Ok(theirs) => {
+            lock(clocks).note(member, theirs, now());
             // The member read its clock between the two local readings.
             let ours = asked.midpoint(clock::unix_ms());
             Ok(Some(ours.cast_signed().saturating_sub(theirs.cast_signed())))

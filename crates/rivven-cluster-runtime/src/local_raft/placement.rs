@@ -66,8 +66,13 @@ impl LocalRaft {
 impl LocalRaft {
     /// Whether this node knows that the feature level of [`ReplicaCommand`] is finalised.
     pub async fn records_replicas(&self) -> bool {
+        self.has_level(ReplicaCommand::LEVEL).await
+    }
+
+    /// Whether the feature `rivven` is finalised at `level` or above, as far as this node knows.
+    pub async fn has_level(&self, level: u32) -> bool {
         let Some(raft) = self.get() else { return false };
         let levels = raft.finalized_features().await;
-        levels.get(RIVVEN_FEATURE) >= Some(&ReplicaCommand::LEVEL)
+        levels.get(RIVVEN_FEATURE) >= Some(&level)
     }
 }

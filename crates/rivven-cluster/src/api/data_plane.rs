@@ -1,4 +1,6 @@
-//! Methods with which a data plane reports its faults.
+//! Methods with which a data plane reports its faults, and learns the time.
+
+use std::{ops::RangeInclusive, sync::Arc};
 
 use rivven_cluster_controller::{ReportError, duty};
 use rivven_partition::TopicId;
@@ -48,5 +50,26 @@ impl WeakCluster {
             let message = (kind.state() == state).then(|| message.to_owned());
             cluster.0.raft.context.problems.note(kind, message);
         }
+    }
+
+    /// Reports that the data plane keeps data which its leader lacks, as the problem `data-set-aside`; `None` ends
+    /// that. `message` should name the data, and how to bring it back or drop it.
+    pub fn set_data_set_aside(&self, message: Option<&str>) {
+        if let Some(cluster) = self.upgrade() {
+            let problems = &cluster.0.raft.context.problems;
+            problems.note(ProblemKind::DataSetAside, message.map(str::to_owned));
+        }
+    }
+
+    /// Time by the median of the members' clocks, in milliseconds since 1970, for decisions that one wrong clock must
+    /// not make. Stamp data with the end of the range, and let it expire by the start: the two differ if an even number
+    /// of clocks was read.
+    ///
+    /// Uses readings of the last minute, and makes calls only if it has none of a majority of the voters. `None` if that
+    /// fails, or the node does not run.
+    pub async fn agreed_time_ms(&self) -> Option<RangeInclusive<u64>> {
+        let monitor = Arc::clone(&self.upgrade()?.0.monitor);
+        let (transport, status) = (&monitor.raft.context.transport, monitor.raft.get()?.status());
+        Box::pin(monitor.contacts.agreed_ms(transport, &status)).await
     }
 }

@@ -63,6 +63,10 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         .first_leaderless
         .as_ref()
         .filter(|first| first.complete == 0);
+    if let Some(first) = first.filter(|first| !first.lacking.is_empty()) {
+        let plan = format!("rivven-node topic elect {} --accept-loss --plan", first.topic);
+        return Some(finding(&first.lacking).message(lacked_data(first)).command(plan));
+    }
     if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
         let finding = finding(&[holder]).message(format!(
             "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it. \
@@ -86,6 +90,31 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         do_without(first, &first.candidates, loses)
     ));
     Some(survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder))
+}
+
+/// Message about a partition that waits because storage is missing.
+fn lacked_data(partition: &ReplicaReport) -> String {
+    let lost = match partition.lacked {
+        (stored, acknowledged) if stored < acknowledged => {
+            format!(
+                "lacks the acknowledged offsets {stored} to {}, and perhaps later ones",
+                acknowledged - 1
+            )
+        }
+        (stored, _) => format!("may lack acknowledged data from offset {stored} on"),
+    };
+    let start = match partition.candidates.as_slice() {
+        [] => String::new(),
+        down => format!("Start {}, which may have the data. ", nodes(down)),
+    };
+    format!(
+        "The storage of {} is missing or older than it was: {} {lost}. {start}If a volume is not mounted or a path is \
+         wrong, restart the node with its storage. Only if the data is gone for good, accept the loss: `rivven-node \
+         topic elect {} --accept-loss --reason WHY`.",
+        nodes(&partition.lacking),
+        partition.name(),
+        partition.topic
+    )
 }
 
 /// Advice on how a partition gets a leader without the replicas on `holders`, as the rest of a sentence.

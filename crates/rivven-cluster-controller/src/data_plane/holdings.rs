@@ -1,0 +1,178 @@
+//! [`Holdings`]: the file in which a data directory remembers what the storage of its data plane holds, so that a
+//! missing or older storage does not pass for the whole data. Pure: the findings of a start are arguments.
+
+use std::collections::BTreeMap;
+
+use rivven_partition::Position;
+use rivven_types::BootEpoch;
+use serde::{Deserialize, Serialize};
+
+use super::label::StoreId;
+use crate::duty::PartitionKey;
+
+/// Name of the file in the data directory.
+pub(super) const FILE: &str = "holdings";
+
+/// Data of one replica, for `DataPlane::extent`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Extent {
+    /// Position up to which this node knows that the data was acknowledged, and has synced it.
+    pub acknowledged: Position,
+    /// Position after all synced data.
+    pub end: Position,
+}
+
+impl Extent {
+    /// Extent of a replica without data.
+    pub const EMPTY: Self = Self::new(Position::EMPTY, Position::EMPTY);
+
+    /// Extent of a replica whose data is synced up to `end`, and known to be `acknowledged` up to that position.
+    #[must_use]
+    pub const fn new(acknowledged: Position, end: Position) -> Self {
+        Self { acknowledged, end }
+    }
+}
+
+/// Storage and replicas of the last start that has asked to register.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Holdings {
+    /// Boot epoch of that start. If the cluster knows a later one, this data directory is an old copy.
+    pub(super) boot_epoch: BootEpoch,
+    store: StoreId,
+    /// Whether the extents are those of a clean stop. Otherwise the replicas may have grown since.
+    is_final: bool,
+    /// Least data that each replica has.
+    extents: BTreeMap<PartitionKey, Extent>,
+    /// Replicas that lack data, until they are in sync again.
+    lacking: BTreeMap<PartitionKey, Lack>,
+}
+
+/// Data that a replica should have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Lack {
+    extent: Extent,
+    rest: Rest,
+    /// First start that has missed the data.
+    since: BootEpoch,
+}
+
+/// Place of the data that a replica may have had beyond its known extent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Rest {
+    /// There is none.
+    Nothing,
+    In(StoreId),
+    /// A later copy of the data directory knows it.
+    Unknown,
+}
+
+/// Findings of a start.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Found<'a> {
+    pub(super) boot_epoch: BootEpoch,
+    pub(super) store: StoreId,
+    /// Positions of the replicas that have data, ascending.
+    pub(super) positions: &'a [(PartitionKey, Position)],
+    pub(super) past: Past,
+}
+
+/// Relation of a start to the one that the cluster knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Past {
+    /// The data is as that start has left it, or the cluster counts on none.
+    Unchanged,
+    /// That start has crashed, or the data differs.
+    Changed,
+    /// The data directory was copied before that start.
+    OldCopy,
+}
+
+impl Holdings {
+    /// Holdings of a data directory without the file, at the start `boot_epoch`.
+    pub(super) const fn unknown(boot_epoch: BootEpoch) -> Self {
+        Self {
+            boot_epoch: BootEpoch(boot_epoch.0.saturating_sub(1)),
+            store: None,
+            is_final: false,
+            extents: BTreeMap::new(),
+            lacking: BTreeMap::new(),
+        }
+    }
+
+    /// Whether the data plane has ever reported an extent that still counts.
+    pub(super) fn has_extents(&self) -> bool {
+        !self.extents.is_empty() || !self.lacking.is_empty()
+    }
+
+    /// Compares the replicas that the node holds with what it has `found`. Returns whether other replicas lack data
+    /// than before.
+    pub(super) fn start(&mut self, found: Found<'_>, held: impl Iterator<Item = PartitionKey>) -> bool {
+        let rest = match found.past {
+            Past::OldCopy => Rest::Unknown,
+            Past::Changed if !self.is_final => Rest::In(self.store),
+            Past::Changed | Past::Unchanged => Rest::Nothing,
+        };
+        let before = std::mem::take(&mut self.lacking);
+        for key in held {
+            let mut lack = before.get(&key).copied().unwrap_or_else(|| Lack {
+                extent: self.extents.get(&key).copied().unwrap_or(Extent::EMPTY),
+                rest,
+                since: found.boot_epoch,
+            });
+            if found.past == Past::OldCopy {
+                (lack.rest, lack.since) = (rest, found.boot_epoch);
+            }
+            let is_elsewhere = ![Rest::Nothing, Rest::In(found.store)].contains(&lack.rest);
+            if is_elsewhere || found.position(key) < lack.extent.end {
+                self.extents.remove(&key);
+                self.lacking.insert(key, lack);
+            } else if lack.extent != Extent::EMPTY {
+                let acknowledged = lack.extent.acknowledged;
+                self.extents.insert(key, Extent::new(acknowledged, acknowledged));
+            }
+        }
+        (self.boot_epoch, self.store, self.is_final) = (found.boot_epoch, found.store, false);
+        !before.keys().eq(self.lacking.keys())
+    }
+
+    /// Ends the lack of each replica that the node no longer holds, or that has been in sync since. `in_sync` returns
+    /// `None` for the former, and else the start under which a replica is recorded as in sync.
+    pub(super) fn settle(&mut self, in_sync: impl Fn(PartitionKey) -> Option<Option<BootEpoch>>) {
+        self.lacking
+            .retain(|key, lack| in_sync(*key).is_some_and(|start| start < Some(lack.since)));
+        self.extents.retain(|key, _| in_sync(*key).is_some());
+    }
+
+    /// Notes the current extents of replicas. `is_final` says that they do not change any more.
+    pub(super) fn note(&mut self, extents: impl Iterator<Item = (PartitionKey, Extent)>, is_final: bool) {
+        self.is_final = is_final;
+        for (key, Extent { acknowledged, end }) in extents {
+            // A later leader may replace data that is not acknowledged.
+            let extent = Extent::new(acknowledged, if is_final { end } else { acknowledged });
+            if extent == Extent::EMPTY || self.lacking.contains_key(&key) {
+                self.extents.remove(&key);
+            } else {
+                self.extents.insert(key, extent);
+            }
+        }
+    }
+
+    /// Replicas that lack data, each with the position up to which that is known to be acknowledged.
+    pub(super) fn lacking(&self) -> impl Iterator<Item = (PartitionKey, Position)> {
+        self.lacking
+            .iter()
+            .map(|(key, lack)| (*key, lack.extent.acknowledged))
+    }
+}
+
+impl Found<'_> {
+    fn position(&self, key: PartitionKey) -> Position {
+        let at = self.positions.binary_search_by_key(&key, |(key, _)| *key);
+        let found = at.ok().and_then(|at| self.positions.get(at));
+        found.map_or(Position::EMPTY, |(_, position)| *position)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,229 @@
+//! [`Label`]: the file in the storage of a data plane that names its cluster, node and data directory.
+
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+};
+
+use rivven_partition::{PartitionMap, Position, Start};
+use rivven_types::{ClusterId, InstanceId, NodeId};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::duty::PartitionKey;
+
+/// Name of the file in the storage directory.
+const FILE: &str = "owner.json";
+
+/// Limit for reading the file, in bytes.
+const MAX_BYTES: u64 = 16 << 10;
+
+/// Number of data directories that a label lists.
+const MAX_DATA_DIRECTORIES: usize = 16;
+
+/// Id of a storage: the process that found it empty. `None` for one that had data before it had a label.
+pub(super) type StoreId = Option<Start>;
+
+/// Owner of a storage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Label {
+    cluster: ClusterId,
+    node: NodeId,
+    /// Data directories that have used the storage, the latest first.
+    data_directories: Vec<InstanceId>,
+    store: StoreId,
+}
+
+/// Content of the file.
+#[derive(Serialize, Deserialize)]
+struct Sealed {
+    owner: Label,
+    checksum: String,
+}
+
+/// Storage as a start has found it.
+#[derive(Clone, Debug)]
+pub(super) struct Store {
+    dir: PathBuf,
+    found: Option<Label>,
+    /// Label once this start has accepted the storage.
+    own: Label,
+    me: Start,
+}
+
+impl Store {
+    /// Reads the label in `dir`. One that is damaged counts as missing.
+    pub(super) fn open(dir: PathBuf, (cluster, me): (ClusterId, Start), has_data: bool) -> Self {
+        let path = dir.join(FILE);
+        let found = Label::read(&path).inspect_err(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(path = %path.display(), %error, "the owner of the storage is unreadable");
+            }
+        });
+        let found = found.ok();
+        let earlier = found.iter().flat_map(|label| &label.data_directories);
+        let earlier = earlier.copied().filter(|instance| *instance != me.instance);
+        let all = [me.instance].into_iter().chain(earlier);
+        let own = Label {
+            cluster,
+            node: me.node,
+            data_directories: all.take(MAX_DATA_DIRECTORIES).collect(),
+            store: (found.as_ref()).map_or((!has_data).then_some(me), |label| label.store),
+        };
+        Self { dir, found, own, me }
+    }
+
+    pub(super) const fn id(&self) -> StoreId {
+        self.own.store
+    }
+
+    /// Cause and remedy, if the storage is that of another node id.
+    pub(super) fn of_other_node(&self) -> Option<String> {
+        let found = self.found.as_ref().filter(|label| label.node != self.me.node)?;
+        Some(self.refusal(format_args!("belongs to {found}")))
+    }
+
+    /// Cause and remedy, if the data at `positions` is not from the history of `map`.
+    ///
+    /// The map lists every data directory that a node has had, through replacements, recoveries and restores. So the
+    /// storage follows its node through these, and no further.
+    pub(super) fn of_other_history(
+        &self,
+        map: &PartitionMap,
+        positions: &[(PartitionKey, Position)],
+    ) -> Option<String> {
+        let node = map.node(self.me.node);
+        let is_known = |instance: &InstanceId| {
+            *instance == self.me.instance
+                || node.is_some_and(|node| {
+                    node.registration.instance == *instance || node.former.contains(instance)
+                })
+        };
+        match &self.found {
+            // Nothing can be mixed.
+            _ if positions.is_empty() => return None,
+            Some(found) if !found.data_directories.iter().any(is_known) => {
+                let dir = self.dir.join(FILE);
+                let refusal = self.refusal(format_args!("belongs to {found}"));
+                return Some(format!(
+                    "{refusal}. Only if this cluster was restored from a backup of that one, remove {} instead",
+                    dir.display()
+                ));
+            }
+            None if node.is_none() => {
+                return Some(self.refusal("has data, although this cluster has never had the node"));
+            }
+            Some(_) | None => {}
+        }
+        positions.iter().find_map(|&((topic, number), position)| {
+            let (name, epoch) = (&map.topic_of(topic)?.get().name, position.epoch.0);
+            let highest = map.partition_of(topic, number)?.leader_epoch().0;
+            (epoch > highest).then(|| {
+                let refusal = self.refusal(format_args!(
+                    "has data of leader epoch {epoch} for {name}/{number}, which has only reached epoch {highest} here"
+                ));
+                format!(
+                    "{refusal}. If the data directories are older than the storage, bring back the newer ones, or save \
+                     a backup and restore it"
+                )
+            })
+        })
+    }
+
+    /// Writes the label durably, unless it is there. Blocks.
+    pub(super) fn claim(&self) -> io::Result<()> {
+        if self.found.as_ref() == Some(&self.own) {
+            return Ok(());
+        }
+        rivven_disk::create_dir(&self.dir)?;
+        let (owner, checksum) = (self.own.clone(), self.own.checksum()?);
+        let mut text = serde_json::to_vec_pretty(&Sealed { owner, checksum })?;
+        text.push(b'\n');
+        rivven_disk::replace(&self.dir.join(FILE), &text, 0o600)
+    }
+
+    fn refusal(&self, fact: impl fmt::Display) -> String {
+        format!(
+            "the storage in {} {fact}, and this is {}; start the node with its own storage, or with an empty directory",
+            self.dir.display(),
+            self.own
+        )
+    }
+}
+
+impl Label {
+    fn read(path: &Path) -> io::Result<Self> {
+        let Sealed { owner, checksum } = serde_json::from_slice(&rivven_disk::read(path, MAX_BYTES)?)?;
+        let is_intact = checksum == owner.checksum()?;
+        (is_intact.then_some(owner)).ok_or_else(|| io::Error::other("its checksum is wrong"))
+    }
+
+    fn checksum(&self) -> io::Result<String> {
+        Ok(format!("{:016x}", xxh3_64(&serde_json::to_vec(self)?)))
+    }
+}
+
+impl fmt::Display for Label {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "node {} of cluster {}", self.node, self.cluster)?;
+        match self.data_directories.first() {
+            Some(instance) => write!(f, " with data directory {instance}"),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_types::BootEpoch;
+
+    use super::*;
+
+    fn open(dir: &Path, node: NodeId, disk: u8, has_data: bool) -> Store {
+        let me = Start {
+            node,
+            instance: InstanceId::from_bytes([disk; 16]),
+            boot_epoch: BootEpoch(1),
+        };
+        Store::open(dir.to_owned(), (ClusterId::from_bytes([9; 16]), me), has_data)
+    }
+
+    #[test]
+    fn a_storage_keeps_its_id_and_its_node_through_changes_of_the_data_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = open(dir.path(), 1, 0, false);
+        assert_eq!(
+            (first.id(), open(dir.path(), 1, 0, true).id()),
+            (Some(first.me), None)
+        );
+        for disk in 0..20 {
+            let store = open(dir.path(), 1, disk, disk > 0);
+            assert_eq!((store.id(), store.of_other_node()), (first.id(), None));
+            store.claim().unwrap();
+        }
+        let other = open(dir.path(), 2, 30, true);
+        let refusal = other.of_other_node().unwrap();
+        assert!(
+            refusal.contains("belongs to node 1 of") && refusal.contains("this is node 2 of"),
+            "{refusal}"
+        );
+        assert_eq!(other.found.unwrap().data_directories.len(), MAX_DATA_DIRECTORIES);
+    }
+
+    #[test]
+    fn damage_never_names_another_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, path) = (open(dir.path(), 1, 1, false), dir.path().join(FILE));
+        store.claim().unwrap();
+        let bytes = std::fs::read(&path).unwrap();
+        for at in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 1;
+            std::fs::write(&path, flipped).unwrap();
+            assert!(
+                Label::read(&path).ok().is_none_or(|label| label == store.own),
+                "byte {at}"
+            );
+        }
+    }
+}

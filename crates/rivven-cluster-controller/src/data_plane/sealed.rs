@@ -1,0 +1,44 @@
+//! Files of a data plane in the data directory: a version, the content in postcard, and a checksum.
+
+use std::{io, path::Path};
+
+use serde::{Serialize, de::DeserializeOwned};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::data_plane::inventory";
+
+/// First byte of a file.
+const VERSION: u8 = 0;
+
+/// Limit for reading a file, in bytes: more than its size with the most topics and partitions.
+const MAX_BYTES: u64 = 256 << 20;
+
+/// Reads a file. `None` if it is missing or damaged.
+pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    let damaged = || io::Error::from(io::ErrorKind::InvalidData);
+    let read = rivven_disk::read(path, MAX_BYTES).and_then(|bytes| decode(&bytes).ok_or_else(damaged));
+    let warn = |error: &io::Error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "the list of replicas is unreadable and is written anew");
+        }
+    };
+    read.inspect_err(warn).ok()
+}
+
+/// Replaces a file durably.
+pub(super) fn write(path: &Path, content: &impl Serialize) -> io::Result<()> {
+    rivven_disk::replace(path, &encode(content)?, 0o600)
+}
+
+pub(super) fn encode(content: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut bytes = postcard::to_allocvec(&(VERSION, content)).map_err(io::Error::other)?;
+    bytes.extend(xxh3_64(&bytes).to_le_bytes());
+    Ok(bytes)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (body, checksum) = bytes.split_last_chunk()?;
+    let body = Some(body).filter(|body| xxh3_64(body).to_le_bytes() == *checksum)?;
+    postcard::from_bytes(body.strip_prefix(&[VERSION])?).ok()
+}
