@@ -1,6 +1,6 @@
 //! [`Batch`]: the unit in which records are stored, replicated and checksummed.
 
-use std::{fmt, io};
+use std::{fmt, io, ops::Range};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use rivven_cluster::LeaderEpoch;
@@ -69,6 +69,24 @@ impl Batch {
         front.split_at_mut(4).1.put_u32_le(crc32c::crc32c(checked));
         let bytes = bytes.freeze();
         Self { header, bytes }
+    }
+
+    /// Batch that stands for lost records, or for as many of them as fit: it has empty ones, and no producer.
+    pub(crate) fn placeholder(epoch: LeaderEpoch, offsets: Range<u64>) -> Self {
+        let count = usize::try_from(offsets.end - offsets.start).unwrap_or(usize::MAX);
+        let count = count.min(MAX_BODY_BYTES / LENGTH_BYTES);
+        let header = Header {
+            offset: offsets.start,
+            epoch,
+            time_ms: 0,
+            sequence: None,
+            count: u32::try_from(count).unwrap_or(u32::MAX),
+        };
+        Self::new(header, &vec![0; count * LENGTH_BYTES])
+    }
+
+    pub(crate) const fn is_placeholder(&self) -> bool {
+        self.header.sequence.is_none()
     }
 
     /// Size of the batch that begins with these bytes. `None` if there are fewer than four, or no batch has that size.

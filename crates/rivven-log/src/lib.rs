@@ -6,6 +6,8 @@
 //! | Append, read and follow, on a node or in another program | [`LogClient`], [`PartitionLog`] |
 //! | Put a protocol of your own in front | [`PartitionLog::append_numbered`], [`PartitionLog::read`] |
 //! | Store the batches yourself | [`LogStore`], [`conformance`] |
+//! | Bring back records that an unclean election has overruled | [`SetAside`] |
+//! | Check and salvage the store of a stopped node | [`offline`] |
 //! | Watch sizes and lag | [`METRICS`], [`LogObserver`] |
 //!
 //! The page `docs/streams.md` of the repository has the guarantees and the limits.
@@ -16,8 +18,10 @@ mod client;
 pub mod conformance;
 mod error;
 mod node;
+pub mod offline;
 mod protocol;
 mod segments;
+mod set_aside;
 mod store;
 mod wire;
 
@@ -26,4 +30,5 @@ pub use client::{Fetched, LogClient, PartitionLog, Record, Tail};
 pub use error::LogError;
 pub use node::{Log, LogObserver, LogOptions, METRICS, ReplicaStatus};
 pub use segments::SegmentStore;
+pub use set_aside::SetAside;
 pub use store::{LogStore, Retention, StoredLog};

@@ -1,9 +1,12 @@
 //! Drivers on a node: they connect [the protocol](crate::protocol) to duties, disks, timers and other nodes.
 
+mod clock;
 mod disk;
 mod faults;
+mod holes;
 mod leading;
 mod metrics;
+mod overruled;
 mod peers;
 mod plane;
 mod scrub;

@@ -9,6 +9,7 @@ mod open_files;
 mod reader;
 mod recovery;
 mod reserve;
+mod scan;
 mod state;
 
 use std::{
@@ -24,6 +25,7 @@ use rivven_cluster::{
     disk::{self, File},
 };
 
+pub(crate) use self::scan::scan;
 use self::{
     dir::{Dir, MODE, Root},
     log::Log,
@@ -38,8 +40,9 @@ const FORMAT: &str = "rivven-log ";
 
 /// [`LogStore`] that keeps each replica in a directory of checksummed segment files.
 ///
-/// - **Damage** of synced data is reported when a replica is opened, or when the bytes are read. A write that a power
-///   cut has interrupted is removed.
+/// - **Damage** of synced data is reported when a replica is opened, or when the bytes are read: wrong bytes, a missing
+///   segment, or a read that the disk refuses. It costs only the batches that it touches, which can be patched in place.
+///   A write that a power cut has interrupted is removed.
 /// - **Space.** Appends fail with [`ErrorKind::StorageFull`] while less than 64 MiB are free, or less than a quarter of
 ///   a file system below 256 MiB. Only Unix reports free space.
 /// - **Descriptors.** At most 385 files stay open, and up to two more for each call in progress.
@@ -96,7 +99,7 @@ impl SegmentStore {
         self
     }
 
-    fn dir(&self, replica: (TopicId, u32)) -> Dir {
+    fn dir_of(&self, replica: (TopicId, u32)) -> Dir {
         Dir::new(Arc::clone(&self.root), replica)
     }
 }
@@ -105,7 +108,7 @@ impl LogStore for SegmentStore {
     fn list(&self) -> io::Result<Vec<(TopicId, u32)>> {
         let mut replicas = Vec::new();
         for replica in self.root.replicas()? {
-            if !self.dir(replica).names()?.is_empty() {
+            if !self.dir_of(replica).names()?.is_empty() {
                 replicas.push(replica);
             }
         }
@@ -114,18 +117,22 @@ impl LogStore for SegmentStore {
     }
 
     fn open(&self, replica: (TopicId, u32)) -> io::Result<Box<dyn StoredLog>> {
-        let dir = self.dir(replica);
+        let dir = self.dir_of(replica);
         let layout = recovery::recover(&dir, self.salt)?;
         Ok(Box::new(Log::new(dir, layout, self.segment_bytes)))
     }
 
     fn delete(&self, replica: (TopicId, u32)) -> io::Result<()> {
-        let dir = self.dir(replica);
+        let dir = self.dir_of(replica);
         // A crash then leaves an empty replica. Without a readable state it is damaged, and stays so until it is gone.
         if let Ok(state) = State::load(&dir) {
             dir::unless_full(state.cleared(0).commit(&dir))?;
         }
         dir.delete()
+    }
+
+    fn dir(&self) -> Option<&Path> {
+        Some(self.root.path())
     }
 }
 

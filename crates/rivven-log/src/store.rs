@@ -1,10 +1,13 @@
 //! [`LogStore`]: the storage of the replicas on one node.
 
-use std::{io, ops::Range};
+use std::{io, ops::Range, path::Path};
 
 use rivven_cluster::TopicId;
 
 use crate::Batch;
+
+/// Number of offsets that the default of [`StoredLog::damage_at`] tries in each direction.
+const MAX_PROBES: usize = 1 << 20;
 
 /// Storage of the replicas on one node, each named by its topic and partition.
 ///
@@ -32,6 +35,14 @@ pub trait LogStore: Send + Sync + 'static {
     /// # Errors
     /// The storage cannot be changed.
     fn delete(&self, replica: (TopicId, u32)) -> io::Result<()>;
+
+    /// Directory of the store, or any directory that is mounted, copied and lost with it. By default `None`.
+    ///
+    /// The node keeps `owner.json` and `set-aside/` there. Without a directory, the store of another cluster is not
+    /// refused, and records that an unclean election has overruled are deleted.
+    fn dir(&self) -> Option<&Path> {
+        None
+    }
 }
 
 /// Batches of one replica, with consecutive offsets, and one small checkpoint.
@@ -63,6 +74,38 @@ pub trait StoredLog: Send + Sync {
     /// # Errors
     /// The first batch is damaged or cannot be read.
     fn read(&self, offset: u64, max_bytes: usize) -> io::Result<Vec<Batch>>;
+
+    /// Offsets of the consecutive damaged batches around `offset`; empty if that can be read. By default tries one
+    /// offset after the other.
+    ///
+    /// # Errors
+    /// The storage cannot be read, for another reason than damage.
+    fn damage_at(&self, offset: u64) -> io::Result<Range<u64>> {
+        let is_damaged =
+            |at: &u64| (self.read(*at, 0)).is_err_and(|error| error.kind() == io::ErrorKind::InvalidData);
+        let Range { start, end } = self.offsets();
+        let Some(last) = (offset..end).take(MAX_PROBES).take_while(is_damaged).last() else {
+            return Ok(offset..offset);
+        };
+        let first = (start..offset)
+            .rev()
+            .take(MAX_PROBES)
+            .take_while(is_damaged)
+            .last();
+        Ok(first.unwrap_or(offset)..last + 1)
+    }
+
+    /// Durably replaces damaged batches by these intact copies. The first begins where a range of [`Self::damage_at`]
+    /// does, and the last ends within it. A crash leaves each of them intact or damaged.
+    ///
+    /// # Errors
+    /// By default [`Unsupported`](io::ErrorKind::Unsupported): a damaged replica is then deleted and copied whole, if
+    /// its leader can read all records. After that error and [`StorageFull`](io::ErrorKind::StorageFull), the replica
+    /// stays usable.
+    fn patch(&mut self, batches: &[Batch]) -> io::Result<()> {
+        let _ = batches;
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Durably removes the batches from `offset` on, at which one begins. A crash may leave the first of them.
     ///

@@ -38,6 +38,20 @@ methods! {
     pub(crate) Replicate = 0x0502, "log.replicate", Client, 7 << 20 => 64 << 10, Vec<Addressed> => Vec<Answer>;
     /// Older batches of one partition, which never delay [`Replicate`].
     pub(crate) CatchUp = 0x0503, "log.catch-up", Bulk, ONE_BATCH => 64, Addressed => Answer;
+    /// Batches from an offset on, for another replica whose own are damaged. None if they cannot be read.
+    pub(crate) Fetch = 0x0510, "log.fetch", Bulk, 64 => ONE_BATCH, ((TopicId, u32), u64) => Vec<Batch>;
+    /// Has a leader read its log from an offset on, before a follower deletes a damaged replica.
+    pub(crate) Verify = 0x0511, "log.verify", Bulk, 64 => 64, ((TopicId, u32), u64) => Verified;
+}
+
+/// Answer to [`Verify`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Verified {
+    /// The log is intact up to this offset, at which the caller asks again.
+    Until(u64),
+    Intact,
+    /// The node does not lead, or cannot read a record whose loss was not accepted.
+    Doubtful,
 }
 
 /// Partition that a client calls.

@@ -40,26 +40,18 @@ impl Node {
         self.exclusively(replica, change).await?
     }
 
-    /// Reads a replica at `offset`. An error fails it, or is reported if it is the last copy. `None` if it is closed or
-    /// has failed.
-    pub(super) async fn read<T: Send + 'static>(
+    /// Reads a replica, and leaves an error to the caller. `None` if it is closed or has failed.
+    pub(super) async fn inspect<T: Send + 'static>(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
-        offset: u64,
-        work: impl FnOnce(&Storage) -> io::Result<T> + Send + 'static,
-    ) -> Option<io::Result<T>> {
+        work: impl FnOnce(&Storage) -> T + Send + 'static,
+    ) -> Option<T> {
         let _turn = replica.reads.acquire().await.ok()?;
         let slot = Arc::clone(&replica.storage).read_owned();
         let read = self.run(replica, slot, |_, replica, slot| {
             slot.as_ref().filter(|_| replica.is_intact()).map(work)
         });
-        match read.await?? {
-            Err(error) if !self.is_last_copy(replica.key) => {
-                self.fail(replica, &error);
-                None
-            }
-            read => Some(read.inspect_err(|error| self.note_unreadable(replica.key, offset, error))),
-        }
+        read.await?
     }
 
     /// Runs `work` while no other call uses the replica. `None` after a panic, which fails the replica.

@@ -1,11 +1,15 @@
 //! Reports to the health of the cluster what this node cannot store or serve although no replica has failed.
 
-use std::io;
-
-use rivven_cluster::HealthState;
+use rivven_cluster::{HealthState, PartitionMap};
 use tokio::time::Instant;
 
-use super::state::{Faults, Key, Node, lock};
+use super::{
+    holes::{ACCEPTED_LOSS, accepted_losses, is_accepted},
+    state::{Faults, Hole, Key, Node, lock},
+};
+
+/// Maximum number of holes that one message offers to accept.
+const MAX_OFFERED: usize = 8;
 
 impl Node {
     pub(super) fn note_refused_append(&self) {
@@ -16,13 +20,6 @@ impl Node {
         self.change_faults(|faults| faults.refused_piece = Some(Instant::now()));
     }
 
-    pub(super) fn note_unreadable(&self, key: Key, offset: u64, error: &io::Error) {
-        self.change_faults(|faults| {
-            let fault = || (offset, error.to_string());
-            faults.unreadable.entry(key).or_insert_with(fault);
-        });
-    }
-
     pub(super) fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
         let (mut faults, map) = (lock(&self.faults), self.partitions.assignments());
         change(&mut faults);
@@ -30,22 +27,65 @@ impl Node {
             "the disk of its logs is full; free some space there, or lower `x-retention-ms` of its topics"
                 .to_owned()
         });
-        let damaged = faults.unreadable.iter().find_map(|((topic, partition), (offset, error))| {
-            let (topic, count) = (&map.topic_of(*topic)?.name, faults.unreadable.len());
-            Some(format!(
-                "the last copy of {topic}/{partition} cannot be read at offset {offset}: {error}; restore that file \
-                 (unreadable replicas on this node: {count})"
-            ))
-        });
-        let state = match (
-            damaged.is_some() || faults.refused_append.is_some(),
-            full.is_some(),
-        ) {
-            (true, _) => HealthState::Unhealthy,
-            (false, true) => HealthState::Degraded,
-            (false, false) => HealthState::Healthy,
+        let is_open = |((key, _), hole): &(&(Key, u64), &Hole)| {
+            hole.given_up.is_some() && !is_accepted(accepted_losses(&map, *key), key.1, &hole.offsets)
         };
-        let messages: Vec<String> = full.into_iter().chain(damaged).collect();
+        let holes = faults.holes.iter().filter(is_open);
+        let mut holes: Vec<(Key, &Hole)> = holes.map(|((key, _), hole)| (*key, hole)).collect();
+        let is_led = |(topic, partition): Key| {
+            let leader = map.partition_of(topic, partition).and_then(|of| of.leader());
+            leader == Some(self.cluster.me().node)
+        };
+        holes.sort_by_key(|(key, _)| !is_led(*key));
+        let kept = faults
+            .not_set_aside
+            .iter()
+            .find_map(|((topic, partition), (_, cause))| {
+                let topic = &map.topic_of(*topic)?.name;
+                Some(format!(
+                    "{topic}/{partition} has records that its leader lacks, and stays out of sync: {cause}"
+                ))
+            });
+        let refuses = faults.refused_append.is_some() || holes.first().is_some_and(|(key, _)| is_led(*key));
+        let messages: Vec<String> = [full, describe(&map, &holes), kept]
+            .into_iter()
+            .flatten()
+            .collect();
+        let state = match (refuses, messages.is_empty()) {
+            (true, _) => HealthState::Unhealthy,
+            (false, false) => HealthState::Degraded,
+            (false, true) => HealthState::Healthy,
+        };
         self.cluster.set_plane_health(state, &messages.join("; "));
     }
+}
+
+/// Message about the first of these holes, with the command that accepts the loss of those in its topic.
+fn describe(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<String> {
+    let &(key, Hole { offsets, cause, .. }) = holes.first()?;
+    let (topic, partition, accepted) = (&map.topic_of(key.0)?.name, key.1, accepted_losses(map, key));
+    let of_topic = holes
+        .iter()
+        .filter(|(other, _)| other.0 == key.0)
+        .take(MAX_OFFERED);
+    let entries =
+        of_topic.map(|(key, hole)| format!("{}:{}-{}", key.1, hole.offsets.start, hole.offsets.end - 1));
+    // The command is copied to a shell, so it repeats only what looks like an entry.
+    let is_entry =
+        |entry: &&str| !entry.is_empty() && entry.chars().all(|c| c.is_ascii_digit() || ":-".contains(c));
+    let earlier = accepted
+        .split(',')
+        .map(str::trim)
+        .filter(is_entry)
+        .map(str::to_owned);
+    let entries: Vec<String> = earlier.chain(entries).collect();
+    Some(format!(
+        "{topic}/{partition} cannot be read at offset {} to {}, and no running replica has these records: {cause} \
+         (unreadable ranges on this node: {}). Start the other replicas, or restore that file. Only if the records are \
+         gone for good, accept the loss: `rivven-node topic change {topic} --set {ACCEPTED_LOSS}={}`",
+        offsets.start,
+        offsets.end - 1,
+        holes.len(),
+        entries.join(",")
+    ))
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, io, sync::Arc};
 
-use rivven_cluster::{Lapsed, Lead, LeaderEpoch, unix_ms};
+use rivven_cluster::{Lapsed, Lead, LeaderEpoch};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
@@ -102,8 +102,10 @@ impl Leading {
 /// Writes the queue of a leader until it is empty.
 async fn write(node: Arc<Node>, replica: Arc<Replica>, epoch: LeaderEpoch) {
     loop {
-        let round =
-            move |node: &Arc<Node>, replica: &Arc<Replica>, slot| write_once(node, replica, slot, epoch);
+        let time_ms = node.time_ms().await;
+        let round = move |node: &Arc<Node>, replica: &Arc<Replica>, slot| {
+            write_once(node, replica, slot, (epoch, time_ms))
+        };
         node.exclusively(&replica, round).await;
         let continues = replica.leading(epoch, |leading| {
             leading.is_writing = !leading.queue.is_empty();
@@ -116,7 +118,12 @@ async fn write(node: Arc<Node>, replica: Arc<Replica>, epoch: LeaderEpoch) {
 }
 
 /// Appends the queued batches, and syncs them while the followers get them. Blocks.
-fn write_once(node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot, epoch: LeaderEpoch) -> Option<()> {
+fn write_once(
+    node: &Arc<Node>,
+    replica: &Arc<Replica>,
+    mut slot: Slot,
+    (epoch, time_ms): (LeaderEpoch, u64),
+) -> Option<()> {
     let fail = |error: io::Error| node.fail(replica, &error);
     let queue = replica.leading(epoch, |leading| std::mem::take(&mut leading.queue))?;
     let queue = queue.into_iter().filter(|append| !append.answer.is_closed());
@@ -124,7 +131,7 @@ fn write_once(node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot, epoch: L
         .map(|append| (append.proposal, append.permits, append.answer))
         .collect();
     let storage = slot.as_mut().filter(|storage| storage.is_in(epoch))?;
-    let (results, batches) = storage.accept(&proposals, unix_ms()).map_err(fail).ok()?;
+    let (results, batches) = storage.accept(&proposals, time_ms).map_err(fail).ok()?;
     drop(proposals);
     let written = batches
         .first()

@@ -11,6 +11,8 @@ define_metrics! {
         "Bytes that this node has read from its disk for followers that are behind.";
     SCRUBBED_BYTES = "rivven_stream_scrubbed_bytes_total", Counter, &[],
         "Bytes that this node has read only to find damage.";
+    MENDED_RECORDS = "rivven_stream_mended_records_total", Counter, &[],
+        "Damaged records that this node has replaced by those of another replica.";
     STORED_BYTES = "rivven_stream_stored_bytes", Gauge, &["topic"],
         "Size of the replicas on this node.";
     LAG_RECORDS = "rivven_stream_lag_records", Gauge, &["topic"],

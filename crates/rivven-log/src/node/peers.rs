@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     Batch,
-    protocol::{Answer, Content, Order},
+    protocol::{Answer, Content, Order, Storage},
     wire::{Addressed, CatchUp, MAX_PIECES, MAX_READ_BYTES, Replicate},
 };
 
@@ -158,11 +158,25 @@ async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Con
         let Some(after) = order.after else {
             return Ok(Some(storage.beginning()));
         };
-        let batches = storage.read(after.offset, MAX_READ_BYTES)?;
+        let mut batches = storage.read(after.offset, MAX_READ_BYTES)?;
+        if let Some(lost) = batches.first().filter(|batch| batch.is_placeholder()) {
+            // The follower may have the first of these records.
+            batches = storage
+                .placeholder(after.offset..lost.end())
+                .into_iter()
+                .collect();
+        }
         let is_found = batches.first().map(Batch::offset) == Some(after.offset);
         Ok(is_found.then_some(Content::Batches { after, batches }))
     });
-    read.await?.ok()?
+    let hole = match read.await? {
+        Ok(content) => return content,
+        Err(hole) => Some(hole.offsets).filter(|lost| node.is_accepted(due.replica.key, lost))?,
+    };
+    let (after, lost) = (order.after?, offset..hole.end);
+    let placeholder = move |storage: &Storage| storage.placeholder(lost).filter(|_| storage.is_in(epoch));
+    let batches = vec![node.inspect(&due.replica, placeholder).await??];
+    Some(Content::Batches { after, batches })
 }
 
 /// Takes `bytes` from the rate for catching up, and returns the time at which they may be sent.

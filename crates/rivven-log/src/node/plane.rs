@@ -3,18 +3,19 @@
 use std::{
     fmt, io,
     ops::Range,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
 
 use rivven_cluster::{
-    DataPlane, Failure, Follow, Lead, LeaderEpoch, Position, Release, TopicId, WeakCluster,
+    DataPlane, Extent, Failure, Follow, Lead, LeaderEpoch, Position, Release, TopicId, WeakCluster,
 };
 use tokio::time::timeout;
 
 use super::{
     disk::Slot,
-    peers, scrub, serve,
+    holes, peers, scrub, serve,
     state::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
     supervisor, upkeep,
 };
@@ -38,7 +39,7 @@ pub struct Log {
 impl Log {
     /// Opens all replicas of `store`, which blocks. One that cannot be opened is failed and repaired once the node runs.
     ///
-    /// The store belongs to the data directory of one node: replicas that its cluster does not know are deleted.
+    /// The store belongs to one node of one cluster. Any other node refuses it, if it has a [directory](LogStore::dir).
     ///
     /// # Errors
     /// The store cannot list its replicas, or an option is out of range.
@@ -57,7 +58,7 @@ impl Log {
         for key in replicas.store.list()? {
             let replica = replicas.get_or_add(key);
             let mut slot = replica.storage.try_write().map_err(io::Error::other)?;
-            if let Err(error) = replica.open(&*replicas.store, &mut slot) {
+            if let Err(error) = replica.open(&*replicas.store, &mut slot, false) {
                 tracing::warn!(topic_id = key.0.0, partition = key.1, %error, "cannot open a replica");
             }
         }
@@ -78,10 +79,11 @@ impl Log {
     async fn enter(&self, key: Key, epoch: LeaderEpoch, lead: Option<Lead>) -> Option<()> {
         let (node, replica) = (self.node.get()?, self.replicas.get_or_add(key));
         replica.step_down_before(epoch);
+        lock(&replica.state).is_assigned = true;
         let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
             if slot.is_none() || !replica.is_intact() {
                 *slot = None;
-                let opened = replica.open(&*node.replicas.store, &mut slot);
+                let opened = replica.open(&*node.replicas.store, &mut slot, false);
                 opened.map_err(|error| node.fail(replica, &error)).ok()?;
             }
             let storage = slot.as_mut()?;
@@ -120,6 +122,18 @@ impl DataPlane for Log {
         Some(self.replicas.all().into_iter().filter_map(position).collect())
     }
 
+    fn storage_dir(&self) -> Option<PathBuf> {
+        self.replicas.store.dir().map(Path::to_owned)
+    }
+
+    fn extent(&self, key: Key) -> Option<Extent> {
+        let Some(replica) = self.replicas.get(key) else {
+            return Some(Extent::EMPTY);
+        };
+        let summary = lock(&replica.state).current()?;
+        Some(Extent::new(summary.committed, summary.last))
+    }
+
     async fn started(&self, cluster: &WeakCluster) {
         let (replicas, options) = (Arc::clone(&self.replicas), self.options.clone());
         let Some(node) = Node::new(replicas, options, cluster, peers::send) else {
@@ -127,6 +141,8 @@ impl DataPlane for Log {
         };
         let node = self.node.get_or_init(|| Arc::new(node));
         serve::register(&cluster.router(), node);
+        holes::serve(&cluster.router(), node);
+        node.tasks.spawn(holes::run(Arc::clone(node)));
         node.tasks.spawn(supervisor::watch_assignments(Arc::clone(node)));
         node.tasks.spawn(upkeep::run(Arc::clone(node)));
         node.tasks.spawn(scrub::run(Arc::clone(node)));
@@ -159,7 +175,8 @@ impl DataPlane for Log {
             let drained = async { while is_busy() && status.changed().await.is_ok() {} };
             let _ = timeout(self.options.lag_limit, drained).await;
         }
-        lock(&replica.state).leading = None;
+        let mut state = lock(&replica.state);
+        (state.summary, state.leading) = (state.current(), None);
     }
 
     async fn close(&self, closed: &rivven_cluster::Replica) {
@@ -190,9 +207,16 @@ impl DataPlane for Log {
             return false;
         };
         let (is_last_copy, partition) = (failure.is_last_copy, failure.replica.to_string());
+        let discards = lock(&replica.state).condition == Condition::Damaged && !is_last_copy;
+        if discards && !node.has_intact_leader(replica.key).await {
+            tracing::warn!(
+                partition,
+                "keeping a damaged replica until a leader can read all records"
+            );
+            return false;
+        }
         let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
             let (store, mut state) = (&*node.replicas.store, lock(&replica.state));
-            let discards = state.condition == Condition::Damaged && !is_last_copy;
             (state.leading, *slot) = (None, None);
             drop(state);
             let deleted = if discards {
@@ -200,7 +224,7 @@ impl DataPlane for Log {
             } else {
                 Ok(())
             };
-            match deleted.and_then(|()| replica.open(store, &mut slot)) {
+            match deleted.and_then(|()| replica.open(store, &mut slot, !is_last_copy)) {
                 Ok(()) if discards => {
                     tracing::warn!(partition, "deleted a damaged replica; its leader fills it again")
                 }

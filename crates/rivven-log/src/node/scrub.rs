@@ -20,20 +20,33 @@ pub(super) async fn run(node: Arc<Node>) {
     sleep(node.options.upkeep_interval).await;
     loop {
         let next = Instant::now() + interval;
-        for replica in node.replicas.all() {
+        for replica in node.replicas.assigned() {
             scrub(&node, &replica).await;
         }
         sleep_until(next).await;
     }
 }
 
-/// Reads the records that a replica has now. [`Node::read`] acts on an error.
+/// Reads the records that a replica has now. [`Node::read`] mends or reports damage.
 async fn scrub(node: &Arc<Node>, replica: &Arc<Replica>) -> Option<()> {
     let summary = || lock(&replica.state).summary;
     let (mut offset, end) = summary().map(|summary| (summary.start, summary.last.offset))?;
     while offset < end {
         let read = node.read(replica, offset, move |storage| storage.read(offset, READ_BYTES));
-        let batches = read.await?.ok()?;
+        let batches = match read.await? {
+            Ok(batches) => batches,
+            // Any other error than damage has a range of one record, and would be repeated for each.
+            Err(hole)
+                if node
+                    .inspect(replica, move |storage| storage.damage_at(offset))
+                    .await?
+                    .is_ok_and(|damage| !damage.is_empty()) =>
+            {
+                offset = hole.offsets.end.max(offset + 1);
+                continue;
+            }
+            Err(_) => return None,
+        };
         let bytes: u64 = batches.iter().map(|batch| batch.bytes().len() as u64).sum();
         metrics::counter!(SCRUBBED_BYTES).increment(bytes);
         let next = batches.last()?.end();

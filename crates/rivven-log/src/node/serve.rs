@@ -1,6 +1,7 @@
 //! Handlers for the calls of clients and of leaders.
 
 use std::{
+    ops::Range,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -24,7 +25,7 @@ use crate::{
     Batch,
     batch::{MAX_BODY_BYTES, count_records},
     error::Refusal,
-    protocol::{Accepted, Answer, Proposal, Watermark},
+    protocol::{Accepted, Answer, Proposal, Storage, Watermark},
     wire::{
         Addressed, Append, AppendRequest, CatchUp, MAX_PIECES, MAX_READ_BYTES, Read, ReadRequest,
         ReadResponse, Replicate, Target,
@@ -322,12 +323,19 @@ async fn stored(
             .transpose()?
             .map(|batches| (storage.summary().start, batches)))
     });
-    let unreadable = |error: std::io::Error| Refusal::Unreadable {
+    let unreadable = |offsets: Range<u64>, cause: &str| Refusal::Unreadable {
         node: led.lead.me().node,
-        cause: error.to_string(),
+        cause: format!("offsets {} to {}: {cause}", offsets.start, offsets.end - 1),
     };
-    let read = read.await.ok_or(Lapsed::Failed)?.map_err(unreadable)?;
-    Ok(read.ok_or(Lapsed::Superseded)?)
+    let read = read.await.ok_or(Lapsed::Failed)?;
+    let read = read.map_err(|hole| unreadable(hole.offsets, &hole.cause))?;
+    let (start, mut batches) = read.ok_or(Lapsed::Superseded)?;
+    if let Some(lost) = batches.first().filter(|batch| batch.is_placeholder()) {
+        let cause = "they are lost, and an operator has accepted that";
+        return Err(unreadable(lost.offset()..lost.end(), cause).into());
+    }
+    batches.truncate(batches.iter().take_while(|batch| !batch.is_placeholder()).count());
+    Ok((start, batches))
 }
 
 /// Stores the pieces of a call side by side. A slow one counts as refused, so that it does not delay the other answers.
@@ -372,7 +380,12 @@ fn copy(node: &Arc<Node>, addressed: Addressed) -> Option<JoinHandle<Option<Answ
     let of = Arc::clone(node);
     Some(node.tasks.spawn(async move {
         replica.step_down_before(piece.epoch);
-        let answer = of.change(&replica, |storage| storage.copy(piece)).await;
+        let node = Arc::clone(&of);
+        let store = move |storage: &mut Storage| match node.make_way_for(key, storage, &piece) {
+            true => storage.copy(piece),
+            false => Ok(Answer::Refused),
+        };
+        let answer = of.change(&replica, store).await;
         replica.is_copying.store(false, Ordering::Release);
         if answer == Some(Answer::Full) {
             of.note_refused_piece();

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     io,
+    ops::Range,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, AtomicUsize},
@@ -56,6 +57,9 @@ pub struct LogOptions {
     pub scrub_interval: Option<Duration>,
     /// Rate of that reading. Default: 8 MiB/s, which is 0.7 TB a day; more data makes the interval longer.
     pub scrub_bytes_per_second: u64,
+    /// Space for records that are [set aside](crate::SetAside). Default: 1 GiB. A replica whose records do not fit
+    /// keeps them, and stays out of sync. With 0 they are deleted.
+    pub set_aside_bytes: u64,
 }
 
 impl Default for LogOptions {
@@ -67,6 +71,7 @@ impl Default for LogOptions {
             upkeep_interval: Duration::from_secs(10),
             scrub_interval: Some(Duration::from_secs(86_400)),
             scrub_bytes_per_second: 8 << 20,
+            set_aside_bytes: 1 << 30,
         }
     }
 }
@@ -85,6 +90,13 @@ impl Replicas {
     pub(super) fn get_or_add(&self, key: Key) -> Arc<Replica> {
         let mut open = lock(&self.open);
         Arc::clone(open.entry(key).or_insert_with(|| Arc::new(Replica::new(key))))
+    }
+
+    /// Replicas that have had a duty.
+    pub(super) fn assigned(&self) -> Vec<Arc<Replica>> {
+        let mut all = self.all();
+        all.retain(|replica| lock(&replica.state).is_assigned);
+        all
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Replica>> {
@@ -111,6 +123,9 @@ pub(super) struct Node {
     /// Time until which the rate for catching up is used.
     pub(super) throttled_until: Mutex<Instant>,
     pub(super) faults: Mutex<Faults>,
+    pub(super) clock: Mutex<Option<Reading>>,
+    /// Held while records are set aside, so that their limit holds.
+    pub(super) setting_aside: Mutex<()>,
     /// Sends the piece for a follower.
     pub(super) send: fn(&Arc<Self>, Due),
 }
@@ -122,8 +137,27 @@ pub(super) struct Faults {
     pub(super) refused_append: Option<Instant>,
     /// The same for a piece of a leader.
     pub(super) refused_piece: Option<Instant>,
-    /// Last copies that cannot be read: the offset, and the error.
-    pub(super) unreadable: BTreeMap<Key, (u64, String)>,
+    /// Records that cannot be read, by replica and first offset.
+    pub(super) holes: BTreeMap<(Key, u64), Hole>,
+    /// Replicas whose records could not be set aside: the time and the error of the last attempt.
+    pub(super) not_set_aside: BTreeMap<Key, (Instant, String)>,
+}
+
+/// Consecutive records of a replica that cannot be read.
+#[derive(Clone, Debug)]
+pub(super) struct Hole {
+    pub(super) offsets: Range<u64>,
+    pub(super) cause: String,
+    /// Last time at which no other replica could supply them.
+    pub(super) given_up: Option<Instant>,
+}
+
+/// Time of the cluster, with the local times at which it was determined.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub(super) at: Instant,
+    pub(super) own_ms: u64,
+    pub(super) agreed_ms: u64,
 }
 
 /// Work for each other node, and the number of tasks that do it. Each follower is queued at most once.
@@ -159,6 +193,8 @@ impl Node {
             catching_up: Queues::default(),
             throttled_until: Mutex::new(Instant::now()),
             faults: Mutex::default(),
+            clock: Mutex::default(),
+            setting_aside: Mutex::default(),
             send,
         })
     }
@@ -173,7 +209,7 @@ impl Node {
     /// Stops using a replica until it is repaired, and lets the cluster continue without it.
     pub(super) fn fail(&self, replica: &Replica, error: &io::Error) {
         let mut state = lock(&replica.state);
-        state.leading = None;
+        (state.summary, state.leading) = (state.current(), None);
         state.condition = state.condition.max(Condition::after(error));
         drop(state);
         // The failure takes effect without waiting.
@@ -192,11 +228,15 @@ pub(super) struct Replica {
     pub(super) reads: Semaphore,
     /// Whether a piece of the leader is being stored.
     pub(super) is_copying: AtomicBool,
+    /// Held while damaged batches are fetched from other replicas.
+    pub(super) mending: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 pub(super) struct State {
     pub(super) condition: Condition,
+    /// Whether the replica has had a duty. Until then it may be another cluster's, and is left alone.
+    pub(super) is_assigned: bool,
     /// State of the storage after its last synced change.
     pub(super) summary: Option<Summary>,
     pub(super) leading: Option<Leading>,
@@ -232,14 +272,28 @@ impl Replica {
             uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES_OF_PARTITION)),
             reads: Semaphore::new(MAX_READS),
             is_copying: AtomicBool::new(false),
+            mending: tokio::sync::Mutex::default(),
         }
     }
 
-    /// Opens the storage into `slot`. Blocks.
-    pub(super) fn open(&self, store: &dyn LogStore, slot: &mut Option<Storage>) -> io::Result<()> {
-        let storage = slot.insert(Storage::open(store.open(self.key)?)?);
-        let mut state = lock(&self.state);
-        (state.condition, state.summary) = (Condition::Intact, Some(storage.summary()));
+    /// Opens the storage into `slot`. Unless it `may_shrink`, it must have all that it is known to have committed. Blocks.
+    pub(super) fn open(
+        &self,
+        store: &dyn LogStore,
+        slot: &mut Option<Storage>,
+        may_shrink: bool,
+    ) -> io::Result<()> {
+        let storage = Storage::open(store.open(self.key)?)?;
+        let (mut state, summary) = (lock(&self.state), storage.summary());
+        let committed = state.summary.map_or(0, |before| before.watermark);
+        if summary.last.offset < committed && !may_shrink {
+            return Err(io::Error::other(format!(
+                "its files lack the acknowledged offsets {} to {}; bring them back, or restart the node to accept the loss",
+                summary.last.offset,
+                committed - 1
+            )));
+        }
+        (state.condition, state.summary, *slot) = (Condition::Intact, Some(summary), Some(storage));
         Ok(())
     }
 
@@ -281,6 +335,22 @@ pub(super) struct Leading {
     /// Wakes the supervisor.
     pub(super) wake: Arc<Notify>,
     pub(super) watched: Watched,
+}
+
+impl State {
+    /// Summary, with the watermark of the leader.
+    pub(super) fn current(&self) -> Option<Summary> {
+        let mut summary = self.summary?;
+        if let Some(leading) = self
+            .leading
+            .as_ref()
+            .filter(|of| of.core.watermark().offset > summary.watermark)
+        {
+            (summary.watermark, summary.committed) =
+                (leading.core.watermark().offset, leading.core.committed());
+        }
+        Some(summary)
+    }
 }
 
 impl Drop for Leading {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rivven_cluster::{TopicRef, unix_ms};
+use rivven_cluster::TopicRef;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -52,7 +52,8 @@ pub(super) async fn run(node: Arc<Node>) {
     let mut earlier: BTreeMap<String, Totals> = BTreeMap::new();
     loop {
         sleep(node.options.upkeep_interval).await;
-        review_faults(&node).await;
+        review_faults(&node);
+        drop(timeout(node.options.stall_limit, node.review_set_aside()).await);
         let topics = tidy_all(&node).await;
         for (name, before) in &earlier {
             let now = topics.get(name);
@@ -75,29 +76,25 @@ fn set_gauges(topic: &str, bytes: Option<u64>, lag: Option<u64>) {
 }
 
 /// Forgets the faults that are over.
-async fn review_faults(node: &Arc<Node>) {
-    let unreadable = lock(&node.faults).unreadable.clone();
-    for (key, (offset, _)) in unreadable {
-        let error = async {
-            let replica = node.replicas.get(key)?;
-            let read = node.read(&replica, offset, move |storage| storage.read(offset, 0));
-            read.await?.err()
-        };
-        if matches!(timeout(node.options.stall_limit, error).await, Ok(None)) {
-            lock(&node.faults).unreadable.remove(&key);
-        }
-    }
+fn review_faults(node: &Node) {
     let is_over = |at: &mut Instant| at.elapsed() >= FULL_INTERVALS * node.options.upkeep_interval;
     node.change_faults(|faults| {
         faults.refused_append.take_if(is_over);
         faults.refused_piece.take_if(is_over);
+        faults.not_set_aside.retain(|_, (at, _)| !is_over(at));
     });
 }
 
 /// Tidies all replicas, and returns the totals by topic.
 async fn tidy_all(node: &Arc<Node>) -> BTreeMap<String, Totals> {
     let (mut topics, mut running) = (BTreeMap::new(), FuturesUnordered::new());
-    for replica in node.replicas.all() {
+    let replicas = node.replicas.assigned();
+    let now_ms = if replicas.is_empty() {
+        None
+    } else {
+        node.read_clocks().await
+    };
+    for replica in replicas {
         let map = node.partitions.assignments();
         let Some(topic) = map.topic_of(replica.key.0) else {
             continue;
@@ -113,7 +110,7 @@ async fn tidy_all(node: &Arc<Node>) -> BTreeMap<String, Totals> {
         // A replica whose disk hangs must not end the retention of the others.
         running.push(timeout(
             node.options.stall_limit,
-            tidy(node, replica, totals.limits),
+            tidy(node, replica, totals.limits, now_ms),
         ));
         if running.len() >= MAX_AT_ONCE {
             running.next().await;
@@ -147,7 +144,8 @@ fn limits_of(topic: TopicRef<'_>) -> Limits {
 }
 
 /// Saves the checkpoint of a replica and applies the limits. Does not use the disk if neither can change anything.
-async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits) -> Option<()> {
+/// Without the time of the cluster, no record expires.
+async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: Option<u64>) -> Option<()> {
     let (summary, watermark) = {
         let mut state = lock(&replica.state);
         let watermark = state.leading.as_mut().map(|leading| {
@@ -163,7 +161,9 @@ async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits) -> Option
     if is_saved && !(may_expire && summary.start < watermark) {
         return None;
     }
-    let keep_from_ms = limits.ms.map_or(0, |ms| unix_ms().saturating_sub(ms));
+    let keep_from_ms = now_ms
+        .zip(limits.ms)
+        .map_or(0, |(now_ms, ms)| now_ms.saturating_sub(ms));
     let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
         let storage = slot.as_mut().filter(|_| replica.is_intact())?;
         // Read again while the storage is locked: after an unclean election, the earlier one could be too high.

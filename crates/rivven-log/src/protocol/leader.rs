@@ -258,6 +258,13 @@ impl Leader {
         self.watermark
     }
 
+    /// Position at the watermark.
+    pub(crate) fn committed(&self) -> Position {
+        self.epochs
+            .position_at(self.watermark.offset)
+            .unwrap_or(Position::EMPTY)
+    }
+
     /// Whether all records are committed.
     pub(crate) const fn is_settled(&self) -> bool {
         self.watermark.is_current && self.watermark.offset == self.epochs.end()

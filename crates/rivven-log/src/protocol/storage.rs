@@ -1,6 +1,6 @@
 //! [`Storage`]: the stored log of one replica, and the rules by which a leader and a follower change it.
 
-use std::io;
+use std::{io, ops::Range};
 
 use bytes::Bytes;
 use rivven_cluster::{LeaderEpoch, Position};
@@ -67,15 +67,25 @@ pub(crate) struct Summary {
     pub(crate) start: u64,
     pub(crate) last: Position,
     pub(crate) watermark: u64,
+    /// Position at the watermark.
+    pub(crate) committed: Position,
     pub(crate) bytes: u64,
     pub(crate) saved: (u64, u64),
 }
 
 impl Storage {
-    /// Reads the checkpoint of `log`, and the batches after it.
+    /// Reads the checkpoint of `log`, and the batches after it: all of them if the checkpoint is damaged.
     pub(crate) fn open(log: Box<dyn StoredLog>) -> io::Result<Self> {
-        let (offsets, checkpoint) = (log.offsets(), Checkpoint::decode(&log.checkpoint()?)?);
-        let Checkpoint { mut index, watermark } = checkpoint;
+        let offsets = log.offsets();
+        let checkpoint = match log.checkpoint().and_then(|bytes| Checkpoint::decode(&bytes)) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!(%error, "the checkpoint of a replica is derived from its records again");
+                None
+            }
+            checkpoint => Some(checkpoint?),
+        };
+        let is_damaged = checkpoint.is_none();
+        let Checkpoint { mut index, watermark } = checkpoint.unwrap_or_default();
         let saved = (index.epochs.end(), watermark);
         if !(index.epochs.start()..=index.epochs.end()).contains(&offsets.start) {
             index = Index::empty_at(offsets.start);
@@ -83,7 +93,15 @@ impl Storage {
         index.epochs.trim(offsets.start);
         index.truncate(offsets.end);
         while index.epochs.end() < offsets.end {
-            let batches = log.read(index.epochs.end(), REPLAY_BYTES)?;
+            let batches = match log.read(index.epochs.end(), REPLAY_BYTES) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    let last = index.epochs.last();
+                    let end = end_of_hole(&*log, last).ok_or(error)?;
+                    index.epochs.extend(last.epoch, end);
+                    continue;
+                }
+                batches => batches?,
+            };
             if batches.is_empty() || !continues(index.epochs.last(), &batches) {
                 let offset = index.epochs.end();
                 return Err(damaged(format!(
@@ -101,6 +119,8 @@ impl Storage {
         };
         if saved.0 > offsets.end {
             storage.save(storage.index.clone())?;
+        } else if is_damaged {
+            had_room(storage.save(storage.index.clone()))?;
         }
         Ok(storage)
     }
@@ -166,6 +186,33 @@ impl Storage {
         Ok(answer)
     }
 
+    /// Offsets of the records that [`Self::copy`] would remove, other than by the retention of the leader.
+    pub(crate) fn overruled_by(&self, piece: &Piece) -> Option<Range<u64>> {
+        let epochs = &self.index.epochs;
+        let from = match &piece.content {
+            _ if (piece.epoch, piece.serial) <= self.fence => return None,
+            Content::Batches { after, .. } if epochs.position_at(after.offset) != Some(*after) => {
+                return None;
+            }
+            Content::Batches { batches, .. } => self.unstored(batches).first()?.offset(),
+            Content::Restart(index) => index.epochs.start().max(epochs.start()),
+        };
+        (from < epochs.end()).then(|| from..epochs.end())
+    }
+
+    /// Replaces the damaged batches from `offset` on by those of another replica, as far as they are the same ones.
+    /// Returns whether there were any.
+    pub(crate) fn patch(&mut self, offset: u64, batches: &[Batch]) -> io::Result<bool> {
+        let hole = self.log.damage_at(offset)?;
+        let mut next = hole.start;
+        let is_missed = |batch: &&Batch| {
+            let follows = std::mem::replace(&mut next, batch.end()) == batch.offset();
+            follows && batch.end() <= hole.end && self.has(batch) && !batch.is_placeholder()
+        };
+        let missed = batches.split_at(batches.iter().take_while(is_missed).count()).0;
+        Ok(!missed.is_empty() && had_room(self.log.patch(missed))?)
+    }
+
     /// Notes that the records below `watermark` are committed.
     pub(crate) fn committed(&mut self, watermark: u64) {
         self.watermark = self.watermark.max(watermark.min(self.index.epochs.end()));
@@ -193,6 +240,18 @@ impl Storage {
         self.log.read(offset, max_bytes)
     }
 
+    pub(crate) fn damage_at(&self, offset: u64) -> io::Result<Range<u64>> {
+        self.log.damage_at(offset)
+    }
+
+    /// Batch that a follower gets for the first of these lost records.
+    pub(crate) fn placeholder(&self, lost: Range<u64>) -> Option<Batch> {
+        let epochs = &self.index.epochs;
+        let epoch = epochs.position_at(lost.start + 1)?.epoch;
+        let end = epochs.last_shared(Position::new(epoch, lost.end))?.offset;
+        (lost.start < end).then(|| Batch::placeholder(epoch, lost.start..end))
+    }
+
     /// Content that makes a follower continue at the start of this log.
     pub(crate) fn beginning(&self) -> Content {
         let mut index = self.index.clone();
@@ -210,6 +269,7 @@ impl Storage {
             start: self.index.epochs.start(),
             last: self.index.epochs.last(),
             watermark: self.watermark,
+            committed: (self.index.epochs.position_at(self.watermark)).unwrap_or(Position::EMPTY),
             bytes: self.log.size(),
             saved: self.saved,
         }
@@ -227,8 +287,7 @@ impl Storage {
         if !continues(after, batches) || batches.last().is_some_and(|last| last.header().epoch > epoch) {
             return Ok(Answer::Refused);
         }
-        let is_stored = |batch: &&Batch| epochs.position_at(batch.end()) == Some(position_after(batch));
-        let new = batches.split_at(batches.iter().take_while(is_stored).count()).1;
+        let new = self.unstored(batches);
         if let Some(first) = new.first() {
             let written = self.truncate(first.offset()).and_then(|()| self.log.append(new));
             if !had_room(written)? {
@@ -238,6 +297,16 @@ impl Storage {
             new.iter().for_each(|batch| self.index.push(batch));
         }
         Ok(Answer::Matched(batches.last().map_or(after.offset, Batch::end)))
+    }
+
+    /// Whether this log has the batch, intact or not.
+    fn has(&self, batch: &Batch) -> bool {
+        self.index.epochs.position_at(batch.end()) == Some(position_after(batch))
+    }
+
+    fn unstored<'a>(&self, batches: &'a [Batch]) -> &'a [Batch] {
+        let stored = batches.iter().take_while(|batch| self.has(batch));
+        batches.split_at(stored.count()).1
     }
 
     /// Removes the batches of an earlier leader from `offset` on.
@@ -297,6 +366,19 @@ impl Checkpoint {
                 ),
             )),
         }
+    }
+}
+
+/// End of the damaged batches after `last`, if their epoch is known: the batch behind them has the same.
+fn end_of_hole(log: &dyn StoredLog, last: Position) -> Option<u64> {
+    let mut end = last.offset;
+    loop {
+        let hole = log.damage_at(end).ok()?;
+        if hole.is_empty() {
+            let next = log.read(end, 0).ok()?;
+            return (end > last.offset && next.first()?.header().epoch == last.epoch).then_some(end);
+        }
+        end = hole.end;
     }
 }
 

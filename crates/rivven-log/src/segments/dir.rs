@@ -40,6 +40,10 @@ impl Root {
         }
     }
 
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Replicas that have a directory, which may be empty.
     pub(super) fn replicas(&self) -> io::Result<Vec<(TopicId, u32)>> {
         let parse = |name: &String| {
@@ -66,7 +70,7 @@ pub(super) enum Name {
 }
 
 impl Name {
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let Some((start, extension)) = text.split_once('.') else {
             let names = [Self::State, Self::Checkpoint];
             return names.into_iter().find(|name| name.to_string() == text);
@@ -206,6 +210,9 @@ impl Dir {
         if error.kind() == ErrorKind::NotFound {
             return self.damage(name, 0, "the file is missing");
         }
+        if is_unreadable(&error) {
+            return self.damage(name, 0, error);
+        }
         io::Error::new(error.kind(), format!("{}: {error}", self.path_of(name).display()))
     }
 
@@ -219,6 +226,11 @@ impl Drop for Dir {
     fn drop(&mut self) {
         self.close_files();
     }
+}
+
+/// Whether the disk has refused a read because of a bad sector or a wrong checksum of its own.
+pub(super) fn is_unreadable(error: &io::Error) -> bool {
+    cfg!(unix) && error.raw_os_error() == Some(5)
 }
 
 /// As [`disk::renew_names`], which needs space. On a full disk a plain sync must do, or nothing could be freed.

@@ -55,6 +55,15 @@ impl Prefix {
     /// Bytes that [`Self::decode`] needs: the prefix, and the size and checksum of the batch.
     pub(super) const CHECKED_BYTES: usize = Self::BYTES + 8;
 
+    /// Bytes that [`Self::offset_at`] needs.
+    pub(super) const LOCATED_BYTES: usize = Self::CHECKED_BYTES + 8;
+
+    /// Offset that the frame at the start of `bytes` claims. `None` if none begins there.
+    pub(super) fn offset_at(salt: u64, position: u64, bytes: &[u8]) -> Option<u64> {
+        Self::decode(salt, position, bytes)?;
+        bytes.get(Self::CHECKED_BYTES..)?.try_get_u64_le().ok()
+    }
+
     /// Adds the frame of `batch` to `out`.
     pub(super) fn encode(self, salt: u64, position: u64, batch: &Batch, out: &mut Vec<u8>) {
         let start = out.len();

@@ -32,41 +32,80 @@ pub(super) fn record(dir: &Dir, start: Point, frame: Range<Point>) {
     drop(file.and_then(|file| file.write_all_at(&slots, (first * SLOT_BYTES) as u64)));
 }
 
-/// Finds the frame that contains `offset`. Returns it with a reader of those that follow.
+/// Result of a search for an offset.
+pub(super) enum Found<'a> {
+    /// Frame that contains it, and a reader of those that follow.
+    Frame(Frame, Reader<'a>),
+    Hole(Hole),
+}
+
+/// Consecutive damaged frames of one segment.
+pub(super) struct Hole {
+    pub(super) frames: Range<Point>,
+    /// Highest time in the segment before them.
+    pub(super) newest_ms: u64,
+    /// Damage of the first one.
+    pub(super) error: io::Error,
+}
+
+/// Finds `offset` in its segment.
 pub(super) fn find<'a>(
     dir: &'a Dir,
     salt: u64,
     segment: &Segment,
     offset: u64,
     read_bytes: usize,
-) -> io::Result<(Frame, Reader<'a>)> {
-    let walk = |mut at: Point| -> io::Result<_> {
-        let mut reader = Reader::new(dir, salt, segment, at, read_bytes.max(32 << 10))?;
+) -> io::Result<Found<'a>> {
+    let hole = |frames, newest_ms, error: io::Error| match error.kind() {
+        ErrorKind::InvalidData => Ok(Found::Hole(Hole {
+            frames,
+            newest_ms,
+            error,
+        })),
+        _ => Err(error),
+    };
+    // `None` if no intact frame begins at a hint: the slot is wrong, or the beginning of the damage is unknown.
+    let walk = |from: Point| -> io::Result<Option<Found<'a>>> {
+        let mut reader = match Reader::new(dir, salt, segment, from, read_bytes.max(32 << 10)) {
+            Ok(reader) => reader,
+            Err(error) => return hole(segment.clone(), 0, error).map(Some),
+        };
+        let (mut at, mut newest_ms) = (from, 0);
         loop {
-            let frame = reader.next()?;
-            if offset < frame.end.offset {
-                return Ok((frame, reader));
-            }
-            record(dir, segment.start, at..frame.end);
-            at = frame.end;
+            let next = match reader.next() {
+                Ok(frame) if offset < frame.end.offset => return Ok(Some(Found::Frame(frame, reader))),
+                Ok(frame) => {
+                    newest_ms = frame.prefix.newest_ms;
+                    frame.end
+                }
+                Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
+                Err(_) if at == from && from != segment.start => return Ok(None),
+                Err(error) => match reader.skip_damage()? {
+                    end if offset < end.offset => return hole(at..end, newest_ms, error).map(Some),
+                    end => end,
+                },
+            };
+            record(dir, segment.start, at..next);
+            at = next;
         }
     };
-    let Some(hint) = hint(dir, segment, offset) else {
-        return walk(segment.start);
-    };
-    match walk(hint) {
-        // Only a walk from the start tells a wrong slot from a damaged segment.
-        Err(error) if error.kind() == ErrorKind::InvalidData => {
-            let file = dir.file(Name::Index(segment.start));
-            drop(file.and_then(|file| file.set_len(0)));
-            walk(segment.start)
+    // The nearest slot may name the beginning of a hole.
+    let hints = hints(dir, segment, offset).unwrap_or_default();
+    for hint in &hints {
+        if let Some(found) = walk(*hint)? {
+            return Ok(found);
         }
-        found => found,
     }
+    if hints.len() > 1 {
+        let file = dir.file(Name::Index(segment.start));
+        drop(file.and_then(|file| file.set_len(0)));
+    }
+    walk(segment.start)?
+        .ok_or_else(|| io::Error::other("a walk from the start of a segment has found nothing"))
 }
 
-/// Last point at or before `offset` that the index claims to know.
-fn hint(dir: &Dir, segment: &Segment, offset: u64) -> Option<Point> {
+/// Last two points at or before `offset` that the index claims to know, the nearest first.
+fn hints(dir: &Dir, segment: &Segment, offset: u64) -> Option<Vec<Point>> {
     let count = slots_up_to(segment.start, segment.end);
     if count == 0 || offset == segment.start.offset {
         return None;
@@ -80,7 +119,15 @@ fn hint(dir: &Dir, segment: &Segment, offset: u64) -> Option<Point> {
         position: slot.get_u64_le(),
     });
     let inside = segment.start.position + 1..segment.end.position;
-    (points.rev()).find(|point| point.offset <= offset && inside.contains(&point.position))
+    let mut usable =
+        (points.rev()).filter(|point| point.offset <= offset && inside.contains(&point.position));
+    let nearest = usable.next()?;
+    Some(
+        [nearest]
+            .into_iter()
+            .chain(usable.find(|point| *point != nearest))
+            .collect(),
+    )
 }
 
 fn slots_up_to(start: Point, point: Point) -> usize {

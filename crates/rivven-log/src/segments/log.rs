@@ -14,7 +14,7 @@ use rivven_cluster::disk;
 use super::{
     dir::{Dir, MODE, Name},
     frame::{Frame, Point, Prefix},
-    index,
+    index::{self, Found, Hole},
     layout::Layout,
     open_files::Pinned,
     reader::Reader,
@@ -76,10 +76,29 @@ impl Log {
         let cursor = lock(&self.cursors).iter().copied().find(|at| at.offset == offset);
         let inside = segment.start.position..segment.end.position;
         let Some(at) = cursor.filter(|at| inside.contains(&at.position)) else {
-            return index::find(&self.dir, salt, &segment, offset, read_bytes);
+            return match index::find(&self.dir, salt, &segment, offset, read_bytes)? {
+                Found::Frame(frame, reader) => Ok((frame, reader)),
+                Found::Hole(hole) => Err(hole.error),
+            };
         };
         let mut reader = Reader::new(&self.dir, salt, &segment, at, read_bytes)?;
         Ok((reader.next()?, reader))
+    }
+
+    fn search(&self, offset: u64) -> io::Result<Found<'_>> {
+        let segment = self.layout.segment_of(offset);
+        index::find(&self.dir, self.layout.state.salt, &segment, offset, 0)
+    }
+
+    /// Damaged frames around `offset`, within its segment.
+    fn hole_at(&self, offset: u64) -> io::Result<Option<Hole>> {
+        if !self.offsets().contains(&offset) {
+            return Ok(None);
+        }
+        Ok(match self.search(offset)? {
+            Found::Frame(..) => None,
+            Found::Hole(hole) => Some(hole),
+        })
     }
 
     fn remember(&self, point: Point) {
@@ -96,18 +115,27 @@ impl Log {
         self.newest = None;
     }
 
-    /// Highest time in the segment of `offset`, up to that record.
+    /// Highest time in the segment of `offset`, up to that record. A damaged one is as old as the next intact one.
     fn newest_ms(&mut self, offset: u64) -> io::Result<u64> {
-        let state = &self.layout.state;
-        if offset >= state.active.offset && offset + 1 == state.end.offset {
-            return Ok(state.newest_ms);
+        let (state, mut at) = (self.layout.state, offset);
+        if let Some((_, time_ms)) = self.newest.filter(|(known, _)| *known == offset) {
+            return Ok(time_ms);
         }
-        let time_ms = match self.newest {
-            Some((known, time_ms)) if known == offset => time_ms,
-            Some(_) | None => self.find(offset, 0)?.0.prefix.newest_ms,
-        };
-        self.newest = Some((offset, time_ms));
-        Ok(time_ms)
+        while at < state.end.offset {
+            if at >= state.active.offset && at + 1 == state.end.offset {
+                return Ok(state.newest_ms);
+            }
+            let time_ms = match self.search(at)? {
+                Found::Frame(frame, _) => frame.prefix.newest_ms,
+                Found::Hole(hole) => {
+                    at = hole.frames.end.offset;
+                    continue;
+                }
+            };
+            self.newest = Some((offset, time_ms));
+            return Ok(time_ms);
+        }
+        Ok(u64::MAX)
     }
 
     /// Whether the segment of `offset` has expired up to that record.
@@ -172,6 +200,28 @@ impl StoredLog for Log {
             };
             frame = next;
         }
+    }
+
+    fn damage_at(&self, offset: u64) -> io::Result<Range<u64>> {
+        let frames = self.hole_at(offset)?.map(|hole| hole.frames);
+        Ok(frames.map_or(offset..offset, |frames| frames.start.offset..frames.end.offset))
+    }
+
+    fn patch(&mut self, batches: &[Batch]) -> io::Result<()> {
+        let Some(first) = batches.first() else {
+            return Ok(());
+        };
+        let hole = self.hole_at(first.offset())?;
+        let fits = |hole: &Hole| {
+            let Range { start, end } = hole.frames;
+            let follow = |at: Point, batch: &Batch| (batch.offset() == at.offset).then(|| at.after(batch));
+            (batches.iter().try_fold(start, follow))
+                .is_some_and(|last| last == end || last.offset < end.offset && last.position < end.position)
+        };
+        let hole = hole.filter(fits);
+        let hole = hole.ok_or_else(|| invalid_input("the batches do not fit the damaged ones"))?;
+        self.forget();
+        self.refusable(|log| log.overwrite(&hole, batches))
     }
 
     fn truncate(&mut self, offset: u64) -> io::Result<()> {

@@ -9,7 +9,7 @@ use bytes::{Buf as _, Bytes};
 use rivven_cluster::disk::File;
 
 use super::{
-    dir::{Dir, Name},
+    dir::{Dir, Name, is_unreadable},
     frame::{Frame, Point, Prefix},
     layout::Segment,
 };
@@ -17,6 +17,12 @@ use crate::Batch;
 
 /// Largest read from a file, unless a frame needs more.
 pub(super) const MAX_READ_BYTES: usize = 1 << 20;
+
+/// Bytes that are searched for a frame at a time.
+const SEARCH_BYTES: usize = 64 << 10;
+
+/// Smallest unit that a disk cannot read.
+const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug)]
 pub(super) struct Reader<'a> {
@@ -72,6 +78,36 @@ impl<'a> Reader<'a> {
         (has_more && self.prefix().ok()?.1 <= max_bytes).then(|| self.next().ok())?
     }
 
+    /// Moves from a damaged frame to the next intact one, or to the end of the segment. Returns that point.
+    pub(super) fn skip_damage(&mut self) -> io::Result<Point> {
+        let (damaged, Segment { start, end }) = (self.at, self.segment.clone());
+        let file_end = end.position.min(start.position.saturating_add(self.file.size()?));
+        for from in (damaged.position + 1..file_end).step_by(SEARCH_BYTES) {
+            // Chunks overlap, so that the beginning of each frame is whole in one of them.
+            let left = usize::try_from(file_end - from).unwrap_or(usize::MAX);
+            let mut chunk = vec![0; left.min(SEARCH_BYTES + Prefix::LOCATED_BYTES)];
+            read_sectors(&self.file, &mut chunk, from - start.position)?;
+            for (position, bytes) in (from..).zip(chunk.windows(Prefix::LOCATED_BYTES)) {
+                let offset = Prefix::offset_at(self.salt, position, bytes);
+                if let Some(offset) = offset.filter(|offset| damaged.offset < *offset && *offset < end.offset)
+                {
+                    let at = Point { offset, position };
+                    match self.seek(at).next() {
+                        Ok(_) => return Ok(self.seek(at).at),
+                        Err(error) if error.kind() == ErrorKind::InvalidData => {}
+                        Err(error) => return Err(error),
+                    }
+                }
+            }
+        }
+        Ok(self.seek(end).at)
+    }
+
+    fn seek(&mut self, at: Point) -> &mut Self {
+        (self.at, self.buffer) = (at, Bytes::new());
+        self
+    }
+
     fn prefix(&mut self) -> io::Result<(Prefix, usize)> {
         self.fill(Prefix::CHECKED_BYTES)?;
         Prefix::decode(self.salt, self.at.position, &self.buffer)
@@ -89,20 +125,32 @@ impl<'a> Reader<'a> {
             return Err(self.damage("a frame exceeds the segment"));
         }
         // With the next prefix, which tells whether another frame is wanted.
-        let mut buffer = vec![0; (bytes.max(self.read_bytes) + Prefix::CHECKED_BYTES).min(left)];
-        let (old, new) = buffer.split_at_mut(known);
-        old.copy_from_slice(&self.buffer);
-        match self.file.read_exact_at(new, self.byte() + known as u64) {
+        let ahead = (bytes.max(self.read_bytes) + Prefix::CHECKED_BYTES).min(left);
+        let read = match self.read(ahead) {
+            // Only later frames may be affected.
+            Err(_) if ahead > bytes => self.read(bytes),
+            read => read,
+        };
+        self.buffer = match read {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                 let name = Name::Segment(self.segment.start);
                 return Err(self
                     .dir
                     .damage(name, self.file.size()?, "the file ends too early"));
             }
-            other => other?,
-        }
-        self.buffer = buffer.into();
+            Err(error) if is_unreadable(&error) => return Err(self.damage(error)),
+            read => read?,
+        };
         Ok(())
+    }
+
+    /// The buffer, extended to `bytes`.
+    fn read(&self, bytes: usize) -> io::Result<Bytes> {
+        let mut buffer = vec![0; bytes];
+        let (old, new) = buffer.split_at_mut(self.buffer.len());
+        old.copy_from_slice(&self.buffer);
+        self.file.read_exact_at(new, self.byte() + old.len() as u64)?;
+        Ok(buffer.into())
     }
 
     /// Position of the next frame in the file.
@@ -113,4 +161,21 @@ impl<'a> Reader<'a> {
     fn damage(&self, cause: impl std::fmt::Display) -> io::Error {
         (self.dir).damage(Name::Segment(self.segment.start), self.byte(), cause)
     }
+}
+
+/// Fills `bytes` from a file, with zeroes for the sectors that the disk cannot read.
+pub(super) fn read_sectors(file: &File, bytes: &mut [u8], mut at: u64) -> io::Result<()> {
+    if file.read_exact_at(bytes, at).is_ok() {
+        return Ok(());
+    }
+    let within = usize::try_from(at % SECTOR_BYTES as u64).unwrap_or(0);
+    let (first, rest) = bytes.split_at_mut(bytes.len().min(SECTOR_BYTES - within));
+    for sector in [first].into_iter().chain(rest.chunks_mut(SECTOR_BYTES)) {
+        match file.read_exact_at(sector, at) {
+            Err(error) if is_unreadable(&error) => sector.fill(0),
+            read => read?,
+        }
+        at += sector.len() as u64;
+    }
+    Ok(())
 }

@@ -54,7 +54,8 @@ fn owns(state: &State, name: Name) -> bool {
     }
 }
 
-/// Checks that no segment is missing, and returns the starts of the sealed ones.
+/// Starts of the sealed segments. A missing first one is listed, and a later one counts as the end of the one before
+/// it; reads report either as damage.
 fn sealed_segments(dir: &Dir, state: &State, names: &[Name]) -> io::Result<Vec<Point>> {
     let mut sealed = Vec::new();
     for &name in names {
@@ -67,20 +68,14 @@ fn sealed_segments(dir: &Dir, state: &State, names: &[Name]) -> io::Result<Vec<P
             sealed.push(start);
         }
     }
-    let starts = || sealed.iter().chain([&state.active]);
-    if starts().next() != Some(&state.start) {
-        return Err(dir.damage(Name::Segment(state.start), 0, "the file is missing"));
+    if *sealed.first().unwrap_or(&state.active) != state.start {
+        sealed.insert(0, state.start);
     }
-    let is_ordered = starts().is_sorted_by(|a, b| a.offset < b.offset && a.position < b.position);
-    if is_ordered && sealed.len() as u64 == state.sealed {
-        return Ok(sealed);
+    let starts = sealed.iter().chain([&state.active]);
+    if !starts.is_sorted_by(|a, b| a.offset < b.offset && a.position < b.position) {
+        return Err(dir.damage(Name::State, 0, "the names of the segments do not match it"));
     }
-    // Find the gap, to name it.
-    for (start, end) in starts().zip(starts().skip(1)) {
-        check_size(dir, *start, *end)?;
-    }
-    let cause = format!("it counts {} sealed segments, not {}", state.sealed, sealed.len());
-    Err(dir.damage(Name::State, 0, cause))
+    Ok(sealed)
 }
 
 /// Checks that the file of a segment reaches `end`, and returns its size.
@@ -129,7 +124,11 @@ fn check_rest(dir: &Dir, layout: &Layout) -> io::Result<bool> {
             at,
             layout.file_bytes,
             MAX_READ_BYTES + Prefix::CHECKED_BYTES,
-        )?;
+        );
+        let chunk = chunk.map_err(|error| match dir::is_unreadable(&error) {
+            true => dir.damage(name, at, error),
+            false => error,
+        })?;
         if chunk == vec![0; chunk.len()] {
             continue;
         }

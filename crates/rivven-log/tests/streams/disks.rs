@@ -1,29 +1,17 @@
 //! Disks that hang, are full or are damaged, on nodes that are healthy otherwise.
 
-use std::{path::Path, sync::atomic::Ordering::SeqCst, time::Duration};
+use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use rivven_cluster::{HealthState, NodeId, Outcome};
 
-use crate::rig::{Rig, append, check, record, until};
+use crate::rig::{Rig, append, check, flip_a_bit, record, until};
 
 async fn is_healthy(rig: &Rig, asked: NodeId) -> bool {
     rig.nodes[&asked].cluster.health().await.state == HealthState::Healthy
 }
 
-/// Message of the first node that has the problem `code`.
-fn problem(rig: &Rig, code: &str) -> Option<String> {
-    let mut problems = rig.nodes.values().flat_map(|node| node.cluster.status().problems);
-    problems.find_map(|problem| (problem.code == code).then_some(problem.message))
-}
-
 fn fault(rig: &Rig) -> Option<String> {
-    problem(rig, "plane-cannot-serve")
-}
-
-fn flip_a_bit(file: &Path) {
-    let mut bytes = std::fs::read(file).unwrap();
-    bytes[50_000] ^= 1;
-    std::fs::write(file, bytes).unwrap();
+    rig.problem("plane-cannot-serve")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,7 +66,7 @@ async fn full_disks_refuse_appends_and_lose_nothing() {
 
     set_full(third, true);
     append(&log, 10..20).await;
-    let impaired = || problem(&rig, "plane-impaired");
+    let impaired = || rig.problem("plane-impaired");
     until("the follower names its disk", impaired).await;
     set_full(leader, true);
     let error = log.append("refused").await.unwrap_err();

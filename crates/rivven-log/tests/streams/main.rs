@@ -9,6 +9,8 @@
 
 mod clients;
 mod disks;
+mod holes;
 mod metrics;
+mod mistakes;
 mod moves;
 mod rig;

@@ -53,9 +53,23 @@ async fn sizes_and_lag_are_in_the_metrics() {
     append(&log, 10..30).await;
     reaches(lag, 20.0..21.0).await;
     follower.disk.is_full.store(false, SeqCst);
+    mend_a_segment().await;
     for counter in METRICS.iter().filter(|metric| metric.name.ends_with("_total")) {
         reaches(counter.name, 30.0..f64::MAX).await;
     }
     rig.any().partitions().delete_topic("measured").await.unwrap();
     reaches(stored, 0.0..1.0).await;
+}
+
+async fn mend_a_segment() {
+    let mut rig = Rig::plain(3).await;
+    append(&rig.create(&[]).await, 0..40).await;
+    let [_, follower, _] = rig.whole(40).await;
+    let is_saved = || rig.replica(follower).filter(|of| of.watermark == 40);
+    until("the checkpoint is saved", is_saved).await;
+    rig.stop(follower).await;
+    let segment = rig.segments(follower).remove(0);
+    std::fs::remove_file(&segment).unwrap();
+    rig.boot(follower).await;
+    until("the segment is back", || segment.exists().then_some(())).await;
 }

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     io,
     ops::Range,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -13,7 +13,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, NodeId, Profile, TopicId, TopicSpec};
+use futures_util::future::join_all;
+use rivven_cluster::{
+    Client, ClientConfig, Cluster, ClusterConfig, NodeId, Profile, StartError, TopicId, TopicSpec,
+};
 use rivven_log::{
     Batch, Log, LogClient, LogObserver, LogOptions, LogStore, PartitionLog, ReplicaStatus, Retention,
     SegmentStore, StoredLog,
@@ -26,8 +29,10 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Rig {
     pub(crate) dir: TempDir,
-    configs: Vec<ClusterConfig>,
-    options: LogOptions,
+    pub(crate) configs: Vec<ClusterConfig>,
+    pub(crate) options: LogOptions,
+    /// Whether the stores are used directly. Otherwise they have only the methods that every store must have.
+    is_plain: bool,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) client: Client,
 }
@@ -58,6 +63,16 @@ impl Rig {
     }
 
     pub(crate) async fn start_with(count: u16, change: impl FnOnce(&mut LogOptions)) -> Self {
+        Self::start_as(count, false, change).await
+    }
+
+    /// Starts nodes with plain segment stores, which are scrubbed often.
+    pub(crate) async fn plain(count: u16) -> Self {
+        let scrub = |options: &mut LogOptions| options.scrub_interval = Some(Duration::from_millis(500));
+        Self::start_as(count, true, scrub).await
+    }
+
+    async fn start_as(count: u16, is_plain: bool, change: impl FnOnce(&mut LogOptions)) -> Self {
         let (dir, mut options) = (tempfile::tempdir().unwrap(), LogOptions::default());
         (options.upkeep_interval, options.scrub_interval) = (Duration::from_millis(200), None);
         change(&mut options);
@@ -66,7 +81,10 @@ impl Rig {
         for config in &mut configs {
             // Tests share two cores: shorter timeouts would cause elections by contention alone.
             (config.profile, config.raft.election_timeout_min_ms) = (Profile::Local, Some(300));
-            nodes.insert(config.node_id, start_node(config, &options).await);
+            nodes.insert(
+                config.node_id,
+                start_node(config, &options, is_plain).await.unwrap(),
+            );
         }
         for node in nodes.values() {
             node.cluster.wait_ready(PATIENCE).await.unwrap();
@@ -78,6 +96,7 @@ impl Rig {
             dir,
             configs,
             options,
+            is_plain,
             nodes,
             client,
         }
@@ -113,14 +132,54 @@ impl Rig {
     }
 
     pub(crate) async fn boot(&mut self, node: NodeId) {
-        let config = self.configs.iter().find(|config| config.node_id == node).unwrap();
-        self.nodes.insert(node, start_node(config, &self.options).await);
+        self.try_boot(node).await.unwrap();
+    }
+
+    pub(crate) async fn try_boot(&mut self, node: NodeId) -> Result<(), StartError> {
+        let started = start_node(self.config(node), &self.options, self.is_plain).await?;
+        self.nodes.insert(node, started);
+        Ok(())
+    }
+
+    pub(crate) async fn stop_all(&mut self) {
+        let nodes = std::mem::take(&mut self.nodes);
+        join_all(nodes.values().map(|node| node.cluster.shutdown())).await;
+    }
+
+    pub(crate) async fn kill_all(&mut self) {
+        let nodes = std::mem::take(&mut self.nodes);
+        join_all(nodes.values().map(|node| node.cluster.kill())).await;
+    }
+
+    pub(crate) async fn boot_all(&mut self) {
+        for node in 1..=self.configs.len() as u64 {
+            self.boot(node).await;
+        }
+    }
+
+    pub(crate) fn config(&self, node: NodeId) -> &ClusterConfig {
+        self.configs.iter().find(|config| config.node_id == node).unwrap()
+    }
+
+    pub(crate) fn store_dir(&self, node: NodeId) -> PathBuf {
+        store_dir(self.config(node))
+    }
+
+    /// Message of the first node that has the problem `code`.
+    pub(crate) fn problem(&self, code: &str) -> Option<String> {
+        let mut problems = self
+            .nodes
+            .values()
+            .flat_map(|node| node.cluster.status().problems);
+        problems.find_map(|problem| (problem.code == code).then_some(problem.message))
     }
 
     /// Nodes that are in sync, the leader first. Empty without a leader.
     pub(crate) fn in_sync(&self) -> Vec<NodeId> {
         let map = self.any().partitions().assignments();
-        let partition = map.partition("log", 0).unwrap();
+        let Some(partition) = map.partition("log", 0) else {
+            return Vec::new();
+        };
         let is_verified = |node: &NodeId| partition.unverified().all(|other| other != *node);
         let mut nodes: Vec<_> = partition.in_sync().filter(is_verified).collect();
         nodes.sort_by_key(|node| Some(*node) != partition.leader());
@@ -155,8 +214,7 @@ impl Rig {
                 .flatten()
                 .map(|of| of.path())
         };
-        let config = self.configs.iter().find(|config| config.node_id == node).unwrap();
-        let files = entries(store_dir(config)).flat_map(entries);
+        let files = entries(self.store_dir(node)).flat_map(entries);
         let mut files: Vec<_> = files
             .filter(|file| file.extension().is_some_and(|end| end == "log"))
             .collect();
@@ -169,20 +227,30 @@ fn store_dir(config: &ClusterConfig) -> PathBuf {
     config.data_dir.as_ref().unwrap().with_extension("log")
 }
 
-async fn start_node(config: &ClusterConfig, options: &LogOptions) -> Node {
-    let (store, disk) = (
-        SegmentStore::open(store_dir(config)).unwrap(),
-        Arc::<Disk>::default(),
-    );
-    let store = Faulty(store.with_segment_bytes(256 << 10), Arc::clone(&disk));
-    let log = Log::open(store, options.clone()).unwrap();
+async fn start_node(
+    config: &ClusterConfig,
+    options: &LogOptions,
+    is_plain: bool,
+) -> Result<Node, StartError> {
+    let store = SegmentStore::open(store_dir(config)).unwrap();
+    let (store, disk) = (store.with_segment_bytes(256 << 10), Arc::<Disk>::default());
+    let log = match is_plain {
+        true => Log::open(store, options.clone()).unwrap(),
+        false => Log::open(Faulty(store, Arc::clone(&disk)), options.clone()).unwrap(),
+    };
     let observer = log.observer();
-    let cluster = Cluster::start_with(config.clone(), log).await.unwrap();
-    Node {
+    let cluster = Cluster::start_with(config.clone(), log).await?;
+    Ok(Node {
         cluster,
         observer,
         disk,
-    }
+    })
+}
+
+pub(crate) fn flip_a_bit(file: &Path) {
+    let mut bytes = std::fs::read(file).unwrap();
+    bytes[50_000] ^= 1;
+    std::fs::write(file, bytes).unwrap();
 }
 
 pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {

@@ -10,7 +10,13 @@ use rivven_cluster::disk::{self, File};
 use super::{Durability, Log, failed_before, lock};
 use crate::{
     Batch, StoredLog as _,
-    segments::{dir::Name, frame::Prefix, index, layout::Layout, state::State},
+    segments::{
+        dir::Name,
+        frame::Prefix,
+        index::{self, Hole},
+        layout::Layout,
+        state::State,
+    },
 };
 
 impl Log {
@@ -100,6 +106,35 @@ impl Log {
             None => self.sync_file(&file).map_err(|error| self.fail(error))?,
         }
         Ok(())
+    }
+
+    /// Writes the frames of `batches` over the beginning of a hole, and syncs them.
+    ///
+    /// One write covers a bad sector whole, so the file system need not read it first.
+    pub(super) fn overwrite(&mut self, hole: &Hole, batches: &[Batch]) -> io::Result<()> {
+        self.sync().map_err(|error| self.fail(error))?;
+        let (end, newest_ms) = (hole.frames.start, hole.newest_ms);
+        let start = self.layout.segment_of(end.offset).start;
+        let file = match disk::exists(&self.dir.path_of(Name::Segment(start)))? {
+            true => self.dir.file(Name::Segment(start))?,
+            false => self.dir.create(Name::Segment(start))?,
+        };
+        let (bytes, _) = encode(
+            State {
+                end,
+                newest_ms,
+                ..self.layout.state
+            },
+            end.position,
+            batches,
+        );
+        file.write_all_at(&bytes, end.position - start.position)?;
+        file.sync_data().map_err(|error| self.fail(error))?;
+        if self.layout.state.sealed == self.layout.sealed.len() as u64 {
+            return Ok(());
+        }
+        // The segment has taken the place of a missing one that followed it.
+        self.commit(|layout| layout.trim(0))
     }
 
     /// Writes behind the last frame. If the disk takes only a part, that part is removed: it may hold whole frames.

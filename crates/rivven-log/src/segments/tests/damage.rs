@@ -1,6 +1,6 @@
 //! Damage is harmless or reported, and is told apart from an interrupted write.
 
-use std::io::ErrorKind;
+use std::{io::ErrorKind, ops::Range};
 
 use rivven_cluster::disk::SimulatedFiles;
 use rivven_types::SplitMix64;
@@ -78,6 +78,91 @@ fn every_missing_file_is_reported() {
         let mut files = sample.clone();
         files.remove(missing);
         assert_damage(&files, &sample[named].0, at);
+    }
+}
+
+/// Checks that the batches outside `hole` can be read, and that patches of `step` batches bring back the rest.
+fn check_hole(files: &Files, (count, size): (u64, usize), hole: Range<u64>, step: usize) {
+    let disk = disk_with(files);
+    let mut log = open(disk.path(), 200).unwrap();
+    for offset in (0..count).rev() {
+        let is_damaged = hole.contains(&offset);
+        let expected = (!is_damaged).then(|| vec![sized(offset, size)]);
+        assert_eq!(
+            log.read(offset, 0).ok(),
+            expected,
+            "offset {offset} beside {hole:?}"
+        );
+        let damage = if is_damaged { hole.clone() } else { offset..offset };
+        assert_eq!(log.damage_at(offset).unwrap(), damage);
+    }
+    let other_size = [sized(
+        hole.start,
+        size * usize::try_from(hole.end - hole.start).unwrap() + 1,
+    )];
+    assert_eq!(
+        log.patch(&other_size).unwrap_err().kind(),
+        ErrorKind::InvalidInput
+    );
+    let copies: Vec<_> = hole.map(|offset| sized(offset, size)).collect();
+    copies
+        .chunks(step)
+        .for_each(|batches| log.patch(batches).unwrap());
+    fill(&mut *log, count..count + 1, size);
+    drop(log);
+    disk.cut_power();
+    let (_, batches, _) = content(&*open(disk.path(), 200).unwrap()).unwrap();
+    assert!(
+        batches
+            .into_iter()
+            .eq((0..=count).map(|offset| sized(offset, size)))
+    );
+}
+
+#[test]
+fn a_hole_costs_only_its_batches_and_can_be_patched() {
+    let sample = sample();
+    for segment in 0..3 {
+        for at in (0..200).step_by(7) {
+            let mut files = sample.clone();
+            files[segment].1[at] ^= 1;
+            let offset = (2 * segment + at / 100) as u64;
+            check_hole(&files, (6, 100), offset..offset + 1, 1);
+        }
+    }
+    for (missing, hole, step) in [(0, 0..2, 1), (0, 0..2, 2), (1, 2..4, 1)] {
+        let mut files = sample.clone();
+        files.remove(missing);
+        check_hole(&files, (6, 100), hole, step);
+    }
+}
+
+#[test]
+fn a_hole_is_found_wherever_the_index_points() {
+    let disk = SimulatedFiles::mount(0);
+    fill(&mut *open(disk.path(), u64::MAX).unwrap(), 0..30, 10_000);
+    for (bytes, hole) in [
+        (70_000..70_001, 7..8),
+        (55_000..225_000, 5..23),
+        (0..150_000, 0..15),
+    ] {
+        let mut files = files(disk.path());
+        files[1].1[bytes].iter_mut().for_each(|byte| *byte = !*byte);
+        check_hole(&files, (30, 10_000), hole, 4);
+    }
+}
+
+#[test]
+fn retention_removes_a_hole_with_the_next_intact_batch() {
+    let disk = disk_with(&sample()[1..]);
+    let mut log = open(disk.path(), 200).unwrap();
+    for (keep_from_ms, start) in [(2, 0), (3, 2)] {
+        log.trim(Retention {
+            keep_from_ms,
+            ..KEEP_ALL
+        })
+        .unwrap();
+        assert_eq!(log.offsets(), start..6);
     }
 }
 

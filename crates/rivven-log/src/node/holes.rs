@@ -1,0 +1,383 @@
+//! Damaged batches: fetched from any replica that has them, and reported if none does. The replica stays in sync
+//! meanwhile, so a hole costs only its own records.
+
+use std::{io, ops::Range, sync::Arc, time::Duration};
+
+use rivven_cluster::{
+    NodeId, NodeStatus, PartitionMap,
+    transport::{CallCtx, CallError, Router},
+};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    metrics::MENDED_RECORDS,
+    state::{Hole, Key, Node, Replica, lock},
+};
+use crate::{
+    Batch,
+    protocol::Storage,
+    wire::{Fetch, MAX_READ_BYTES, Verified, Verify},
+};
+
+/// Setting of a topic that lists the records whose loss an operator has accepted: `PARTITION:FIRST-LAST,…`.
+pub(super) const ACCEPTED_LOSS: &str = "x-accepted-loss";
+
+/// Time after a failed search in which reads of the hole do not ask the other replicas again.
+const SEARCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// Timeout of a call for batches.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout of a call of [`Verify`], and the number of reads that answer it.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
+const VERIFY_READS: usize = 8;
+
+/// Bytes that are gathered for one write, which has to cover a bad sector whole.
+const PATCH_BYTES: usize = 16 << 20;
+
+/// Number of holes that a node keeps track of. Further ones are found again by reads and scrubs.
+const MAX_HOLES: usize = 4_096;
+
+pub(super) fn serve(router: &Router, node: &Arc<Node>) {
+    router.serve(Fetch, node, async |node, (key, offset)| {
+        Ok(node.supply(key, offset).await.unwrap_or_default())
+    });
+    router.serve(Verify, node, async |node, (key, offset)| {
+        Ok(node.verify(key, offset).await.unwrap_or(Verified::Doubtful))
+    });
+}
+
+/// Tries to mend the known holes again and again, until the node stops.
+pub(super) async fn run(node: Arc<Node>) {
+    loop {
+        sleep(node.options.upkeep_interval).await;
+        let holes: Vec<(Key, u64)> = lock(&node.faults).holes.keys().copied().collect();
+        for (key, offset) in holes {
+            let mended = async { node.mend(&node.replicas.get(key)?, offset).await };
+            if !matches!(mended.await, Some(Err(hole)) if hole.offsets.start == offset) {
+                node.change_faults(|faults| drop(faults.holes.remove(&(key, offset))));
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Reads a replica at `offset`, and mends damage there first. `None` if it is closed or has failed.
+    pub(super) async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        offset: u64,
+        work: impl Fn(&Storage) -> io::Result<T> + Copy + Send + 'static,
+    ) -> Option<Result<T, Hole>> {
+        if let Some(hole) = self.hole_in_pause(replica.key, offset) {
+            return Some(Err(hole));
+        }
+        let error = match self.inspect(replica, work).await? {
+            Ok(read) => return Some(Ok(read)),
+            Err(error) if error.kind() != io::ErrorKind::InvalidData => error,
+            Err(_) => match Box::pin(self.mend(replica, offset)).await? {
+                Err(hole) => return Some(Err(hole)),
+                Ok(()) => match self.inspect(replica, work).await? {
+                    Ok(read) => return Some(Ok(read)),
+                    Err(error) => error,
+                },
+            },
+        };
+        self.give_up(replica, offset..offset + 1, &error).map(Err)
+    }
+
+    /// Whether an operator has accepted the loss of these records.
+    pub(super) fn is_accepted(&self, key: Key, offsets: &Range<u64>) -> bool {
+        is_accepted(
+            accepted_losses(&self.partitions.assignments(), key),
+            key.1,
+            offsets,
+        )
+    }
+
+    /// Whether the leader of a partition can read all its records, so that another replica may be deleted.
+    pub(super) async fn has_intact_leader(&self, key: Key) -> bool {
+        let map = self.partitions.assignments();
+        let Some(leader) = map.partition_of(key.0, key.1).and_then(|of| of.leader()) else {
+            return false;
+        };
+        drop(map);
+        let mut offset = 0;
+        loop {
+            let ctx = CallCtx::timeout(VERIFY_TIMEOUT);
+            match self.cluster.call::<Verify>(leader, &(key, offset), ctx).await {
+                Ok(Verified::Until(next)) if next > offset => offset = next,
+                Ok(verified) => return verified == Verified::Intact,
+                Err(error) => return is_of_earlier_release(&error),
+            }
+        }
+    }
+
+    /// Fetches the damaged batches around `offset` from the other replicas. `None` if the replica is closed or has
+    /// failed.
+    async fn mend(self: &Arc<Self>, replica: &Arc<Replica>, offset: u64) -> Option<Result<(), Hole>> {
+        let (_turn, key) = (replica.mending.lock().await, replica.key);
+        loop {
+            if let Some(hole) = self.hole_in_pause(key, offset) {
+                return Some(Err(hole));
+            }
+            let found = self
+                .inspect(replica, move |storage| find(storage, offset))
+                .await?;
+            let Some((offsets, error)) = found else {
+                return Some(Ok(()));
+            };
+            if error.kind() != io::ErrorKind::InvalidData {
+                return self.give_up(replica, offsets, &error).map(Err);
+            }
+            self.note_hole(key, &offsets, &error, None);
+            match self.patch(replica, &offsets).await? {
+                Ok(true) => {
+                    self.change_faults(|faults| drop(faults.holes.remove(&(key, offsets.start))));
+                    let rest = self.inspect(replica, move |storage| find(storage, offsets.end - 1));
+                    if let Some((rest, error)) = rest.await? {
+                        self.note_hole(key, &rest, &error, None);
+                    }
+                }
+                Ok(false) => return Some(Err(self.note_hole(key, &offsets, &error, Some(Instant::now())))),
+                Err(cause) => {
+                    tracing::info!(topic_id = key.0.0, partition = key.1, %cause, "cannot mend single batches of a replica");
+                    return self.give_up(replica, offsets, &error).map(Err);
+                }
+            }
+        }
+    }
+
+    /// Replaces the first batches of a hole. `false` if no other replica has them, and an error if they can only be
+    /// copied with the whole replica.
+    async fn patch(self: &Arc<Self>, replica: &Arc<Replica>, hole: &Range<u64>) -> Option<io::Result<bool>> {
+        let mut result = Ok(false);
+        for peer in self.other_replicas(replica.key) {
+            let batches = match self.fetch(peer, replica.key, hole).await {
+                Ok(batches) if !batches.is_empty() => batches,
+                Err(error) if is_of_earlier_release(&error) => {
+                    result = Err(io::Error::other(format!("node {peer} runs an earlier release")));
+                    continue;
+                }
+                Ok(_) | Err(_) => continue,
+            };
+            let (start, end) = (hole.start, batches.last()?.end().min(hole.end));
+            let patch = move |storage: &mut Storage| match storage.patch(start, &batches) {
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput
+                    ) =>
+                {
+                    Ok(Err(error))
+                }
+                // After a failed write the replica has to be opened again, and the damage is still there.
+                Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+                Ok(false) => Ok(Ok(false)),
+                Ok(true) => Ok(storage.read(start, 0).map(|_| true)),
+            };
+            match self.change(replica, patch).await? {
+                Ok(false) => {}
+                Ok(true) => {
+                    let (topic_id, partition) = (replica.key.0.0, replica.key.1);
+                    tracing::warn!(
+                        topic_id,
+                        partition,
+                        start,
+                        end,
+                        peer,
+                        "replaced damaged records; check the disk"
+                    );
+                    metrics::counter!(MENDED_RECORDS).increment(end - start);
+                    return Some(Ok(true));
+                }
+                Err(error) => return Some(Err(error)),
+            }
+        }
+        Some(result)
+    }
+
+    /// Batches of `peer` from the beginning of a hole on.
+    async fn fetch(&self, peer: NodeId, key: Key, hole: &Range<u64>) -> Result<Vec<Batch>, CallError> {
+        let (mut batches, mut offset, mut bytes) = (Vec::new(), hole.start, 0);
+        while offset < hole.end && bytes < PATCH_BYTES {
+            let ctx = CallCtx::timeout(FETCH_TIMEOUT);
+            let more = self.cluster.call::<Fetch>(peer, &(key, offset), ctx).await?;
+            match more.last() {
+                Some(last) if last.end() > offset => offset = last.end(),
+                Some(_) | None => break,
+            }
+            bytes += more.iter().map(|batch| batch.bytes().len()).sum::<usize>();
+            batches.extend(more);
+        }
+        Ok(batches)
+    }
+
+    /// Answers [`Fetch`]. Own damage is only noted, since the caller may hold the batches that would mend it.
+    async fn supply(self: &Arc<Self>, key: Key, offset: u64) -> Option<Vec<Batch>> {
+        let replica = self.replicas.get(key).filter(|of| lock(&of.state).is_assigned)?;
+        let read = move |storage: &Storage| {
+            storage
+                .read(offset, MAX_READ_BYTES)
+                .map_err(|_| find(storage, offset))
+        };
+        match self.inspect(&replica, read).await? {
+            Ok(batches) => Some(
+                batches
+                    .into_iter()
+                    .take_while(|batch| !batch.is_placeholder())
+                    .collect(),
+            ),
+            Err(found) => {
+                let (offsets, error) = found?;
+                self.note_hole(key, &offsets, &error, None);
+                None
+            }
+        }
+    }
+
+    /// Answers [`Verify`].
+    async fn verify(self: &Arc<Self>, key: Key, mut offset: u64) -> Option<Verified> {
+        let replica = self.replicas.get(key)?;
+        for _ in 0..VERIFY_READS {
+            let summary = {
+                let state = lock(&replica.state);
+                state.leading.as_ref().and(state.summary)?
+            };
+            offset = offset.max(summary.start);
+            if offset >= summary.last.offset {
+                return Some(Verified::Intact);
+            }
+            let read = self.read(&replica, offset, move |storage| {
+                storage.read(offset, MAX_READ_BYTES)
+            });
+            offset = match read.await? {
+                Ok(batches) => batches.last()?.end(),
+                Err(hole) => self.is_accepted(key, &hole.offsets).then_some(hole.offsets.end)?,
+            };
+        }
+        Some(Verified::Until(offset))
+    }
+
+    /// Fails a replica that cannot be mended in place. The last copy goes on serving the rest, and reports the hole.
+    fn give_up(&self, replica: &Replica, offsets: Range<u64>, error: &io::Error) -> Option<Hole> {
+        if self.is_last_copy(replica.key) {
+            return Some(self.note_hole(replica.key, &offsets, error, Some(Instant::now())));
+        }
+        self.fail(replica, error);
+        None
+    }
+
+    fn note_hole(
+        &self,
+        key: Key,
+        offsets: &Range<u64>,
+        error: &io::Error,
+        given_up: Option<Instant>,
+    ) -> Hole {
+        let mut hole = Hole {
+            offsets: offsets.clone(),
+            cause: error.to_string(),
+            given_up,
+        };
+        self.change_faults(|faults| {
+            // A hole changes its bounds when a part is mended or trimmed.
+            let overlaps = |_: &_, known: &mut Hole| known.offsets.end > offsets.start;
+            for (_, known) in faults.holes.extract_if((key, 0)..(key, offsets.end), overlaps) {
+                hole.given_up = hole.given_up.or(known.given_up);
+            }
+            if faults.holes.len() < MAX_HOLES {
+                faults.holes.insert((key, offsets.start), hole.clone());
+            }
+        });
+        hole
+    }
+
+    /// Hole at `offset` that the other replicas were asked for just now.
+    fn hole_in_pause(&self, key: Key, offset: u64) -> Option<Hole> {
+        let faults = lock(&self.faults);
+        let (_, hole) = faults.holes.range((key, 0)..=(key, offset)).next_back()?;
+        let pause = SEARCH_PAUSE.min(self.options.upkeep_interval / 2);
+        (hole.offsets.contains(&offset) && hole.given_up?.elapsed() < pause).then(|| hole.clone())
+    }
+
+    /// Nodes that are not down and hold another replica.
+    fn other_replicas(&self, (topic, partition): Key) -> Vec<NodeId> {
+        let map = self.partitions.assignments();
+        let runs = |node: &NodeId| {
+            map.node(*node)
+                .is_some_and(|node| node.status != NodeStatus::Down)
+        };
+        let replicas = map
+            .partition_of(topic, partition)
+            .into_iter()
+            .flat_map(|of| of.replicas());
+        replicas
+            .filter(|node| *node != self.cluster.me().node && runs(node))
+            .collect()
+    }
+}
+
+/// Records around `offset` that cannot be read, and the error. Blocks.
+fn find(storage: &Storage, offset: u64) -> Option<(Range<u64>, io::Error)> {
+    // Retention may have removed the beginning of a hole.
+    let offset = offset.max(storage.summary().start);
+    let error = storage.read(offset, 0).err()?;
+    let offsets = storage
+        .damage_at(offset)
+        .ok()
+        .filter(|offsets| !offsets.is_empty());
+    Some((offsets.unwrap_or(offset..offset + 1), error))
+}
+
+fn is_of_earlier_release(error: &CallError) -> bool {
+    error.code() == "unknown-method"
+}
+
+/// Value of [`ACCEPTED_LOSS`] for a topic. One of the cluster does not count.
+pub(super) fn accepted_losses(map: &PartitionMap, (topic, _): Key) -> &str {
+    let value = map
+        .topic_of(topic)
+        .and_then(|topic| topic.get().settings.get(ACCEPTED_LOSS));
+    value.unwrap_or_default()
+}
+
+/// Whether one entry of the `setting` covers all these offsets.
+pub(super) fn is_accepted(setting: &str, partition: u32, offsets: &Range<u64>) -> bool {
+    let covers = |entry: &str| {
+        let (number, range) = entry.trim().split_once(':')?;
+        let (first, last) = range.split_once('-')?;
+        let accepted = first.parse::<u64>().ok()?..=last.parse().ok()?;
+        Some(
+            number.parse() == Ok(partition)
+                && accepted.contains(&offsets.start)
+                && accepted.contains(&(offsets.end - 1)),
+        )
+    };
+    setting.split(',').any(|entry| covers(entry) == Some(true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_listed_offsets_of_a_partition_are_accepted() {
+        let setting = "nonsense, 0:10-19,3:5-5,4:7-";
+        for (partition, offsets, expected) in [
+            (0, 10..20, true),
+            (0, 12..13, true),
+            (0, 9..12, false),
+            (0, 19..21, false),
+            (1, 10..20, false),
+            (3, 5..6, true),
+            (4, 7..8, false),
+        ] {
+            assert_eq!(
+                is_accepted(setting, partition, &offsets),
+                expected,
+                "{partition}: {offsets:?}"
+            );
+        }
+    }
+}

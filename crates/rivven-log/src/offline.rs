@@ -1,0 +1,236 @@
+//! Checks and salvages the [`SegmentStore`] of a stopped node. All functions block.
+
+use std::{
+    fs,
+    io::{self, ErrorKind},
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use rivven_cluster::{TopicId, disk};
+
+use crate::{Batch, LogStore as _, SegmentStore, StoredLog, protocol::Storage, segments};
+
+/// Bytes that are read at a time.
+const READ_BYTES: usize = 1 << 20;
+
+/// State of one replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicaCheck {
+    /// Id of the topic.
+    pub topic_id: TopicId,
+    /// Number of the partition.
+    pub partition: u32,
+    /// Offsets of its records; empty if it cannot be opened.
+    pub offsets: Range<u64>,
+    /// Offsets that cannot be read. A running node fetches them from the other replicas.
+    pub damaged: Vec<Range<u64>>,
+    /// Offsets whose loss was accepted.
+    pub lost: Vec<Range<u64>>,
+    /// Reason why the replica cannot be opened. A running node copies it from its leader, if it has one.
+    pub error: Option<String>,
+}
+
+/// Reads every record of the store in `dir`. Changes only what a start would: it completes interrupted writes.
+///
+/// # Errors
+/// There is no store, it is in use, or the disk fails for another reason than damage.
+pub fn check(dir: &Path) -> io::Result<Vec<ReplicaCheck>> {
+    let store = open(dir)?;
+    let replicas = store.list()?.into_iter();
+    replicas.map(|replica| check_replica(&store, replica)).collect()
+}
+
+/// Builds a replica that cannot be opened anew from the intact batches in its files, and accepts the loss of the
+/// others. Use it only for the last copy. Returns the result, and the directory to which the former files have moved.
+///
+/// Needs space for a second copy, and memory for one segment. Records that are missing at the end leave no trace in the
+/// result; the node notices them at its start.
+///
+/// # Errors
+/// As [`check`]; [`ErrorKind::InvalidInput`] if the replica can be opened. The former files are kept.
+pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck, PathBuf)> {
+    let (store, name) = (open(dir)?, format!("{}-{}", replica.0.0, replica.1));
+    let (place, work) = (dir.join(&name), dir.join("salvage"));
+    let former = dir.join(format!("{name}.damaged"));
+    if check_replica(&store, replica)?.error.is_none() {
+        let message = format!(
+            "{} needs no salvage: it is missing, or can be opened",
+            place.display()
+        );
+        return Err(io::Error::new(ErrorKind::InvalidInput, message));
+    }
+    if disk::exists(&former)? {
+        let message = format!(
+            "{} is left from an earlier salvage; move it away",
+            former.display()
+        );
+        return Err(io::Error::new(ErrorKind::AlreadyExists, message));
+    }
+    let copy = SegmentStore::open(&work)?;
+    copy.delete(replica)?;
+    let (mut log, mut last) = (copy.open(replica)?, None);
+    segments::scan(&place, &mut |batch| append(&mut *log, &mut last, batch))?;
+    log.sync()?;
+    drop((log, copy));
+    disk::create_dir(&work.join(&name))?;
+    disk::rename(&place, &former)?;
+    disk::rename(&work.join(&name), &place)?;
+    fs::remove_dir_all(&work)?;
+    Ok((check_replica(&store, replica)?, former))
+}
+
+fn open(dir: &Path) -> io::Result<SegmentStore> {
+    if !disk::exists(&dir.join("lock"))? && !disk::exists(&dir.join("format"))? {
+        let message = format!(
+            "{} is no store of records: it lacks the file `format`",
+            dir.display()
+        );
+        return Err(io::Error::new(ErrorKind::NotFound, message));
+    }
+    SegmentStore::open(dir)
+}
+
+fn check_replica(store: &SegmentStore, replica: (TopicId, u32)) -> io::Result<ReplicaCheck> {
+    let is_damage = |error: &io::Error| error.kind() == ErrorKind::InvalidData;
+    let mut check = ReplicaCheck {
+        topic_id: replica.0,
+        partition: replica.1,
+        offsets: 0..0,
+        damaged: Vec::new(),
+        lost: Vec::new(),
+        error: None,
+    };
+    let storage = match store.open(replica).and_then(Storage::open) {
+        Err(error) if is_damage(&error) => {
+            check.error = Some(error.to_string());
+            return Ok(check);
+        }
+        storage => storage?,
+    };
+    check.offsets = storage.summary().start..storage.summary().last.offset;
+    let mut offset = check.offsets.start;
+    while offset < check.offsets.end {
+        let end = match storage.read(offset, READ_BYTES) {
+            Err(error) if is_damage(&error) => {
+                let end = storage.damage_at(offset)?.end;
+                check.damaged.push(offset..end);
+                end
+            }
+            batches => {
+                let batches = batches?;
+                let lost = batches.iter().filter(|batch| batch.is_placeholder());
+                check.lost.extend(lost.map(|batch| batch.offset()..batch.end()));
+                batches.last().map_or(offset, Batch::end)
+            }
+        };
+        offset = end.max(offset + 1);
+    }
+    Ok(check)
+}
+
+/// Adds a batch that was found behind `last`, and placeholders for the records between them.
+fn append(log: &mut dyn StoredLog, last: &mut Option<Batch>, batch: Batch) -> io::Result<()> {
+    let Some(epoch) = last.as_ref().map(|last| last.header().epoch) else {
+        log.clear(batch.offset())?;
+        return log.append(std::slice::from_ref(last.insert(batch)));
+    };
+    if batch.offset() < log.offsets().end || batch.header().epoch < epoch {
+        return Ok(());
+    }
+    while log.offsets().end < batch.offset() {
+        log.append(&[Batch::placeholder(epoch, log.offsets().end..batch.offset())])?;
+    }
+    log.append(std::slice::from_ref(last.insert(batch)))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use rivven_cluster::LeaderEpoch;
+
+    use super::*;
+    use crate::{Sequence, batch::put_record, protocol::Proposal};
+
+    const REPLICA: (TopicId, u32) = (TopicId(7), 3);
+
+    /// Store with nine records of 1 kB, three in each segment, and a checkpoint. Returns the segments too.
+    fn store() -> (tempfile::TempDir, Vec<PathBuf>) {
+        let dir = tempfile::tempdir().unwrap();
+        let store = SegmentStore::open(dir.path()).unwrap().with_segment_bytes(3_000);
+        let mut storage = Storage::open(store.open(REPLICA).unwrap()).unwrap();
+        storage.enter(LeaderEpoch::FIRST);
+        for number in 0..9 {
+            let mut body = BytesMut::new();
+            put_record(&mut body, &[b'x'; 1_000]);
+            let (sequence, body) = (Sequence { producer: 1, number }, body.freeze());
+            storage
+                .accept(
+                    &[Proposal {
+                        sequence,
+                        count: 1,
+                        body,
+                    }],
+                    1,
+                )
+                .unwrap();
+            storage.sync().unwrap();
+        }
+        storage.tidy(u64::MAX, 0).unwrap();
+        let files = fs::read_dir(dir.path().join("7-3")).unwrap();
+        let mut files: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+        files.sort();
+        (dir, files)
+    }
+
+    fn flip(file: &Path, at: usize) {
+        let mut bytes = fs::read(file).unwrap();
+        bytes[at] ^= 1;
+        fs::write(file, bytes).unwrap();
+    }
+
+    #[test]
+    fn a_check_lists_holes_and_derives_a_damaged_checkpoint_again() {
+        let (dir, files) = store();
+        flip(&files[1], 1_500);
+        flip(&files[2], 1_500);
+        flip(&dir.path().join("7-3/checkpoint"), 3);
+        let found = check(dir.path()).unwrap().remove(0);
+        assert_eq!(
+            (found.offsets, found.damaged, found.error),
+            (0..9, vec![4..5, 7..8], None)
+        );
+        assert_eq!(
+            salvage(dir.path(), REPLICA).unwrap_err().kind(),
+            ErrorKind::InvalidInput
+        );
+        assert_eq!(
+            check(&dir.path().join("typo")).unwrap_err().kind(),
+            ErrorKind::NotFound
+        );
+    }
+
+    #[test]
+    fn a_salvage_keeps_every_intact_record_at_its_offset_and_the_former_files() {
+        let (dir, files) = store();
+        fs::remove_file(dir.path().join("7-3/state")).unwrap();
+        flip(&files[0], 30);
+        flip(&files[1], 1_500);
+        flip(&files[2], 1_500);
+        assert!(
+            check(dir.path()).unwrap()[0]
+                .error
+                .as_ref()
+                .unwrap()
+                .contains("state")
+        );
+        let (found, former) = salvage(dir.path(), REPLICA).unwrap();
+        assert_eq!(check(dir.path()).unwrap(), std::slice::from_ref(&found));
+        assert_eq!(
+            (found.offsets, found.lost, found.damaged),
+            (1..9, vec![4..5, 7..8], vec![])
+        );
+        assert_eq!(fs::read_dir(former).unwrap().count(), 4);
+    }
+}

@@ -1,0 +1,256 @@
+//! [`SetAside`]: a file with records that a follower had and its leader lacked. `docs/formats/log.md` describes it.
+
+use std::{
+    fmt,
+    io::{self, ErrorKind},
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use rivven_cluster::{
+    LeaderEpoch, TopicId,
+    disk::{self, File},
+};
+
+use crate::{Batch, LogClient, LogError, Sequence};
+
+/// Name of the directory in the store.
+const DIR: &str = "set-aside";
+
+/// End of the names of the files.
+const EXTENSION: &str = ".records";
+
+/// Beginning of the first line of a file.
+const MAGIC: &str = "rivven-log set-aside 1";
+
+/// Maximum size of that line.
+const MAX_LINE_BYTES: u64 = 1_024;
+
+/// Records that may have been acknowledged, and whose offsets an unclean election has given to others.
+///
+/// A follower moves them to a file in `set-aside/` of its store before it copies its leader. The node reports the
+/// problem `data-set-aside` until the file is removed.
+#[derive(Clone, Debug)]
+pub struct SetAside {
+    path: PathBuf,
+    origin: Origin,
+    /// Bytes of the file that hold batches.
+    batches: Range<u64>,
+}
+
+/// Place of records before they were set aside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub(crate) topic: String,
+    pub(crate) topic_id: TopicId,
+    pub(crate) partition: u32,
+    pub(crate) offsets: Range<u64>,
+    /// Leader epoch of the last record.
+    pub(crate) epoch: LeaderEpoch,
+}
+
+impl SetAside {
+    /// Lists the files of the store in `store_dir`, which may be in use. One with a damaged first line is left out.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn list(store_dir: &Path) -> io::Result<Vec<Self>> {
+        let dir = store_dir.join(DIR);
+        let mut names = match disk::names(&dir) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            names => names?,
+        };
+        names.retain(|name| name.ends_with(EXTENSION));
+        names.sort_unstable();
+        Ok(names.iter().flat_map(|name| Self::open(dir.join(name))).collect())
+    }
+
+    /// Reads the first line of a file.
+    ///
+    /// # Errors
+    /// The file cannot be read, or holds something else.
+    pub fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
+        let path = path.into();
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let bytes = disk::read(&path, MAX_LINE_BYTES).map_err(named)?;
+        let line = bytes
+            .split_inclusive(|byte| *byte == b'\n')
+            .next()
+            .unwrap_or_default();
+        let origin = str::from_utf8(line).ok().and_then(Origin::parse).ok_or_else(|| {
+            named(io::Error::new(
+                ErrorKind::InvalidData,
+                "not a file of records that were set aside",
+            ))
+        })?;
+        let batches = line.len() as u64..File::open(&path).and_then(|file| file.size()).map_err(named)?;
+        Ok(Self {
+            path,
+            origin,
+            batches,
+        })
+    }
+
+    /// Path of the file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Size of the file.
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
+        self.batches.end
+    }
+
+    /// Appends the records to the end of their partition, in their order, and returns their number. Reads the file on
+    /// the calling thread, and keeps it.
+    ///
+    /// A repeated call, also with the same file of another replica, appends only what is missing, as long as the
+    /// partition remembers the producer. A record that its producer had sent again meanwhile appears twice.
+    ///
+    /// # Errors
+    /// The file is damaged, or the cause is a [`LogError`]. Earlier records have been appended.
+    pub async fn replay(&self, client: &LogClient) -> io::Result<u64> {
+        let Origin { topic, partition, .. } = &self.origin;
+        let log = client
+            .partition(topic, *partition)
+            .await
+            .map_err(io::Error::other)?;
+        if log.topic_id() != self.origin.topic_id {
+            let topic = topic.clone();
+            return Err(io::Error::other(LogError::TopicDeleted { topic }));
+        }
+        let (file, producer) = (File::open(&self.path)?, self.origin.producer());
+        let (mut at, mut number, mut stored) = (self.batches.start, 0, 0);
+        while at < self.batches.end {
+            let batch = self.batch_at(&file, at)?;
+            if number >= stored {
+                match log
+                    .append_numbered(Sequence { producer, number }, batch.records())
+                    .await
+                {
+                    Err(LogError::OutOfSequence { expected }) if expected > number => stored = expected,
+                    appended => drop(appended.map_err(io::Error::other)?),
+                }
+            }
+            at += batch.bytes().len() as u64;
+            number += batch.end() - batch.offset();
+        }
+        Ok(number)
+    }
+
+    /// Durably writes the records of `origin`, which `read` returns from an offset on. All files together stay within
+    /// `limit` bytes.
+    pub(crate) fn write(
+        store_dir: &Path,
+        origin: &Origin,
+        limit: u64,
+        read: &mut dyn FnMut(u64) -> io::Result<Vec<Batch>>,
+    ) -> io::Result<()> {
+        let dir = store_dir.join(DIR);
+        let (path, partial) = (dir.join(origin.file_name()), dir.join("partial"));
+        let others = Self::list(store_dir)?
+            .into_iter()
+            .filter(|other| other.path != path);
+        let room = limit.saturating_sub(others.map(|other| other.bytes()).sum());
+        disk::create_dir(&dir)?;
+        disk::remove(&partial)?;
+        let mut write = || {
+            let (file, line) = (File::create_new(&partial, 0o600)?, origin.line());
+            file.write_all_at(line.as_bytes(), 0)?;
+            let (mut at, mut offset) = (line.len() as u64, origin.offsets.start);
+            while let batches @ [.., last] = read(offset)?.as_slice() {
+                for batch in batches.iter().filter(|batch| !batch.is_placeholder()) {
+                    if at + batch.bytes().len() as u64 > room {
+                        return Err(io::Error::other(format!(
+                            "they do not fit into the {limit} bytes of `set_aside_bytes`; raise it, or remove files in {}",
+                            dir.display()
+                        )));
+                    }
+                    file.write_all_at(batch.bytes(), at)?;
+                    at += batch.bytes().len() as u64;
+                }
+                offset = last.end();
+            }
+            file.sync()
+        };
+        write().inspect_err(|_| drop(disk::remove(&partial)))?;
+        disk::rename(&partial, &path)
+    }
+
+    fn batch_at(&self, file: &File, at: u64) -> io::Result<Batch> {
+        let read = || {
+            let mut bytes = vec![0; 4];
+            file.read_exact_at(&mut bytes, at)?;
+            bytes.resize(Batch::size_of(&bytes).unwrap_or(0), 0);
+            file.read_exact_at(&mut bytes, at)?;
+            Batch::decode(bytes.into())
+        };
+        read().map_err(|error| {
+            let message = format!("{} is damaged at byte {at}: {error}", self.path.display());
+            io::Error::new(ErrorKind::InvalidData, message)
+        })
+    }
+}
+
+/// Offsets, topic and partition that the records had.
+impl fmt::Display for SetAside {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Origin {
+            topic,
+            partition,
+            offsets,
+            ..
+        } = &self.origin;
+        write!(
+            f,
+            "offsets {} to {} of {topic}/{partition}",
+            offsets.start,
+            offsets.end - 1
+        )
+    }
+}
+
+impl Origin {
+    fn line(&self) -> String {
+        let (Range { start, end }, id) = (&self.offsets, self.topic_id.0);
+        format!(
+            "{MAGIC} {id} {} {start} {end} {} {}\n",
+            self.partition, self.epoch.0, self.topic
+        )
+    }
+
+    fn parse(line: &str) -> Option<Self> {
+        let mut fields = line
+            .strip_prefix(MAGIC)?
+            .strip_prefix(' ')?
+            .strip_suffix('\n')?
+            .splitn(6, ' ');
+        let [id, partition, start, end, epoch] = [(); 5].map(|()| fields.next()?.parse::<u64>().ok());
+        Some(Self {
+            topic: rivven_cluster::TopicName::new(fields.next()?).ok()?.to_string(),
+            topic_id: TopicId(id?),
+            partition: partition?.try_into().ok()?,
+            offsets: Some(start?..end?).filter(|offsets| !offsets.is_empty())?,
+            epoch: LeaderEpoch(epoch?),
+        })
+    }
+
+    fn file_name(&self) -> String {
+        let (Range { start, end }, id) = (&self.offsets, self.topic_id.0);
+        format!(
+            "{id}-{}-{start}-{end}-{}{EXTENSION}",
+            self.partition, self.epoch.0
+        )
+    }
+
+    /// Producer that replays the records. Replicas that have set aside the same records agree on it.
+    fn producer(&self) -> u64 {
+        let mix = |seed: u64, value: u64| rivven_types::SplitMix64(seed ^ value).bits();
+        [self.offsets.start, self.offsets.end, self.epoch.0]
+            .into_iter()
+            .fold(0, mix)
+            | 1
+    }
+}

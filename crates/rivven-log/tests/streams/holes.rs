@@ -1,0 +1,133 @@
+//! Damage on several replicas costs only the records that none of them has.
+
+use std::{fs, time::Duration};
+
+use rivven_cluster::{HealthState, TopicChange};
+
+use crate::rig::{Rig, append, check, flip_a_bit, record, until};
+
+/// Whether the segments of a node hold the record of `offset` intact.
+fn has(rig: &Rig, node: u64, offset: u64) -> bool {
+    let record = String::from_utf8(record(offset).to_vec()).unwrap();
+    let files = rig.segments(node).into_iter().flat_map(fs::read);
+    files
+        .into_iter()
+        .any(|bytes| String::from_utf8_lossy(&bytes).contains(&record))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_different_places_of_all_replicas_is_mended_in_place() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..100).await;
+    rig.whole(100).await;
+    until("the checkpoints are saved", || {
+        (1..=3)
+            .all(|node| rig.replica(node).is_some_and(|of| of.watermark == 100))
+            .then_some(())
+    })
+    .await;
+    rig.stop_all().await;
+    fs::remove_file(&rig.segments(1)[0]).unwrap();
+    flip_a_bit(&rig.segments(2)[1]);
+    flip_a_bit(&rig.segments(3)[2]);
+    assert!(!has(&rig, 1, 4) && !has(&rig, 2, 34) && !has(&rig, 3, 64));
+    rig.boot_all().await;
+    append(&log, 100..110).await;
+    check(&log, 0..110).await;
+    let is_mended =
+        || (has(&rig, 1, 4) && has(&rig, 1, 29) && has(&rig, 2, 34) && has(&rig, 3, 64)).then_some(());
+    until("each replica has all records", is_mended).await;
+    rig.whole(110).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_no_replica_has_are_reported_until_their_loss_is_accepted() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..100).await;
+    let [_, follower, _] = rig.whole(100).await;
+    rig.stop(follower).await;
+    fs::remove_dir_all(rig.store_dir(follower)).unwrap();
+    rig.nodes
+        .keys()
+        .for_each(|node| flip_a_bit(&rig.segments(*node)[1]));
+    rig.boot(follower).await;
+
+    let message = until("the hole is reported", || rig.problem("plane-cannot-serve")).await;
+    assert!(
+        message.contains("log/0 cannot be read at offset 30 to 39"),
+        "{message}"
+    );
+    assert_eq!(rig.any().health().await.state, HealthState::Unhealthy);
+    append(&log, 100..110).await;
+    let unreadable = async || {
+        let error = log.read(35, 0, Duration::ZERO).await.unwrap_err();
+        assert_eq!(error.code(), "replica-unreadable");
+        assert!(error.to_string().contains("offsets 30 to 39"), "{error}");
+        assert!(log.follow(40).next().await.unwrap().value == record(40));
+    };
+    unreadable().await;
+
+    let setting = message.rsplit_once("--set ").unwrap().1.trim_end_matches('`');
+    let (key, value) = setting.split_once('=').unwrap();
+    let settings = [(key.to_owned(), Some(value.to_owned()))].into();
+    let change = TopicChange {
+        settings,
+        ..TopicChange::default()
+    };
+    rig.any().partitions().change_topic("log", change).await.unwrap();
+    rig.whole(110).await;
+    let is_over = || {
+        rig.problem("plane-cannot-serve")
+            .or(rig.problem("plane-impaired"))
+            .is_none()
+            .then_some(())
+    };
+    until("the problem is over", is_over).await;
+
+    // The new replica serves no records in place of the lost ones.
+    let others: Vec<_> = rig
+        .nodes
+        .keys()
+        .copied()
+        .filter(|node| *node != follower)
+        .collect();
+    for node in others {
+        rig.stop(node).await;
+        rig.boot(node).await;
+        rig.whole(110).await;
+    }
+    rig.nodes[&follower]
+        .cluster
+        .wait_ready(crate::rig::PATIENCE)
+        .await
+        .unwrap();
+    unreadable().await;
+    let before = log.read(20, usize::MAX, Duration::ZERO).await.unwrap().records;
+    assert_eq!(before.last().unwrap().offset, 29);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_cannot_be_opened_is_kept_while_the_leader_has_a_hole() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..100).await;
+    let [_, follower, _] = rig.whole(100).await;
+    rig.stop(follower).await;
+    fs::remove_file(rig.segments(follower)[0].with_file_name("state")).unwrap();
+    let damaged: Vec<_> = rig
+        .nodes
+        .keys()
+        .map(|node| rig.segments(*node).remove(1))
+        .collect();
+    damaged.iter().for_each(|file| flip_a_bit(file));
+    rig.boot(follower).await;
+    until("the replica has failed", || rig.problem("replica-failed")).await;
+    // Its first repair comes after a second.
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    assert!(has(&rig, follower, 34), "the only intact copy is gone");
+    flip_a_bit(&damaged[0]);
+    rig.whole(100).await;
+    check(&log, 0..100).await;
+}

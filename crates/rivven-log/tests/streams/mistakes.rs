@@ -1,0 +1,283 @@
+//! Stores and machines that are empty, old or another's destroy, mix and hide nothing.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use rivven_cluster::{ClusterConfig, Found, HealthState, NodeId, ProblemKind, offline};
+use rivven_log::{LogClient, PartitionLog, SetAside};
+use tokio::time::{Instant, sleep};
+
+use crate::rig::{PATIENCE, Rig, append, check, record, until};
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().flatten() {
+        match entry.path().is_dir() {
+            true => copy(&entry.path(), &to.join(entry.file_name())),
+            false => drop(fs::copy(entry.path(), to.join(entry.file_name())).unwrap()),
+        }
+    }
+}
+
+/// Place of the directory `dir` while it is away.
+fn away(dir: &Path) -> PathBuf {
+    format!("{}.away", dir.display()).into()
+}
+
+fn unmount(dir: &Path) {
+    fs::rename(dir, away(dir)).unwrap();
+}
+
+fn mount(dir: &Path) {
+    fs::remove_dir_all(dir).unwrap();
+    fs::rename(away(dir), dir).unwrap();
+}
+
+/// Waits until the partition has no leader because of missing storage, and returns the message.
+async fn lack(rig: &Rig) -> String {
+    let deadline = Instant::now() + PATIENCE;
+    let lacking = || {
+        let map = rig.any().partitions().assignments();
+        (map.partition("log", 0)?.lacking().count() > 0).then_some(())
+    };
+    until("a replica lacks data", lacking).await;
+    for node in rig.nodes.values() {
+        node.cluster.wait_ready(PATIENCE).await.unwrap();
+    }
+    loop {
+        let health = rig.any().health().await;
+        let is_it = |message: &String| message.contains("missing or older");
+        if let Some(message) = health
+            .findings
+            .iter()
+            .map(|finding| finding.message.clone())
+            .find(is_it)
+        {
+            assert_eq!(health.state, HealthState::Unhealthy);
+            return message;
+        }
+        assert!(Instant::now() < deadline, "{health:?}");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn open(rig: &Rig, timeout: Duration) -> PartitionLog {
+    rig.any().wait_ready(PATIENCE).await.unwrap();
+    let client = LogClient::from(rig.any()).with_timeout(timeout);
+    client.partition("log", 0).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_whose_stores_are_all_missing_waits_until_one_returns() {
+    // A store without a directory is known by its positions alone, and after a crash only the label tells.
+    for is_plain in [false, true] {
+        let mut rig = if is_plain {
+            Rig::plain(3).await
+        } else {
+            Rig::start(3).await
+        };
+        let log = rig.create(&[]).await;
+        append(&log, 0..20).await;
+        rig.whole(20).await;
+        if is_plain {
+            rig.kill_all().await
+        } else {
+            rig.stop_all().await
+        }
+        (1..=3).for_each(|node| unmount(&rig.store_dir(node)));
+        rig.boot_all().await;
+        let message = lack(&rig).await;
+        assert!(
+            is_plain || message.contains("log/0 lacks the acknowledged offsets 0 to"),
+            "{message}"
+        );
+        open(&rig, Duration::from_secs(1))
+            .await
+            .append("new")
+            .await
+            .unwrap_err();
+        for node in 1..=3 {
+            rig.stop(node).await;
+            mount(&rig.store_dir(node));
+            rig.boot(node).await;
+            rig.nodes[&node].cluster.wait_ready(PATIENCE).await.unwrap();
+        }
+        rig.whole(20).await;
+        check(&log, 0..20).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_store_that_is_left_fills_the_missing_ones_unaided() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..20).await;
+    let [leader, second, _] = rig.whole(20).await;
+    rig.kill_all().await;
+    [leader, second]
+        .iter()
+        .for_each(|node| unmount(&rig.store_dir(*node)));
+    rig.boot_all().await;
+    rig.whole(20).await;
+    check(&log, 0..20).await;
+}
+
+/// Provokes and resolves `data-set-aside`.
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_return_after_their_loss_was_accepted_are_set_aside_and_can_be_replayed() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..30).await;
+    rig.whole(30).await;
+    rig.stop_all().await;
+    (1..=3).for_each(|node| unmount(&rig.store_dir(node)));
+    rig.boot_all().await;
+    lack(&rig).await;
+    rig.any()
+        .partitions()
+        .elect_unclean("log", 0, 1, "gone")
+        .await
+        .unwrap();
+    let log = open(&rig, PATIENCE).await;
+    assert_eq!(log.append("new").await.unwrap(), 0);
+    rig.whole(1).await;
+
+    let store = rig.store_dir(3);
+    rig.stop(3).await;
+    mount(&store);
+    rig.options.set_aside_bytes = 100_000;
+    rig.boot(3).await;
+    let message = until("the limit is named", || rig.problem("plane-impaired")).await;
+    assert!(message.contains("100000 bytes of `set_aside_bytes`"), "{message}");
+    assert_eq!(rig.replica(3).unwrap().offsets, 0..30);
+
+    rig.stop(3).await;
+    rig.options.set_aside_bytes = 1 << 20;
+    rig.boot(3).await;
+    rig.whole(1).await;
+    let message = until("the file is named", || {
+        rig.problem(ProblemKind::DataSetAside.code())
+    })
+    .await;
+    assert!(message.contains("offsets 0 to 29 of log/0"), "{message}");
+    let file = SetAside::list(&store).unwrap().remove(0);
+    for _ in 0..2 {
+        assert_eq!(file.replay(&LogClient::from(rig.any())).await.unwrap(), 30);
+    }
+    assert_eq!(log.offsets().await.unwrap(), 0..31);
+    assert!(log.follow(30).next().await.unwrap().value == record(29));
+    fs::remove_file(file.path()).unwrap();
+    until("the problem is over", || {
+        rig.problem("data-set-aside").is_none().then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_machine_that_was_reset_does_not_outrank_the_crashed_ones() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    rig.whole(10).await;
+    let dirs = [rig.store_dir(3), rig.config(3).data_dir.clone().unwrap()];
+    rig.stop(3).await;
+    dirs.iter().for_each(|dir| copy(dir, &away(dir)));
+    rig.boot(3).await;
+    rig.nodes[&3].cluster.wait_ready(PATIENCE).await.unwrap();
+    append(&log, 10..20).await;
+    rig.whole(20).await;
+    rig.kill_all().await;
+    dirs.iter().for_each(|dir| mount(dir));
+    rig.boot_all().await;
+    append(&log, 20..30).await;
+    check(&log, 0..30).await;
+}
+
+/// Provokes and resolves `foreign-store`.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_store_of_another_node_or_cluster_is_refused_and_left_alone() {
+    let (mut ours, mut theirs) = tokio::join!(Rig::plain(1), Rig::plain(2));
+    append(&ours.create(&[("x-retention-bytes", "1")]).await, 0..1).await;
+    let spec = rivven_cluster::TopicSpec::new(1).replication_factor(2);
+    theirs.any().partitions().create_topic("log", spec).await.unwrap();
+    append(&open(&theirs, PATIENCE).await, 0..100).await;
+    tokio::join!(ours.stop_all(), theirs.stop_all());
+    let (store, segments) = (ours.store_dir(1), theirs.segments(1).len());
+    unmount(&store);
+
+    fs::rename(theirs.store_dir(2), &store).unwrap();
+    let error = ours.try_boot(1).await.unwrap_err();
+    assert_eq!(error.code(), "foreign-store");
+    fs::remove_dir_all(&store).unwrap();
+
+    fs::rename(theirs.store_dir(1), &store).unwrap();
+    ours.boot(1).await;
+    let message = until("the store is refused", || ours.problem("foreign-store")).await;
+    assert_eq!(message.matches("node 1 of cluster").count(), 2, "{message}");
+    assert!(ours.any().wait_ready(Duration::from_secs(1)).await.is_err());
+    assert_eq!(ours.segments(1).len(), segments, "our retention has applied");
+    ours.stop_all().await;
+
+    mount(&store);
+    ours.boot(1).await;
+    check(&open(&ours, PATIENCE).await, 0..1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stores_follow_a_restore_and_tell_their_positions() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    rig.whole(10).await;
+    let (mut backup, mut bytes) = (rig.any().backup(PATIENCE).await.unwrap(), Vec::new());
+    while let Some(chunk) = backup.next().await.unwrap() {
+        bytes.extend(chunk);
+    }
+    drop(backup);
+    let file = rig.dir.path().join("backup");
+    fs::write(&file, bytes).unwrap();
+    rig.stop(1).await;
+    append(&log, 10..20).await;
+    rig.stop_all().await;
+
+    let stores: Vec<_> = (1..=3).map(|node| rig.store_dir(node)).collect();
+    let configs = ClusterConfig::dev_cluster(rig.dir.path().join("restored"), 3).unwrap();
+    for ((config, mut new), (node, store)) in rig.configs.iter_mut().zip(configs).zip((1..).zip(&stores)) {
+        new.raft.election_timeout_min_ms = config.raft.election_timeout_min_ms;
+        new.founding.found = if node == 1 {
+            new.founding.found
+        } else {
+            Found::Never
+        };
+        *config = new;
+        fs::rename(store, config.data_dir.as_ref().unwrap().with_extension("log")).unwrap();
+    }
+    offline::restore(rig.config(1).clone(), &file).await.unwrap();
+    rig.boot_all().await;
+    let is_active = |node: NodeId| {
+        let (map, me) = (
+            rig.any().partitions().assignments(),
+            rig.nodes[&node].cluster.me(),
+        );
+        map.node(node)
+            .is_some_and(|of| of.registration.start() == me && of.status.as_str() == "active")
+    };
+    until("all have joined", || (1..=3).all(is_active).then_some(())).await;
+    let positions = rig.any().partitions().positions("log", 0).await.unwrap();
+    assert!(
+        positions
+            .values()
+            .map(|position| position.offset)
+            .eq([10, 20, 20]),
+        "{positions:?}"
+    );
+    rig.any()
+        .partitions()
+        .elect_unclean("log", 0, 2, "restore")
+        .await
+        .unwrap();
+    check(&open(&rig, PATIENCE).await, 0..20).await;
+}
