@@ -298,6 +298,26 @@ pub struct UncleanElectionBody {
     pub reason: String,
 }
 
+/// Answer of `GET /v1/positions`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PositionsBody {
+    /// Replicas that have told where their data ends, the one with the most data first.
+    pub replicas: Vec<PositionBody>,
+}
+
+/// End of the data of one replica.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PositionBody {
+    /// Node of the replica.
+    pub node: NodeId,
+    /// Epoch of the leader that accepted its last record. It counts before the offset.
+    pub epoch: u64,
+    /// Offset after its last record.
+    pub offset: u64,
+}
+
 /// Body of `POST /v1/join-tokens`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

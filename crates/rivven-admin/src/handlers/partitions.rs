@@ -18,8 +18,8 @@ use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQ
 use crate::{
     api::{
         AssignmentsBody, ChangeTopicBody, ChangedBody, CreateTopicBody, CreatedTopicBody, PartitionBody,
-        PlanBody, RebalanceBody, RebalanceStateBody, TopicBody, TopicsBody, UncleanElectionBody,
-        UncleanElectionsBody,
+        PlanBody, PositionBody, PositionsBody, RebalanceBody, RebalanceStateBody, TopicBody, TopicsBody,
+        UncleanElectionBody, UncleanElectionsBody,
     },
     error::ApiError,
     query::Query,
@@ -227,6 +227,28 @@ pub(crate) fn elect_unclean(params: &mut Params<'_>) -> Prepared<ChangedBody> {
         Ok(changed(
             partitions.elect_unclean(&topic, partition, node, &reason).await?,
         ))
+    })
+}
+
+pub(crate) fn positions(params: &mut Params<'_>) -> Prepared<PositionsBody> {
+    let partition = params.query.take_number("partition")?;
+    let (Some(topic), Some(partition)) = (params.query.take("topic"), partition) else {
+        return Err(ApiError::bad_request(
+            "bad-parameter",
+            "positions are those of one partition",
+            "write ?topic=orders&partition=3",
+        ));
+    };
+    answer(async move |api| {
+        let positions = api.cluster.partitions().positions(&topic, partition).await?;
+        let replicas = positions.into_iter().map(|(node, position)| PositionBody {
+            node,
+            epoch: position.epoch.0,
+            offset: position.offset,
+        });
+        let mut replicas: Vec<_> = replicas.collect();
+        replicas.sort_by_key(|replica| Reverse((replica.epoch, replica.offset)));
+        Ok(PositionsBody { replicas })
     })
 }
 

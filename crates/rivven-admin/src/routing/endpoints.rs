@@ -135,6 +135,7 @@ endpoints! {
         |params| map_view(params, partitions::unclean_elections);
     ELECT_UNCLEAN: POST "/v1/unclean-elections", Manage, () => ChangedBody,
         partitions::elect_unclean, "partition.elect-unclean";
+    POSITIONS: GET "/v1/positions", View, () => PositionsBody, partitions::positions;
     REBALANCE: GET "/v1/rebalance", View, () => RebalanceBody, |_| view(partitions::rebalance);
     PLAN_REBALANCE: GET "/v1/rebalance/plan", View, () => PlanBody, partitions::plan_rebalance;
     START_REBALANCE: POST "/v1/rebalance", Manage, () => PlanBody,

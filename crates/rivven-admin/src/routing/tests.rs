@@ -115,6 +115,7 @@ fn every_endpoint_is_served_by_its_own_row_with_its_permission() {
             ("POST", "/v1/features/7") => "level=3",
             ("PUT", "/v1/nodes/7/weight") => "percent=50",
             ("POST", "/v1/unclean-elections") => "topic=a&partition=0&node=1&reason=fire",
+            ("GET", "/v1/positions") => "topic=a&partition=0",
             ("DELETE", "/v1/kv") => "prefix=a",
             ("POST" | "DELETE", "/v1/locks/7" | "/v1/elections/7") => "lease=1",
             _ => "",

@@ -21,7 +21,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Data", &["topic", "rebalance", "ring", "kv", "lock", "election"]),
-    ("Back up and repair", &["snapshot", "recover", "check", "idle"]),
+    (
+        "Back up and repair",
+        &["snapshot", "recover", "check", "store", "idle"],
+    ),
     ("Use this program", &["context", "completions", "help"]),
 ];
 
@@ -100,6 +103,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         "topic elect",
         &[
             "topic elect --all --reason restore",
+            "topic elect orders --accept-loss --plan",
             "topic elect orders --partition 3 --node 2 --reason fire",
         ],
     ),
@@ -122,6 +126,12 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     (
         "snapshot restore",
         &["snapshot restore monday.backup --config node1.yaml --tls-dir new-certs/node-1"],
+    ),
+    ("store check", &["store check records"]),
+    ("store salvage", &["store salvage records 7-3"]),
+    (
+        "store replay",
+        &["store replay records/set-aside/7-3-50-100-2.records"],
     ),
     ("check", &["check --data-dir rivven-data/1"]),
     (

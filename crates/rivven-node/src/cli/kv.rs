@@ -1,6 +1,6 @@
 //! `rivven-node kv`: reads, writes and watches keys as a client of the cluster.
 
-mod connection;
+pub(super) mod connection;
 mod lease;
 mod list;
 pub(crate) mod lock;

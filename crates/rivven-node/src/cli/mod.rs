@@ -14,6 +14,7 @@ mod run;
 mod runtime;
 mod snapshot;
 mod status;
+mod store;
 mod token;
 mod typed;
 
@@ -57,6 +58,7 @@ use self::{
         StatusArgs,
         doctor::{self, DoctorArgs},
     },
+    store::StoreCommand,
     token::TokenCommand,
 };
 
@@ -146,6 +148,9 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
+    /// Check and salvage a store of records, and bring back records that were set aside.
+    #[command(subcommand)]
+    Store(StoreCommand),
     /// Wait for SIGTERM without a node, so that a container can restore, recover or check its volume.
     Idle,
     /// List, create, change and delete topics, and elect leaders that were lost.
@@ -234,6 +239,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Snapshot(command) => snapshot::run(command, out),
         Command::Recover(args) => recover::run(args, out),
         Command::Check { data_dir } => check::run(&data_dir, out),
+        Command::Store(command) => store::run(command, out),
         Command::Idle => idle::run(out),
         Command::Topic(command) => topic::run(command, out),
         Command::Rebalance(command) => partitions::rebalance(command, out),

@@ -2,7 +2,7 @@
 
 pub(crate) mod check;
 pub(crate) mod idle;
-mod owner;
+pub(super) mod owner;
 mod pipe;
 pub(crate) mod recover;
 

@@ -42,7 +42,7 @@ pub(crate) struct ConnectArgs {
 
 impl ConnectArgs {
     /// Names the saved context, if the cluster is chosen by one. For commands that change something.
-    pub(super) fn announce(&self) {
+    pub(crate) fn announce(&self) {
         if let Some(context) = self.server.used_context().filter(|_| self.node.is_empty()) {
             context.announce();
         }
@@ -87,7 +87,7 @@ pub(super) async fn with_session<T>(
     .await
 }
 
-pub(super) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure> {
+pub(crate) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure> {
     let mut server = connection.server.clone();
     server.server.extend(connection.node.iter().cloned());
     let mut config = server.config()?.ok_or_else(|| {

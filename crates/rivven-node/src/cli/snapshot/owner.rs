@@ -4,9 +4,9 @@
 mod unix;
 
 #[cfg(not(unix))]
-pub(super) use self::other::{Handover, become_owner};
+pub(crate) use self::other::{Handover, become_owner};
 #[cfg(unix)]
-pub(super) use self::unix::{Handover, become_owner};
+pub(crate) use self::unix::{Handover, become_owner};
 
 /// Outside Unix, new files inherit the access of their directory.
 #[cfg(not(unix))]

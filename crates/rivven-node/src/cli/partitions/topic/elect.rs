@@ -1,21 +1,26 @@
 //! `rivven-node topic elect`: unclean elections for partitions without a leader.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use clap::Args;
-use rivven_admin::{PartitionBody, internal::endpoints};
+use rivven_admin::{PartitionBody, PositionBody, internal::endpoints};
 use rivven_cluster::NodeId;
 use serde::Serialize;
 
 use crate::{
-    cli::{args::ChangeArgs, failure::Failure, output::Output},
-    client::percent_encoded,
+    cli::{
+        args::ChangeArgs,
+        failure::Failure,
+        output::{Output, joined},
+    },
+    client::{AdminClient, ClientError, percent_encoded},
 };
 
 /// Elect leaders for partitions that have none, although the cluster cannot vouch for their data.
 ///
-/// Records that the elected replica lacks are lost. Without --node, each partition gets a running node that was last
-/// known to have all of it, as after a restore with intact partition data. Partitions with a leader are left alone.
+/// Records that the elected replica lacks are lost. Without --node, each partition gets the running replica with the
+/// most data, provided that one runs that was last known to have all of it, as after a restore with intact partition
+/// data. Partitions with a leader are left alone.
 #[derive(Debug, Args)]
 pub(crate) struct ElectArgs {
     /// Name of the topic.
@@ -30,6 +35,9 @@ pub(crate) struct ElectArgs {
     /// Elect the replica on this node, even if it is known to lack records.
     #[arg(long, value_name = "ID")]
     node: Option<NodeId>,
+    /// Elect the running replica with the most data, even if all of them are known to lack records.
+    #[arg(long, conflicts_with = "node")]
+    accept_loss: bool,
     /// Reason, which the cluster records.
     #[arg(long, value_name = "TEXT", required_unless_present = "plan")]
     reason: Option<String>,
@@ -47,6 +55,12 @@ struct Election {
     partition: u32,
     /// `None` if no replica qualifies.
     node: Option<NodeId>,
+    /// Replicas that have told where their data ends, the one with the most first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    positions: Vec<PositionBody>,
+    /// Other replicas, if any has told it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unheard: Vec<NodeId>,
 }
 
 /// Result for `-o json`.
@@ -69,7 +83,11 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
         partitions.retain(|one| args.partition.is_none_or(|number| number == one.partition));
         found = partitions.len();
         for one in partitions.into_iter().filter(|one| one.leader.is_none()) {
-            let node = choose(&one, &running, args.node);
+            let positions = positions(client, &one).await?;
+            let node = choose(&one, (&running, &positions), args.node, args.accept_loss);
+            let is_unheard =
+                |node: &NodeId| !positions.is_empty() && positions.iter().all(|of| of.node != *node);
+            let unheard = one.replicas.iter().copied().filter(is_unheard).collect();
             let PartitionBody { topic, partition, .. } = one;
             if let (Some(node), Some(reason), false) = (node, &args.reason, args.plan) {
                 let (topic, reason) = (percent_encoded(&topic), percent_encoded(reason));
@@ -80,6 +98,8 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
                 topic,
                 partition,
                 node,
+                positions,
+                unheard,
             });
         }
         Ok(())
@@ -104,7 +124,8 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
         left => {
             let message = format!(
                 "no running node qualifies for {left} of the partitions; start the nodes that `rivven-node topic list \
-                 NAME` shows in sync, or name another of the replicas with --node, which loses the records that it lacks"
+                 NAME` shows in sync, or add --accept-loss, or name a replica with --node; either loses the records that \
+                 the elected replica lacks"
             );
             return Err(Failure::runtime("no-replica-to-elect", message));
         }
@@ -112,17 +133,43 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Running replica to elect: the `wanted` one, or else the first that was in sync or eligible. The first replica is the
-/// preferred leader, so leaders stay balanced.
-fn choose(partition: &PartitionBody, running: &BTreeSet<NodeId>, wanted: Option<NodeId>) -> Option<NodeId> {
-    let among = |nodes: &[NodeId]| {
-        let mut replicas = partition.replicas.iter().copied();
-        replicas.find(|node| running.contains(node) && nodes.contains(node))
-    };
-    match wanted {
-        Some(node) => among(&[node]),
-        None => among(&partition.isr).or_else(|| among(&partition.eligible)),
+/// Positions of the replicas of a partition; none if the asked node is of an earlier release.
+async fn positions(client: &mut AdminClient, of: &PartitionBody) -> Result<Vec<PositionBody>, ClientError> {
+    let query = format!("topic={}&partition={}", percent_encoded(&of.topic), of.partition);
+    match client.call(endpoints::POSITIONS.query(query)).await {
+        Err(error) if error.code() == "unknown-path" => Ok(Vec::new()),
+        answer => Ok(answer?.replicas),
     }
+}
+
+/// Running replica to elect: the `wanted` one, or else the one with the greatest position. Among equals it is the first
+/// that was in sync or eligible: the first replica is the preferred leader, so leaders stay balanced.
+fn choose(
+    partition: &PartitionBody,
+    (running, positions): (&BTreeSet<NodeId>, &[PositionBody]),
+    wanted: Option<NodeId>,
+    accepts_loss: bool,
+) -> Option<NodeId> {
+    let replicas = || {
+        partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(|node| running.contains(node))
+    };
+    if wanted.is_some() {
+        return replicas().find(|node| Some(*node) == wanted);
+    }
+    let position = |node| {
+        let told = positions.iter().find(|position| position.node == node);
+        told.map(|position| (position.epoch, position.offset))
+    };
+    let was_whole = |node| (partition.isr.contains(&node), partition.eligible.contains(&node));
+    // A replica that was whole and is silent now may have more than all that have answered.
+    let compares = |node| positions.is_empty() || position(node).is_some();
+    let is_safe = replicas().any(|node| was_whole(node) != (false, false) && compares(node));
+    let best = replicas().min_by_key(|node| Reverse((position(*node), was_whole(*node))))?;
+    (is_safe || accepts_loss && position(best).is_some()).then_some(best)
 }
 
 fn show(elections: &[Election], is_plan: bool, out: &mut Output) {
@@ -130,15 +177,72 @@ fn show(elections: &[Election], is_plan: bool, out: &mut Output) {
         return;
     }
     let verb = if is_plan { "would lead" } else { "leads" };
-    for Election {
-        topic,
-        partition,
-        node,
-    } in elections
-    {
-        match node {
-            Some(node) => out.line(format_args!("node {node} {verb} {topic}/{partition}")),
-            None => out.line(format_args!("{topic}/{partition} stays without a leader")),
+    for election in elections {
+        let (topic, partition) = (&election.topic, election.partition);
+        let told = election.positions.iter();
+        let told = told.map(|of| {
+            format!(
+                "node {} ends at offset {} of epoch {}",
+                of.node, of.offset, of.epoch
+            )
+        });
+        let unheard = election
+            .unheard
+            .iter()
+            .map(|node| format!("node {node} has not answered"));
+        let facts = match joined(told.chain(unheard), ", ") {
+            facts if facts.is_empty() => facts,
+            facts => format!(" ({facts})"),
+        };
+        match election.node {
+            Some(node) => out.line(format_args!("node {node} {verb} {topic}/{partition}{facts}")),
+            None => out.line(format_args!("{topic}/{partition} stays without a leader{facts}")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// Choice among the replicas 1, 2 and 3, of which those in `isr` were in sync, and those in `ends` answer.
+    fn chosen(isr: &[NodeId], ends: &[(NodeId, u64, u64)], accepts_loss: bool) -> Option<NodeId> {
+        let partition = json!({
+            "topic": "t", "partition": 0, "replicas": [1, 2, 3], "isr": isr, "leader": null,
+            "leader_epoch": 9, "partition_epoch": 9,
+        });
+        let told = |&(node, epoch, offset): &(NodeId, u64, u64)| {
+            from_value(json!({ "node": node, "epoch": epoch, "offset": offset })).unwrap()
+        };
+        let positions: Vec<PositionBody> = ends.iter().map(told).collect();
+        choose(
+            &from_value(partition).unwrap(),
+            (&[1, 2, 3].into(), &positions),
+            None,
+            accepts_loss,
+        )
+    }
+
+    #[test]
+    fn the_greatest_position_wins_and_a_known_loss_has_to_be_accepted() {
+        assert_eq!(
+            chosen(&[1, 2, 3], &[(1, 1, 50), (2, 1, 100), (3, 1, 100)], false),
+            Some(2)
+        );
+        assert_eq!(
+            chosen(&[1], &[(1, 1, 90), (2, 1, 90), (3, 2, 60)], false),
+            Some(3)
+        );
+        assert_eq!(
+            chosen(&[2, 3], &[(1, 1, 50), (2, 1, 50), (3, 1, 50)], false),
+            Some(2)
+        );
+        assert_eq!(chosen(&[3], &[], false), Some(3));
+        assert_eq!(chosen(&[3], &[(1, 1, 50)], false), None);
+        assert_eq!(chosen(&[], &[(1, 0, 0), (2, 1, 5)], false), None);
+        assert_eq!(chosen(&[], &[(1, 0, 0), (2, 1, 5)], true), Some(2));
+        assert_eq!(chosen(&[], &[], true), None);
     }
 }

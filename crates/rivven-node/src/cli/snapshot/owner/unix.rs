@@ -53,11 +53,11 @@ impl fmt::Display for Owner {
     }
 }
 
-/// Lets a process of root continue as the owner of the node in `data_dir`, so that even an interrupted command leaves
+/// Lets a process of root continue as the owner of a data directory or store, so that even an interrupted command leaves
 /// no file that the node cannot read. If the owner cannot reach the directory by this path, the process stays root, and
 /// the result gives the files to the owner when it is dropped.
 pub(crate) fn become_owner(data_dir: &Path) -> Result<Option<RootFiles>, Failure> {
-    let mut files = ["identity.json", "identity.copy"]
+    let mut files = ["identity.json", "identity.copy", "format"]
         .into_iter()
         .map(|name| data_dir.join(name));
     let owner = files.find_map(|file| Owner::of(&file)).or_else(|| {
