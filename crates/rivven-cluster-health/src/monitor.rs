@@ -184,6 +184,7 @@ impl Monitor {
             ),
             raft: raft.map(Into::into),
             registered,
+            foreign_store: context.problems.message(ProblemKind::ForeignStore),
             live_members: members.iter().filter(|view| view.state.is_live()).count(),
             unknown_to_gossip: active.into_iter().filter(is_unknown_to_gossip).collect(),
             unanswered: self.unanswered(),

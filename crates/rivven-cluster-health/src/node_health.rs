@@ -73,7 +73,10 @@ pub fn readiness(facts: &Facts) -> Vec<Check> {
         },
         Check::absent(
             "registered",
-            (!facts.registered).then(|| "the partition map does not have this start of the node yet".into()),
+            (facts.foreign_store.clone()).or_else(|| {
+                (!facts.registered)
+                    .then(|| "the partition map does not have this start of the node yet".into())
+            }),
             "registered",
         ),
         match facts.awaited_by_gossip() {

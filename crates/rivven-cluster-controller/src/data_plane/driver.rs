@@ -18,7 +18,7 @@ use tokio::{
 use super::{
     host::{Phase, PlaneHost},
     leftovers::Leftovers,
-    restart::{self, Finding},
+    restart,
     stranded::Stranded,
     watchdog::{Method, Outcome, Watchdog, is_set},
 };
@@ -103,22 +103,14 @@ impl Driver {
         let stops = |phase: &Phase| *phase > Phase::Serving;
         // An older map could close a replica that this node holds again.
         let registered = async {
-            let finding = *host.restart.finding.wait().await;
-            if finding == Finding::ForeignStore {
-                std::future::pending::<()>().await;
-            }
+            // The map shows the start of an old copy too, if that repeats a boot epoch.
+            host.restart.recorded().await;
             assignments.registered().await;
-            finding
         };
         tokio::select! {
             biased;
             true = phase.wait_for(stops).map(|stops| stops.is_ok()) => {}
-            finding = registered => {
-                self.add_stored(host);
-                if finding == Finding::RepeatedStart {
-                    self.fail_all();
-                }
-            }
+            () = registered => self.add_stored(host),
         }
         let mut conditions = assignments.conditions.subscribe();
         let mut tick = interval(TICK);
@@ -155,20 +147,6 @@ impl Driver {
         let known =
             stored.filter_map(|((topic, partition), _)| Some(replica(map.topic_of(*topic)?, *partition)));
         self.leftovers.extend(known);
-    }
-
-    /// Fails the replicas of an old copy, which the cluster counts as in sync.
-    fn fail_all(&mut self) {
-        let assignments = Arc::clone(&self.watchdog.assignments);
-        let reason =
-            "the machine or its data directory was reset to an old copy, so it may lack acknowledged data";
-        for replica in held(&assignments.map(), assignments.me.node) {
-            self.leftovers.claim(replica.key());
-            self.hold(&replica);
-            (assignments.conditions)
-                .send_modify(|conditions| conditions.fail_outdated(replica.key(), reason));
-        }
-        self.note_failures();
     }
 
     fn tick(&mut self) {
@@ -244,23 +222,20 @@ impl Driver {
         }
     }
 
-    fn hold(&mut self, replica: &Replica) -> &mut Held {
-        self.replicas.entry(replica.key()).or_insert_with(|| {
+    /// Makes `duty` the next one of its partition, in place of an earlier one that has not begun.
+    fn enqueue(&mut self, duty: Duty) {
+        let key = duty.replica().key();
+        let held = self.replicas.entry(key).or_insert_with(|| {
             let inventory = &self.watchdog.host.inventory;
-            inventory.send_if_modified(|inventory| inventory.insert(replica));
+            inventory.send_if_modified(|inventory| inventory.insert(duty.replica()));
             Held {
-                replica: replica.clone(),
+                replica: duty.replica().clone(),
                 running: None,
                 next: None,
                 lead: None,
                 retried: None,
             }
-        })
-    }
-
-    /// Makes `duty` the next one of its partition, in place of an earlier one that has not begun.
-    fn enqueue(&mut self, duty: Duty) {
-        let (key, held) = (duty.replica().key(), self.hold(duty.replica()));
+        });
         held.lead = match &duty {
             Duty::Lead(lead) => Some(lead.clone()),
             Duty::Follow(_) | Duty::Release(_) | Duty::Close(_) => None,

@@ -35,10 +35,8 @@ impl Extent {
 }
 
 /// Storage and replicas of the last start that has asked to register.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holdings {
-    /// Boot epoch of that start. If the cluster knows a later one, this data directory is an old copy.
-    pub(super) boot_epoch: BootEpoch,
     store: StoreId,
     /// Whether the extents are those of a clean stop. Otherwise the replicas may have grown since.
     is_final: bool,
@@ -52,19 +50,10 @@ pub(super) struct Holdings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Lack {
     extent: Extent,
-    rest: Rest,
+    /// Storage in which the replica may have grown beyond that.
+    grown_in: Option<StoreId>,
     /// First start that has missed the data.
     since: BootEpoch,
-}
-
-/// Place of the data that a replica may have had beyond its known extent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Rest {
-    /// There is none.
-    Nothing,
-    In(StoreId),
-    /// A later copy of the data directory knows it.
-    Unknown,
 }
 
 /// Findings of a start.
@@ -74,32 +63,11 @@ pub(super) struct Found<'a> {
     pub(super) store: StoreId,
     /// Positions of the replicas that have data, ascending.
     pub(super) positions: &'a [(PartitionKey, Position)],
-    pub(super) past: Past,
-}
-
-/// Relation of a start to the one that the cluster knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Past {
-    /// The data is as that start has left it, or the cluster counts on none.
-    Unchanged,
-    /// That start has crashed, or the data differs.
-    Changed,
-    /// The data directory was copied before that start.
-    OldCopy,
+    /// Whether the start that the cluster knows has crashed, or has left other data.
+    pub(super) has_changed: bool,
 }
 
 impl Holdings {
-    /// Holdings of a data directory without the file, at the start `boot_epoch`.
-    pub(super) const fn unknown(boot_epoch: BootEpoch) -> Self {
-        Self {
-            boot_epoch: BootEpoch(boot_epoch.0.saturating_sub(1)),
-            store: None,
-            is_final: false,
-            extents: BTreeMap::new(),
-            lacking: BTreeMap::new(),
-        }
-    }
-
     /// Whether the data plane has ever reported an extent that still counts.
     pub(super) fn has_extents(&self) -> bool {
         !self.extents.is_empty() || !self.lacking.is_empty()
@@ -108,22 +76,15 @@ impl Holdings {
     /// Compares the replicas that the node holds with what it has `found`. Returns whether other replicas lack data
     /// than before.
     pub(super) fn start(&mut self, found: Found<'_>, held: impl Iterator<Item = PartitionKey>) -> bool {
-        let rest = match found.past {
-            Past::OldCopy => Rest::Unknown,
-            Past::Changed if !self.is_final => Rest::In(self.store),
-            Past::Changed | Past::Unchanged => Rest::Nothing,
-        };
+        let grown_in = (found.has_changed && !self.is_final).then_some(self.store);
         let before = std::mem::take(&mut self.lacking);
         for key in held {
-            let mut lack = before.get(&key).copied().unwrap_or_else(|| Lack {
+            let lack = before.get(&key).copied().unwrap_or_else(|| Lack {
                 extent: self.extents.get(&key).copied().unwrap_or(Extent::EMPTY),
-                rest,
+                grown_in,
                 since: found.boot_epoch,
             });
-            if found.past == Past::OldCopy {
-                (lack.rest, lack.since) = (rest, found.boot_epoch);
-            }
-            let is_elsewhere = ![Rest::Nothing, Rest::In(found.store)].contains(&lack.rest);
+            let is_elsewhere = lack.grown_in.is_some_and(|store| store != found.store);
             if is_elsewhere || found.position(key) < lack.extent.end {
                 self.extents.remove(&key);
                 self.lacking.insert(key, lack);
@@ -132,7 +93,7 @@ impl Holdings {
                 self.extents.insert(key, Extent::new(acknowledged, acknowledged));
             }
         }
-        (self.boot_epoch, self.store, self.is_final) = (found.boot_epoch, found.store, false);
+        (self.store, self.is_final) = (found.store, false);
         !before.keys().eq(self.lacking.keys())
     }
 

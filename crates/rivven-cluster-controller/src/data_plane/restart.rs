@@ -15,7 +15,7 @@ use rivven_types::{BootEpoch, NodeId};
 use tokio::sync::{Mutex, SetOnce};
 
 use super::{
-    holdings::{self, Extent, Found, Holdings, Past},
+    holdings::{self, Extent, Found, Holdings},
     label::Store,
     sealed,
 };
@@ -41,16 +41,14 @@ pub struct Restart {
     holdings: Mutex<Holdings>,
     path: PathBuf,
     tasks: TaskGroup,
-    pub(super) finding: SetOnce<Finding>,
+    finding: SetOnce<Finding>,
 }
 
 /// Result of the comparison with the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Finding {
+enum Finding {
     /// The cluster knows the state of the data, which is intact since this start.
     Recorded(BootEpoch),
-    /// The data directory is an old copy, and the cluster takes this process for one that had newer data.
-    RepeatedStart,
     /// The storage belongs to another history. The node does not register.
     ForeignStore,
 }
@@ -69,7 +67,7 @@ impl Restart {
             intact_since,
             positions,
             store,
-            holdings: Mutex::new(sealed::read(&path).unwrap_or(Holdings::unknown(me.boot_epoch))),
+            holdings: Mutex::new(sealed::read(&path).unwrap_or_default()),
             path,
             tasks: tasks.clone(),
             finding: SetOnce::new(),
@@ -87,22 +85,27 @@ impl Restart {
                 }
             }
         }
-        self.finding
-            .get()
-            .is_some_and(|finding| *finding != Finding::ForeignStore)
+        self.is_recorded()
     }
 
     /// First start after the last crash.
     pub(super) fn intact_since(&self) -> BootEpoch {
         match self.finding.get() {
             Some(Finding::Recorded(since)) => *since,
-            Some(Finding::RepeatedStart | Finding::ForeignStore) | None => self.intact_since,
+            Some(Finding::ForeignStore) | None => self.intact_since,
         }
     }
 
     /// Whether the storage is this node's, and the cluster knows its state.
     pub(super) fn is_recorded(&self) -> bool {
         matches!(self.finding.get(), Some(Finding::Recorded(_)))
+    }
+
+    /// Waits until [`Self::is_recorded`], which may be never.
+    pub(super) async fn recorded(&self) {
+        if *self.finding.wait().await == Finding::ForeignStore {
+            std::future::pending().await
+        }
     }
 
     /// Writes the `extents` of the replicas to the data directory, if they have changed. `is_final` says that the node
@@ -144,9 +147,6 @@ impl Restart {
         let registered = map.node(self.me.node).map(|node| node.registration.start());
         let registered = registered.filter(|start| start.instance == self.me.instance);
         let registered = registered.map(|start| start.boot_epoch);
-        if registered >= Some(self.me.boot_epoch) {
-            return Ok(Finding::RepeatedStart);
-        }
         let mut stored = self.holdings.lock().await;
         let (holdings, boot_epoch) = self.judge(stored.clone(), &map, registered);
         if registered.is_some_and(|registered| registered < boot_epoch) {
@@ -185,22 +185,17 @@ impl Restart {
         map: &PartitionMap,
         registered: Option<BootEpoch>,
     ) -> (Holdings, BootEpoch) {
-        let past = match registered {
-            Some(registered) if registered > holdings.boot_epoch => Past::OldCopy,
-            Some(registered) if registered < self.intact_since => Past::Changed,
-            Some(_) | None => Past::Unchanged,
-        };
         let found = Found {
             boot_epoch: self.me.boot_epoch,
             store: self.store.as_ref().and_then(Store::id),
             positions: self.positions.as_deref().unwrap_or_default(),
-            past,
+            has_changed: registered.is_some_and(|registered| registered < self.intact_since),
         };
         // A plane that names no storage and no extent may keep its data in memory, and expects to lead without it.
         let is_tracked = self.positions.is_some() && (self.store.is_some() || holdings.has_extents());
         holdings.settle(|key| in_sync_under(map, key, self.me));
         let held = held(map, self.me.node).filter(|_| is_tracked && registered.is_some());
-        let has_changed = holdings.start(found, held) || past == Past::OldCopy;
+        let has_changed = holdings.start(found, held);
         (
             holdings,
             if has_changed {

@@ -95,11 +95,7 @@ impl Watchdog {
             reason: failed.reason,
             is_last_copy: !self.is_dispensable(key),
         };
-        if failed.is_outdated && failure.is_last_copy {
-            return Outcome::Failed;
-        }
-        // The plane has not failed in these cases, and may know no repair.
-        if !(failed.is_intact || failed.is_outdated)
+        if !failed.is_intact
             && let Err(outcome) = self.call(&replica, Call::Repair(failure), superseded).await
         {
             return outcome;

@@ -41,8 +41,6 @@ pub(crate) struct Failed {
     pub(crate) serial: u64,
     /// Whether the data needs no repair, because the leader has only stepped aside.
     pub(crate) is_intact: bool,
-    /// Whether the data is an old copy, which no repair may bring back as the last one.
-    pub(crate) is_outdated: bool,
     repaired: bool,
     /// Whether the map has shown the failure since it was last proposed. Until then a proposal may be under way.
     recorded: bool,
@@ -71,7 +69,6 @@ impl Conditions {
             reason: printable.take(MAX_REASON_CHARS).collect(),
             serial: self.serial,
             is_intact: false,
-            is_outdated: self.failed.get(&key).is_some_and(|known| known.is_outdated),
             repaired: false,
             recorded: false,
         };
@@ -86,14 +83,6 @@ impl Conditions {
         if let Some(flags) = self.flags.get(&key) {
             flags.failed.store(true, Ordering::Release);
         }
-    }
-
-    /// Fails a replica until another one has taken over.
-    pub(crate) fn fail_outdated(&mut self, key: PartitionKey, reason: &str) {
-        self.fail(key, FailureCause::Reported, reason);
-        self.failed
-            .entry(key)
-            .and_modify(|failed| failed.is_outdated = true);
     }
 
     /// Fails an intact replica for a moment, so that an eligible one takes over.

@@ -23,6 +23,8 @@ pub struct Facts {
     pub(crate) raft: Option<RaftFacts>,
     /// Whether the partition map contains this start of the node.
     pub(crate) registered: bool,
+    /// Reason why the node does not register: its storage is another's.
+    pub(crate) foreign_store: Option<String>,
     /// Number of members that gossip considers alive.
     pub(crate) live_members: usize,
     /// Active nodes with a connection to this one that gossip has not discovered.
@@ -108,6 +110,7 @@ impl Facts {
             founding: Ok("f".into()),
             raft: Some(RaftFacts::healthy()),
             registered: true,
+            foreign_store: None,
             live_members: 3,
             unknown_to_gossip: Vec::new(),
             datagrams_blocked: false,

@@ -347,15 +347,15 @@ catalogue! {
         command: OnNode("rivven-node status --node"),
         impairs: Voting,
     }
-    /// The data plane cannot store what a leader sends, because its disk is full. The node's replicas fall behind.
-    PlaneImpaired("plane-impaired", Degraded, "its data plane cannot store replicas") {
-        remedy: "free some space, or set the weight of the node to 0",
+    /// A follower cannot store what its leader sends, or cannot read records that no running replica has.
+    PlaneImpaired("plane-impaired", Degraded, "its data plane cannot keep its replicas whole") {
+        remedy: "free some space, or do what the message says",
         command: OnNode("rivven-node status --node"),
         explains: &[PartitionsBelowMinimum, PartitionsUnderReplicated],
     }
-    /// The data plane cannot serve a partition, and no other replica can: its disk is full, or the last copy is damaged.
+    /// The data plane cannot serve a partition, and no other replica can: its disk is full, or all copies of a record are damaged.
     PlaneCannotServe("plane-cannot-serve", Unhealthy, "its data plane refuses requests") {
-        remedy: "free some space, or restore the file that the message names",
+        remedy: "free some space, or do what the message says",
         command: OnNode("rivven-node status --node"),
     }
     /// A topic was created with one replica, although the cluster has more nodes.

@@ -65,6 +65,11 @@ impl Problems {
         lock(&self.known).contains_key(kind.code())
     }
 
+    /// Message of the problem of `kind`, if one is recorded.
+    pub fn message(&self, kind: ProblemKind) -> Option<String> {
+        Some(lock(&self.known).get(kind.code())?.message.clone())
+    }
+
     /// Whether a recorded problem explains one of `kind`.
     pub(crate) fn explains(&self, kind: ProblemKind) -> bool {
         let known = lock(&self.known);

@@ -40,7 +40,7 @@ impl WeakCluster {
     /// | `state` | Problem of this node |
     /// |---|---|
     /// | `Healthy` | none |
-    /// | `Degraded` | `plane-impaired`: its replicas fall behind |
+    /// | `Degraded` | `plane-impaired`: its replicas fall behind, or are damaged |
     /// | `Unhealthy` | `plane-cannot-serve`: it refuses requests that no other replica can take |
     pub fn set_plane_health(&self, state: HealthState, message: &str) {
         let Some(cluster) = self.upgrade() else {

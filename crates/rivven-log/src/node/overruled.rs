@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Leap of the leader epoch that only a restore or a recovery makes.
-const REFOUNDING_LEAP: u64 = 1 << 32;
+const REFOUNDING_LEAP: u64 = 1 << 20;
 
 impl Node {
     /// Sets aside the records that `piece` overrules, where that is needed. Returns whether it may be stored. Blocks.

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::{
     metrics::SCRUBBED_BYTES,
@@ -17,13 +17,24 @@ pub(super) async fn run(node: Arc<Node>) {
     let Some(interval) = node.options.scrub_interval else {
         return;
     };
-    sleep(node.options.upkeep_interval).await;
     loop {
-        let next = Instant::now() + interval;
-        for replica in node.replicas.assigned() {
-            scrub(&node, &replica).await;
+        sleep(node.options.upkeep_interval.min(interval)).await;
+        let (mut due, now) = (node.replicas.assigned(), Instant::now());
+        due.retain(|replica| {
+            lock(&replica.state)
+                .scrubbed
+                .is_none_or(|at| now >= at + interval)
+        });
+        // The oldest segment is the one that gets removed by hand, and a pass can take hours.
+        for replica in &due {
+            let start = lock(&replica.state).summary.map_or(0, |summary| summary.start);
+            node.read(replica, start, move |storage| storage.read(start, 0))
+                .await;
         }
-        sleep_until(next).await;
+        for replica in &due {
+            lock(&replica.state).scrubbed = Some(now);
+            scrub(&node, replica).await;
+        }
     }
 }
 

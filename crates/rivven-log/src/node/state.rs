@@ -237,6 +237,8 @@ pub(super) struct State {
     pub(super) condition: Condition,
     /// Whether the replica has had a duty. Until then it may be another cluster's, and is left alone.
     pub(super) is_assigned: bool,
+    /// Beginning of the last scrub that included it.
+    pub(super) scrubbed: Option<Instant>,
     /// State of the storage after its last synced change.
     pub(super) summary: Option<Summary>,
     pub(super) leading: Option<Leading>,

@@ -210,7 +210,7 @@ impl Dir {
         if error.kind() == ErrorKind::NotFound {
             return self.damage(name, 0, "the file is missing");
         }
-        if is_unreadable(&error) {
+        if disk::is_unreadable(&error) {
             return self.damage(name, 0, error);
         }
         io::Error::new(error.kind(), format!("{}: {error}", self.path_of(name).display()))
@@ -226,11 +226,6 @@ impl Drop for Dir {
     fn drop(&mut self) {
         self.close_files();
     }
-}
-
-/// Whether the disk has refused a read because of a bad sector or a wrong checksum of its own.
-pub(super) fn is_unreadable(error: &io::Error) -> bool {
-    cfg!(unix) && error.raw_os_error() == Some(5)
 }
 
 /// As [`disk::renew_names`], which needs space. On a full disk a plain sync must do, or nothing could be freed.

@@ -6,10 +6,10 @@ use std::{
 };
 
 use bytes::{Buf as _, Bytes};
-use rivven_cluster::disk::File;
+use rivven_cluster::disk::{File, is_unreadable};
 
 use super::{
-    dir::{Dir, Name, is_unreadable},
+    dir::{Dir, Name},
     frame::{Frame, Point, Prefix},
     layout::Segment,
 };

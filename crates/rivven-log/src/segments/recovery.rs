@@ -125,7 +125,7 @@ fn check_rest(dir: &Dir, layout: &Layout) -> io::Result<bool> {
             layout.file_bytes,
             MAX_READ_BYTES + Prefix::CHECKED_BYTES,
         );
-        let chunk = chunk.map_err(|error| match dir::is_unreadable(&error) {
+        let chunk = chunk.map_err(|error| match disk::is_unreadable(&error) {
             true => dir.damage(name, at, error),
             false => error,
         })?;

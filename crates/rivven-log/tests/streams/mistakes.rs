@@ -217,7 +217,8 @@ async fn the_store_of_another_node_or_cluster_is_refused_and_left_alone() {
     ours.boot(1).await;
     let message = until("the store is refused", || ours.problem("foreign-store")).await;
     assert_eq!(message.matches("node 1 of cluster").count(), 2, "{message}");
-    assert!(ours.any().wait_ready(Duration::from_secs(1)).await.is_err());
+    let unready = ours.any().wait_ready(Duration::from_secs(1)).await.unwrap_err();
+    assert!(unready.to_string().contains(&message), "{unready}");
     assert_eq!(ours.segments(1).len(), segments, "our retention has applied");
     ours.stop_all().await;
 

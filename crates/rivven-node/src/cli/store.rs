@@ -47,13 +47,13 @@ pub(crate) enum StoreCommand {
 pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
         StoreCommand::Check { dir } => {
-            become_owner(&dir)?;
+            let _root_files = become_owner(&dir)?;
             let replicas = offline::check(&dir).map_err(failed)?;
             show(&replicas, out);
             conclude(&replicas, out)
         }
         StoreCommand::Salvage { dir, replica } => {
-            become_owner(&dir)?;
+            let _root_files = become_owner(&dir)?;
             let (replica, former) = offline::salvage(&dir, replica).map_err(failed)?;
             show(&[replica], out);
             out.fields(json!({ "former": former }));

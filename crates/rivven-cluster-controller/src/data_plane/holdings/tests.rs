@@ -14,17 +14,17 @@ const fn at(offset: u64) -> Position {
 }
 
 /// Starts with the storage `store`, whose replica ends at `offset`. Returns the acknowledged offset if it lacks data.
-fn start(holdings: &mut Holdings, store: u64, offset: u64, past: Past) -> Option<u64> {
+fn start(holdings: &mut Holdings, store: u64, offset: u64, has_changed: bool) -> Option<u64> {
     let store = Some(Start {
         node: 1,
         instance: InstanceId::from_bytes([1; 16]),
         boot_epoch: BootEpoch(store),
     });
     let found = Found {
-        boot_epoch: holdings.boot_epoch.next(),
+        boot_epoch: BootEpoch(2),
         store,
         positions: &[(KEY, at(offset))],
-        past,
+        has_changed,
     };
     holdings.start(found, [KEY].into_iter());
     holdings.lacking().next().map(|(_, position)| position.offset)
@@ -32,8 +32,8 @@ fn start(holdings: &mut Holdings, store: u64, offset: u64, past: Past) -> Option
 
 /// Holdings after storage 1 has reported these offsets.
 fn after(acknowledged: u64, end: u64, is_final: bool) -> Holdings {
-    let mut holdings = Holdings::unknown(BootEpoch(1));
-    assert_eq!(start(&mut holdings, 1, 0, Past::Unchanged), None);
+    let mut holdings = Holdings::default();
+    assert_eq!(start(&mut holdings, 1, 0, false), None);
     holdings.note(
         [(KEY, Extent::new(at(acknowledged), at(end)))].into_iter(),
         is_final,
@@ -52,9 +52,9 @@ fn a_replica_lacks_data_if_it_is_shorter_than_it_was_or_may_have_grown_in_anothe
         (after(90, 100, false), 1, 90, None),
         (after(90, 100, false), 1, 89, Some(90)),
         (after(0, 0, false), 2, 0, Some(0)),
-        (Holdings::unknown(BootEpoch(5)), 2, 0, Some(0)),
+        (Holdings::default(), 2, 0, Some(0)),
     ] {
-        let lack = start(&mut holdings.clone(), store, offset, Past::Changed);
+        let lack = start(&mut holdings.clone(), store, offset, true);
         assert_eq!(lack, expected, "{offset} in storage {store} after {holdings:?}");
     }
 }
@@ -62,23 +62,22 @@ fn a_replica_lacks_data_if_it_is_shorter_than_it_was_or_may_have_grown_in_anothe
 #[test]
 fn a_lack_outlasts_restarts_and_ends_when_the_storage_returns() {
     let mut holdings = after(90, 100, false);
-    for past in [Past::Changed, Past::Unchanged, Past::Changed] {
-        assert_eq!(start(&mut holdings, 2, 0, past), Some(90));
+    for has_changed in [true, false, true] {
+        assert_eq!(start(&mut holdings, 2, 0, has_changed), Some(90));
         holdings.settle(|_| Some(Some(BootEpoch(1))));
         holdings.note([(KEY, Extent::EMPTY)].into_iter(), true);
     }
-    assert_eq!(start(&mut holdings, 1, 100, Past::Changed), None);
-    assert_eq!(start(&mut holdings, 1, 50, Past::Changed), Some(90));
+    assert_eq!(start(&mut holdings, 1, 100, true), None);
+    assert_eq!(start(&mut holdings, 1, 50, true), Some(90));
 }
 
 #[test]
-fn an_old_copy_lacks_data_until_it_is_in_sync_or_no_replica() {
+fn a_lack_ends_when_the_replica_is_in_sync_again_or_has_moved_away() {
     for in_sync in [Some(Some(BootEpoch(2))), None] {
         let mut holdings = after(50, 50, true);
-        assert_eq!(start(&mut holdings, 1, 50, Past::OldCopy), Some(50));
-        assert_eq!(start(&mut holdings, 1, 50, Past::Unchanged), Some(50));
+        assert_eq!(start(&mut holdings, 1, 20, true), Some(50));
         holdings.settle(|_| in_sync);
-        assert_eq!(start(&mut holdings, 1, 50, Past::Changed), None);
+        assert_eq!(start(&mut holdings, 1, 20, true), None);
     }
 }
 
@@ -87,6 +86,6 @@ fn the_file_keeps_its_format() {
     let mut holdings = after(5, 6, true);
     holdings.store = None;
     let bytes = sealed::encode(&holdings).unwrap();
-    assert_eq!(bytes[..bytes.len() - 8], [0, 1, 0, 1, 1, 7, 3, 2, 5, 2, 6, 0]);
+    assert_eq!(bytes[..bytes.len() - 8], [0, 0, 1, 1, 7, 3, 2, 5, 2, 6, 0]);
     assert_eq!(sealed::decode(&bytes), Some(holdings));
 }

@@ -82,8 +82,7 @@ fn every_missing_file_is_reported() {
 }
 
 /// Checks that the batches outside `hole` can be read, and that patches of `step` batches bring back the rest.
-fn check_hole(files: &Files, (count, size): (u64, usize), hole: Range<u64>, step: usize) {
-    let disk = disk_with(files);
+fn check_hole(disk: &SimulatedFiles, (count, size): (u64, usize), hole: Range<u64>, step: usize) {
     let mut log = open(disk.path(), 200).unwrap();
     for offset in (0..count).rev() {
         let is_damaged = hole.contains(&offset);
@@ -127,13 +126,13 @@ fn a_hole_costs_only_its_batches_and_can_be_patched() {
             let mut files = sample.clone();
             files[segment].1[at] ^= 1;
             let offset = (2 * segment + at / 100) as u64;
-            check_hole(&files, (6, 100), offset..offset + 1, 1);
+            check_hole(&disk_with(&files), (6, 100), offset..offset + 1, 1);
         }
     }
     for (missing, hole, step) in [(0, 0..2, 1), (0, 0..2, 2), (1, 2..4, 1)] {
         let mut files = sample.clone();
         files.remove(missing);
-        check_hole(&files, (6, 100), hole, step);
+        check_hole(&disk_with(&files), (6, 100), hole, step);
     }
 }
 
@@ -148,7 +147,18 @@ fn a_hole_is_found_wherever_the_index_points() {
     ] {
         let mut files = files(disk.path());
         files[1].1[bytes].iter_mut().for_each(|byte| *byte = !*byte);
-        check_hole(&files, (30, 10_000), hole, 4);
+        check_hole(&disk_with(&files), (30, 10_000), hole, 4);
+    }
+}
+
+#[test]
+fn a_page_that_the_disk_cannot_read_is_a_hole() {
+    for (byte, hole) in [(0, 0..2), (20_000, 5..7), (70_000, 23..25)] {
+        let disk = SimulatedFiles::mount(0);
+        fill(&mut *open(disk.path(), u64::MAX).unwrap(), 0..30, 3_000);
+        let segment = disk.path().join("7-3").join(&files(disk.path())[1].0);
+        disk.make_unreadable(&segment, byte).unwrap();
+        check_hole(&disk, (30, 3_000), hole, usize::MAX);
     }
 }
 
