@@ -298,18 +298,6 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Error number of a failed input or output: `EIO`, or `ERROR_CRC` on Windows.
-pub(crate) const UNREADABLE: i32 = if cfg!(windows) { 23 } else { 5 };
-
-/// Returns whether the error of a read means that the stored bytes are lost: a bad sector, or a checksum of the file
-/// system that does not match. Treat the file like one with wrong bytes.
-///
-/// A failed write or sync has the same error number, and says nothing about the stored bytes.
-#[must_use]
-pub fn is_unreadable(error: &io::Error) -> bool {
-    error.raw_os_error() == Some(UNREADABLE)
-}
-
 fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }

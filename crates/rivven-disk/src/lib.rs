@@ -22,6 +22,7 @@ mod paced;
 mod pages;
 mod simulated;
 mod space;
+mod unreadable;
 
 use std::{
     io::{self, Read, Write},
@@ -31,12 +32,13 @@ use std::{
 use self::names::temporary_path;
 pub use self::{
     access::{is_foreign, is_open_for_writing, restrict_dir},
-    file::{File, is_full, is_unreadable, write_anew},
+    file::{File, is_full, write_anew},
     names::{create_dir, exists, is_dir, is_writable, names, remove, remove_dir, rename, sync_dir},
     paced::{PacedSync, PacedWriter},
     pages::Pages,
     simulated::{DiskCounts, SimulatedFiles, is_simulated},
     space::{Space, space},
+    unreadable::is_unreadable,
 };
 
 /// Reads a small file, or the first `most` bytes of a larger one.

@@ -25,7 +25,7 @@ pub use error::{
     ProposeError, ReadError,
     node::{FinalizeError, InitializeError, StartError, TransferError},
 };
-pub use machine::{ApplyCtx, CLIENT_SESSIONS, ClientLimits, StateMachine};
+pub use machine::{ApplyCtx, CLIENT_SESSIONS, ClientLimits, StateMachine, numbering::REFOUNDING_GAP};
 pub use observer::{CommandObserver, ObservedCommand, ObservedResult, OwnChange};
 pub use system::membership::{
     DEFAULT_PRIORITY, JoinRequest, MAX_MEMBERS, MAX_MEMBERSHIP_EVENTS, MAX_PRIORITY, MemberChange,
@@ -35,7 +35,7 @@ pub use system::membership::{
 };
 pub use system::{
     MAX_FEATURES, MAX_KEPT_REPLY_BYTES, MAX_REFOUNDINGS, MAX_SESSION_REPLY_BYTES, MAX_SESSION_TTL_MS,
-    MAX_SESSIONS, MIN_SESSION_TTL_MS, REFOUNDING_GAP, RESERVED_SESSIONS, RIVVEN_FEATURE, RIVVEN_LEVEL,
-    Refounding, RefoundingCause, SESSION_WINDOW, SessionId, digest::Digest,
+    MAX_SESSIONS, MIN_SESSION_TTL_MS, RESERVED_SESSIONS, RIVVEN_FEATURE, RIVVEN_LEVEL, Refounding,
+    RefoundingCause, SESSION_WINDOW, SessionId, digest::Digest,
 };
 pub use watch::{KvUpdate, KvWatchError, WatchFrom};

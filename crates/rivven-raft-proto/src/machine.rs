@@ -1,12 +1,14 @@
 //! The state machine that an application replicates.
 
+pub(crate) mod numbering;
+
 use std::{fmt, io};
 
 use rivven_kv::{KvStore, Refusal};
 use rivven_transport_rpc::identity::{KeyGrants, Role};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::system::continue_at;
+use self::numbering::continue_at;
 
 /// Default of the maximum number of sessions that one client may have open.
 pub const CLIENT_SESSIONS: usize = 2_000;

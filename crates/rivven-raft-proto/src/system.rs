@@ -23,17 +23,11 @@ use crate::command::client::{Client, OWN_LEASES_LEVEL};
 
 pub use self::membership::change::MemberError;
 pub use self::membership::change::MemberOptions;
-pub(crate) use self::{
-    refounding::{Refoundings, continue_at},
-    reply::encode_response,
-    session::Sessions,
-};
+pub(crate) use self::{refounding::Refoundings, reply::encode_response, session::Sessions};
 pub use command::{SystemCommand, SystemResponse, encode_system_response};
 pub use feature::{Features, Levels, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
 pub use published::{Numbers, Published};
-pub use refounding::{
-    MAX_REFOUNDINGS, REFOUNDING_GAP, Refound, Refounding, RefoundingCause, TIMED_REFOUNDING_LEVEL,
-};
+pub use refounding::{MAX_REFOUNDINGS, Refound, Refounding, RefoundingCause, TIMED_REFOUNDING_LEVEL};
 pub use reply::Reply;
 pub use session::{
     Admission, MAX_KEPT_REPLY_BYTES, MAX_SESSION_TTL_MS, MAX_SESSIONS, MIN_SESSION_TTL_MS, SESSION_WINDOW,

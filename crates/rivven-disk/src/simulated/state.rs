@@ -10,7 +10,7 @@ use std::{
 use rivven_types::SplitMix64;
 
 use super::guard::Guard;
-use crate::{Pages, file::UNREADABLE};
+use crate::{Pages, unreadable::UNREADABLE};
 
 /// Size in bytes of the unit that becomes unreadable.
 pub(super) const PAGE: usize = 4096;

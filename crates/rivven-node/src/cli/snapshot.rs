@@ -5,6 +5,7 @@ pub(crate) mod idle;
 pub(super) mod owner;
 mod pipe;
 pub(crate) mod recover;
+mod source;
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +13,6 @@ use std::{
     fs::{self, File},
     io::{self, Write as _},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use clap::{Args, Subcommand};
@@ -23,14 +23,14 @@ use rivven_cluster::{
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
+use self::source::SourceArgs;
 use super::{
-    args::{ChangeArgs, LogFormat, RunArgs},
+    args::{LogFormat, RunArgs},
     failure::{Failure, not_written},
     output::{Output, progress::Progress},
     run::{config, log},
     runtime::block_on,
 };
-use crate::client::SnapshotStream;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -62,30 +62,6 @@ pub(crate) enum SnapshotCommand {
     ///
     /// Run as root, it gives the files to the owner of the data directory, or else of the certificates.
     Restore(RestoreArgs),
-}
-
-/// Time limit for the first answer of the node. It exceeds the 600 s that the node allows itself for a snapshot, so
-/// that a timeout is reported by the node, with its cause.
-const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
-
-#[derive(Debug, Args)]
-pub(crate) struct SourceArgs {
-    /// Save what the asked node has, without a quorum. The backup may lack acknowledged writes.
-    #[arg(long)]
-    stale: bool,
-    #[command(flatten)]
-    ask: ChangeArgs,
-}
-
-impl SourceArgs {
-    /// Starts to receive the backup.
-    async fn open(&self) -> Result<SnapshotStream, Failure> {
-        let client = self.ask.client().await?.with_timeout(SNAPSHOT_TIME);
-        Ok(match self.stale {
-            true => client.stale_snapshot().await?,
-            false => client.snapshot().await?,
-        })
-    }
 }
 
 #[derive(Clone, Debug, Args)]

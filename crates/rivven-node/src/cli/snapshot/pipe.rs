@@ -8,7 +8,7 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-use super::SourceArgs;
+use super::source::SourceArgs;
 use crate::cli::{failure::Failure, output::progress::Progress, runtime::block_on};
 
 /// Whether `file` stands for standard input or output.

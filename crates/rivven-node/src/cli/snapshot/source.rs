@@ -1,0 +1,34 @@
+//! Node and consistency of the backup that `snapshot save` asks for.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::{
+    cli::{args::ChangeArgs, failure::Failure},
+    client::SnapshotStream,
+};
+
+/// Time limit for the first answer of the node. It exceeds the 600 s that the node allows itself for a snapshot, so
+/// that a timeout is reported by the node, with its cause.
+const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
+
+#[derive(Debug, Args)]
+pub(crate) struct SourceArgs {
+    /// Save what the asked node has, without a quorum. The backup may lack acknowledged writes.
+    #[arg(long)]
+    stale: bool,
+    #[command(flatten)]
+    ask: ChangeArgs,
+}
+
+impl SourceArgs {
+    /// Starts to receive the backup.
+    pub(super) async fn open(&self) -> Result<SnapshotStream, Failure> {
+        let client = self.ask.client().await?.with_timeout(SNAPSHOT_TIME);
+        Ok(match self.stale {
+            true => client.stale_snapshot().await?,
+            false => client.snapshot().await?,
+        })
+    }
+}
