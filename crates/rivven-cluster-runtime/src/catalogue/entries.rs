@@ -105,7 +105,7 @@ catalogue! {
     OtherFounding("other-founding", Degraded, "two histories: it has met a node of another cluster with the same authority") {
         remedy: "stop the nodes of the unwanted cluster, and move their data directories away",
         command: OnNode("rivven-node status --node"),
-        explains: &[DuplicateNodeId, FollowerStalled, PartitionsLeaderless, PartitionsUnderReplicated],
+        explains: &[DuplicateNodeId, GossipBlocked, FollowerStalled, PartitionsLeaderless, PartitionsUnderReplicated],
     }
     /// The cluster was recovered from another node, which discarded the history in a data directory.
     ClusterRecovered("cluster-recovered", Degraded, "a data directory dates from before the recovery") {
