@@ -168,9 +168,9 @@ fn parameter_list(route: &Route, rules: &Rules, query: &[Parameter]) -> Vec<Valu
     }
     let has_tag = rules.shows_partition_map || route.path.starts_with("/v1/kv") && route.method == "GET";
     for (header, applies) in [
-        (founding::NAME, true),
         ("If-Match", rules.changes_key),
         ("If-None-Match", rules.changes_key || has_tag),
+        (founding::NAME, true),
     ] {
         list.extend(applies.then(|| parameter("header", header, false, text(false))));
     }

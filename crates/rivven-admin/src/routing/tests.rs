@@ -154,6 +154,8 @@ fn the_openapi_document_has_what_handlers_and_bodies_ask_for() {
     let document: Value = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
     let parameters = |path: &str, method: &str| {
         let list = document["paths"][path][method]["parameters"].as_array().unwrap();
+        let (founding, list) = list.split_last().unwrap();
+        assert_eq!(founding["name"], "Rivven-Founding");
         let named = list.iter().map(|one| {
             let mark = if one["required"] == true { "!" } else { "" };
             format!("{}{mark}", one["name"].as_str().unwrap())
