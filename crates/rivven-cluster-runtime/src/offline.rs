@@ -235,9 +235,17 @@ pub fn check(data_dir: &Path) -> Result<DirCheck, OfflineError> {
 /// The recovery is impossible; [`OfflineError`] names the cause.
 pub fn plan_recovery(data_dir: &Path) -> Result<RecoveryPlan, OfflineError> {
     let dir = NodeDir::open_existing(data_dir)?;
-    // A recovery needs a readable founding.
-    file::read(&data_dir.join(FOUNDING_FILE), &local(&dir))?;
-    Ok(rivven_raft::plan_recovery(&dir)?)
+    plan(&dir)
+}
+
+/// Plan of a recovery, which needs a readable founding.
+fn plan(dir: &NodeDir) -> Result<RecoveryPlan, OfflineError> {
+    let founding = file::read(&dir.path().join(FOUNDING_FILE), &local(dir))?;
+    // A node creates its log when it gets a founding, so this one has not lost it.
+    if founding.is_none() && matches!(rivven_disk::exists(&dir.log_path()), Ok(false)) {
+        return Err(rivven_raft::OfflineError::NoMember { node: dir.node() }.into());
+    }
+    Ok(rivven_raft::plan_recovery(dir)?)
 }
 
 /// Recovers a cluster that has **permanently** lost a majority of its voters: makes the node in `data_dir` its only
@@ -268,7 +276,7 @@ pub async fn recover_configured(data_dir: &Path, config: &ClusterConfig) -> Resu
 async fn recover_audited(data_dir: &Path, audit: AuditConfig) -> Result<Recovered, OfflineError> {
     let dir = NodeDir::open_existing(data_dir)?;
     finish_recovery(&dir)?;
-    let plan = rivven_raft::plan_recovery(&dir)?;
+    let plan = plan(&dir)?;
     let before = file::read(&data_dir.join(FOUNDING_FILE), &local(&dir))?;
     let own = plan.members.iter().find(|member| member.node == plan.node);
     let addr = own.map(|own| own.addr.clone());

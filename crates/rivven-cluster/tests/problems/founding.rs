@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{Consistency, Found, HealthState, KeyRange, NodeId, ProblemKind, WatchFrom};
+use rivven_cluster::{Consistency, Found, HealthState, KeyRange, NodeId, ProblemKind, WatchFrom, offline};
 use tokio::time::sleep;
 
 use crate::lab::{Disk, Lab, NAMED_WITHIN, mentions};
@@ -167,6 +167,9 @@ async fn an_emptied_node_names_the_survivor_for_a_recovery() {
         advice.contains("stop node 3") && advice.contains(survivor.to_str().unwrap()),
         "{advice}"
     );
+    lab.kill(1).await;
+    let refused = offline::plan_recovery(&lab.disks[&1].data_dir()).unwrap_err();
+    assert!(refused.to_string().contains("a surviving member"), "{refused}");
 }
 
 /// Provokes and resolves `would-found-again`.
