@@ -12,6 +12,7 @@ pub mod host;
 pub mod invariants;
 pub mod logs;
 pub mod members;
+pub mod operator;
 pub mod oracle;
 pub mod priority;
 pub mod run;

@@ -10,7 +10,10 @@ mod simulate;
 use std::time::Duration;
 
 use rivven_sim::Faults;
-use rivven_tests::sim::broker::{append_through_short_outage, no_acknowledged_record_is_lost};
+use rivven_tests::sim::{
+    broker::{append_through_short_outage, no_acknowledged_record_is_lost},
+    operator::{Mistake, no_mistake_mixes_destroys_or_hides},
+};
 
 #[test]
 fn the_log_loses_no_acknowledged_record() {
@@ -22,6 +25,14 @@ fn the_log_loses_no_acknowledged_record() {
 #[test]
 fn the_log_soon_repeats_calls_that_a_short_outage_has_lost() {
     rivven_sim::run(0, append_through_short_outage);
+}
+
+#[test]
+fn empty_or_foreign_stores_on_all_nodes_cost_no_record() {
+    rivven_sim::run(0..2, |world| {
+        let mistakes = Mistake::named("store-empty-all,store-foreign-all").unwrap();
+        no_mistake_mixes_destroys_or_hides(world, 3, Duration::from_secs(1), mistakes)
+    });
 }
 
 #[test]

@@ -210,6 +210,20 @@ const LONG: &[Step] = &[
         ],
     ),
     cargo(
+        "simulation: mistakes of an operator",
+        &[
+            "xtask",
+            "sim",
+            "--release",
+            "--seeds",
+            "0..34",
+            "--seconds",
+            "30",
+            "--scenario",
+            "operator",
+        ],
+    ),
+    cargo(
         "simulation: sick nodes, 200",
         &[
             "xtask",

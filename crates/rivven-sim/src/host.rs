@@ -5,7 +5,7 @@ use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 use rivven_cluster::{Cluster, Profile};
 use rivven_types::NodeId;
 
-use crate::{Damage, machine::Machine};
+use crate::{Damage, Image, Volume, machine::Machine};
 
 /// Simulated machine with a program of type `T`.
 pub struct Host<T>(Machine, PhantomData<fn() -> T>);
@@ -42,6 +42,27 @@ impl<T> Host<T> {
     /// Cuts the power: the program ends at once, and the disk keeps a random part of the unsynced writes.
     pub async fn kill(&self) {
         self.0.kill().await;
+    }
+
+    /// Shuts the node down in order, and turns the machine off with all its writes on the disk.
+    pub async fn stop(&self) {
+        self.0.stop().await;
+    }
+
+    /// Copies a volume as it is now, unsynced writes included, like a snapshot of a virtual machine.
+    #[must_use]
+    pub fn copy(&self, volume: Volume) -> Image {
+        self.0.copy(volume)
+    }
+
+    /// Cuts the power if the machine is on, and replaces a volume by an image of the same kind of volume, from any
+    /// machine. Call it from the scenario's own task.
+    ///
+    /// Until the next [`World::settle`](crate::World::settle), nodes may stop by themselves, and the leaders that this
+    /// node knows are not checked. A start that returns an error still fails the run, so keep an expected refusal in
+    /// the value of your program.
+    pub async fn replace(&self, volume: Volume, image: &Image) {
+        self.0.replace(volume, image).await;
     }
 
     /// Starts the machine and its program, unless it is on.

@@ -52,6 +52,11 @@ impl Keys {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Forgets the operations on an earlier cluster.
+    pub(crate) fn clear(&self) {
+        *self.history() = History::default();
+    }
+
     /// Next moment.
     fn now(&self) -> u64 {
         let mut history = self.history();

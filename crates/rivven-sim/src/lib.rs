@@ -52,6 +52,7 @@ mod world;
 pub use damage::Damage;
 pub use faults::{Faults, Trouble};
 pub use host::Host;
+pub use machine::image::{Image, Volume};
 pub use model::Fault;
 pub use node::Node;
 pub use process::{Seeds, run, simulate};

@@ -1,5 +1,6 @@
 //! [`Machine`]: a simulated machine with a whole node and the user's program.
 
+pub(crate) mod image;
 mod program_disk;
 
 use std::{
@@ -20,7 +21,10 @@ use rivven_cluster::{
 use rivven_disk::SimulatedFiles;
 use rivven_types::NodeId;
 
-use self::program_disk::ProgramDisk;
+use self::{
+    image::{Image, Volume},
+    program_disk::ProgramDisk,
+};
 use crate::{
     Damage, Node, damage,
     environment::{Environment, gossip_addr, quic_addr},
@@ -70,6 +74,8 @@ pub(crate) struct WholeNode {
     observed: Mutex<Option<Arc<Observed>>>,
     /// Whether the run is over, so that a power cut can harm no file.
     is_over: AtomicBool,
+    /// Whether a volume was replaced since the cluster last settled.
+    is_replaced: AtomicBool,
 }
 
 impl System for WholeNode {
@@ -143,6 +149,7 @@ impl Machine {
             profile: Mutex::default(),
             observed: Mutex::default(),
             is_over: AtomicBool::new(false),
+            is_replaced: AtomicBool::new(false),
         };
         Self::new(id, environment.seed, environment.trace.clone(), system)
     }
@@ -221,8 +228,56 @@ impl Machine {
         }
     }
 
+    /// Shuts the node down, and turns the machine off without losing a write.
+    pub(crate) async fn stop(&self) {
+        self.resume();
+        let observed = lock(&self.system().observed).take();
+        if let Some(cluster) = observed.and_then(|observed| observed.cluster()) {
+            cluster.shutdown().await;
+        }
+        let images = [Volume::DataDir, Volume::Program].map(|volume| (volume, self.copy(volume)));
+        self.kill().await;
+        images
+            .iter()
+            .for_each(|(volume, image)| self.write(*volume, image));
+    }
+
+    pub(crate) fn copy(&self, volume: Volume) -> Image {
+        Image::read(&self.dirs(volume)).unwrap_or_else(|error| {
+            let text = format_args!("{volume:?} of node {} cannot be copied: {error}", self.id());
+            self.system().environment.violation(text);
+            Image::default()
+        })
+    }
+
+    pub(crate) async fn replace(&self, volume: Volume, image: &Image) {
+        self.kill().await;
+        self.system().is_replaced.store(true, Ordering::Relaxed);
+        self.write(volume, image);
+    }
+
+    /// Whether a volume was replaced since the cluster last settled.
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.system().is_replaced.load(Ordering::Relaxed)
+    }
+
+    fn write(&self, volume: Volume, image: &Image) {
+        if let Err(error) = image.write(&self.dirs(volume)) {
+            let text = format_args!("{volume:?} of node {} cannot be written: {error}", self.id());
+            self.system().environment.violation(text);
+        }
+    }
+
+    fn dirs(&self, volume: Volume) -> Vec<PathBuf> {
+        match volume {
+            Volume::DataDir => vec![self.data_dir(), self.log().path().to_path_buf()],
+            Volume::Program => vec![self.system().program_disk.dir()],
+        }
+    }
+
     /// Ends all faults of the machine, and starts it if it is off.
     pub(crate) async fn recover(&self) {
+        self.system().is_replaced.store(false, Ordering::Relaxed);
         self.resume();
         self.heal_disk();
         self.log().cut_power_after(u64::MAX);

@@ -15,11 +15,14 @@ use rivven_disk::SimulatedFiles;
 use rivven_raft::{MemoryNetwork, TaskGroup};
 use rivven_transport::{LinkProfile, LocalIdentity, Router, identity::Role};
 use rivven_types::{BootEpoch, ClusterId, InstanceId};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::AbortHandle,
+    time::{sleep, timeout},
+};
 
 use self::oracle::Oracle;
 use crate::{
-    Host, Node, Trace,
+    Host, Image, Node, Trace, Volume,
     environment::{Environment, NOTE, panic_text, panics::Panics, quic_addr},
     keys::Keys,
     machine::{Machine, Program, WholeNode},
@@ -63,6 +66,7 @@ struct Inner {
     damaged: Mutex<bool>,
     oracle: Oracle,
     keys: Keys,
+    key_clients: Mutex<Vec<AbortHandle>>,
     /// Tasks of the simulation itself.
     tasks: TaskGroup,
 }
@@ -77,6 +81,7 @@ impl World {
             machines: Mutex::default(),
             damaged: Mutex::default(),
             keys: Keys::default(),
+            key_clients: Mutex::default(),
             tasks: TaskGroup::current(),
             oracle: Oracle::new(trace.clone()),
             environment: Environment {
@@ -134,10 +139,12 @@ impl World {
         loop {
             self.trace().look();
             self.report_panics();
-            for machine in self.machines() {
-                self.0.oracle.look(&machine);
+            let (replaced, machines): (Vec<_>, Vec<_>) =
+                self.machines().into_iter().partition(Machine::is_replaced);
+            for machine in &machines {
+                self.0.oracle.look(machine, !replaced.is_empty());
             }
-            self.0.oracle.compare_leaders(&self.machines());
+            self.0.oracle.compare_leaders(&machines);
             sleep(Duration::from_millis(5)).await;
         }
     }
@@ -213,6 +220,29 @@ impl World {
                 Machine::with_program(&self.0.environment, *id, founders.clone(), Arc::clone(&program));
             self.lock_machines().push(machine);
         }
+        self.found().await;
+        self.hosts()
+    }
+
+    /// Ends the cluster, empties all volumes, and founds another cluster on the same machines, with the same
+    /// certificates. [Copies](Host::copy) from before are those of another cluster then.
+    pub async fn found_again(&self) {
+        lock(&self.0.key_clients)
+            .drain(..)
+            .for_each(|client| client.abort());
+        for machine in self.machines() {
+            for volume in [Volume::DataDir, Volume::Program] {
+                machine.replace(volume, &Image::default()).await;
+            }
+        }
+        self.0.keys.check(self.trace());
+        self.0.keys.clear();
+        self.0.oracle.clear();
+        self.found().await;
+    }
+
+    /// Boots all machines, waits until they are ready, and starts the clients of keys.
+    async fn found(&self) {
         let machines = self.machines();
         let booting: Vec<_> = machines
             .iter()
@@ -233,9 +263,8 @@ impl World {
                     .exercise(&client, number, chance, world.trace())
                     .await
             };
-            self.0.tasks.spawn(keys);
+            lock(&self.0.key_clients).push(self.0.tasks.spawn(keys).abort_handle());
         }
-        self.hosts()
     }
 
     /// All machines, with those that have joined. `T` is the type of the program.

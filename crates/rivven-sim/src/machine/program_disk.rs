@@ -67,6 +67,11 @@ impl ProgramDisk {
         dir_of(self.files.path(), boot)
     }
 
+    /// Directory of the program, as the scenario uses it.
+    pub(crate) fn dir(&self) -> PathBuf {
+        self.files.path().join(DIR)
+    }
+
     pub(crate) fn set_paused(&self, paused: bool) {
         lock(&self.writers).paused = paused;
     }
@@ -85,7 +90,7 @@ impl ProgramDisk {
 
     /// Explanation of the files that the program has written with `std::fs`, if there are any.
     pub(crate) fn real_files(&self) -> Option<String> {
-        let entries = fs::read_dir(self.files.path().join(DIR)).ok()?;
+        let entries = fs::read_dir(self.dir()).ok()?;
         let name = entries.flatten().map(|entry| entry.file_name()).min()?;
         Some(format!(
             "node {} has written `{}` with `std::fs`, past the simulated disk: `rivven_disk` does not see it, and no \

@@ -49,12 +49,19 @@ impl Oracle {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks the state of a running node.
-    pub(crate) fn look(&self, machine: &Machine) {
+    /// Forgets the observations of an earlier cluster.
+    pub(crate) fn clear(&self) {
+        *self.seen() = Seen::default();
+    }
+
+    /// Checks the state of a running node. It `may_stop` if it can meet the files of another history.
+    pub(crate) fn look(&self, machine: &Machine, may_stop: bool) {
         let Some(cluster) = machine.cluster().filter(|_| machine.runs()) else {
             return;
         };
-        self.look_for_failure(machine, &cluster);
+        if !may_stop {
+            self.look_for_failure(machine, &cluster);
+        }
         let map = cluster.partitions().assignments();
         let known = self.seen().generations.insert(machine.id(), map.generation());
         if known != Some(map.generation()) {

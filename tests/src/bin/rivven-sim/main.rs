@@ -20,6 +20,7 @@ use rivven_tests::sim::{
         kills, named, no_acknowledged_record_is_lost, serves_while_a_minority_is_sick,
         stuck_replicas_lose_nothing,
     },
+    operator::{Mistake, no_mistake_mixes_destroys_or_hides},
     run::{Plan, Report, run},
     scenario,
 };
@@ -60,6 +61,10 @@ fn main() -> ExitCode {
     {
         return simulate_cluster(seed, serves(faults), words.next());
     }
+    if let Some(mistakes) = name.as_deref().and_then(mistakes) {
+        let program = move |world| no_mistake_mixes_destroys_or_hides(world, nodes, time, mistakes);
+        return simulate_cluster(seed, program, words.next());
+    }
     plan.script = match name.as_deref() {
         Some("cluster") => return simulate_cluster(seed, survives(Faults::everything()), words.next()),
         Some("kills") => return simulate_cluster(seed, survives(kills()), words.next()),
@@ -75,7 +80,7 @@ fn main() -> ExitCode {
             None => {
                 let names: Vec<_> = scenario::SCRIPTS.iter().map(|script| script.name).collect();
                 eprintln!(
-                    "there is no scenario `{name}`; there are cluster, kills, stuck-replicas, sick, sick=FAULT,FAULT, sick-at-once, raft, {}",
+                    "there is no scenario `{name}`; there are cluster, kills, stuck-replicas, sick, sick=FAULT,FAULT, sick-at-once, operator, operator=MISTAKE, raft, {}",
                     names.join(", ")
                 );
                 return ExitCode::from(2);
@@ -89,6 +94,14 @@ fn main() -> ExitCode {
             eprintln!("error: {error}");
             ExitCode::from(2)
         }
+    }
+}
+
+/// Mistakes of the scenario `operator` or `operator=LIST`.
+fn mistakes(scenario: &str) -> Option<Vec<Mistake>> {
+    match scenario.strip_prefix("operator")? {
+        "" => Some(Mistake::survived()),
+        list => Mistake::named(list.strip_prefix('=')?),
     }
 }
 
