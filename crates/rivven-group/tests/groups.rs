@@ -143,7 +143,7 @@ async fn idle_workers_with_a_handle_each_leave_slots_for_other_calls() {
     let mut workers = Vec::new();
     for batch in 0..10 {
         let join = async |_| {
-            let group = Groups::from(&client).group(&format!("idle-{batch}")).unwrap();
+            let group = Groups::from(&client).group(format!("idle-{batch}")).unwrap();
             group
                 .join(Subscription::topics(["none"]).session(5 * PATIENCE))
                 .await

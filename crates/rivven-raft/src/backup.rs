@@ -4,7 +4,7 @@ mod create;
 #[cfg(feature = "signed-backups")]
 pub(super) mod sign;
 
-use std::{fmt, io, time::Duration};
+use std::{fmt, io, panic::AssertUnwindSafe, time::Duration};
 
 use bytes::Bytes;
 use rivven_raft_proto::{ReadError, Refounding, StateMachine, system::System};
@@ -78,7 +78,7 @@ pub struct Backup {
     /// Length and checksum of `data`.
     transfer: SnapshotTransfer,
     /// Held while `data` takes memory.
-    _memory: Option<OwnedSemaphorePermit>,
+    _memory: AssertUnwindSafe<Option<OwnedSemaphorePermit>>,
     meta: SnapshotMeta,
     tasks: TaskGroup,
     /// Offset of the next chunk.

@@ -282,9 +282,11 @@ impl Node {
         };
         self.change_faults(|faults| {
             // A hole changes its bounds when a part is mended or trimmed.
-            let overlaps = |_: &_, known: &mut Hole| known.offsets.end > offsets.start;
-            for (_, known) in faults.holes.extract_if((key, 0)..(key, offsets.end), overlaps) {
-                hole.given_up = hole.given_up.or(known.given_up);
+            let before = faults.holes.range((key, 0)..(key, offsets.end)).rev();
+            let overlapped = before.take_while(|(_, known)| known.offsets.end > offsets.start);
+            for start in overlapped.map(|(start, _)| *start).collect::<Vec<_>>() {
+                let known = faults.holes.remove(&start);
+                hole.given_up = hole.given_up.or(known.and_then(|known| known.given_up));
             }
             if faults.holes.len() < MAX_HOLES {
                 faults.holes.insert((key, offsets.start), hole.clone());

@@ -1,6 +1,6 @@
 //! Creates a backup: from a snapshot file if possible, otherwise in memory.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use rivven_raft_proto::{Consistency, ReadError, erased::contain};
@@ -153,7 +153,7 @@ impl Inner {
         Backup {
             transfer: data.transfer(),
             data,
-            _memory: memory,
+            _memory: AssertUnwindSafe(memory),
             meta,
             tasks: self.scope.group().clone(),
             offset: 0,
