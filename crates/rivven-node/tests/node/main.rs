@@ -26,6 +26,7 @@ mod monitoring;
 mod operating;
 mod output;
 mod quotas;
+mod records;
 mod remote;
 mod rotation;
 mod security;

@@ -1,0 +1,107 @@
+//! The commands of `docs/operating/records.md`, on a program that stores records.
+
+use std::{fs, path::Path};
+
+use anyhow::Context as _;
+use rivven_admin::{AdminOptions, AdminService, AdminToken};
+use rivven_cluster::{Cluster, ClusterConfig, TopicSpec};
+use rivven_log::{Log, LogClient, LogOptions, PartitionLog, SegmentStore, SetAside};
+use tokio::{net::TcpListener, task::block_in_place};
+
+use crate::support::{LIMIT, fails, prints, program, until};
+
+async fn start(config: &ClusterConfig, store: &Path) -> Cluster {
+    let log = Log::open(SegmentStore::open(store).unwrap(), LogOptions::default()).unwrap();
+    Cluster::start_with(config.clone(), log).await.unwrap()
+}
+
+/// Starts two nodes with the stores `NAME-1` and `NAME-2`.
+async fn start_both(configs: &[ClusterConfig], dir: &Path, name: &str) -> [Cluster; 2] {
+    let first = start(&configs[0], &dir.join(format!("{name}-1"))).await;
+    let nodes = [first, start(&configs[1], &dir.join(format!("{name}-2"))).await];
+    for node in &nodes {
+        node.wait_ready(LIMIT).await.unwrap();
+    }
+    nodes
+}
+
+async fn orders(node: &Cluster) -> PartitionLog {
+    LogClient::from(node)
+        .with_timeout(LIMIT)
+        .partition("orders", 0)
+        .await
+        .unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() {
+    let temp = tempfile::tempdir().unwrap();
+    let (dir, mut configs) = (temp.path(), ClusterConfig::dev_cluster(temp.path(), 2).unwrap());
+    configs
+        .iter_mut()
+        .for_each(|config| config.raft.election_timeout_min_ms = Some(400));
+    let command = |words: &str| {
+        let mut command = program(words.split(' '));
+        command.current_dir(dir);
+        command
+    };
+    let nodes = start_both(&configs, dir, "records").await;
+    let spec = TopicSpec::new(1).setting("min-in-sync-replicas", "2");
+    nodes[0].partitions().create_topic("orders", spec).await.unwrap();
+    orders(&nodes[0]).await.append_all(["a", "b", "c"]).await.unwrap();
+    tokio::join!(nodes[0].shutdown(), nodes[1].shutdown());
+    drop(nodes);
+
+    let [first, second] = start_both(&configs, dir, "unmounted").await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let admin = format!("--admin {} --admin-token token", listener.local_addr().unwrap());
+    let token = AdminToken::load_or_create(&dir.join("token"), AdminToken::from_random([7; _])).unwrap();
+    let options = AdminOptions {
+        token,
+        host_names: Vec::new(),
+        metrics: None,
+    };
+    let server =
+        tokio::spawn(AdminService::new(first.clone(), options).serve(listener, std::future::pending()));
+    until("both have told their positions", async || {
+        let positions = first.partitions().positions("orders", 0).await?;
+        let is_active = |node: &rivven_cluster::Node| node.status.as_str() == "active";
+        (positions.len() == 2 && first.partitions().assignments().nodes().all(is_active))
+            .then_some(())
+            .context("not yet")
+    })
+    .await;
+    block_in_place(|| {
+        let elect = format!("topic elect orders --reason gone {admin}");
+        fails(&mut command(&elect), 1, "no-replica-to-elect");
+        let said = prints(&mut command(&format!("{elect} --accept-loss")));
+        assert!(
+            said.contains("leads orders/0 (node 1 ends at offset 0 of epoch 0, node 2"),
+            "{said}"
+        );
+    });
+    assert_eq!(orders(&first).await.append("new").await.unwrap(), 0);
+
+    second.shutdown().await;
+    drop(second);
+    let second = start(&configs[1], &dir.join("records-2")).await;
+    let listed = async || SetAside::list(&dir.join("records-2"))?.pop().context("no file");
+    let file = until("the records are set aside", listed).await;
+    let (server_addr, path) = (first.local_addr(), file.path().display());
+    let replay =
+        format!("store replay {path} --server {server_addr} --tls-dir certs/client-app --timeout 60s");
+    let said = block_in_place(|| prints(&mut command(&replay)));
+    assert!(
+        said.starts_with("appended the 3 records that had offsets 0 to 2 of orders/0"),
+        "{said}"
+    );
+    assert_eq!(orders(&first).await.follow(3).next().await.unwrap().value, "c");
+
+    block_in_place(|| fails(&mut command("store check records-2"), 1, "store-unusable"));
+    server.abort();
+    tokio::join!(first.shutdown(), second.shutdown());
+    fs::remove_file(dir.join("records-1/0-0/state")).unwrap();
+    fails(&mut command("store check records-1"), 1, "store-damaged");
+    assert!(prints(&mut command("store salvage records-1 0-0")).starts_with("0-0  offsets 0 to 2\n"));
+    assert!(prints(&mut command("store check records-1")).ends_with("no replica is damaged\n"));
+}
