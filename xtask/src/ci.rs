@@ -293,6 +293,7 @@ const LONG: &[Step] = &[
             "cluster-test",
             "--require-hosts",
             "upgrade",
+            "upgrade-from-wire1",
             "upgrade-from-wire0",
         ],
     ),

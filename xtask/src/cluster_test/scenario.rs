@@ -74,6 +74,8 @@ pub(super) enum Scenario {
     KafkaClients,
     /// nodes of the previous release restart one by one with this one, and back, under load: no write fails
     Upgrade,
+    /// the same with nodes of commit 210dbfa
+    UpgradeFromWire1,
     /// all nodes of commit 44a43d7 stop and start with this release: no acknowledged write is lost
     UpgradeFromWire0,
 }
@@ -108,6 +110,7 @@ impl Scenario {
     pub(super) const fn earlier_release(self) -> Option<&'static str> {
         match self {
             Self::Upgrade => Some(upgrade::PREVIOUS_RELEASE),
+            Self::UpgradeFromWire1 => Some(upgrade::WIRE_VERSION_1),
             Self::UpgradeFromWire0 => Some(upgrade::WIRE_VERSION_0),
             _ => None,
         }
@@ -117,7 +120,7 @@ impl Scenario {
     pub(super) const fn needs(self) -> Capability {
         use Scenario::{
             FailedDisk, IdleStrangers, KillLeader, Members, Pods, PowerCut, RestartAll, RollingRestart,
-            Smoke, Stranger, Suspended, Upgrade, UpgradeFromWire0,
+            Smoke, Stranger, Suspended, Upgrade, UpgradeFromWire0, UpgradeFromWire1,
         };
         if matches!(
             self,
@@ -136,6 +139,7 @@ impl Scenario {
                 | Suspended
                 | Upgrade
                 | UpgradeFromWire0
+                | UpgradeFromWire1
         ) {
             Capability::Loopback
         } else {
@@ -173,7 +177,7 @@ impl Scenario {
             Self::Nemesis => nemesis::random::run(context).await,
             Self::BesideEtcd => nemesis::comparison::run(context).await,
             Self::KafkaClients => kafka::run(context).await,
-            Self::Upgrade => upgrade::rolling(context).await,
+            Self::Upgrade | Self::UpgradeFromWire1 => upgrade::rolling(context).await,
             Self::UpgradeFromWire0 => upgrade::from_wire_version_0(context).await,
         }
     }

@@ -8,7 +8,10 @@ use super::{
 };
 
 /// Commit of the release before this one.
-pub(super) const PREVIOUS_RELEASE: &str = "210dbfa058a364ae4944e527a56e7db9892891c1";
+pub(super) const PREVIOUS_RELEASE: &str = "1f99e114831cac050d1b90882f864ed9c47377dc";
+
+/// First release that can be upgraded node by node.
+pub(super) const WIRE_VERSION_1: &str = "210dbfa058a364ae4944e527a56e7db9892891c1";
 
 /// Commit whose nodes only speak version 0 of the wire protocol.
 pub(super) const WIRE_VERSION_0: &str = "44a43d79c6ae599b443a4cb315e4cec815597410";

@@ -1,3 +1,5 @@
+//! Starts with the same, a shorter or another storage.
+
 use rivven_partition::{LeaderEpoch, Start, TopicId};
 use rivven_types::InstanceId;
 

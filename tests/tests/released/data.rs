@@ -1,0 +1,107 @@
+//! The data directory and the store that a release has written open whole.
+//!
+//! Each file in `tests/golden` lists the files of one node: `file PATH SIZE`, then the rows of 64 bytes that are not
+//! zero, each after its position. Commit `1f99e114` wrote them in two starts, of which the second ended as the name says.
+
+use std::{fs, path::Path, time::Duration};
+
+use rivven_cluster::{
+    Cluster, ClusterConfig, Consistency, HealthState,
+    identity::{CA_FILE, CERT_FILE, CertificateAuthority, KEY_FILE},
+    raft::{RIVVEN_FEATURE, RIVVEN_LEVEL},
+};
+use rivven_group::{Groups, Offset, PartitionId, Subscription};
+use rivven_log::{Log, LogClient, LogOptions, SegmentStore, Sequence};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+fn unpack(rows: &str, dir: &Path) {
+    for file in rows.split("file ").skip(1) {
+        let mut lines = file.lines().map(|line| line.split_once(' ').unwrap());
+        let (name, size) = lines.next().unwrap();
+        let mut bytes = vec![0; size.parse().unwrap()];
+        for (at, row) in lines {
+            let values = (0..row.len())
+                .step_by(2)
+                .map(|digit| u8::from_str_radix(&row[digit..digit + 2], 16));
+            let place = bytes[at.parse::<usize>().unwrap()..].iter_mut();
+            place.zip(values).for_each(|(byte, value)| *byte = value.unwrap());
+        }
+        fs::create_dir_all(dir.join(name).parent().unwrap()).unwrap();
+        fs::write(dir.join(name), bytes).unwrap();
+    }
+}
+
+/// Configuration of the node in `dir`, with new certificates of its cluster.
+fn config(dir: &Path) -> ClusterConfig {
+    let config = ClusterConfig::dev_cluster(dir, 1).unwrap().remove(0);
+    let identity = fs::read_to_string(dir.join("data-1/identity.json")).unwrap();
+    let cluster = identity
+        .split('"')
+        .skip_while(|word| *word != "cluster")
+        .nth(2)
+        .unwrap();
+    let authority = CertificateAuthority::generate(cluster.parse().unwrap()).unwrap();
+    let (issued, tls) = (authority.issue(1).unwrap(), config.tls_dir.as_ref().unwrap());
+    fs::write(tls.join(CA_FILE), authority.cert_pem()).unwrap();
+    fs::write(tls.join(CERT_FILE), issued.cert_pem()).unwrap();
+    fs::write(tls.join(KEY_FILE), issued.key_pem()).unwrap();
+    config
+}
+
+async fn check(node: &Cluster) {
+    for round in 0..2 {
+        let entry = node
+            .kv()
+            .get(&format!("key/{round}"), Consistency::Linearizable)
+            .await;
+        assert_eq!(entry.unwrap().unwrap().value, format!("value {round}"));
+    }
+    let log = LogClient::from(node).partition("orders", 1).await.unwrap();
+    let mut records = log.follow(0);
+    for number in 0..20 {
+        assert_eq!(records.next().await.unwrap().value, format!("record {number}"));
+    }
+    let repeated = log.append_numbered(
+        Sequence {
+            producer: 7,
+            number: 19,
+        },
+        ["record 19"],
+    );
+    assert_eq!(repeated.await.unwrap(), 19);
+    assert_eq!(log.offsets().await.unwrap(), 0..20);
+    let group = |name| Groups::from(node).group(name).unwrap();
+    let offset = group("billing").offset(PartitionId::of(log.topic_id(), 1)).await;
+    assert_eq!(offset.unwrap(), Some(Offset::new(4, "note")));
+    let mut worker = group("shards").join(Subscription::shards(1)).await.unwrap();
+    let claim = worker.next().await.unwrap();
+    assert!(claim.token() > 8, "token {} was given out before", claim.token());
+    assert_eq!(claim.offset().await.unwrap().unwrap().position, 9);
+    drop(claim);
+    worker.leave().await.unwrap();
+    assert_eq!(node.health().await.state, HealthState::Healthy);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_records_and_groups_of_the_last_release_open_whole_and_its_store_is_adopted() {
+    for rows in [
+        include_str!("../../golden/1f99e114-stopped.rows"),
+        include_str!("../../golden/1f99e114-killed.rows"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        unpack(rows, dir.path());
+        let (config, store) = (config(dir.path()), dir.path().join("records"));
+        // The second start follows a crash at the newest level.
+        for _ in 0..2 {
+            let log = Log::open(SegmentStore::open(&store).unwrap(), LogOptions::default()).unwrap();
+            let node = Cluster::start_with(config.clone(), log).await.unwrap();
+            rivven_group::serve(&node).unwrap();
+            node.wait_ready(LIMIT).await.unwrap();
+            check(&node).await;
+            assert!(store.join("owner.json").exists());
+            node.finalize_feature(RIVVEN_FEATURE, RIVVEN_LEVEL).await.unwrap();
+            node.kill().await;
+        }
+    }
+}
