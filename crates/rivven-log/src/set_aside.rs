@@ -28,7 +28,7 @@ const MAX_LINE_BYTES: u64 = 1_024;
 
 /// Records that may have been acknowledged, and whose offsets an unclean election has given to others.
 ///
-/// A follower moves them to a file in `set-aside/` of its store before it copies its leader. The node reports the
+/// A follower moves them to a file in `set-aside/` of its store before it copies its leader or is closed. The node reports the
 /// problem `data-set-aside` until the file is removed.
 #[derive(Clone, Debug)]
 pub struct SetAside {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rivven_cluster::{
-    PartitionEpoch, Start, TopicId,
+    PartitionEpoch, Position, Start, TopicId,
     transport::{identity::Roles, methods},
 };
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,9 @@ methods! {
     pub(crate) Fetch = 0x0510, "log.fetch", Bulk, 64 => ONE_BATCH, ((TopicId, u32), u64) => Vec<Batch>;
     /// Has a leader read its log from an offset on, before a follower deletes a damaged replica.
     pub(crate) Verify = 0x0511, "log.verify", Bulk, 64 => 64, ((TopicId, u32), u64) => Verified;
+    /// Start of a leader's log, and the last position that it may share with a replica that is about to be closed.
+    pub(crate) Locate = 0x0512, "log.locate", Bulk, 64 => 64,
+        ((TopicId, u32), Position) => Option<(u64, Option<Position>)>;
 }
 
 /// Answer to [`Verify`].

@@ -1,30 +1,103 @@
-//! Records that a follower has to remove because its leader lacks them: set aside if they may have been acknowledged.
+//! Records that the leader lacks, in a replica that is about to be truncated or closed: set aside if they may have been
+//! acknowledged.
 
-use std::{io, ops::Range, sync::Arc};
+use std::{io, ops::Range, sync::Arc, time::Duration};
 
-use rivven_cluster::{LeaderEpoch, PartitionMap};
+use rivven_cluster::{
+    LeaderEpoch, NodeId, PartitionMap,
+    transport::{CallCtx, Router},
+};
 use tokio::time::Instant;
 
-use super::state::{Key, Node, lock};
+use super::{
+    disk::Slot,
+    state::{Key, Node, Replica, lock},
+};
 use crate::{
     SetAside,
     protocol::{Piece, Storage, Summary},
     set_aside::Origin,
+    wire::Locate,
 };
 
 /// Leap of the leader epoch that only a restore or a recovery makes.
 const REFOUNDING_LEAP: u64 = 1 << 20;
 
+/// Timeout of a call of [`Locate`].
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) fn serve(router: &Router, node: &Arc<Node>) {
+    router.serve(Locate, node, async |node, (key, theirs)| {
+        let located = async {
+            let replica = node
+                .replicas
+                .get(key)
+                .filter(|of| lock(&of.state).leading.is_some())?;
+            let locate = move |storage: &Storage| (storage.summary().start, storage.last_shared(theirs));
+            node.inspect(&replica, locate).await
+        };
+        Ok(located.await)
+    });
+}
+
 impl Node {
+    /// Sets aside the records of a replica that has moved away, where that is needed. Returns whether it may be deleted.
+    pub(super) async fn may_close(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
+        let (key, map) = (replica.key, self.partitions.assignments());
+        let summary = lock(&replica.state)
+            .summary
+            .filter(|of| of.start < of.last.offset);
+        let Some((summary, partition)) = summary.zip(map.partition_of(key.0, key.1)) else {
+            return true;
+        };
+        let (end, leader) = (summary.last.offset, partition.leader());
+        if !may_be_acknowledged(&map, key, (&summary, &(end..end)), partition.leader_epoch()) {
+            return true;
+        }
+        drop(map);
+        let kept = async {
+            let from = self.first_unshared(replica, leader?, summary).await?;
+            let keep = move |node: &Arc<Self>, _: &Arc<Replica>, slot: Slot| {
+                Some(from >= end || node.set_aside(key, slot.as_ref()?, from..end))
+            };
+            self.patiently(replica, keep).await?
+        };
+        kept.await == Some(true)
+    }
+
+    /// First offset of a replica that the log of `leader` lacks, other than by its retention.
+    async fn first_unshared(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        leader: NodeId,
+        own: Summary,
+    ) -> Option<u64> {
+        let mut asked = own.last;
+        loop {
+            let (request, ctx) = ((replica.key, asked), CallCtx::timeout(LOCATE_TIMEOUT));
+            let (start, theirs) = self.cluster.call::<Locate>(leader, &request, ctx).await.ok()??;
+            let ours = move |storage: &Storage| storage.last_shared(theirs?);
+            match self.inspect(replica, ours).await? {
+                Some(ours) if Some(ours) == theirs => return Some(ours.offset),
+                Some(ours) if ours < asked => asked = ours,
+                Some(_) | None => return Some(start.max(own.start)),
+            }
+        }
+    }
+
     /// Sets aside the records that `piece` overrules, where that is needed. Returns whether it may be stored. Blocks.
     pub(super) fn make_way_for(&self, key: Key, storage: &Storage, piece: &Piece) -> bool {
         let Some(offsets) = storage.overruled_by(piece) else {
             return true;
         };
         let (map, summary) = (self.partitions.assignments(), storage.summary());
-        if !may_be_acknowledged(&map, key, (&summary, &offsets), piece.epoch) {
-            return true;
-        }
+        !may_be_acknowledged(&map, key, (&summary, &offsets), piece.epoch)
+            || self.set_aside(key, storage, offsets)
+    }
+
+    /// Returns whether the records at `offsets`, the last of their replica, may be removed now. Blocks.
+    fn set_aside(&self, key: Key, storage: &Storage, offsets: Range<u64>) -> bool {
+        let (map, summary) = (self.partitions.assignments(), storage.summary());
         let (Some(topic), false) = (
             map.topic_of(key.0),
             lock(&self.faults).not_set_aside.contains_key(&key),

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{
     disk::Slot,
-    holes, peers, scrub, serve,
+    holes, overruled, peers, scrub, serve,
     state::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
     supervisor, upkeep,
 };
@@ -142,6 +142,7 @@ impl DataPlane for Log {
         let node = self.node.get_or_init(|| Arc::new(node));
         serve::register(&cluster.router(), node);
         holes::serve(&cluster.router(), node);
+        overruled::serve(&cluster.router(), node);
         node.tasks.spawn(holes::run(Arc::clone(node)));
         node.tasks.spawn(supervisor::watch_assignments(Arc::clone(node)));
         node.tasks.spawn(upkeep::run(Arc::clone(node)));
@@ -184,6 +185,11 @@ impl DataPlane for Log {
             return;
         };
         lock(&replica.state).leading = None;
+        if !node.may_close(&replica).await {
+            lock(&replica.state).is_assigned = false;
+            tracing::warn!(partition = %closed, "keeping a replica until the next start: its leader may lack some records");
+            return;
+        }
         let work = |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
             let ((topic, partition), map) = (replica.key, node.partitions.assignments());
             let is_mine = |found: rivven_cluster::Partition<'_>| {

@@ -240,6 +240,11 @@ impl Storage {
         self.log.read(offset, max_bytes)
     }
 
+    /// Last position of this log that can also be in a log with the position `other`.
+    pub(crate) fn last_shared(&self, other: Position) -> Option<Position> {
+        self.index.epochs.last_shared(other)
+    }
+
     pub(crate) fn damage_at(&self, offset: u64) -> io::Result<Range<u64>> {
         self.log.damage_at(offset)
     }

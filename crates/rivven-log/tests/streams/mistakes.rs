@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{ClusterConfig, Found, HealthState, NodeId, ProblemKind, offline};
+use rivven_cluster::{ClusterConfig, Found, HealthState, NodeId, ProblemKind, TopicSpec, offline};
 use rivven_log::{LogClient, PartitionLog, SetAside};
 use tokio::time::{Instant, sleep};
 
@@ -177,6 +177,44 @@ async fn records_that_return_after_their_loss_was_accepted_are_set_aside_and_can
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_best_copy_is_set_aside_if_its_replica_has_moved_away_after_an_unclean_election() {
+    let mut rig = Rig::plain(3).await;
+    let spec = TopicSpec::new(1)
+        .replication_factor(2)
+        .setting("min-in-sync-replicas", "1");
+    rig.any().partitions().create_topic("log", spec).await.unwrap();
+    let log = LogClient::from(&rig.client).with_timeout(PATIENCE);
+    let log = log.partition("log", 0).await.unwrap();
+    append(&log, 0..10).await;
+    let both = || <[NodeId; 2]>::try_from(rig.in_sync()).ok();
+    let [best, behind] = until("both are in sync", both).await;
+    rig.stop(behind).await;
+    append(&log, 10..20).await;
+    rig.stop(best).await;
+    rig.boot(behind).await;
+    let cluster = rig.nodes[&behind].cluster.clone();
+    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster
+        .partitions()
+        .elect_unclean("log", 0, behind, "gone")
+        .await
+        .unwrap();
+    cluster.partitions().set_weight(best, Some(0)).await.unwrap();
+    let has_moved = || {
+        let map = cluster.partitions().assignments();
+        map.partition("log", 0)?
+            .replicas()
+            .all(|node| node != best)
+            .then_some(())
+    };
+    until("the replica has moved", has_moved).await;
+    rig.boot(best).await;
+    until("it is deleted", || rig.segments(best).is_empty().then_some(())).await;
+    let files = SetAside::list(&rig.store_dir(best)).unwrap();
+    assert_eq!(files[0].to_string(), "offsets 10 to 19 of log/0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_machine_that_was_reset_does_not_outrank_the_crashed_ones() {
     let mut rig = Rig::plain(3).await;
     let log = rig.create(&[]).await;
@@ -201,7 +239,7 @@ async fn a_machine_that_was_reset_does_not_outrank_the_crashed_ones() {
 async fn the_store_of_another_node_or_cluster_is_refused_and_left_alone() {
     let (mut ours, mut theirs) = tokio::join!(Rig::plain(1), Rig::plain(2));
     append(&ours.create(&[("x-retention-bytes", "1")]).await, 0..1).await;
-    let spec = rivven_cluster::TopicSpec::new(1).replication_factor(2);
+    let spec = TopicSpec::new(1).replication_factor(2);
     theirs.any().partitions().create_topic("log", spec).await.unwrap();
     append(&open(&theirs, PATIENCE).await, 0..100).await;
     tokio::join!(ours.stop_all(), theirs.stop_all());
