@@ -46,8 +46,15 @@ impl Node {
                     "{topic}/{partition} has records that its leader lacks, and stays out of sync: {cause}"
                 ))
             });
+        let undeleted = faults.kept.iter().find_map(|((topic, partition), remedy)| {
+            let (topic, count) = (&map.topic_of(*topic)?.name, faults.kept.len());
+            Some(format!(
+                "its replica of {topic}/{partition} may have acknowledged records that the leader lacks (such replicas: \
+                 {count}), and {remedy}"
+            ))
+        });
         let refuses = faults.refused_append.is_some() || holes.first().is_some_and(|(key, _)| is_led(*key));
-        let messages: Vec<String> = [full, describe(&map, &holes), kept]
+        let messages: Vec<String> = [full, describe(&map, &holes), kept, undeleted]
             .into_iter()
             .flatten()
             .collect();

@@ -4,14 +4,14 @@
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use rivven_cluster::{
-    LeaderEpoch, NodeId, PartitionMap,
+    LeaderEpoch, NodeId, Partition, PartitionMap,
     transport::{CallCtx, Router},
 };
 use tokio::time::Instant;
 
 use super::{
     disk::Slot,
-    state::{Key, Node, Replica, lock},
+    state::{Condition, Key, Node, Replica, lock},
 };
 use crate::{
     SetAside,
@@ -41,8 +41,77 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
 }
 
 impl Node {
+    /// Deletes a replica that this node no longer holds. One that may be the best copy is kept for another attempt.
+    pub(super) async fn close(self: &Arc<Self>, replica: &Arc<Replica>) {
+        let key = replica.key;
+        let is_damaged = lock(&replica.state).condition == Condition::Damaged;
+        if is_damaged && self.keeps_damaged(key) {
+            return;
+        }
+        if !self.may_close(replica).await {
+            let remedy = "has moved away; it is deleted once they are set aside".to_owned();
+            return self.change_faults(|faults| drop(faults.kept.insert(key, remedy)));
+        }
+        let work = |node: &Arc<Self>, replica: &Arc<Replica>, mut slot: Slot| {
+            let ((topic, partition), map) = (replica.key, node.partitions.assignments());
+            let is_mine = |found: Partition<'_>| found.replicas().any(|id| id == node.cluster.me().node);
+            // The replica was added again, and a leader may count on its data already.
+            if map.partition_of(topic, partition).is_some_and(is_mine) {
+                return;
+            }
+            *slot = None;
+            lock(&node.replicas.open).remove(&replica.key);
+            if let Err(error) = node.replicas.store.delete(replica.key) {
+                tracing::warn!(topic_id = topic.0, partition, %error, "cannot delete a replica before the next start");
+            }
+        };
+        self.patiently(replica, work).await;
+        self.end_keeping(key);
+    }
+
+    /// Repeats the deletions that had to wait.
+    pub(super) async fn close_kept(self: &Arc<Self>) {
+        let kept: Vec<Key> = lock(&self.faults).kept.keys().copied().collect();
+        for replica in kept.into_iter().filter_map(|key| self.replicas.get(key)) {
+            if lock(&replica.state).is_closing {
+                self.close(&replica).await;
+            }
+        }
+    }
+
+    /// Whether a replica that cannot be compared with its leader has to wait for an operator, which is then reported.
+    /// After an unclean election it may be the best copy.
+    pub(super) fn keeps_damaged(&self, key: Key) -> bool {
+        let map = self.partitions.assignments();
+        let was_unclean = map
+            .unclean_elections()
+            .iter()
+            .any(|of| (of.topic, of.partition) == key);
+        let dir = self
+            .replicas
+            .store
+            .dir()
+            .filter(|_| was_unclean && map.topic_of(key.0).is_some());
+        let Some(dir) = dir else {
+            return false;
+        };
+        let (dir, name) = (dir.display(), format!("{}-{}", key.0.0, key.1));
+        let remedy = format!(
+            "is damaged; stop the node, and run `rivven-node store salvage {dir} {name}`, or remove {dir}/{name} to give \
+             them up"
+        );
+        self.change_faults(|faults| drop(faults.kept.insert(key, remedy)));
+        true
+    }
+
+    pub(super) fn end_keeping(&self, key: Key) {
+        if lock(&self.faults).kept.contains_key(&key) {
+            self.change_faults(|faults| drop(faults.kept.remove(&key)));
+        }
+    }
+
     /// Sets aside the records of a replica that has moved away, where that is needed. Returns whether it may be deleted.
-    pub(super) async fn may_close(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
+    async fn may_close(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
         let (key, map) = (replica.key, self.partitions.assignments());
         let summary = lock(&replica.state)
             .summary

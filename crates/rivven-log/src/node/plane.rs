@@ -60,6 +60,7 @@ impl Log {
             let mut slot = replica.storage.try_write().map_err(io::Error::other)?;
             if let Err(error) = replica.open(&*replicas.store, &mut slot, false) {
                 tracing::warn!(topic_id = key.0.0, partition = key.1, %error, "cannot open a replica");
+                lock(&replica.state).condition = Condition::after(&error);
             }
         }
         Ok(Self {
@@ -79,7 +80,14 @@ impl Log {
     async fn enter(&self, key: Key, epoch: LeaderEpoch, lead: Option<Lead>) -> Option<()> {
         let (node, replica) = (self.node.get()?, self.replicas.get_or_add(key));
         replica.step_down_before(epoch);
-        lock(&replica.state).is_assigned = true;
+        let was_closing = {
+            let mut state = lock(&replica.state);
+            state.is_assigned = true;
+            std::mem::take(&mut state.is_closing)
+        };
+        if was_closing {
+            node.end_keeping(key);
+        }
         let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
             if slot.is_none() || !replica.is_intact() {
                 *slot = None;
@@ -184,28 +192,11 @@ impl DataPlane for Log {
         let (Some(node), replica) = (self.node.get(), self.replicas.get_or_add(closed.key())) else {
             return;
         };
-        lock(&replica.state).leading = None;
-        if !node.may_close(&replica).await {
-            lock(&replica.state).is_assigned = false;
-            tracing::warn!(partition = %closed, "keeping a replica until the next start: its leader may lack some records");
-            return;
+        {
+            let mut state = lock(&replica.state);
+            (state.leading, state.is_assigned, state.is_closing) = (None, false, true);
         }
-        let work = |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
-            let ((topic, partition), map) = (replica.key, node.partitions.assignments());
-            let is_mine = |found: rivven_cluster::Partition<'_>| {
-                found.replicas().any(|id| id == node.cluster.me().node)
-            };
-            // The replica was added again, and a leader may count on its data already.
-            if map.partition_of(topic, partition).is_some_and(is_mine) {
-                return;
-            }
-            *slot = None;
-            lock(&node.replicas.open).remove(&replica.key);
-            if let Err(error) = node.replicas.store.delete(replica.key) {
-                tracing::warn!(topic_id = topic.0, partition, %error, "cannot delete a replica before the next start");
-            }
-        };
-        node.patiently(&replica, work).await;
+        node.close(&replica).await;
     }
 
     async fn repair(&self, failure: &Failure) -> bool {
@@ -214,6 +205,9 @@ impl DataPlane for Log {
         };
         let (is_last_copy, partition) = (failure.is_last_copy, failure.replica.to_string());
         let discards = lock(&replica.state).condition == Condition::Damaged && !is_last_copy;
+        if discards && node.keeps_damaged(replica.key) {
+            return false;
+        }
         if discards && !node.has_intact_leader(replica.key).await {
             tracing::warn!(
                 partition,
@@ -241,7 +235,7 @@ impl DataPlane for Log {
                     state.condition = state.condition.max(Condition::after(&error));
                 }
             }
-            slot.is_some()
+            slot.as_ref().inspect(|_| node.end_keeping(replica.key)).is_some()
         };
         node.patiently(&replica, work).await == Some(true)
     }

@@ -141,6 +141,8 @@ pub(super) struct Faults {
     pub(super) holes: BTreeMap<(Key, u64), Hole>,
     /// Replicas whose records could not be set aside: the time and the error of the last attempt.
     pub(super) not_set_aside: BTreeMap<Key, (Instant, String)>,
+    /// Replicas that are not deleted, because they may have records that their leader lacks: state and remedy.
+    pub(super) kept: BTreeMap<Key, String>,
 }
 
 /// Consecutive records of a replica that cannot be read.
@@ -237,6 +239,8 @@ pub(super) struct State {
     pub(super) condition: Condition,
     /// Whether the replica has had a duty. Until then it may be another cluster's, and is left alone.
     pub(super) is_assigned: bool,
+    /// Whether the replica has moved away, and is still to be deleted.
+    pub(super) is_closing: bool,
     /// Beginning of the last scrub that included it.
     pub(super) scrubbed: Option<Instant>,
     /// State of the storage after its last synced change.

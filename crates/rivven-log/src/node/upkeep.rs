@@ -53,6 +53,7 @@ pub(super) async fn run(node: Arc<Node>) {
     loop {
         sleep(node.options.upkeep_interval).await;
         review_faults(&node);
+        drop(timeout(node.options.stall_limit, node.close_kept()).await);
         drop(timeout(node.options.stall_limit, node.review_set_aside()).await);
         let topics = tidy_all(&node).await;
         for (name, before) in &earlier {

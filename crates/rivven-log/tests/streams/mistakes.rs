@@ -215,6 +215,69 @@ async fn the_best_copy_is_set_aside_if_its_replica_has_moved_away_after_an_uncle
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_only_copy_is_kept_after_an_unclean_election_although_it_cannot_be_opened() {
+    let mut rig = Rig::plain(3).await;
+    let id = {
+        let log = rig.create(&[]).await;
+        append(&log, 0..10).await;
+        log.topic_id()
+    };
+    rig.whole(10).await;
+    rig.stop_all().await;
+    fs::remove_file(rig.segments(1)[0].with_file_name("state")).unwrap();
+    (2..=3).for_each(|node| unmount(&rig.store_dir(node)));
+    rig.boot_all().await;
+    rig.nodes[&2].cluster.wait_ready(PATIENCE).await.unwrap();
+    until("the replica has failed", || rig.problem("replica-failed")).await;
+    let is_recorded = || {
+        rig.nodes[&2]
+            .cluster
+            .partitions()
+            .assignments()
+            .partition("log", 0)?
+            .failed()
+            .next()
+    };
+    until("the failure is recorded", is_recorded).await;
+    rig.nodes[&3].cluster.wait_ready(PATIENCE).await.unwrap();
+    rig.any()
+        .partitions()
+        .elect_unclean("log", 0, 2, "gone")
+        .await
+        .unwrap();
+    open(&rig, PATIENCE).await.append("new").await.unwrap();
+    let message = until("the replica is kept", || rig.problem("plane-impaired")).await;
+    assert!(message.contains("rivven-node store salvage"), "{message}");
+    rig.stop(1).await;
+    rivven_log::offline::salvage(&rig.store_dir(1), (id, 0)).unwrap();
+    rig.boot(1).await;
+    rig.whole(1).await;
+    assert_eq!(
+        SetAside::list(&rig.store_dir(1)).unwrap()[0].to_string(),
+        "offsets 0 to 9 of log/0"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_is_newer_than_all_data_directories_is_refused() {
+    let mut rig = Rig::plain(1).await;
+    let data = rig.config(1).data_dir.clone().unwrap();
+    rig.stop(1).await;
+    copy(&data, &away(&data));
+    rig.boot(1).await;
+    rig.any().wait_ready(PATIENCE).await.unwrap();
+    append(&rig.create(&[]).await, 0..1).await;
+    rig.stop(1).await;
+    mount(&data);
+    rig.boot(1).await;
+    let message = until("the store is refused", || rig.problem("foreign-store")).await;
+    assert!(
+        message.contains("topic id 0, which was not given out here"),
+        "{message}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_machine_that_was_reset_does_not_outrank_the_crashed_ones() {
     let mut rig = Rig::plain(3).await;
     let log = rig.create(&[]).await;

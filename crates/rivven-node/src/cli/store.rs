@@ -27,7 +27,7 @@ pub(crate) enum StoreCommand {
     },
     /// Build a replica that cannot be opened anew from its intact records, and give up the others.
     ///
-    /// Only for the last copy: a running node copies any other from its leader. The former files are kept.
+    /// Only for a copy that a running node does not replace by itself. The former files are kept.
     Salvage {
         /// Directory of the store.
         dir: PathBuf,
@@ -55,7 +55,13 @@ pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure
         StoreCommand::Salvage { dir, replica } => {
             let _root_files = become_owner(&dir)?;
             let (replica, former) = offline::salvage(&dir, replica).map_err(failed)?;
+            let start = replica.offsets.start;
             show(&[replica], out);
+            if start > 0 {
+                out.line(format_args!(
+                    "offsets before {start} are absent: retention has removed them, or they are lost"
+                ));
+            }
             out.fields(json!({ "former": former }));
             out.line(format_args!("the former files are in {}", former.display()));
             Ok(())
