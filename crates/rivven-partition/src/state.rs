@@ -130,6 +130,12 @@ impl PartitionState {
         self.refound(log_index, next_topic, &next);
     }
 
+    /// Whether this history can have given out the topic id: it is below that of the next topic.
+    #[must_use]
+    pub const fn has_reached(&self, topic: TopicId) -> bool {
+        topic.0 < self.next_topic
+    }
+
     fn refound(&mut self, log_index: u64, next_topic: u64, next: &dyn Fn(u64) -> u64) {
         self.offset = next(log_index.saturating_add(self.offset)).saturating_sub(log_index);
         let generation = self.generation_at(log_index);

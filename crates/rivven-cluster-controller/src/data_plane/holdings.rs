@@ -84,8 +84,17 @@ impl Holdings {
                 grown_in,
                 since: found.boot_epoch,
             });
-            let is_elsewhere = lack.grown_in.is_some_and(|store| store != found.store);
-            if is_elsewhere || found.position(key) < lack.extent.end {
+            // A storage with data and without an id may be this one, whose label was lost.
+            let is_elsewhere =
+                found.store.is_some() && lack.grown_in.is_some_and(|store| store != found.store);
+            let (position, end) = (found.position(key), lack.extent.end);
+            // A replica whose data has all expired may know only its offset.
+            let is_shorter = if position.epoch.0 == 0 {
+                position.offset < end.offset
+            } else {
+                position < end
+            };
+            if is_elsewhere || is_shorter {
                 self.extents.remove(&key);
                 self.lacking.insert(key, lack);
             } else if lack.extent != Extent::EMPTY {

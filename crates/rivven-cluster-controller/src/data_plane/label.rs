@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_partition::{PartitionMap, Position, Start};
+use rivven_partition::{PartitionState, Position, Start};
 use rivven_types::{ClusterId, InstanceId, NodeId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -83,16 +83,16 @@ impl Store {
         Some(self.refusal(format_args!("belongs to {found}")))
     }
 
-    /// Cause and remedy, if the data at `positions` is not from the history of `map`.
+    /// Cause and remedy, if the data at `positions` is not from the history of `state`.
     ///
     /// The map lists every data directory that a node has had, through replacements, recoveries and restores. So the
     /// storage follows its node through these, and no further.
     pub(super) fn of_other_history(
         &self,
-        map: &PartitionMap,
+        state: &PartitionState,
         positions: &[(PartitionKey, Position)],
     ) -> Option<String> {
-        let node = map.node(self.me.node);
+        let (map, node) = (state.map(), state.map().node(self.me.node));
         let is_known = |instance: &InstanceId| {
             *instance == self.me.instance
                 || node.is_some_and(|node| {
@@ -115,19 +115,21 @@ impl Store {
             }
             Some(_) | None => {}
         }
-        positions.iter().find_map(|&((topic, number), position)| {
+        let ahead = positions.iter().find_map(|&((topic, number), position)| {
+            if !state.has_reached(topic) {
+                return Some(format!("has data of the topic id {}, which was not given out here", topic.0));
+            }
             let (name, epoch) = (&map.topic_of(topic)?.get().name, position.epoch.0);
             let highest = map.partition_of(topic, number)?.leader_epoch().0;
             (epoch > highest).then(|| {
-                let refusal = self.refusal(format_args!(
-                    "has data of leader epoch {epoch} for {name}/{number}, which has only reached epoch {highest} here"
-                ));
-                format!(
-                    "{refusal}. If the data directories are older than the storage, bring back the newer ones, or save \
-                     a backup and restore it"
-                )
+                format!("has data of leader epoch {epoch} for {name}/{number}, which has only reached epoch {highest} here")
             })
-        })
+        });
+        Some(format!(
+            "{}. If the data directories are older than the storage, bring back the newer ones, or save a backup and \
+             restore it",
+            self.refusal(ahead?)
+        ))
     }
 
     /// Writes the label durably, unless it is there. Blocks.

@@ -135,11 +135,12 @@ impl Restart {
     async fn compare(&self, raft: &LocalRaft) -> Result<Finding, String> {
         // The local map and the local feature level may be outdated.
         let read = raft.read(Consistency::Linearizable, TIMEOUT, |state| {
-            state.partitions.map().clone()
+            state.partitions.clone()
         });
-        let map = read.await.map_err(|error| error.to_string())?.value;
+        let state = read.await.map_err(|error| error.to_string())?.value;
+        let map = state.map().clone();
         let positions = self.positions.as_deref().unwrap_or_default();
-        let refusal = (self.store.as_ref()).and_then(|store| store.of_other_history(&map, positions));
+        let refusal = (self.store.as_ref()).and_then(|store| store.of_other_history(&state, positions));
         if refusal.is_some() {
             raft.context.problems.note(ProblemKind::ForeignStore, refusal);
             return Ok(Finding::ForeignStore);

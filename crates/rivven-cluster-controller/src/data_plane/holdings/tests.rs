@@ -62,6 +62,26 @@ fn a_replica_lacks_data_if_it_is_shorter_than_it_was_or_may_have_grown_in_anothe
 }
 
 #[test]
+fn neither_a_lost_label_nor_a_lost_epoch_is_a_lack() {
+    let expired = |offset| Position::new(LeaderEpoch(0), offset);
+    for (position, lacks) in [
+        (at(100), false),
+        (expired(90), false),
+        (at(89), true),
+        (expired(89), true),
+    ] {
+        let mut holdings = after(90, 100, false);
+        let found = Found {
+            boot_epoch: BootEpoch(2),
+            store: None,
+            positions: &[(KEY, position)],
+            has_changed: true,
+        };
+        assert_eq!(holdings.start(found, [KEY].into_iter()), lacks, "{position:?}");
+    }
+}
+
+#[test]
 fn a_lack_outlasts_restarts_and_ends_when_the_storage_returns() {
     let mut holdings = after(90, 100, false);
     for has_changed in [true, false, true] {
