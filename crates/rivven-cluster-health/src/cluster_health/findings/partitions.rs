@@ -69,8 +69,8 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
     }
     if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
         let finding = finding(&[holder]).message(format!(
-            "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it. \
-             If it is lost for good, {}",
+            "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it, \
+             or restart its program. If it is lost for good, {}",
             first.name(),
             do_without(first, &[holder], "loses")
         ));
@@ -109,7 +109,8 @@ fn lacked_data(partition: &ReplicaReport) -> String {
     };
     format!(
         "The storage of {} is missing or older than it was: {} {lost}. {start}If a volume is not mounted or a path is \
-         wrong, restart the node with its storage. Only if the data is gone for good, accept the loss: `rivven-node \
+         wrong, restart the node with its storage. If `rivven-node store check DIR` finds a replica that cannot be \
+         opened, salvage it. Only if the data is gone for good, accept the loss: `rivven-node \
          topic elect {} --accept-loss --reason WHY`.",
         nodes(&partition.lacking),
         partition.name(),
