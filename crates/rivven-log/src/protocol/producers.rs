@@ -63,7 +63,7 @@ impl Producers {
 
     /// Forgets the batches from `offset` on, so that their producers can send them again.
     ///
-    /// Only unanswered batches are ever truncated, so all of them are among the recent ones.
+    /// Batches before the recent ones need [`Self::rewind`].
     pub(crate) fn truncate(&mut self, offset: u64) {
         self.0.retain(|_, producer| {
             while let Some(removed) = producer.recent.pop_if(|batch| batch.offset >= offset) {
@@ -71,6 +71,13 @@ impl Producers {
             }
             producer.next > 0
         });
+    }
+
+    /// Lets a producer send a truncated batch again, and those after it.
+    pub(crate) fn rewind(&mut self, sequence: Sequence) {
+        if let Some(producer) = self.0.get_mut(&sequence.producer) {
+            producer.next = producer.next.min(sequence.number);
+        }
     }
 
     pub(crate) fn judge(&self, sequence: Sequence, count: u32) -> Verdict {

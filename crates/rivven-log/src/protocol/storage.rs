@@ -319,14 +319,20 @@ impl Storage {
         if offset == self.index.epochs.end() {
             return Ok(());
         }
+        let (mut index, mut next) = (self.index.clone(), offset);
+        index.truncate(offset);
+        // The index has only the last batches of each producer. Damage here need not prevent the truncation.
+        while let Ok(batches @ [.., last]) = self.log.read(next, REPLAY_BYTES).as_deref() {
+            let sequences = batches.iter().filter_map(|batch| batch.header().sequence);
+            sequences.for_each(|sequence| index.producers.rewind(sequence));
+            next = last.end();
+        }
         if offset < self.saved.0 {
-            let mut index = self.index.clone();
-            index.truncate(offset);
-            self.save(index)?;
+            self.save(index.clone())?;
         }
         // Not even a full disk leaves the replica usable here.
         self.log.truncate(offset).map_err(not_for_lack_of_room)?;
-        self.index.truncate(offset);
+        self.index = index;
         // Only an unclean election removes committed records.
         self.watermark = self.watermark.min(offset);
         Ok(())

@@ -303,6 +303,17 @@ fn the_producer_that_was_silent_longest_is_forgotten() {
     assert_eq!(accept(&mut storage, 1, 0), Accepted::At(0));
 }
 
+#[test]
+fn a_producer_continues_at_its_first_truncated_batch_however_many_there_were() {
+    let mut pair = Pair::new(&[1], &[1; 8]);
+    assert_eq!(accept(&mut pair.ours, 2, 0), Accepted::At(1));
+    pair.core.handle_written(2);
+    pair.core.handle_synced(2);
+    pair.replicate();
+    pair.theirs.enter(LeaderEpoch(10));
+    assert_eq!(accept(&mut pair.theirs, 1, 1), Accepted::At(2));
+}
+
 /// Checkpoint of format 1 for the records of the epochs 1, 1 and 3, two of them committed.
 const CHECKPOINT: [u8; 22] = [1, 0, 3, 2, 1, 0, 3, 2, 1, 1, 3, 3, 0, 1, 0, 1, 1, 1, 2, 1, 2, 2];
 
