@@ -61,8 +61,8 @@ async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() 
         host_names: Vec::new(),
         metrics: None,
     };
-    let server =
-        tokio::spawn(AdminService::new(first.clone(), options).serve(listener, std::future::pending()));
+    let serving = AdminService::new(first.clone(), options).serve(listener, std::future::pending());
+    let server = first.tasks().spawn(serving);
     until("both have told their positions", async || {
         let positions = first.partitions().positions("orders", 0).await?;
         let is_active = |node: &rivven_cluster::Node| node.status.as_str() == "active";
