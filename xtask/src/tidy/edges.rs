@@ -14,8 +14,8 @@ const DOCUMENT: &str = "docs/architecture.md";
 /// Packages that may depend on every crate.
 const UNRESTRICTED: [&str; 3] = ["xtask", "rivven-tests", "kafka-front"];
 
-/// Package that replaces the C function `getrandom`, which needs unsafe code.
-const WITH_HOOK: &str = "rivven-tests";
+/// Packages with unsafe code: the replacement of `getrandom` in simulations, and the control of the allocator.
+const WITH_UNSAFE: [&str; 2] = ["rivven-tests", "rivven-node"];
 
 type Table = BTreeMap<String, BTreeSet<String>>;
 
@@ -56,10 +56,10 @@ pub(super) fn check(root: &Path) -> Result<Vec<Finding>> {
     Ok(findings)
 }
 
-/// Checks that every crate inherits the lints of the workspace. [`WITH_HOOK`] must repeat them, because it allows
+/// Checks that every crate inherits the lints of the workspace. [`WITH_UNSAFE`] must repeat them, to allow
 /// unsafe code in one place.
 fn check_lints(name: &str, manifest: &str, workspace: &str) -> Option<Finding> {
-    if name != WITH_HOOK {
+    if !WITH_UNSAFE.contains(&name) {
         let inherits = manifest.contains("[lints]\nworkspace = true");
         return (!inherits)
             .then(|| Finding::fatal(format!("{name}: Cargo.toml lacks `[lints] workspace = true`")));
@@ -132,9 +132,9 @@ mod tests {
         let lacks = |name, manifest| check_lints(name, manifest, workspace).is_some();
         assert!(!lacks("a", "[lints]\nworkspace = true\n") && lacks("a", "[lints.rust]\na = \"warn\"\n"));
         let whole = "[lints.rust]\nunsafe_code = \"deny\"\na = \"warn\"\n";
-        assert!(!lacks(WITH_HOOK, whole));
-        assert!(lacks(WITH_HOOK, "[lints.rust]\nunsafe_code = \"deny\"\n"));
-        assert!(lacks(WITH_HOOK, "[lints.rust]\na = \"warn\"\n"));
+        assert!(!lacks("rivven-node", whole));
+        assert!(lacks("rivven-node", "[lints.rust]\nunsafe_code = \"deny\"\n"));
+        assert!(lacks("rivven-node", "[lints.rust]\na = \"warn\"\n"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Checks of Rust files: an opening `//!` line, a maximum length, and no skipped doc tests.
+//! Checks of Rust files: an opening `//!` line, a maximum length, no unsafe code, and no skipped doc tests.
 
 use std::path::Path;
 
@@ -9,6 +9,9 @@ use crate::released_api;
 const WARN_LINES: usize = 500;
 /// Maximum length of a file, in lines.
 const MAX_LINES: usize = 800;
+
+/// The only file of `rivven-node` that may lift its ban of unsafe code.
+const ALLOCATOR: &str = "crates/rivven-node/src/cli/run/glibc.rs";
 
 /// Checks every Rust file that is not generated.
 pub(super) fn check(files: &Files) -> Vec<Finding> {
@@ -27,6 +30,12 @@ fn check_file(path: &Path, text: &str) -> Vec<Finding> {
     if !path.starts_with("tests/promises") && !text.starts_with("//!") {
         findings.push(Finding::fatal(format!(
             "{at}: open with a `//!` line that says what lives here"
+        )));
+    }
+    if path.starts_with("crates/rivven-node") && path != Path::new(ALLOCATOR) && text.contains("unsafe_code")
+    {
+        findings.push(Finding::fatal(format!(
+            "{at}: only {ALLOCATOR} may have unsafe code"
         )));
     }
     let lines = text.lines().count();
@@ -78,5 +87,7 @@ mod tests {
         check(&"//! Long.\n".repeat(WARN_LINES + 1), 0, 1);
         check(&"//! Too long.\n".repeat(MAX_LINES + 1), 1, 0);
         check("//! Skips.\n//! ```rust,ignore\n//! ```\n", 1, 0);
+        let lifted = |path| check_file(Path::new(path), "//! Fast.\n#![allow(unsafe_code)]\n").len();
+        assert_eq!([ALLOCATOR, "crates/rivven-node/src/main.rs"].map(lifted), [0, 1]);
     }
 }

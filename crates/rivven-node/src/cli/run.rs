@@ -189,7 +189,7 @@ async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>
 /// Makes the allocator of glibc release its free pages. That of musl does so by itself.
 fn trim() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    pprof_alloc::stats::malloc::malloc_trim();
+    glibc::trim();
 }
 
 /// Waits for a request to stop, or for a failed liveness check.

@@ -1,11 +1,21 @@
 //! Control of glibc's allocator.
 
-use std::{env, io, os::unix::process::CommandExt as _, process::Command};
+use std::{env, ffi::c_int, io, os::unix::process::CommandExt as _, process::Command};
 
 use rustix::process::{Resource, getrlimit};
 
 /// Variable that limits the number of arenas. glibc reads it only at the start of a program.
 const ARENA_MAX: &str = "MALLOC_ARENA_MAX";
+
+/// Returns the free pages of all arenas to the system.
+#[expect(unsafe_code, reason = "the standard library has no such call")]
+pub(super) fn trim() {
+    // SAFETY: This is the signature in `malloc.h`. The function takes no pointer, and locks each arena itself.
+    unsafe extern "C" {
+        safe fn malloc_trim(pad: usize) -> c_int;
+    }
+    malloc_trim(0);
+}
 
 /// Executes this program again with two arenas if its address space is limited, and the operator has set no number.
 ///
