@@ -5,6 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use rivven_transport::TaskGroup;
 use tokio::time::Instant;
 
 /// Wall-clock time at the start of a simulation, since the Unix epoch.
@@ -20,8 +21,7 @@ pub fn simulate() {
 
 /// Milliseconds since the Unix epoch, by the clock of this machine or of the simulation.
 ///
-/// The cluster uses only differences, and only for hold periods: a clock jump lengthens or shortens a hold and has no
-/// other effect.
+/// It may be wrong by days, so never delete data by it alone.
 pub fn unix_ms() -> u64 {
     let elapsed = match START.get().map(Instant::elapsed) {
         Some(elapsed) => SIMULATED_START + elapsed,
@@ -31,7 +31,9 @@ pub fn unix_ms() -> u64 {
             now.duration_since(UNIX_EPOCH).unwrap_or_default()
         }
     };
-    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(elapsed.as_millis()).map_or(u64::MAX, |ms| {
+        ms.saturating_add_signed(TaskGroup::clock_offset_ms())
+    })
 }
 
 /// Seconds since the Unix epoch.

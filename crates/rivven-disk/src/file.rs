@@ -95,6 +95,29 @@ impl File {
         }
     }
 
+    /// Whether `path` still names this file, which it does not once the file is deleted or replaced. Outside Unix, any
+    /// file at `path` counts as this one.
+    ///
+    /// # Errors
+    /// Disk I/O errors.
+    pub fn is_at(&self, path: &Path) -> io::Result<bool> {
+        let is_same = match &self.0 {
+            #[cfg(unix)]
+            Kind::Real(file) => fs::metadata(path).and_then(|named| {
+                use std::os::unix::fs::MetadataExt as _;
+                let open = file.metadata()?;
+                Ok((open.dev(), open.ino()) == (named.dev(), named.ino()))
+            }),
+            #[cfg(not(unix))]
+            Kind::Real(_) => fs::exists(path),
+            Kind::Simulated(file) => file.is_at(path),
+        };
+        match is_same {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            other => other,
+        }
+    }
+
     /// Length of the file in bytes.
     ///
     /// # Errors

@@ -301,6 +301,10 @@ impl OpenFile {
         Ok(state)
     }
 
+    pub(crate) fn is_at(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.state()?.open(path, Access::Read)?.0 == self.file)
+    }
+
     pub(crate) fn len(&self) -> io::Result<u64> {
         Ok(self.state()?.pages(self.file).cached().len() as u64)
     }

@@ -181,6 +181,14 @@ impl SimulatedDisk {
         self.0.files.fail_all_syncs(Some(ErrorKind::Other));
     }
 
+    /// Makes the page at `offset` of one of its files unreadable, like a bad sector.
+    ///
+    /// # Errors
+    /// The file does not exist.
+    pub fn make_unreadable(&self, path: &Path, offset: u64) -> io::Result<()> {
+        self.0.files.make_unreadable(path, offset)
+    }
+
     /// Returns whether the power is off.
     #[must_use]
     pub fn is_off(&self) -> bool {

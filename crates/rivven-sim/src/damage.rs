@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, ErrorKind},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use rivven_disk::File;
@@ -24,9 +24,12 @@ pub enum Damage {
     CutFile,
     /// The file is missing.
     DeletedFile,
+    /// Reads of a page of 4 KiB fail with `EIO`, as at a bad sector.
+    UnreadablePage,
 }
 
 impl Damage {
+    /// Kinds that random faults draw from.
     pub(crate) const ALL: [Self; 4] = [
         Self::FlippedBit,
         Self::ZeroedPage,
@@ -36,7 +39,12 @@ impl Damage {
 
     /// Damages a random file in one of `dirs` durably, and returns the place. Pages of zeroes are spared: most of a
     /// log's files is such reserved space.
-    pub(crate) fn apply(self, dirs: &[PathBuf], chance: &mut Chance) -> io::Result<String> {
+    pub(crate) fn apply(
+        self,
+        dirs: &[PathBuf],
+        chance: &mut Chance,
+        make_unreadable: impl Fn(&Path, u64) -> io::Result<()>,
+    ) -> io::Result<String> {
         let mut files = Vec::new();
         for dir in dirs {
             let names = rivven_disk::names(dir).unwrap_or_default();
@@ -45,7 +53,7 @@ impl Damage {
         chance.shuffle(&mut files);
         for (dir, name) in files {
             let path = dir.join(&name);
-            let bytes = match rivven_disk::read(&path, u64::MAX) {
+            let bytes = match rescue(&path) {
                 Err(error) if error.kind() == ErrorKind::IsADirectory => continue,
                 bytes => bytes?,
             };
@@ -65,6 +73,7 @@ impl Damage {
                 Self::ZeroedPage => file.write_all_at(&vec![0; page.len()], start)?,
                 Self::CutFile => file.set_len(at)?,
                 Self::DeletedFile => rivven_disk::remove(&path)?,
+                Self::UnreadablePage => make_unreadable(&path, at)?,
             }
             file.sync()?;
             rivven_disk::sync_dir(dir)?;
@@ -72,6 +81,19 @@ impl Damage {
         }
         Err(io::Error::other("it has written none yet"))
     }
+}
+
+/// Content of a file, with zeroes for the pages that cannot be read, as a rescue tool copies it.
+pub(crate) fn rescue(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
+    for (at, page) in (0..).step_by(PAGE).zip(bytes.chunks_mut(PAGE)) {
+        match file.read_exact_at(page, at) {
+            Err(error) if rivven_disk::is_unreadable(&error) => page.fill(0),
+            read => read?,
+        }
+    }
+    Ok(bytes)
 }
 
 /// Writes the cache of all files in `dirs` to their disk, as the kernel does after a process was killed.
@@ -94,13 +116,14 @@ mod tests {
     fn every_damage_changes_used_bytes_and_survives_a_power_cut() {
         let intact = [vec![0; 8 * PAGE], vec![7; PAGE], vec![0; 8 * PAGE]].concat();
         let used = 8 * PAGE..9 * PAGE;
-        for (seed, damage) in (0..).zip(Damage::ALL) {
+        for (seed, damage) in (0..).zip(Damage::ALL.into_iter().chain([Damage::UnreadablePage])) {
             let disk = SimulatedFiles::mount(seed);
             let (dirs, path) = ([disk.path().to_path_buf()], disk.path().join("log"));
             let mut chance = Chance::new(seed, 0);
-            damage.apply(&dirs, &mut chance).unwrap_err();
+            let make_unreadable = |path: &Path, at| disk.make_unreadable(path, at);
+            damage.apply(&dirs, &mut chance, make_unreadable).unwrap_err();
             rivven_disk::replace(&path, &intact, 0o600).unwrap();
-            damage.apply(&dirs, &mut chance).unwrap();
+            damage.apply(&dirs, &mut chance, make_unreadable).unwrap();
             disk.cut_power();
             let left = rivven_disk::read(&path, u64::MAX).unwrap_or_default();
             assert!(left.get(used.clone()) != intact.get(used.clone()), "{damage:?}");

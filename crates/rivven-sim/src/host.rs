@@ -1,11 +1,11 @@
 //! [`Host`]: a simulated machine, and the program that runs on it.
 
-use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{fmt, marker::PhantomData, path::PathBuf, sync::Arc, time::Duration};
 
-use rivven_cluster::{Cluster, Profile};
+use rivven_cluster::{Cluster, ClusterConfig, Profile};
 use rivven_types::NodeId;
 
-use crate::{Damage, Image, Volume, machine::Machine};
+use crate::{Chance, Damage, Image, Volume, machine::Machine};
 
 /// Simulated machine with a program of type `T`.
 pub struct Host<T>(Machine, PhantomData<fn() -> T>);
@@ -63,6 +63,34 @@ impl<T> Host<T> {
     /// the value of your program.
     pub async fn replace(&self, volume: Volume, image: &Image) {
         self.0.replace(volume, image).await;
+    }
+
+    /// Like [`Self::replace`], but the program runs on. The files that it has open stay usable, without a name.
+    pub fn overwrite(&self, volume: Volume, image: &Image) {
+        self.0.overwrite(volume, image);
+    }
+
+    /// Damages a random file of a volume, whether the program runs or not. Checks pause as after [`Self::replace`].
+    pub fn damage_volume(&self, volume: Volume, damage: Damage, chance: &mut Chance) {
+        self.0.damage_volume(volume, damage, chance);
+    }
+
+    /// Stops the node, and runs `command` on a real directory with the files of a volume, which then
+    /// [replace](Self::replace) it. For tools that use `std::fs`, such as [`rivven_cluster::offline`].
+    pub async fn offline<F: Future>(&self, volume: Volume, command: impl FnOnce(PathBuf) -> F) -> F::Output {
+        self.0.offline(volume, command).await
+    }
+
+    /// Configuration that the next boot gets as [`Node::config`](crate::Node::config).
+    #[must_use]
+    pub fn config(&self) -> ClusterConfig {
+        self.0.config()
+    }
+
+    /// Steps the wall clock of the machine, [`unix_ms`](rivven_cluster::unix_ms), to this many milliseconds ahead of the
+    /// true time, or behind it.
+    pub fn set_clock_offset_ms(&self, offset: i64) {
+        self.0.set_clock_offset_ms(offset);
     }
 
     /// Starts the machine and its program, unless it is on.

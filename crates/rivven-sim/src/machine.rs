@@ -2,6 +2,7 @@
 
 pub(crate) mod image;
 mod program_disk;
+mod volumes;
 
 use std::{
     any::Any,
@@ -21,12 +22,9 @@ use rivven_cluster::{
 use rivven_disk::SimulatedFiles;
 use rivven_types::NodeId;
 
-use self::{
-    image::{Image, Volume},
-    program_disk::ProgramDisk,
-};
+use self::program_disk::ProgramDisk;
 use crate::{
-    Damage, Node, damage,
+    Node,
     environment::{Environment, gossip_addr, quic_addr},
     model::{Boot, Computer, System},
     mutex::lock,
@@ -176,7 +174,7 @@ impl Machine {
         running.map(|observed| observed.leads()).unwrap_or_default()
     }
 
-    fn config(&self) -> ClusterConfig {
+    pub(crate) fn config(&self) -> ClusterConfig {
         let mut config = ClusterConfig::new(self.id());
         let others = || self.system().founders.iter().filter(|peer| **peer != self.id());
         config.bind_address = quic_addr(self.id());
@@ -207,72 +205,6 @@ impl Machine {
 
     pub(crate) fn set_profile(&self, profile: Option<Profile>) {
         *lock(&self.system().profile) = profile;
-    }
-
-    /// Kills the process, and damages a random file of the node.
-    pub(crate) async fn damage(&self, damage: Damage) {
-        let data = self.data_dir();
-        let dirs = [self.log().path().to_path_buf(), data.join("snapshots"), data];
-        // With everything on the disk, the power cut does no more than a kill.
-        damage::write_back(&dirs);
-        self.kill().await;
-        let (environment, id) = (&self.system().environment, self.id());
-        // The store catches the panics that redb raises on damaged pages.
-        environment.panics.allow("/redb-");
-        let mut chance = Chance::new(environment.seed, id << 16 | self.boots() << 32 | 5);
-        match damage.apply(&dirs, &mut chance) {
-            Ok(place) => environment
-                .trace
-                .event(format_args!("node {id} has {damage:?} in {place}")),
-            Err(error) => environment.violation(format_args!("no file of node {id} can be damaged: {error}")),
-        }
-    }
-
-    /// Shuts the node down, and turns the machine off without losing a write.
-    pub(crate) async fn stop(&self) {
-        self.resume();
-        let observed = lock(&self.system().observed).take();
-        if let Some(cluster) = observed.and_then(|observed| observed.cluster()) {
-            cluster.shutdown().await;
-        }
-        let images = [Volume::DataDir, Volume::Program].map(|volume| (volume, self.copy(volume)));
-        self.kill().await;
-        images
-            .iter()
-            .for_each(|(volume, image)| self.write(*volume, image));
-    }
-
-    pub(crate) fn copy(&self, volume: Volume) -> Image {
-        Image::read(&self.dirs(volume)).unwrap_or_else(|error| {
-            let text = format_args!("{volume:?} of node {} cannot be copied: {error}", self.id());
-            self.system().environment.violation(text);
-            Image::default()
-        })
-    }
-
-    pub(crate) async fn replace(&self, volume: Volume, image: &Image) {
-        self.kill().await;
-        self.system().is_replaced.store(true, Ordering::Relaxed);
-        self.write(volume, image);
-    }
-
-    /// Whether a volume was replaced since the cluster last settled.
-    pub(crate) fn is_replaced(&self) -> bool {
-        self.system().is_replaced.load(Ordering::Relaxed)
-    }
-
-    fn write(&self, volume: Volume, image: &Image) {
-        if let Err(error) = image.write(&self.dirs(volume)) {
-            let text = format_args!("{volume:?} of node {} cannot be written: {error}", self.id());
-            self.system().environment.violation(text);
-        }
-    }
-
-    fn dirs(&self, volume: Volume) -> Vec<PathBuf> {
-        match volume {
-            Volume::DataDir => vec![self.data_dir(), self.log().path().to_path_buf()],
-            Volume::Program => vec![self.system().program_disk.dir()],
-        }
     }
 
     /// Ends all faults of the machine, and starts it if it is off.

@@ -207,12 +207,7 @@ impl World {
             "a cluster is founded by one to nine nodes"
         );
         assert!(self.machines().is_empty(), "a world has one cluster");
-        let ids: Vec<_> = (1..=count + MAX_JOINERS).collect();
-        let dir = self.0.environment.certificates.path().join("certs");
-        match identity::write_cluster(&dir, &ids) {
-            Ok(cluster) => *self.cluster_id() = Some(cluster),
-            Err(error) => self.violation(format!("no certificates: {error}")),
-        }
+        self.issue_certificates(count);
         let program = Program::new(start);
         let founders: Vec<_> = (1..=count).collect();
         for id in &founders {
@@ -227,18 +222,44 @@ impl World {
     /// Ends the cluster, empties all volumes, and founds another cluster on the same machines, with the same
     /// certificates. [Copies](Host::copy) from before are those of another cluster then.
     pub async fn found_again(&self) {
-        lock(&self.0.key_clients)
-            .drain(..)
-            .for_each(|client| client.abort());
         for machine in self.machines() {
             for volume in [Volume::DataDir, Volume::Program] {
                 machine.replace(volume, &Image::default()).await;
             }
         }
+        self.end_history();
+        self.found().await;
+    }
+
+    /// Concludes the checks of keys and leaders so far, and ends the clients of keys. Call it before a recovery or a
+    /// restore, which may lose acknowledged writes.
+    pub fn end_history(&self) {
+        lock(&self.0.key_clients)
+            .drain(..)
+            .for_each(|client| client.abort());
         self.0.keys.check(self.trace());
         self.0.keys.clear();
         self.0.oracle.clear();
-        self.found().await;
+    }
+
+    /// Stops all nodes, [ends their history](Self::end_history), and gives the machines and later clients the
+    /// certificates of a new cluster, which the restore of a backup needs.
+    pub async fn new_authority(&self) {
+        for machine in self.machines() {
+            machine.stop().await;
+        }
+        self.end_history();
+        self.0.environment.certificates.clear();
+        self.issue_certificates(self.machines().len() as u64);
+    }
+
+    fn issue_certificates(&self, founders: u64) {
+        let ids: Vec<_> = (1..=founders + MAX_JOINERS).collect();
+        let dir = self.0.environment.certificates.path().join("certs");
+        match identity::write_cluster(&dir, &ids) {
+            Ok(cluster) => *self.cluster_id() = Some(cluster),
+            Err(error) => self.violation(format!("no certificates: {error}")),
+        }
     }
 
     /// Boots all machines, waits until they are ready, and starts the clients of keys.

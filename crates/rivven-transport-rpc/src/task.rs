@@ -1,15 +1,9 @@
 //! Task groups: tasks that end together with their owner.
 
+mod process;
 pub(crate) mod ticks;
 
-use std::{
-    future::{Future, poll_fn},
-    panic::resume_unwind,
-    pin::pin,
-    sync::{Arc, Mutex},
-    task::{Context, Poll, Waker},
-    time::Duration,
-};
+use std::{panic::resume_unwind, time::Duration};
 
 use futures_util::future::BoxFuture;
 use tokio::{runtime::Handle, task::JoinHandle};
@@ -18,7 +12,7 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-use crate::mutex::lock;
+use self::process::Process;
 
 /// Set of tasks with one owner, ended together.
 ///
@@ -32,8 +26,8 @@ pub struct TaskGroup {
     ended: CancellationToken,
     /// Trackers of all parent groups, whose [`Self::join`] also waits for the tasks of this group.
     ancestors: Vec<TaskTracker>,
-    /// Suspends the tasks; `None` outside a simulation.
-    suspension: Option<Suspension>,
+    /// `None` outside a simulation.
+    process: Option<Process>,
 }
 
 impl TaskGroup {
@@ -45,7 +39,7 @@ impl TaskGroup {
             tracker: TaskTracker::new(),
             ended: CancellationToken::new(),
             ancestors: Vec::new(),
-            suspension: None,
+            process: None,
         }
     }
 
@@ -57,9 +51,9 @@ impl TaskGroup {
     /// Outside a tokio runtime.
     #[must_use]
     pub fn simulated() -> Self {
-        let suspension = Some(Suspension::default());
+        let process = Some(Process::default());
         Self {
-            suspension,
+            process,
             ..Self::current()
         }
     }
@@ -90,7 +84,7 @@ impl TaskGroup {
             tracker: TaskTracker::new(),
             ended: self.ended.child_token(),
             ancestors,
-            suspension: self.suspension.clone(),
+            process: self.process.clone(),
         }
     }
 
@@ -106,9 +100,9 @@ impl TaskGroup {
     /// Spawns a trait object, so this code is compiled once for each output type instead of once for each
     /// task.
     fn spawn_boxed<T: Send + 'static>(&self, task: BoxFuture<'static, T>) -> JoinHandle<Option<T>> {
-        let task = match self.suspension.clone() {
+        let task = match self.process.clone() {
             None => task,
-            Some(suspension) => Box::pin(suspension.run(task)),
+            Some(process) => Box::pin(process.run(task)),
         };
         let (ended, counted) = (self.ended.clone(), self.counted());
         let task = async move {
@@ -130,33 +124,21 @@ impl TaskGroup {
     }
 
     fn blocking_boxed<T: Send + 'static>(&self, work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
-        if self.suspension.is_none() {
+        let Some(process) = &self.process else {
             let counted = self.counted();
             let work = move || {
                 let _counted = counted;
                 work()
             };
             return self.tracker.spawn_blocking_on(work, &self.handle);
-        }
-        // Uses its own thread, because some blocking calls panic on a thread that drives tasks.
-        let on_runtime = || {
-            let _runtime = self.handle.enter();
-            work()
         };
-        let done = std::thread::scope(|scope| {
-            let builder = std::thread::Builder::new().name("simulated-blocking".into());
-            builder
-                .spawn_scoped(scope, on_runtime)
-                .map(|thread| thread.join())
+        let handle = self.handle.clone();
+        let done = process.block_on(move || {
+            let _runtime = handle.enter();
+            work()
         });
-        let done: BoxFuture<'static, T> = Box::pin(async move {
-            match done {
-                Ok(Ok(done)) => done,
-                Ok(Err(panic)) => resume_unwind(panic),
-                // Same behaviour as tokio without a free thread for blocking work.
-                Err(error) => resume_unwind(Box::new(format!("no thread for blocking work: {error}"))),
-            }
-        });
+        let done: BoxFuture<'static, T> =
+            Box::pin(async move { done.unwrap_or_else(|panic| resume_unwind(panic)) });
         self.tracker.spawn_on(done, &self.handle)
     }
 
@@ -168,16 +150,30 @@ impl TaskGroup {
     /// Suspends every task at its next await point until [`Self::resume`], as SIGSTOP does with a process;
     /// time continues. No effect on a group that is not [simulated](Self::simulated).
     pub fn pause(&self) {
-        if let Some(suspension) = &self.suspension {
-            lock(&suspension.0).suspended = true;
+        if let Some(process) = &self.process {
+            process.pause();
         }
     }
 
     /// Reverts [`Self::pause`].
     pub fn resume(&self) {
-        if let Some(suspension) = &self.suspension {
-            suspension.resume();
+        if let Some(process) = &self.process {
+            process.resume();
         }
+    }
+
+    /// Lets the wall clock of a [simulated](Self::simulated) process run this many milliseconds ahead, or behind. No
+    /// effect on any other group.
+    pub fn set_clock_offset_ms(&self, offset: i64) {
+        if let Some(process) = &self.process {
+            process.set_clock_offset_ms(offset);
+        }
+    }
+
+    /// [Offset](Self::set_clock_offset_ms) of the simulated process that the caller runs in; otherwise 0.
+    #[must_use]
+    pub fn clock_offset_ms() -> i64 {
+        process::clock_offset_ms()
     }
 
     /// Aborts every task at its next await point, and every task spawned later immediately.
@@ -198,50 +194,26 @@ impl TaskGroup {
     }
 }
 
-/// Suspends the tasks of a simulated process.
-#[derive(Clone, Debug, Default)]
-struct Suspension(Arc<Mutex<SuspensionState>>);
-
-#[derive(Debug, Default)]
-struct SuspensionState {
-    suspended: bool,
-    /// Tasks that were woken while suspended, in order.
-    waiting: Vec<Waker>,
-}
-
-impl Suspension {
-    fn resume(&self) {
-        let waiting = {
-            let mut state = lock(&self.0);
-            state.suspended = false;
-            std::mem::take(&mut state.waiting)
-        };
-        waiting.into_iter().for_each(Waker::wake);
-    }
-
-    fn may_run(&self, cx: &Context<'_>) -> bool {
-        let mut state = lock(&self.0);
-        if state.suspended {
-            state.waiting.push(cx.waker().clone());
-        }
-        !state.suspended
-    }
-
-    async fn run<F: Future>(self, task: F) -> F::Output {
-        let mut task = pin!(task);
-        poll_fn(|cx| {
-            if self.may_run(cx) {
-                return task.as_mut().poll(cx);
-            }
-            Poll::Pending
-        })
-        .await
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_clock_offset_concerns_only_the_work_of_its_process() {
+        let (wrong, right) = (TaskGroup::simulated(), TaskGroup::simulated());
+        wrong.set_clock_offset_ms(-7);
+        for (group, expected) in [(wrong.child(), -7), (right, 0)] {
+            let task = group.spawn(async { TaskGroup::clock_offset_ms() });
+            assert_eq!(task.await.unwrap(), Some(expected));
+            assert_eq!(
+                group.blocking(TaskGroup::clock_offset_ms).await.unwrap(),
+                expected
+            );
+            assert_eq!(TaskGroup::clock_offset_ms(), 0);
+        }
+    }
 
     const GRACE: Duration = Duration::from_secs(1);
 

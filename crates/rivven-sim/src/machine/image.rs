@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::damage::rescue;
+
 /// Files of a machine that are mounted, copied or lost together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -52,6 +54,18 @@ impl Image {
         }
         Ok(())
     }
+
+    /// Image with all files in one directory, as on a real machine.
+    pub(crate) fn merged(self) -> Self {
+        Self(vec![self.0.into_iter().flatten().collect()])
+    }
+
+    /// Reverts [`Self::merged`]: a simulated node has its Raft log on a disk of its own.
+    pub(crate) fn split(self, volume: Volume) -> Self {
+        let is_log = |(name, _): &(String, Entry)| volume == Volume::DataDir && name.starts_with("log.");
+        let (log, rest) = self.0.into_iter().flatten().partition(is_log);
+        Self(vec![rest, log])
+    }
 }
 
 fn read(dir: &Path) -> io::Result<Tree> {
@@ -62,7 +76,7 @@ fn read(dir: &Path) -> io::Result<Tree> {
         let path = dir.join(&name);
         let entry = match rivven_disk::is_dir(&path) {
             true => Entry::Dir(read(&path)?),
-            false => Entry::File(rivven_disk::read(&path, u64::MAX)?),
+            false => Entry::File(rescue(&path)?),
         };
         Ok((name, entry))
     };

@@ -72,6 +72,10 @@ impl ProgramDisk {
         self.files.path().join(DIR)
     }
 
+    pub(crate) const fn files(&self) -> &SimulatedFiles {
+        &self.files
+    }
+
     pub(crate) fn set_paused(&self, paused: bool) {
         lock(&self.writers).paused = paused;
     }

@@ -80,6 +80,7 @@ struct Inner<S: System> {
 
 struct State<P> {
     boots: u64,
+    clock_offset_ms: i64,
     process: Option<Process<P>>,
 }
 
@@ -109,6 +110,7 @@ impl<S: System> Computer<S> {
         log.set_pace(DISK_PACE);
         let state = State {
             boots: 0,
+            clock_offset_ms: 0,
             process: None,
         };
         Self(Arc::new(Inner {
@@ -201,6 +203,7 @@ impl<S: System> Computer<S> {
             return None;
         }
         let (id, tasks) = (self.0.id, TaskGroup::simulated());
+        tasks.set_clock_offset_ms(state.clock_offset_ms);
         state.boots += 1;
         state.process = Some(Process {
             tasks: tasks.clone(),
@@ -263,6 +266,19 @@ impl<S: System> Computer<S> {
         match paused {
             true => process.tasks.pause(),
             false => process.tasks.resume(),
+        }
+    }
+
+    /// Steps the wall clock, for this boot and all later ones.
+    pub(crate) fn set_clock_offset_ms(&self, offset: i64) {
+        self.0.trace.event(format_args!(
+            "the clock of node {} is off by {offset} ms",
+            self.0.id
+        ));
+        let mut state = self.state();
+        state.clock_offset_ms = offset;
+        if let Some(process) = &state.process {
+            process.tasks.set_clock_offset_ms(offset);
         }
     }
 
