@@ -3,26 +3,29 @@
 //! A [`Cluster`] is one node. From a [`ClusterConfig`] it finds its peers over QUIC with mutual TLS, replicates a
 //! key-value map and the partition assignments with Raft, and detects failed members with SWIM.
 //!
-//! | Task | Start with | Example |
-//! |---|---|---|
-//! | Run a node | [`Cluster::start`], [`ClusterConfig`], [`ClusterStatus`] | `embed` |
-//! | Store data in partitions, with a leader for each | [`DataPlane`], [`Lead`], [`Follow`] | `broker` |
-//! | Create topics, find and watch leaders | [`PartitionManager`], [`TopicSpec`], [settings](PartitionManager#settings) | `embed` |
-//! | Use a cluster from another program | [`Client`] | `embed` |
-//! | Share keys | [`Kv`], [`KvTxn`], [`KvWatch`] | `counter` |
-//! | Run a job on one node only | [`Cluster::singleton`] | `singleton` |
-//! | Take turns, or elect one of several programs | [`Lock`], [`Election`] | `lock` |
-//! | Call other nodes, and send them bulk data | [`Cluster::router`], [`Cluster::call`], [`Cluster::send_stream`] | `calls` |
-//! | Judge the health of the whole cluster | [`Cluster::health`], [`ProblemKind`] | |
-//! | Follow members, add and remove them | [`Members`], [`Cluster::membership`] | |
-//! | Stop a node without an interruption | [`Cluster::drain`], [`Cluster::shutdown`] | |
-//! | Replicate a state machine of your own | [`RaftNode`], [`StateMachine`] | `state_machine` |
-//! | Detect failures without consensus | [`SwimNode`] | `membership` |
-//! | Distribute keys without messages | [`HashRing`] | `ring` |
-//! | Back up, recover a lost quorum | [`Cluster::backup`], [`offline`] | |
-//! | Test with several nodes in one process | [`ClusterConfig::dev_cluster`] | all |
+//! | Task | Start with | More in | Example |
+//! |---|---|---|---|
+//! | Run a node | [`Cluster::start`], [`ClusterConfig`], [`ClusterStatus`] | [`configuration`] | `hello` |
+//! | Share keys | [`Kv`], [`KvTxn`], [`KvWatch`], [`Consistency`] | [`keys`] | `counter` |
+//! | Decide whether to retry | [`WriteError`], [`Outcome`], [`ReadError`] | | |
+//! | Run a job on one node only | [`Cluster::singleton`], [`SingletonRun`] | [`locks`] | `singleton` |
+//! | Take turns, or elect one of several programs | [`Lock`], [`Election`] | [`locks`] | `lock` |
+//! | Use a cluster from another program | [`Client`], [`ClientConfig`] | | `embed` |
+//! | Create topics, find and watch leaders | [`PartitionManager`], [`TopicSpec`], [settings](PartitionManager#settings) | [`topics`] | `embed` |
+//! | Store data in partitions, with a leader for each | [`DataPlane`], [`Lead`], [`Follow`], [`Fence`] | [`duties`] | `broker` |
+//! | Call other nodes, and send them bulk data | [`Cluster::router`], [`Cluster::call`], [`Cluster::send_stream`] | [`transport`] | `calls` |
+//! | Judge the health of the whole cluster | [`Cluster::health`], [`ClusterHealth`] | [`monitoring`] | |
+//! | Follow members, add and remove them | [`Members`], [`Cluster::membership`] | [`membership`] | |
+//! | Admit nodes and clients | [`Cluster::join_token`] | [`access`], [`identity`] | |
+//! | Stop a node without an interruption | [`Cluster::drain`], [`Cluster::shutdown`] | [`lifecycle`] | |
+//! | Back up, recover a lost quorum | [`Cluster::backup`] | [`offline`] | |
+//! | Replicate a state machine of your own | [`RaftNode`], [`StateMachine`] | [`raft`] | `state_machine` |
+//! | Detect failures without consensus | [`SwimNode`] | [`swim`] | `membership` |
+//! | Distribute keys without messages | [`HashRing`] | [`hashring`] | `ring` |
+//! | Test with several nodes in one process | [`ClusterConfig::dev_cluster`] | | `hello` |
 //!
-//! The examples are in the repository: `cargo run --example singleton`.
+//! The examples are in the repository: `cargo run --example singleton`. So are `docs/tutorial.md`, and
+//! `docs/concepts.md`, which explains duties, leases, fences and epochs.
 //!
 //! ```
 //! # #[tokio::main]
@@ -57,65 +60,133 @@ pub mod offline;
 #[doc(hidden)]
 pub mod simulation;
 
-pub use api::{backup::BackupError, features::FeatureError};
-pub use cluster::{Cluster, NotReady, WeakCluster};
-pub use data_plane::{DataPlane, MetadataOnly};
-
-pub use rivven_cluster_access::{
-    ApiTokenError, CertificateState, Certificates, IssuerKey, JoinTokenError, MemberTrust, PresentedToken,
-    RevokeError, TrustChange,
-};
+pub use cluster::{Cluster, WeakCluster};
+pub use data_plane::DataPlane;
 pub use rivven_cluster_client::{
-    API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, Client, ClientConfig, ClientError, Election, ElectionGuard,
-    ElectionLeader, ElectionWatch, Kv, KvCommitted, KvListing, KvWatch, KvWritten, Lapsed, LeaderError,
-    LeaderWatch, Lock, LockError, LockGuard, LockLost, MAX_API_TOKENS, MAX_LOCK_NAME_BYTES, PartitionLeader,
-    ReadError, Revocation, Revoke, RevokeRefusal, Swap, TopicLeaders, WriteError, clock::unix_ms,
+    Client, ClientConfig, Election, ElectionGuard, Kv, KvWatch, Lock, LockGuard, PartitionLeader, ReadError,
+    WriteError,
 };
-pub use rivven_cluster_config::{
-    AdminSection, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection, ClusterConfig,
-    ConfigError, ConfigErrorKind, Found, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
-    PartitioningSection, Profile, RaftSection, Renewal, TlsSection,
-};
+pub use rivven_cluster_config::ClusterConfig;
 pub use rivven_cluster_controller::{
-    AssignmentUpdate, AssignmentWatch, DrainBlocker, DrainStatus, Duties, Duty, Extent, Failure,
-    FailureCause, Fence, Follow, LEADER_LEASE, Lead, PartitionManager, RebalanceAction, Release, Replica,
-    ReportError, ShutdownReport, Singleton, SingletonRun, TopicChange,
+    Fence, Follow, Lead, PartitionManager, Release, Replica, Singleton, SingletonRun,
 };
-pub use rivven_cluster_health::{
-    ClusterHealth, ClusterWatch, Diagnosis, FailureLimit, FailureTolerance, HealthFinding, HealthProblem,
-    Measurements, NodeHealth, PartitionCounts, PartitionHealth,
-};
-pub use rivven_cluster_runtime::{
-    AuditEntry, AuditLog, AuditOutcome, BackupStatus, Check, ClientUse, ClusterStatus, HealthState, Member,
-    Members, MembershipError, Phase, Problem, ProblemKind, Resources, RotateError, SavedBackup, StartError,
-    TotalUse, TransferError,
-};
-pub use rivven_hashring::{HashRing, RingError, RingReader};
-pub use rivven_partition::{
-    Changes, Compacted, Effective, Imbalance, KEYS as SETTING_KEYS, Key as SettingKey, LeaderEpoch, Node,
-    NodeStatus, Partition, PartitionEpoch, PartitionError, PartitionMap, Plan, PlanOptions, PlanSummary,
-    Position, Rebalance, RebalanceStatus, Settings, Start, Topic, TopicId, TopicName, TopicRef, TopicSpec,
-    UncleanElection, ZoneRule,
-};
-pub use rivven_raft::{
-    CompareTarget, Comparison, Consistency, DEFAULT_PRIORITY, Fabric, FeatureLevels, FeatureView,
-    FinalizeError, KeyRange, KvCommand, KvCompare, KvEntry, KvEvent, KvLease, KvOp, KvOpResult, KvReadError,
-    KvResponse, KvStore, KvTxn, KvUpdate, KvWatchError, LeaseId, Lifetime, MAX_KEY_BYTES, MAX_VALUE_BYTES,
-    MemberChange, MemberChanged, MemberError, MemberInfo, MemberOptions, MemberRefusal, MemberRole,
-    MemberStanding, MemberStep, MembershipEvent, MembershipEventKind, MembershipPlan, MembershipView,
-    Outcome, QuorumState, RaftConfig, RaftNode, RaftStatus, Read, Refusal, Replace, Role, SessionId,
-    StateMachine, StepBlocker, WatchFrom,
-};
-pub use rivven_swim::{MemberEvent, MemberEvents, SwimConfig, SwimNode};
-pub use rivven_transport::{TraceContext, identity, join};
-pub use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};
+pub use rivven_cluster_health::ClusterHealth;
+pub use rivven_cluster_runtime::{ClusterStatus, Members, StartError};
+pub use rivven_hashring::HashRing;
+pub use rivven_partition::TopicSpec;
+pub use rivven_raft::{Consistency, KvEntry, KvTxn, Outcome, RaftConfig, RaftNode, StateMachine};
+pub use rivven_swim::{SwimConfig, SwimNode};
+pub use rivven_transport::{identity, join};
+pub use rivven_types::{NodeId, PeerAddr};
 
-#[expect(deprecated, reason = "programs may use the former names")]
-pub use rivven_partition::{Goal, Spread};
-#[expect(deprecated, reason = "programs may use the former name")]
-pub use rivven_raft::MemberHold;
-/// The layers, for everything that is not exported above.
+// Released programs name these items at the root. Without `no_inline`, the first page would list them all.
+#[doc(no_inline)]
+pub use self::{
+    access::*, configuration::*, duties::*, keys::*, lifecycle::*, locks::*, membership::*, monitoring::*,
+    topics::*,
+};
+/// The layers, for everything that this crate does not export itself.
 pub use {
     rivven_disk as disk, rivven_hashring as hashring, rivven_partition as partition, rivven_raft as raft,
     rivven_swim as swim, rivven_transport as transport,
 };
+
+/// Ranges, transactions, leases, sessions and watches of [`Kv`].
+pub mod keys {
+    pub use rivven_cluster_client::{KvCommitted, KvListing, KvWritten, Swap};
+    pub use rivven_raft::{
+        CompareTarget, Comparison, KeyRange, KvCommand, KvCompare, KvEvent, KvLease, KvOp, KvOpResult,
+        KvReadError, KvResponse, KvStore, KvUpdate, KvWatchError, LeaseId, Lifetime, MAX_KEY_BYTES,
+        MAX_VALUE_BYTES, Read, Refusal, SessionId, WatchFrom,
+    };
+}
+
+/// Errors and observers of a [`Lock`], an [`Election`] or a [`Singleton`].
+pub mod locks {
+    pub use rivven_cluster_client::{
+        ElectionLeader, ElectionWatch, LockError, LockLost, MAX_LOCK_NAME_BYTES,
+    };
+}
+
+/// The partition map, its settings, watches and rebalances, as [`PartitionManager`] and [`Client`] return them.
+pub mod topics {
+    pub use rivven_cluster_client::{LeaderError, LeaderWatch, TopicLeaders};
+    pub use rivven_cluster_controller::{AssignmentUpdate, AssignmentWatch, RebalanceAction, TopicChange};
+    pub use rivven_hashring::{RingError, RingReader};
+    pub use rivven_partition::{
+        Changes, Compacted, Effective, Imbalance, KEYS as SETTING_KEYS, Key as SettingKey, LeaderEpoch, Node,
+        NodeStatus, Partition, PartitionEpoch, PartitionError, PartitionMap, Plan, PlanOptions, PlanSummary,
+        Rebalance, RebalanceStatus, Settings, Topic, TopicId, TopicName, TopicRef, UncleanElection, ZoneRule,
+    };
+    #[expect(deprecated, reason = "programs may use former names")]
+    pub use rivven_partition::{Goal, Spread};
+}
+
+/// Duties, positions and failures of the replicas that a [`DataPlane`] stores.
+pub mod duties {
+    pub use crate::data_plane::MetadataOnly;
+    pub use rivven_cluster_client::Lapsed;
+    pub use rivven_cluster_controller::{
+        Duties, Duty, Extent, Failure, FailureCause, LEADER_LEASE, ReportError,
+    };
+    pub use rivven_partition::{Position, Start};
+}
+
+/// Members as gossip and Raft see them, and changes through [`Cluster::membership`].
+pub mod membership {
+    pub use rivven_cluster_runtime::{Member, MembershipError, TransferError};
+    #[expect(deprecated, reason = "programs may use former names")]
+    pub use rivven_raft::MemberHold;
+    pub use rivven_raft::{
+        DEFAULT_PRIORITY, MemberChange, MemberChanged, MemberError, MemberInfo, MemberOptions, MemberRefusal,
+        MemberRole, MemberStanding, MemberStep, MembershipEvent, MembershipEventKind, MembershipPlan,
+        MembershipView, QuorumState, Replace, StepBlocker,
+    };
+    pub use rivven_swim::{MemberEvent, MemberEvents};
+    pub use rivven_types::{BootEpoch, ClusterId, InstanceId};
+}
+
+/// Sections and errors of [`ClusterConfig`].
+pub mod configuration {
+    pub use rivven_cluster_config::{
+        AdminSection, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection,
+        ConfigError, ConfigErrorKind, Found, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
+        PartitioningSection, Profile, RaftSection, Renewal, TlsSection,
+    };
+}
+
+/// Start, drain, shutdown, upgrade and backup.
+pub mod lifecycle {
+    pub use crate::api::{backup::BackupError, features::FeatureError};
+    pub use crate::cluster::NotReady;
+    pub use rivven_cluster_client::ClientError;
+    pub use rivven_cluster_controller::{DrainBlocker, DrainStatus, ShutdownReport};
+    pub use rivven_cluster_runtime::{BackupStatus, Phase, SavedBackup};
+    pub use rivven_raft::{Fabric, FeatureLevels, FeatureView, FinalizeError};
+}
+
+/// Findings of [`Cluster::health`], checks, measurements and traces.
+pub mod monitoring {
+    pub use rivven_cluster_client::clock::unix_ms;
+    pub use rivven_cluster_health::{
+        ClusterWatch, Diagnosis, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, Measurements,
+        NodeHealth, PartitionCounts, PartitionHealth,
+    };
+    pub use rivven_cluster_runtime::{
+        Check, ClientUse, HealthState, Problem, ProblemKind, Resources, TotalUse,
+    };
+    pub use rivven_raft::{RaftStatus, Role};
+    pub use rivven_transport::TraceContext;
+}
+
+/// Tokens, certificates, revocations and the audit log.
+pub mod access {
+    pub use rivven_cluster_access::{
+        ApiTokenError, CertificateState, Certificates, IssuerKey, JoinTokenError, MemberTrust,
+        PresentedToken, RevokeError, TrustChange,
+    };
+    pub use rivven_cluster_client::{
+        API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS, Revocation, Revoke, RevokeRefusal,
+    };
+    pub use rivven_cluster_runtime::{AuditEntry, AuditLog, AuditOutcome, RotateError};
+}
