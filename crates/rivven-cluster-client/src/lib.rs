@@ -2,7 +2,8 @@
 //!
 //! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that
 //! family, which require exactly this version, and may change in any release.
-#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+#![doc = ""]
+#![doc = include_str!("../README.md")]
 
 pub mod client;
 pub mod clock;

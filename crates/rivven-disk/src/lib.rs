@@ -10,7 +10,8 @@
 //!
 //! Every function works both on real file systems and on [`SimulatedFiles`], so tests with thousands of power cuts run
 //! the production code.
-#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+#![doc = ""]
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
 mod access;

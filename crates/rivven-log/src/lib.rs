@@ -9,9 +9,8 @@
 //! | Bring back records that an unclean election has overruled | [`SetAside`] |
 //! | Check and salvage the store of a stopped node | [`offline`] |
 //! | Watch sizes and lag | [`METRICS`], [`LogObserver`] |
-//!
-//! The page `docs/streams.md` of the repository has the guarantees and the limits.
-#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+#![doc = ""]
+#![doc = include_str!("../README.md")]
 
 mod batch;
 mod client;

@@ -1,14 +1,6 @@
 //! Durable log, vote and snapshots for openraft, on redb.
-//!
-//! Generic over openraft's `RaftTypeConfig`; independent of the transport and the state machine:
-//!
-//! - [`EntryCodec`] converts the caller's entries, votes and memberships to bytes. The format on disk is the caller's,
-//!   not openraft's, so an openraft release cannot make old data unreadable.
-//! - [`NodeDir`] is the data directory of a node: its lock, owner and boot epoch.
-//! - [`RedbLogStore`] stores the log in one file, with group commit: one fsync per batch of operations.
-//! - [`SnapshotStore`] stores snapshots in files and keeps the two newest verified ones.
-//! - [`SimulatedDisk`] simulates the disk of a log: writes take simulated time, and a crash loses unsynced data.
-//! - [`MemLogStore`] keeps the log in memory: deterministic, without a thread, lost when the process ends.
+#![doc = ""]
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
 mod codec;
@@ -43,8 +35,3 @@ pub use snapshot::{
     DamagedSnapshot, SNAPSHOT_END_BYTES, SnapshotContent, SnapshotError, SnapshotFile, SnapshotGap,
     SnapshotReceiver, SnapshotStore, SnapshotTransfer, Trailer, write_snapshot,
 };
-
-/// Compiles and runs the example of the README with the tests.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -1,8 +1,6 @@
 //! Raft consensus for replicated state machines. The underlying consensus library is not part of the API.
-//!
-//! [`RaftNode`] replicates a [`StateMachine`] to several nodes, which apply the same commands in the same order.
-//! [`KvStore`] is a ready-made state machine.
-#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+#![doc = ""]
+#![doc = include_str!("../README.md")]
 // Runs the example as a test.
 #![cfg_attr(doctest, doc = concat!("```\n", include_str!("../examples/state_machine.rs"), "```"))]
 

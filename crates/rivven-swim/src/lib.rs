@@ -1,16 +1,7 @@
 //! SWIM membership with Lifeguard: a pure protocol core and a UDP driver.
-//!
-//! [`Swim`] is the protocol core. Its inputs are datagrams and times; its outputs are datagrams, events and one
-//! deadline. It reads no clock, opens no socket, takes its random seed as an argument, and builds without `std`, so
-//! that one thread can simulate thousands of members. `SwimNode` (feature `driver`, on by default) runs the core on a
-//! UDP socket.
-//!
-//! Gossip gives hints, not guarantees. An alive member may be failing, and a dead member may only be partitioned.
-//! Actions that must not happen twice need more than this crate.
-//!
-//! References: Das, Gupta, Motivala, "SWIM" (DSN 2002); Dadgar, Phillips, Currey, "Lifeguard" (DSN-W 2018).
-// Runs the examples as tests.
-#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+#![doc = ""]
+#![doc = include_str!("../README.md")]
+// Runs the example as a test.
 #![cfg_attr(doctest, doc = concat!("```\n", include_str!("../examples/membership.rs"), "```"))]
 #![no_std]
 

@@ -1,7 +1,6 @@
 //! Calls, bulk streams and sealed datagrams between the nodes of one cluster, over QUIC with mutual TLS.
-//!
-//! The crate authenticates peers and moves bytes; the caller defines what the bytes mean.
-#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+#![doc = ""]
+#![doc = include_str!("../README.md")]
 
 #[doc(hidden)]
 pub mod fuzzing;
