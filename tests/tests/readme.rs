@@ -46,7 +46,13 @@ fn settings(page: &str, title: &str) -> Vec<(String, String)> {
 #[test]
 fn the_programs_shown_are_the_compiled_ones() {
     for (page, sources) in [
-        ("README.md", &["crates/rivven-cluster/examples/embed.rs"][..]),
+        (
+            "README.md",
+            &[
+                "crates/rivven-cluster/examples/hello.rs",
+                "crates/rivven-cluster/examples/embed.rs",
+            ][..],
+        ),
         (
             "docs/embedding.md",
             &[
@@ -80,6 +86,15 @@ fn the_configuration_of_the_readme_is_the_promised_one_and_is_accepted() {
     let promised = read("tests/promises/config.yaml");
     assert_eq!(blocks("README.md", "yaml"), std::slice::from_ref(&promised));
     rivven_cluster::ClusterConfig::from_yaml_str(&promised, "config.yaml").unwrap();
+}
+
+#[test]
+fn the_release_notes_begin_with_this_version() {
+    let version = env!("CARGO_PKG_VERSION");
+    let notes = read("docs/CHANGELOG.md");
+    let first = |prefix: &str| notes.lines().find_map(|line| line.strip_prefix(prefix));
+    assert_eq!(first("## "), Some(version));
+    assert!(first("| [").unwrap().starts_with(&format!("{version}]")));
 }
 
 #[test]

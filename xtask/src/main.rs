@@ -62,6 +62,8 @@ enum Command {
     Kubernetes(drills::kubernetes::Args),
     /// Run the commands of docs/operating/drills.md on three hosts with systemd. Skipped without systemd.
     Systemd(drills::systemd::Args),
+    /// Run the programs and commands of docs/tutorial.md, with three hosts. Needs root and systemd.
+    Tutorial,
     /// Test the cryptography providers that need a C compiler against the default one. Skipped without a compiler.
     Providers(providers::Args),
     /// Write the checks that keep the public API of a released commit, into tests/released.
@@ -129,6 +131,7 @@ fn main() -> ExitCode {
         Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
         Command::Kubernetes(args) => drills::kubernetes::main(root, &args).map(|()| true),
         Command::Systemd(args) => drills::systemd::main(root, &args).map(|()| true),
+        Command::Tutorial => drills::tutorial::main(root).map(|()| true),
         Command::Providers(args) => providers::main(root, args).map(|()| true),
         Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
         Command::ClusterTest(args) => cluster_test::main(root, &args),

@@ -1,6 +1,7 @@
-//! Runs the pages on deployment and disasters with a real Kubernetes and a real systemd, in namespaces.
+//! Runs the tutorial and the pages on deployment and disasters with a real Kubernetes and a real systemd, in namespaces.
 
 pub(crate) mod kubernetes;
 mod machine;
 mod steps;
 pub(crate) mod systemd;
+pub(crate) mod tutorial;

@@ -17,7 +17,9 @@ use super::{
 };
 use crate::program;
 
-const SYSTEMD: &str = "/lib/systemd/systemd";
+pub(super) const SYSTEMD: &str = "/lib/systemd/systemd";
+/// Sets up a machine with three hosts.
+pub(super) const HOSTS: &str = include_str!("hosts.sh");
 
 /// Functions of the scripts.
 const PRELUDE: &str = r#"
@@ -29,7 +31,7 @@ intact() {
     done
 }"#;
 /// Waits until systemd runs on all hosts.
-const BOOTED: &str = "
+pub(super) const BOOTED: &str = "
 for host in node1 node2 node3; do
     timeout 30 sh -c \"until ssh $host systemctl is-system-running; do sleep 0.1; done\"
 done";
@@ -109,7 +111,7 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
         .chain(blocks(&install, "text"))
         .chain(blocks(&drills, "text"))
         .chain(blocks(&drills, "text"));
-    let machine = Machine::start(include_str!("hosts.sh"), Path::new("/usr"), &program)?;
+    let machine = Machine::start(HOSTS, Path::new("/usr"), &program)?;
     machine.run("ln -s \"$1\" docs", &[&docs])?;
     let result = steps::run(
         &machine,

@@ -1,0 +1,23 @@
+#!/bin/sh -eu
+# Stands in for cargo, which would compile all dependencies again for a project outside the workspace.
+#
+# `build` and `run` link the project with those libraries of the workspace that its manifest names.
+# `cargo xtask install` builds such a project from nothing.
+bin=$(dirname "$0")
+case "$*" in
+"new "* | "add "*) exec "$bin/real/cargo" --offline "$@" ;;
+"build --bin rivven-node") exec test -d crates/rivven-node ;;
+build | run) ;;
+*) echo "the test of the tutorial does not know: cargo $*" >&2; exit 1 ;;
+esac
+
+command=$1 program=target/debug/$(basename "$PWD")
+if [ ! -e "$program" ] || [ -n "$(find src -newer "$program")" ]; then
+    set --
+    for name in $(sed '1,/^\[dependencies]/d; s/ .*//; y/-/_/' Cargo.toml); do
+        set -- "$@" --extern "$name=$(grep "/lib$name[-.][^/]*$" "$bin/libraries")"
+    done
+    mkdir -p target/debug
+    rustc --edition 2024 --deny warnings -C strip=symbols -L "dependency=$bin/deps" "$@" -o "$program" src/main.rs
+fi
+if [ "$command" = run ]; then exec "$program"; fi
