@@ -11,6 +11,7 @@ pub(crate) mod keys;
 pub(crate) mod leases;
 pub(crate) mod listing;
 pub(crate) mod locks;
+pub(crate) mod long_poll;
 pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod page;

@@ -31,7 +31,8 @@ use crate::{
         admin_token::AdminToken,
         check::{AccessCheck, Invalid, Sender, await_new_token, name_of},
         founding,
-        host_check::check_host,
+        host_check::{host_not_allowed, names_unknown_host},
+        permission::Permission,
         site_check,
     },
     audit::Audited,
@@ -58,8 +59,8 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub struct AdminOptions {
     /// Token that a request must present to change something or to read a backup.
     pub token: AdminToken,
-    /// Host names that a request may address, in addition to IP addresses and `localhost`: those of
-    /// `advertise_address`.
+    /// Host names that a request without a credential may address, in addition to IP addresses and `localhost`:
+    /// those of `advertise_address`.
     pub host_names: Vec<String>,
     /// Recorder whose metrics `GET /metrics` returns, in addition to the state of the node.
     pub metrics: Option<MetricsRecorder>,
@@ -241,9 +242,13 @@ where
     B: HttpBody,
     B::Error: Into<BoxError>,
 {
-    check_host(&request, &api.host_names)?;
+    let is_unknown_host = names_unknown_host(&request, &api.host_names)?;
     let (uri, headers) = (request.uri(), request.headers());
     let (rules, run) = routing::find(request.method(), uri.path(), uri.query(), headers)?;
+    // A web page knows no token, so the holder of one may use any name, such as that of a load balancer.
+    if is_unknown_host && rules.needs != Permission::Open && !sender.as_ref().is_ok_and(Sender::has_token) {
+        return Err(host_not_allowed());
+    }
     if let Some(audited) = &mut audited {
         audited.record = rules.record.clone();
     }
@@ -266,12 +271,21 @@ where
     let waiting = waiting.inspect(|connection| connection.watches(caller.clone()));
     let is_charged =
         sender.principal.is_some() && rules.needs.is_about_keys() && request.method() != Method::HEAD;
-    let varies = rules.varies;
+    let (varies, needs) = (rules.varies, rules.needs);
     let answering = respond(api, request, (rules, run), audited);
-    let answer = match sender.principal {
+    let mut answer = match sender.principal {
         Some(principal) => principal.scope(answering).await,
         None => answering.await,
     };
+    // A long poll must not show what was written after its token has ended.
+    if let Some(token) = sender
+        .token
+        .as_ref()
+        .filter(|_| waits && needs == Permission::ReadKeys)
+    {
+        let token = api.cluster.check_api_token(token);
+        answer = api.access.check_again(token, needs).and(answer);
+    }
     // Further requests on the connection of a watch would escape the limits of other connections.
     let close = HeaderValue::from_static("close");
     let mut response = answer.map_err(|error| match waiting {

@@ -26,6 +26,8 @@ use tempfile::TempDir;
 mod coordination;
 #[path = "api/listings.rs"]
 mod listings;
+#[path = "api/long_poll.rs"]
+mod long_poll;
 #[path = "api/partitions.rs"]
 mod partitions;
 #[path = "api/protocol.rs"]

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 pub use error::ClientError;
 pub use http::MakeSocket;
+pub(crate) use http::Mount;
 pub(crate) use member::percent_encoded;
 pub use member::{MemberAction, MemberAsk};
 pub use snapshot::SnapshotStream;
@@ -138,6 +139,14 @@ impl AdminClient {
     pub fn with_token(mut self, token: impl Into<String>) -> Self {
         if let Server::Http(server) = &mut self.server {
             server.token = Some(token.into());
+        }
+        self
+    }
+
+    /// Sends requests over HTTP to `mount`, if there is one.
+    pub(crate) fn with_mount(mut self, mount: Option<Mount>) -> Self {
+        if let Server::Http(server) = &mut self.server {
+            server.mount = mount.map(Into::into);
         }
         self
     }

@@ -46,6 +46,17 @@ pub(crate) struct Sender {
     pub(crate) token: Option<ApiSecret>,
 }
 
+impl Sender {
+    /// Whether the request presents a named token, or that of the node.
+    pub(crate) fn has_token(&self) -> bool {
+        self.token.is_some()
+            || self
+                .principal
+                .as_ref()
+                .is_some_and(|sender| sender.name == OWN_NAME)
+    }
+}
+
 /// Reason why a request has no valid credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Invalid {
@@ -158,6 +169,15 @@ impl AccessCheck {
             PresentedToken::Expired(token) => Err(Invalid::Expired(token.name)),
             PresentedToken::Revoked(name) => Err(Invalid::Revoked(name)),
             _ => Err(Invalid::Unknown),
+        }
+    }
+
+    /// Checks that the named token of a request that has waited is still valid.
+    pub(crate) fn check_again(&self, token: PresentedToken, needed: Permission) -> Result<(), ApiError> {
+        match token {
+            PresentedToken::Valid(_) => Ok(()),
+            PresentedToken::Expired(token) => Err(self.unauthorized(needed, &Invalid::Expired(token.name))),
+            _ => Err(self.unauthorized(needed, &Invalid::Unknown)),
         }
     }
 

@@ -7,18 +7,18 @@ use hyper::{Request, StatusCode, Version, header::HOST, http::uri::Authority};
 use super::check::OverQuic;
 use crate::{error::ApiError, server::Connection};
 
-/// Refuses a request whose `Host` is a name that is not configured. Requests over QUIC need no `Host`, and a caller
-/// with a client certificate has checked the certificate of this node.
+/// Returns `true` if `request` names a host that is not configured, so that a web page may have sent it.
 ///
-/// A web page in the operator's browser can point its own name at 127.0.0.1 and read the answers of this server (DNS
-/// rebinding), but it cannot choose the `Host` header of its requests.
+/// A page in the operator's browser can point its own name at 127.0.0.1 and read the answers of this server (DNS
+/// rebinding), but it cannot choose the `Host` header of its requests. Requests over QUIC need no `Host`. A caller with a
+/// client certificate, or at an address that speaks only TLS, has checked the certificate of this node.
 ///
 /// A host in the request target takes precedence over the header (RFC 9112, section 3.2.2).
-pub(crate) fn check_host<B>(request: &Request<B>, allowed: &[String]) -> Result<(), ApiError> {
+pub(crate) fn names_unknown_host<B>(request: &Request<B>, allowed: &[String]) -> Result<bool, ApiError> {
     let connection = request.extensions().get::<Connection>();
     let has_certificate = connection.is_some_and(|connection| connection.peer().is_some());
     if has_certificate || request.extensions().get::<OverQuic>().is_some() {
-        return Ok(());
+        return Ok(false);
     }
     let target = request.uri().authority();
     let mut hosts = request.headers().get_all(HOST).iter();
@@ -42,15 +42,19 @@ pub(crate) fn check_host<B>(request: &Request<B>, allowed: &[String]) -> Result<
         }
         (None, _) => None,
     };
-    match target.or(stated.as_ref()) {
-        Some(host) if !is_allowed_host(host, allowed) => Err(ApiError::new(
-            StatusCode::FORBIDDEN,
-            "host-not-allowed",
-            "the request names a host that is not configured for this server",
-            "use an IP address or localhost, or the host name in the node's advertise_address",
-        )),
-        _ => Ok(()),
-    }
+    let is_unknown = target
+        .or(stated.as_ref())
+        .is_some_and(|host| !is_allowed_host(host, allowed));
+    Ok(is_unknown && !connection.is_some_and(Connection::needs_credential))
+}
+
+pub(crate) fn host_not_allowed() -> ApiError {
+    ApiError::new(
+        StatusCode::FORBIDDEN,
+        "host-not-allowed",
+        "the request has no valid token, and names a host that is not configured for this server",
+        "send a valid token, or use an IP address, localhost, or the host name in the node's advertise_address",
+    )
 }
 
 fn bad_host(message: &str) -> ApiError {
@@ -81,7 +85,10 @@ mod tests {
             for host in hosts {
                 request = request.header(HOST, *host);
             }
-            let checked = check_host(&request.body(()).unwrap(), &allowed);
+            let checked = match names_unknown_host(&request.body(()).unwrap(), &allowed) {
+                Ok(true) => Err(host_not_allowed()),
+                other => other.map(drop),
+            };
             let code = checked.map_err(|error| error.body.code);
             assert_eq!(code, expected.map_err(str::to_owned), "{target} {hosts:?}");
         };

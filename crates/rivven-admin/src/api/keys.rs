@@ -70,6 +70,16 @@ impl ChangesBody {
     }
 }
 
+/// Answer of `GET /v1/changes`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PolledChangesBody {
+    /// Parameter `from_revision` of the next request. It also advances while only other keys change.
+    pub next_revision: u64,
+    /// Changes by revision, oldest first. Empty if there were none in time.
+    pub revisions: Vec<ChangesBody>,
+}
+
 /// Change of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyChangeBody {

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
     Params, Prepared, Raw, answer,
+    long_poll::Wait,
     partitions::changed,
     respond,
     watch::{self, KEEP_ALIVE},
@@ -40,7 +41,8 @@ pub(crate) fn unlock(params: &mut Params<'_>) -> Prepared<ChangedBody> {
 }
 
 pub(crate) fn holder(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
-    first(params, QueueKind::Lock)
+    let queue = queue(params, QueueKind::Lock)?;
+    answer(async move |api| first(&queue, &api.cluster.kv()).await)
 }
 
 pub(crate) fn campaign(params: &mut Params<'_>) -> Prepared<ContenderBody, Raw> {
@@ -54,7 +56,7 @@ pub(crate) fn resign(params: &mut Params<'_>) -> Prepared<ChangedBody> {
 /// Shows the leader, or follows it for a client that requests server-sent events.
 pub(crate) fn leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
     if !watch::is_requested(params) {
-        return first(params, QueueKind::Election);
+        return poll_leader(params);
     }
     queue(params, QueueKind::Election)?;
     let name = params.name()?;
@@ -62,6 +64,30 @@ pub(crate) fn leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
         let permit = watch::acquire_permit(&api)?;
         let leaders = api.cluster.election(name).watch()?;
         Ok(watch::events(permit, stream::unfold(Some(leaders), next_leader)))
+    })
+}
+
+/// Shows the leader once its token is not `known_token`, or after `wait_ms`. The token 0 stands for no leader.
+fn poll_leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
+    let (queue, name) = (queue(params, QueueKind::Election)?, params.name()?);
+    let known = params
+        .query
+        .take_number::<u64>("known_token")?
+        .filter(|token| *token != 0);
+    let wait = Wait::of(params)?;
+    answer(async move |api| {
+        let kv = api.cluster.kv();
+        let leader = first(&queue, &kv).await?;
+        if leader.token != known || wait.is_zero() {
+            return Ok(leader);
+        }
+        let mut leaders = api.cluster.election(name).watch()?;
+        let change = async {
+            while leaders.next().await?.map(|leader| leader.token) == known {}
+            Ok(())
+        };
+        wait.until(&api, change).await?;
+        first(&queue, &kv).await
     })
 }
 
@@ -86,14 +112,11 @@ fn queue(params: &mut Params<'_>, kind: QueueKind) -> Result<QueueKeys, ApiError
     Ok(queue)
 }
 
-fn first(params: &mut Params<'_>, kind: QueueKind) -> Prepared<LockHolderBody> {
-    let queue = queue(params, kind)?;
-    answer(async move |api| {
-        let first = queue.first(&api.cluster.kv()).await?;
-        Ok(holder_body(
-            first.as_ref().map(|entry| (entry.create_revision, &entry.value)),
-        ))
-    })
+async fn first(queue: &QueueKeys, kv: &Kv) -> Result<LockHolderBody, ApiError> {
+    let first = queue.first(kv).await?;
+    Ok(holder_body(
+        first.as_ref().map(|entry| (entry.create_revision, &entry.value)),
+    ))
 }
 
 fn holder_body(holder: Option<(u64, &Bytes)>) -> LockHolderBody {

@@ -134,7 +134,7 @@ async fn never_reached(cluster: &Cluster, from: u64) -> Result<Option<u64>, ApiE
     Ok(Some(now))
 }
 
-fn future_revision(current: u64) -> ErrorBody {
+pub(super) fn future_revision(current: u64) -> ErrorBody {
     ErrorBody {
         code: "future-revision".to_owned(),
         message: format!(
@@ -215,6 +215,8 @@ pub(super) fn events(
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // By default, nginx holds an answer back until its buffer is full.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
 }
 
@@ -280,7 +282,7 @@ async fn write_changes(out: &mut Writer, mut events: &[KvEvent]) {
     }
 }
 
-fn ended(error: &KvWatchError) -> ErrorBody {
+pub(super) fn ended(error: &KvWatchError) -> ErrorBody {
     let message = error.to_string();
     let (cause, remedy) = match error {
         KvWatchError::Lost { cause } => (

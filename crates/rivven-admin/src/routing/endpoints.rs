@@ -14,7 +14,7 @@ use crate::{
         Raw, authorities, certificates, cluster, drain, keys, map_view, members, nodes, page, partitions,
         quotas, snapshot, tokens, view, watch,
     },
-    handlers::{assignment_watch, leases, locks, openapi, txn},
+    handlers::{assignment_watch, leases, locks, long_poll, openapi, txn},
     health::{self, PROMETHEUS},
 };
 
@@ -24,6 +24,7 @@ const SVG: &str = "image/svg+xml";
 /// Makes an [`Endpoint`] for clients and a [`Route`] for the server from each row:
 ///
 /// ```text
+/// /// Summary in the OpenAPI document.
 /// NAME: METHOD "path", permission, request body => answer body, handler, "action in the audit log";
 /// ```
 ///
@@ -34,16 +35,18 @@ macro_rules! endpoints {
     (@option) => { None };
     (@option $value:expr) => { Some($value) };
     ($(
+        #[doc = $summary:literal]
         $name:ident: $method:ident $path:literal, $permission:ident, $request:ty => $answer:ty $(| $other:ty)*
         $(as $media:ident $([$($event:ty),*])?)?, $handler:expr $(, $action:literal)?;
     )*) => {
         $(
-            #[doc = concat!("`", stringify!($method), " ", $path, "`")]
+            #[doc = concat!("`", stringify!($method), " ", $path, "`:", $summary)]
             pub const $name: Endpoint<$answer, $request> = Endpoint::new(Method::$method, $path);
         )*
 
         pub(crate) static ROUTES: &[Route] = &[$(Route {
             name: stringify!($name),
+            summary: $summary.trim_ascii(),
             method: stringify!($method),
             path: $path,
             permission: Permission::$permission,
@@ -59,129 +62,210 @@ macro_rules! endpoints {
 
 endpoints! {
     // Node and cluster.
+    /// Show the state of the cluster as a web page.
     PAGE: GET "/", Open, () => Raw as HTML, page::show;
+    /// Check that the node needs no restart.
     LIVEZ: GET "/livez", Open, () => Raw as TEXT, health::livez;
+    /// Run one of the liveness checks.
     LIVEZ_CHECK: GET "/livez/{*check}", Open, () => Raw as TEXT, health::livez;
+    /// Check that the node can serve requests.
     READYZ: GET "/readyz", Open, () => Raw as TEXT, health::readyz;
+    /// Run one of the readiness checks.
     READYZ_CHECK: GET "/readyz/{*check}", Open, () => Raw as TEXT, health::readyz;
+    /// Read the metrics of the node in the Prometheus text format.
     METRICS: GET "/metrics", Metrics, () => Raw as PROMETHEUS, health::scrape;
+    /// Read the description of this API.
     OPENAPI: GET "/v1/openapi.json", Open, () => Raw as JSON, openapi;
+    /// Read or follow the role, term and log indexes of the node.
     STATUS: GET "/v1/status", View, () => StatusBody as EVENT_STREAM[StatusBody], watch::status;
+    /// Read the health of the cluster, with a remedy for each fault.
     HEALTH: GET "/v1/health", View, () => HealthBody, cluster::health;
+    /// Take measurements on all nodes, and list what to correct.
     // Every node writes to its disk for it.
     DOCTOR: GET "/v1/doctor", Manage, () => DiagnosisBody, cluster::doctor;
+    /// List the finalised feature levels, and those that each member supports.
     FEATURES: GET "/v1/features", View, () => FeaturesBody, cluster::features;
+    /// Finalise a feature level that every member supports.
     FINALIZE_FEATURE: POST "/v1/features/{*name}", Manage, () => FinalizedBody,
         cluster::finalize_feature, "feature.finalize";
+    /// Transfer Raft leadership to another voter.
     TRANSFER_LEADER: POST "/v1/leader/transfer", Manage, () => TransferBody,
         drain::transfer_leader, "leader.transfer";
+    /// List the settings of the cluster, with defaults and valid values.
     SETTINGS: GET "/v1/settings", View, () => SettingsBody, |params| map_view(params, nodes::settings);
+    /// Change or unset settings of the cluster.
     CONFIGURE: PATCH "/v1/settings", Manage, ConfigureBody => ChangedBody, nodes::configure, "setting.change";
+    /// List the quotas, and the usage of each client.
     QUOTAS: GET "/v1/quotas", View, () => QuotasBody, quotas::list;
+    /// Download a backup of the replicated state.
     SNAPSHOT: GET "/v1/snapshot", Administer, () => Raw as BYTES, snapshot::save, "backup.read";
+    /// List the restores and recoveries of the cluster.
     REFOUNDINGS: GET "/v1/refoundings", View, () => RefoundingsBody, snapshot::refoundings;
 
     // Credentials.
+    /// Replace the key that encrypts gossip.
     ROTATE_GOSSIP_KEYS: POST "/v1/gossip-keys", Administer, () => GossipKeysBody,
         cluster::rotate_gossip_keys, "gossip-key.rotate";
+    /// List the join tokens that have not expired, without their secrets.
     JOIN_TOKENS: GET "/v1/join-tokens", View, () => JoinTokensBody, certificates::join_tokens;
+    /// Create a token with which a new node gets its certificate.
     // Anyone who can create join tokens can impersonate any node.
     CREATE_JOIN_TOKEN: POST "/v1/join-tokens", Administer, MakeJoinTokenBody => JoinTokenBody,
         cluster::make_join_token, "join-token.create";
+    /// Revoke a join token before it expires.
     REVOKE_JOIN_TOKEN: DELETE "/v1/join-tokens/{token}", Administer, () => Value,
         certificates::revoke_join_token, "join-token.revoke";
+    /// List the certificates that members have seen, and the revocations.
     CERTIFICATES: GET "/v1/certificates", View, () => CertificatesBody, certificates::list;
+    /// Revoke one certificate, or all of a holder.
     REVOKE: POST "/v1/revocations", Administer, RevokeBody => RevokedBody,
         certificates::revoke, "certificate.revoke";
+    /// Take back a revocation of certificates.
     UNREVOKE: DELETE "/v1/revocations/{id}", Administer, () => RevokedBody,
         certificates::unrevoke, "certificate.unrevoke";
+    /// List the certificate authorities that each member trusts.
     // Names files of issuers.
     AUTHORITIES: GET "/v1/authorities", Administer, () => AuthoritiesBody, authorities::list;
+    /// Change the certificate authorities that a member trusts.
     CHANGE_TRUST: POST "/v1/authorities/{id}", Administer, TrustChange => Value,
         authorities::change, "authority.change";
+    /// List the named API tokens, without their secrets.
     TOKENS: GET "/v1/tokens", View, () => TokensBody, tokens::list;
+    /// Create a named API token with a role.
     CREATE_TOKEN: POST "/v1/tokens", Administer, CreateTokenBody => CreatedTokenBody,
         tokens::create, "token.create";
+    /// Revoke a named API token.
     REVOKE_TOKEN: DELETE "/v1/tokens/{*name}", Administer, () => Value, tokens::revoke, "token.revoke";
 
     // Members. With `plan=true`, a change needs only `View` and answers with a `MemberPlanBody`.
+    /// List the members according to gossip.
     MEMBERS: GET "/v1/members", View, () => MembersBody, cluster::members;
+    /// List the members according to the Raft leader, with pending changes.
     MEMBERSHIP: GET "/v1/membership", View, () => MembershipBody, members::list;
+    /// Readmit a removed node, or set the role of a new one.
     ADD_MEMBER: POST "/v1/members/{id}", Manage, () => MemberChangedBody | MemberPlanBody,
         members::add, "member.add";
+    /// Remove a member from the cluster.
     // With `revoke=true`, it needs `Administer`.
     REMOVE_MEMBER: DELETE "/v1/members/{id}", Manage, () => MemberChangedBody | MemberPlanBody,
         members::remove, "member.remove";
+    /// Replace the lost data directory of a member by a new one.
     REPLACE_MEMBER: POST "/v1/members/{id}/replace", Manage, () => MemberChangedBody | MemberPlanBody,
         members::replace, "member.replace";
+    /// Make a member a voter.
     PROMOTE_MEMBER: POST "/v1/members/{id}/promote", Manage, () => MemberChangedBody | MemberPlanBody,
         members::promote, "member.promote";
+    /// Make a member an observer.
     DEMOTE_MEMBER: POST "/v1/members/{id}/demote", Manage, () => MemberChangedBody | MemberPlanBody,
         members::demote, "member.demote";
 
     // Topics and partitions.
+    /// List all topics.
     TOPICS: GET "/v1/topics", View, () => TopicsBody, partitions::topics;
+    /// Read or follow the replicas and leaders of one topic.
     TOPIC: GET "/v1/topics/{*name}", View, () => AssignmentsBody as EVENT_STREAM[AssignmentEventBody, ErrorBody],
         assignment_watch::of_topic;
+    /// Create a topic and place its partitions.
     CREATE_TOPIC: POST "/v1/topics", Manage, CreateTopicBody => CreatedTopicBody,
         partitions::create_topic, "topic.create";
+    /// Change the partition count, replication factor or settings of a topic.
     CHANGE_TOPIC: PATCH "/v1/topics/{*name}", Manage, ChangeTopicBody => ChangedBody,
         partitions::change_topic, "topic.change";
+    /// Delete a topic with its partitions.
     DELETE_TOPIC: DELETE "/v1/topics/{*name}", Manage, () => ChangedBody,
         partitions::delete_topic, "topic.delete";
+    /// Read or follow the replicas and leaders of all partitions.
     ASSIGNMENTS: GET "/v1/assignments", View, () => AssignmentsBody as EVENT_STREAM[AssignmentEventBody, ErrorBody],
         assignment_watch::all;
+    /// List the last elections of replicas that were not in sync.
     UNCLEAN_ELECTIONS: GET "/v1/unclean-elections", View, () => UncleanElectionsBody,
         |params| map_view(params, partitions::unclean_elections);
+    /// Elect a replica that is not in sync, and lose the records that it lacks.
     ELECT_UNCLEAN: POST "/v1/unclean-elections", Manage, () => ChangedBody,
         partitions::elect_unclean, "partition.elect-unclean";
+    /// Ask the replicas of a partition where their data ends.
     POSITIONS: GET "/v1/positions", View, () => PositionsBody, partitions::positions;
+    /// Read the progress of the rebalance.
     REBALANCE: GET "/v1/rebalance", View, () => RebalanceBody, |_| view(partitions::rebalance);
+    /// List the moves that a rebalance would make.
     PLAN_REBALANCE: GET "/v1/rebalance/plan", View, () => PlanBody, partitions::plan_rebalance;
+    /// Plan and start a rebalance of partitions across nodes.
     START_REBALANCE: POST "/v1/rebalance", Manage, () => PlanBody,
         partitions::start_rebalance, "rebalance.start";
+    /// Pause a running rebalance.
     PAUSE_REBALANCE: POST "/v1/rebalance/{id}/pause", Manage, () => ChangedBody,
         |params| partitions::control_rebalance(params, RebalanceAction::Pause), "rebalance.pause";
+    /// Continue a paused rebalance.
     RESUME_REBALANCE: POST "/v1/rebalance/{id}/resume", Manage, () => ChangedBody,
         |params| partitions::control_rebalance(params, RebalanceAction::Resume), "rebalance.resume";
+    /// Cancel a rebalance, and return its partitions to their earlier replicas.
     CANCEL_REBALANCE: POST "/v1/rebalance/{id}/cancel", Manage, () => ChangedBody,
         |params| partitions::control_rebalance(params, RebalanceAction::Cancel), "rebalance.cancel";
 
     // Nodes.
+    /// List the registered nodes, with their zones, weights and numbers of replicas.
     NODES: GET "/v1/nodes", View, () => NodesBody, nodes::list;
+    /// Set the share of a node in replicas and leaders.
     SET_WEIGHT: PUT "/v1/nodes/{id}/weight", Manage, () => ChangedBody, nodes::set_weight, "node.weight";
+    /// Restore the configured weight of a node.
     RESET_WEIGHT: DELETE "/v1/nodes/{id}/weight", Manage, () => ChangedBody,
         nodes::reset_weight, "node.weight";
+    /// Move leaderships away from a node, so that it is safe to stop.
     DRAIN: POST "/v1/nodes/{id}/drain", Manage, () => DrainBody, drain::drain, "node.drain";
+    /// Let a drained node lead again.
     RESUME: POST "/v1/nodes/{id}/resume", Manage, () => ResumedBody, drain::resume, "node.resume";
+    /// Read the shares of the active nodes in the hash ring.
     RING: GET "/v1/ring", View, () => RingBody, nodes::ring;
+    /// Draw the hash ring.
     RING_SVG: GET "/v1/ring.svg", View, () => Raw as SVG, nodes::ring_svg;
 
     // Keys.
+    /// List a page of the keys with a prefix, and their values.
     KEYS: GET "/v1/kv", ReadKeys, () => ListingBody, keys::list, "key.read";
+    /// Read the value of a key.
     GET_KEY: GET "/v1/kv/{*key}", ReadKeys, () => Raw as BYTES, keys::get, "key.read";
+    /// Write a key, optionally with a condition or a lifetime.
     PUT_KEY: PUT "/v1/kv/{*key}", ChangeKeys, Raw => ChangedBody, keys::put, "key.put";
+    /// Delete the keys with a prefix.
     DELETE_KEYS: DELETE "/v1/kv", ChangeKeys, () => DeletedKeysBody, txn::delete_prefix, "key.delete-range";
+    /// Delete a key, optionally with a condition.
     DELETE_KEY: DELETE "/v1/kv/{*key}", ChangeKeys, () => ChangedBody, keys::delete, "key.delete";
+    /// Follow the keys with a prefix as server-sent events.
     WATCH: GET "/v1/watch", ReadKeys, () => Raw as EVENT_STREAM[ListingBody, ChangesBody, ErrorBody],
         watch::keys, "key.read";
+    /// Wait for changes of the keys with a prefix (long poll).
+    POLL_CHANGES: GET "/v1/changes", ReadKeys, () => PolledChangesBody, long_poll::changes, "key.read";
+    /// Open a session, in which a repeated write is applied once.
     OPEN_SESSION: POST "/v1/sessions", Sessions, () => SessionBody, keys::open_session, "session.open";
+    /// Keep an unused session from expiring.
     RENEW_SESSION: POST "/v1/sessions/{id}", Sessions, () => SessionBody,
         keys::renew_session, "session.renew";
+    /// Close a session before it expires.
     CLOSE_SESSION: DELETE "/v1/sessions/{id}", Sessions, () => SessionBody,
         keys::close_session, "session.close";
+    /// Compare, read and write several keys atomically.
     TXN: POST "/v1/txn", Sessions, TxnBody => TxnDoneBody, txn::run, "key.txn";
 
     // Leases, locks and elections.
+    /// Create a lease for keys, locks and elections.
     GRANT_LEASE: POST "/v1/leases", Sessions, () => LeaseIdBody, leases::grant, "lease.grant";
+    /// Read the time to live of a lease, and its number of keys.
     LEASE: GET "/v1/leases/{id}", Sessions, () => LeaseStateBody, leases::show;
+    /// Restart the time to live of a lease.
     RENEW_LEASE: POST "/v1/leases/{id}", Sessions, () => LeaseIdBody, leases::renew, "lease.renew";
+    /// End a lease, which deletes its keys and releases its locks.
     REVOKE_LEASE: DELETE "/v1/leases/{id}", Sessions, () => LeaseIdBody, leases::revoke, "lease.revoke";
+    /// Take a lock or wait for it, and get its fencing token.
     LOCK: POST "/v1/locks/{*name}", ChangeKeys, () => ContenderBody, locks::lock, "key.put";
+    /// Read the fencing token of the holder of a lock.
     LOCK_HOLDER: GET "/v1/locks/{*name}", ReadKeys, () => LockHolderBody, locks::holder, "key.read";
+    /// Release a lock, or leave its queue.
     UNLOCK: DELETE "/v1/locks/{*name}", ChangeKeys, () => ChangedBody, locks::unlock, "key.delete";
+    /// Run for leader with a value, and get the fencing token once elected.
     CAMPAIGN: POST "/v1/elections/{*name}", ChangeKeys, Raw => ContenderBody, locks::campaign, "key.put";
+    /// Read or follow the leader of an election, or wait for another one (long poll).
     ELECTION_LEADER: GET "/v1/elections/{*name}", ReadKeys,
         () => LockHolderBody as EVENT_STREAM[LockHolderBody, ErrorBody], locks::leader, "key.read";
+    /// Give up the leadership or candidacy in an election.
     RESIGN: DELETE "/v1/elections/{*name}", ChangeKeys, () => ChangedBody, locks::resign, "key.delete";
 }

@@ -84,7 +84,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Result<Value, Error> {
     let (description, security) = access(route.permission, has("plan"));
     let mut operation = json!({
         "operationId": name,
-        "summary": name.replace('_', " "),
+        "summary": route.summary.trim_end_matches('.'),
         "description": description,
         "security": security,
         "parameters": parameter_list(route, &rules, &query),

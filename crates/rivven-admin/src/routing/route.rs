@@ -11,6 +11,8 @@ use crate::{
 pub(crate) struct Route {
     /// Name of the row.
     pub(crate) name: &'static str,
+    /// Effect of the request, in one sentence.
+    pub(crate) summary: &'static str,
     pub(crate) method: &'static str,
     /// Path with at most one parameter: `{id}` is a number, `{*name}` is the rest of the path, which is not empty and
     /// may contain slashes, and any other `{name}` is one segment.

@@ -116,6 +116,7 @@ fn every_endpoint_is_served_by_its_own_row_with_its_permission() {
             ("PUT", "/v1/nodes/7/weight") => "percent=50",
             ("POST", "/v1/unclean-elections") => "topic=a&partition=0&node=1&reason=fire",
             ("GET", "/v1/positions") => "topic=a&partition=0",
+            ("GET", "/v1/changes") => "from_revision=1",
             ("DELETE", "/v1/kv") => "prefix=a",
             ("POST" | "DELETE", "/v1/locks/7" | "/v1/elections/7") => "lease=1",
             _ => "",
@@ -206,6 +207,18 @@ fn the_openapi_document_has_what_handlers_and_bodies_ask_for() {
             "{pointer}"
         );
     }
+}
+
+#[test]
+fn every_operation_has_a_summary_of_its_own() {
+    let document: serde_json::Value = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
+    let (paths, mut seen) = (document["paths"].as_object().unwrap(), BTreeSet::new());
+    for operation in paths.values().flat_map(|path| path.as_object().unwrap().values()) {
+        let [summary, name] = ["summary", "operationId"].map(|field| operation[field].as_str().unwrap());
+        assert!(summary.split(' ').count() > name.split('_').count(), "{name}");
+        assert!(seen.insert(summary), "{name}");
+    }
+    assert_eq!(seen.len(), ROUTES.len());
 }
 
 #[test]

@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Sender of requests.
 #[derive(Clone, Copy)]
-struct Caller<'a>(&'a Api, &'a str);
+pub(super) struct Caller<'a>(pub(super) &'a Api, pub(super) &'a str);
 
 impl Caller<'_> {
     fn request(self, request: &str, body: String) -> Request<Full<Bytes>> {
@@ -29,27 +29,27 @@ impl Caller<'_> {
     }
 
     async fn send(self, request: &str, body: String) -> (u16, Value) {
-        let answer = self.0.send(self.request(request, body)).await;
+        let answer = Box::pin(self.0.send(self.request(request, body))).await;
         (
             answer.status.as_u16(),
             serde_json::from_slice(&answer.body).unwrap(),
         )
     }
 
-    async fn ok(self, request: &str, body: impl ToString) -> Value {
+    pub(super) async fn ok(self, request: &str, body: impl ToString) -> Value {
         let (status, answer) = self.send(request, body.to_string()).await;
         assert_eq!(status, 200, "{request}: {answer}");
         answer
     }
 
     /// Asserts a refusal such as `409 lock-held`.
-    async fn refused(self, request: &str, body: impl ToString, expected: &str) {
+    pub(super) async fn refused(self, request: &str, body: impl ToString, expected: &str) {
         let (status, answer) = self.send(request, body.to_string()).await;
         let found = format!("{status} {}", answer["code"].as_str().unwrap_or_default());
         assert_eq!(found, expected, "{request} {}: {answer}", body.to_string());
     }
 
-    async fn lease(self) -> Value {
+    pub(super) async fn lease(self) -> Value {
         self.ok("POST /v1/leases?ttl_ms=600000", "").await["lease"].take()
     }
 

@@ -21,7 +21,7 @@ use super::{
     failure::{Failure, unusable_certificate},
     runtime::block_on,
 };
-use crate::client::{AdminClient, ClientError, may_name_token};
+use crate::client::{AdminClient, ClientError, Mount, may_name_token};
 
 /// Admin address of a node on this machine, with the default port.
 const LOCAL_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9640);
@@ -29,8 +29,8 @@ const LOCAL_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST),
 /// Cluster to ask.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AskArgs {
-    /// Admin address of the node to ask over HTTP, or https://ADDR with the certificate chosen below. Default:
-    /// 127.0.0.1:9640, unless a cluster is chosen below or by `rivven-node context`.
+    /// Admin address of the node to ask over HTTP, or https://ADDR with the certificate chosen below. Behind a
+    /// proxy: ADDR/PATH. Default: 127.0.0.1:9640, unless a cluster is chosen below or by `rivven-node context`.
     #[arg(long, value_name = "ADDR", conflicts_with = "server")]
     admin: Option<AdminAddress>,
     /// File with a token for --admin: a copy of the node's admin.token, or what `token create` printed. Default: the
@@ -60,18 +60,23 @@ impl AskArgs {
     /// Returns a client for requests that change nothing. It reads the token file that the node names only if the node
     /// wants a token. Call it in a runtime.
     pub(crate) fn client(&self) -> Result<AdminClient, Failure> {
-        match (self.target()?, &self.admin_token) {
-            (Target::Http(address), None) => Ok(AdminClient::new(address).with_named_token()),
-            (Target::Http(address), Some(path)) => Ok(AdminClient::new(address).with_token(token(path)?)),
-            (Target::Https(address, tls), _) => Ok(AdminClient::https(address, tls)),
-            (Target::Quic(config), _) => AdminClient::remote(&config).map_err(unusable_certificate),
-        }
+        let client = match (self.target()?, &self.admin_token) {
+            (Target::Http(address), None) => AdminClient::new(address).with_named_token(),
+            (Target::Http(address), Some(path)) => AdminClient::new(address).with_token(token(path)?),
+            (Target::Https(address, tls), _) => AdminClient::https(address, tls),
+            (Target::Quic(config), _) => AdminClient::remote(&config).map_err(unusable_certificate)?,
+        };
+        Ok(client.with_mount(self.mount()))
     }
 
     /// Saved context that supplies the addresses of the cluster, if one does.
     pub(crate) fn context(&self) -> Option<UsedContext> {
         let is_chosen = self.admin.is_none() && self.admin_token.is_none();
         self.server.used_context().filter(|_| is_chosen)
+    }
+
+    fn mount(&self) -> Option<Mount> {
+        self.admin.as_ref()?.mount.clone()
     }
 
     fn target(&self) -> Result<Target, Failure> {
@@ -145,7 +150,7 @@ impl ChangeArgs {
             Target::Http(_) => None,
             Target::Https(address, _) => {
                 let tls = config.tls_client().map_err(unusable_certificate)?;
-                Some(AdminClient::https(address, tls))
+                Some(AdminClient::https(address, tls).with_mount(self.asked.mount()))
             }
             Target::Quic(_) => Some(AdminClient::remote(&config).map_err(unusable_certificate)?),
         })
@@ -157,12 +162,13 @@ impl ChangeArgs {
         if let Some(context) = self.asked.context() {
             context.announce();
         }
+        let mount = self.asked.mount();
         let address = match self.asked.target()? {
             Target::Http(address) => address,
-            Target::Https(address, tls) => return Ok(AdminClient::https(address, tls)),
+            Target::Https(address, tls) => return Ok(AdminClient::https(address, tls).with_mount(mount)),
             Target::Quic(config) => return AdminClient::remote(&config).map_err(unusable_certificate),
         };
-        let client = AdminClient::new(address);
+        let client = AdminClient::new(address).with_mount(mount);
         let path = match &self.asked.admin_token {
             None if may_name_token(address) => client.token_file().await?,
             path => path.clone(),

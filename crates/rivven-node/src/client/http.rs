@@ -26,9 +26,19 @@ use super::{
 /// Creates the socket that connects to an address.
 pub type MakeSocket = Arc<dyn Fn(SocketAddr) -> io::Result<TcpSocket> + Send + Sync>;
 
+/// Place of the admin API in another server, such as a proxy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Mount {
+    /// Header `Host`, by which that server may choose among its sites.
+    pub(crate) host: String,
+    /// Prefix of all paths, with a slash at its start and none at its end.
+    pub(crate) path: String,
+}
+
 /// Address of an admin API, and the open connection to it.
 pub(super) struct HttpServer {
     pub(super) address: SocketAddr,
+    pub(super) mount: Option<Arc<Mount>>,
     pub(super) token: Option<String>,
     pub(super) sockets: Option<MakeSocket>,
     /// Certificate for HTTPS; `None` for plain HTTP.
@@ -53,6 +63,7 @@ impl HttpServer {
     pub(super) const fn new(address: SocketAddr) -> Self {
         Self {
             address,
+            mount: None,
             token: None,
             sockets: None,
             tls: None,
@@ -64,6 +75,7 @@ impl HttpServer {
     pub(super) fn renew(&self) -> Self {
         Self {
             address: self.address,
+            mount: self.mount.clone(),
             token: self.token.clone(),
             sockets: self.sockets.clone(),
             tls: self.tls.clone(),
@@ -146,10 +158,14 @@ impl HttpServer {
         ask: Ask<'_>,
         deadline: Instant,
     ) -> Result<Response<Incoming>, ClientError> {
+        let (host, prefix) = match &self.mount {
+            Some(mount) => (mount.host.clone(), mount.path.as_str()),
+            None => (self.address.to_string(), ""),
+        };
         let mut request = Request::builder()
             .method(ask.method)
-            .uri(ask.path)
-            .header(HOST, self.address.to_string());
+            .uri(format!("{prefix}{}", ask.path))
+            .header(HOST, host);
         if let Some((name, value)) = ask.header {
             request = request.header(name, value);
         }

@@ -6,7 +6,7 @@ use rivven_cluster::ClientConfig;
 use rivven_node::{client::AdminClient, harness::Harness};
 use tokio::time::{Instant, timeout};
 
-use crate::support::{LIMIT, fails, options, prints, program, until};
+use crate::support::{LIMIT, curl, fails, options, prints, program, until};
 
 /// Node whose admin API other machines reach, and certificates of operators and a client.
 async fn open_node() -> (Harness, SocketAddr) {
@@ -30,6 +30,16 @@ async fn open_node() -> (Harness, SocketAddr) {
     })
     .await;
     (harness, SocketAddr::from(([127, 0, 0, 1], port)))
+}
+
+#[tokio::test]
+async fn an_address_that_speaks_only_tls_serves_every_host_name() {
+    let (harness, _) = open_node().await;
+    for (path, expected) in [("/metrics", "# TYPE"), ("/v1/status", "token-missing")] {
+        let mut request = curl(harness.node(1).unwrap(), path, &harness.dir().join("tls/ca.pem"));
+        let answer = prints(request.args(["--header", "Host: balancer.example"]));
+        assert!(answer.contains(expected), "{answer}");
+    }
 }
 
 #[tokio::test]

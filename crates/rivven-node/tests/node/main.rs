@@ -25,6 +25,7 @@ mod memory;
 mod monitoring;
 mod operating;
 mod output;
+mod proxy;
 mod quotas;
 mod records;
 mod remote;

@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
+use hyper::http::uri::PathAndQuery;
 use rivven_cluster::PeerAddr;
 
-use crate::cli::failure::Failure;
+use crate::{cli::failure::Failure, client::Mount};
 
 /// Number of addresses of a name that are tried.
 const MAX_ADDRESSES: usize = 8;
@@ -16,11 +17,12 @@ const MAX_ADDRESSES: usize = 8;
 /// Time after which the next address of a name is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Address with the scheme `http://`, the default, or `https://`.
+/// Address with the scheme `http://`, the default, or `https://`, and optionally a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AdminAddress {
     pub(crate) is_tls: bool,
     host: PeerAddr,
+    pub(crate) mount: Option<Mount>,
 }
 
 impl From<SocketAddr> for AdminAddress {
@@ -28,6 +30,7 @@ impl From<SocketAddr> for AdminAddress {
         Self {
             is_tls: false,
             host: address.into(),
+            mount: None,
         }
     }
 }
@@ -42,12 +45,30 @@ impl FromStr for AdminAddress {
             Some(("https", host)) => (true, host),
             Some(_) => return Err("write http:// or https://".to_owned()),
         };
-        let host = host.strip_suffix('/').unwrap_or(host);
+        let (host, path) = host.split_at(host.find('/').unwrap_or(host.len()));
+        let mount = mount(host, path.trim_end_matches('/'))?;
         let host = host
             .parse()
             .map_err(|error| format!("{error}; write HOST:PORT or https://HOST:PORT"))?;
-        Ok(Self { is_tls, host })
+        Ok(Self { is_tls, host, mount })
     }
+}
+
+fn mount(host: &str, path: &str) -> Result<Option<Mount>, String> {
+    if path.is_empty() {
+        return Ok(None);
+    }
+    if !path
+        .parse::<PathAndQuery>()
+        .is_ok_and(|parsed| parsed.path() == path)
+    {
+        return Err("write a percent-encoded path without `?` and `#`".to_owned());
+    }
+    if path.starts_with("/v1/") || path == "/v1" {
+        return Err("write only the part of the address before /v1".to_owned());
+    }
+    let (host, path) = (host.to_owned(), path.to_owned());
+    Ok(Some(Mount { host, path }))
 }
 
 impl AdminAddress {
@@ -97,6 +118,21 @@ mod tests {
         assert_eq!(first_listening(&[closed, open]), Some(open));
         assert_eq!(first_listening(&[closed, closed]), Some(closed));
         assert_eq!(first_listening(&[]), None);
+    }
+
+    #[test]
+    fn an_address_may_have_a_path() {
+        let path = |text: &str| {
+            text.parse::<AdminAddress>()
+                .map(|address| address.mount.map(|mount| mount.path))
+        };
+        assert_eq!(path("a:1/"), Ok(None));
+        for text in ["a:1/b/c", "http://[::1]:1/b/c/"] {
+            assert_eq!(path(text), Ok(Some("/b/c".to_owned())), "{text}");
+        }
+        for text in ["a:1/b?c", "a:1/b#c", "a:1/b c", "a:1/v1/", "/b"] {
+            assert!(path(text).is_err(), "{text}");
+        }
     }
 
     #[test]
