@@ -2,6 +2,7 @@
 //! for those that the toolchain has.
 
 pub(crate) mod arm;
+pub(crate) mod macos_windows;
 
 use std::{collections::BTreeSet, path::Path, process::Command};
 
@@ -73,7 +74,7 @@ pub(crate) fn main(root: &Path) -> Result<()> {
             check(root, target)?;
             "; rivven-node compiles"
         } else {
-            "; not compiled, because the toolchain does not have this target"
+            "; not compiled, because the toolchain does not have this target (see `cargo xtask macos-windows`)"
         };
         println!("{target:<28} {} packages, none needs C{checked}", packages.len());
     }

@@ -45,6 +45,8 @@ enum Command {
     /// Build for 64-bit Arm, and run the tests of the cryptography and a cluster with x86-64 nodes under QEMU. Needs
     /// Debian and micromamba.
     Arm,
+    /// Compile the program and the libraries for macOS and Windows, without linking. Needs micromamba.
+    MacosWindows,
     /// Build static programs for Linux, with checksums and a software bill of materials.
     Dist(dist::Args),
     /// Install rivven-node from packages and from git without a C compiler, and build a program that uses the
@@ -123,6 +125,7 @@ fn main() -> ExitCode {
         Command::Tidy => tidy::report(root),
         Command::Cross => cross::main(root).map(|()| true),
         Command::Arm => cross::arm::main(root).map(|()| true),
+        Command::MacosWindows => cross::macos_windows::main(root).map(|()| true),
         Command::Dist(args) => dist::main(root, &args).map(|()| true),
         Command::Install => install::main(root).map(|()| true),
         Command::Manifests(args) => manifests::main(root, args).map(|()| true),

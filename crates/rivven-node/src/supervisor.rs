@@ -80,13 +80,13 @@ fn status(cluster: &Cluster) -> String {
 /// Sends one datagram. A socket name that begins with `@` is in the abstract namespace of Linux.
 #[cfg(unix)]
 fn send(socket: &OsString, message: &str) -> io::Result<()> {
-    use std::os::unix::{ffi::OsStrExt as _, net::UnixDatagram};
+    use std::os::unix::net::UnixDatagram;
 
     let sender = UnixDatagram::unbound()?;
     // A full queue of the manager must not stop the node.
     sender.set_nonblocking(true)?;
     #[cfg(target_os = "linux")]
-    if let Some(name) = socket.as_bytes().strip_prefix(b"@") {
+    if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
         use std::os::{linux::net::SocketAddrExt as _, unix::net::SocketAddr};
 
         let address = SocketAddr::from_abstract_name(name)?;

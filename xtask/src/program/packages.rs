@@ -33,7 +33,7 @@ pub(crate) fn unpack(dir: &Path, conda: &[&str], debian: &[&str]) -> Result<()> 
             .args(debian)
             .current_dir(&folder))
     };
-    if download().is_err() {
+    if !debian.is_empty() && download().is_err() {
         // New systems have no list of packages.
         run(Command::new("apt-get").args(["update"]))?;
         download()?;
