@@ -1,442 +1,277 @@
-//! `cargo xtask ci`: all checks that a change must pass. None of them modifies files.
+//! `cargo xtask ci`: all checks that a change must pass. They write only to the target directory.
+
+pub(crate) mod steps;
+mod times;
 
 use std::{
-    path::Path,
+    collections::BTreeMap,
+    fs::{self, File},
+    path::{Path, PathBuf},
     process::Command,
-    time::{Duration, Instant},
+    sync::{Mutex, MutexGuard, PoisonError},
+    thread,
+    time::Instant,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, ensure};
 
-/// Check with its name and its command.
-struct Step {
-    name: &'static str,
-    command: &'static [&'static str],
-    /// Additional environment variables.
-    env: &'static [(&'static str, &'static str)],
-}
+use self::{
+    steps::{Mode, Step},
+    times::Times,
+};
+use crate::program;
 
-const fn cargo(name: &'static str, command: &'static [&'static str]) -> Step {
-    Step {
-        name,
-        command,
-        env: &[],
-    }
-}
+/// File with the usual times of the steps.
+const USUAL_TIMES: &str = ".ci/times";
 
-/// Command for the checker in `xtask/porcupine`, which is a workspace of its own.
-macro_rules! porcupine {
-    ($command:literal $(, $argument:literal)*) => {
-        cargo(
-            concat!("porcupine: ", $command),
-            &[$command, "--manifest-path", "xtask/porcupine/Cargo.toml", $($argument),*],
-        )
-    };
-}
-
-/// Run of the nemesis on hosts.
-macro_rules! nemesis {
-    ($name:literal $(, $argument:literal)*) => {
-        cargo($name, &["xtask", "cluster-test", "--require-hosts", "nemesis", $($argument),*])
-    };
-}
-
-/// Checks of every change. They take half an hour to an hour on two cores with nothing built. The checks that find
-/// most faults per minute come first. All commands of the README are included word for word.
-const STEPS: &[Step] = &[
-    cargo("format", &["fmt", "--all", "--check"]),
-    cargo("tidy", &["xtask", "tidy"]),
-    cargo("test", &["test", "--workspace"]),
-    cargo("demo", &["run", "--", "demo"]),
-    cargo("example: embed", &["run", "--example", "embed"]),
-    cargo("example: embed, again", &["run", "--example", "embed"]),
-    cargo("example: counter", &["run", "--example", "counter"]),
-    cargo("example: broker", &["run", "--example", "broker"]),
-    cargo("example: python", &["xtask", "python-example"]),
-    cargo("python", &["xtask", "python", "--require"]),
-    cargo("cluster-test", &["xtask", "cluster-test", "--require-hosts"]),
-    porcupine!("fmt", "--check"),
-    porcupine!("test", "--target-dir", "target/porcupine"),
-    porcupine!(
-        "clippy",
-        "--target-dir",
-        "target/porcupine",
-        "--",
-        "--deny",
-        "warnings"
-    ),
-    nemesis!("nemesis", "--nodes", "5", "--seed", "1"),
-    cargo(
-        "simulation",
-        &["xtask", "sim", "--seeds", "0..4", "--seconds", "20"],
-    ),
-    cargo(
-        "simulation: sick nodes",
-        &[
-            "xtask",
-            "sim",
-            "--seeds",
-            "0..4",
-            "--seconds",
-            "20",
-            "--scenario",
-            "sick",
-        ],
-    ),
-    cargo(
-        "simulation: consensus",
-        &[
-            "xtask",
-            "sim",
-            "--seeds",
-            "0..4",
-            "--seconds",
-            "20",
-            "--scenario",
-            "raft",
-        ],
-    ),
-    cargo(
-        "clippy",
-        &[
-            "clippy",
-            "--workspace",
-            "--all-targets",
-            "--features=kafka",
-            "--",
-            "--deny",
-            "warnings",
-        ],
-    ),
-    Step {
-        name: "docs",
-        command: &["doc", "--workspace", "--no-deps"],
-        env: &[("RUSTDOCFLAGS", "--deny warnings")],
-    },
-    cargo(
-        "no_std: swim",
-        &["check", "-p", "rivven-swim", "--no-default-features"],
-    ),
-    cargo(
-        "no_std: hashring",
-        &["check", "-p", "rivven-hashring", "--no-default-features"],
-    ),
-    cargo(
-        "raft without signatures",
-        &["check", "-p", "rivven-raft", "--no-default-features"],
-    ),
-    cargo("swim without TLS", &["check", "-p", "rivven-swim"]),
-    cargo("cross", &["xtask", "cross"]),
-    cargo("manifests", &["xtask", "manifests", "--require"]),
-    cargo("kubernetes", &["xtask", "kubernetes", "--require"]),
-    cargo("systemd", &["xtask", "systemd", "--require"]),
-    cargo(
-        "package",
-        &[
-            "package",
-            "--workspace",
-            "--no-verify",
-            "--allow-dirty",
-            "--quiet",
-        ],
-    ),
-];
-
-/// Environment of the steps that share the optimised build with assertions, the profile `sweep`.
-const SWEEPS: &[(&str, &str)] = &[("RIVVEN_SWEEPS", "1")];
-
-/// Short run of a benchmark, which shows that it works.
-macro_rules! bench {
-    ($name:literal) => {
-        Step {
-            name: concat!("bench: ", $name),
-            command: &[
-                "run",
-                "--quiet",
-                "--profile",
-                "sweep",
-                "--bin",
-                "xtask",
-                "--",
-                "bench",
-                $name,
-                "--quick",
-            ],
-            env: SWEEPS,
-        }
-    };
-}
-
-/// Additional checks of `--long`: sweeps over many seeds, upgrades, benchmarks, and other builds.
-const LONG: &[Step] = &[
-    Step {
-        name: "sweeps",
-        command: &[
-            "test",
-            "--workspace",
-            "--profile",
-            "sweep",
-            "--",
-            "--include-ignored",
-        ],
-        env: SWEEPS,
-    },
-    cargo(
-        "simulation: 300",
-        &["xtask", "sim", "--release", "--seeds", "0..300"],
-    ),
-    cargo(
-        "simulation: kills",
-        &[
-            "xtask",
-            "sim",
-            "--release",
-            "--seeds",
-            "0..200",
-            "--scenario",
-            "kills",
-        ],
-    ),
-    cargo(
-        "simulation: stuck replicas",
-        &[
-            "xtask",
-            "sim",
-            "--release",
-            "--seeds",
-            "0..30",
-            "--scenario",
-            "stuck-replicas",
-        ],
-    ),
-    cargo(
-        "simulation: mistakes of an operator",
-        &[
-            "xtask",
-            "sim",
-            "--release",
-            "--seeds",
-            "0..34",
-            "--seconds",
-            "30",
-            "--scenario",
-            "operator",
-        ],
-    ),
-    cargo(
-        "simulation: sick nodes, 200",
-        &[
-            "xtask",
-            "sim",
-            "--release",
-            "--seeds",
-            "0..200",
-            "--scenario",
-            "sick",
-        ],
-    ),
-    cargo(
-        "simulation: sick nodes of five",
-        &[
-            "xtask",
-            "sim",
-            "--release",
-            "--seeds",
-            "0..50",
-            "--nodes",
-            "5",
-            "--scenario",
-            "sick",
-        ],
-    ),
-    cargo(
-        "simulation: sick at once",
-        &[
-            "xtask",
-            "sim",
-            "--release",
-            "--seeds",
-            "0..100",
-            "--scenario",
-            "sick-at-once",
-        ],
-    ),
-    cargo(
-        "simulation: consensus, 300",
-        &[
-            "xtask",
-            "sim",
-            "--release",
-            "--seeds",
-            "0..300",
-            "--scenario",
-            "raft",
-        ],
-    ),
-    cargo("simulation: defects", &["xtask", "sim", "--defects"]),
-    cargo(
-        "simulation: scripts",
-        &[
-            "xtask",
-            "sim",
-            "--release",
-            "--seeds",
-            "0..4",
-            "--scenario",
-            "all",
-        ],
-    ),
-    cargo(
-        "upgrades",
-        &[
-            "xtask",
-            "cluster-test",
-            "--require-hosts",
-            "upgrade",
-            "upgrade-from-wire1",
-            "upgrade-from-wire0",
-        ],
-    ),
-    nemesis!(
-        "nemesis: three nodes",
-        "--nodes",
-        "3",
-        "--duration",
-        "900",
-        "--release"
-    ),
-    nemesis!(
-        "nemesis: five nodes",
-        "--nodes",
-        "5",
-        "--duration",
-        "900",
-        "--release"
-    ),
-    cargo(
-        "beside etcd",
-        &["xtask", "cluster-test", "--require-hosts", "beside-etcd"],
-    ),
-    cargo(
-        "kafka clients",
-        &["xtask", "cluster-test", "--require-hosts", "kafka-clients"],
-    ),
-    bench!("rpc"),
-    bench!("raft"),
-    bench!("ring"),
-    bench!("plan"),
-    bench!("group"),
-    bench!("store"),
-    bench!("log"),
-    bench!("swim"),
-    bench!("scale"),
-    cargo("openapi", &["xtask", "openapi", "--require"]),
-    cargo("fuzz", &["xtask", "fuzz", "--seconds", "10"]),
-    cargo("providers", &["xtask", "providers", "--require"]),
-    cargo("install", &["xtask", "install"]),
-    cargo("arm", &["xtask", "arm"]),
-];
-
-/// Commands of `cargo xtask fix`.
-const REWRITES: &[Step] = &[
-    cargo(
-        "clippy",
-        &[
-            "clippy",
-            "--workspace",
-            "--all-targets",
-            "--features=kafka",
-            "--fix",
-            "--allow-dirty",
-            "--allow-staged",
-        ],
-    ),
-    cargo("format", &["fmt", "--all"]),
-];
+/// Time after which a part should be split. Exceeding it is no failure, because machines differ.
+const PART_SECONDS: u64 = 25 * 60;
 
 /// Extent of the checks.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Args {
-    /// Also run long checks: sweeps over many seeds, upgrades, benchmarks, other builds. Takes more than an hour.
+    /// Parts or steps to run, also those of --long. Default: all.
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Also run long checks: sweeps over many seeds, upgrades, benchmarks, other builds. Takes hours.
     #[arg(long)]
     long: bool,
-    /// Start with this step, and skip earlier ones.
-    #[arg(long, value_name = "STEP")]
+    /// List the parts and steps with their commands.
+    #[arg(long)]
+    list: bool,
+    /// Start with this part or step, and skip earlier ones.
+    #[arg(long, value_name = "NAME")]
     from: Option<String>,
+    /// Skip the steps that have passed on this commit.
+    #[arg(long)]
+    resume: bool,
+    /// Run the remaining steps after a failure.
+    #[arg(long)]
+    keep_going: bool,
 }
 
-/// Runs every check in the workspace at `root`, and stops at the first failure.
+/// Runs the selected checks in the workspace at `root`.
 pub(crate) fn check(root: &Path, args: &Args) -> Result<()> {
-    let long = if args.long { LONG } else { &[] };
-    let steps: Vec<&Step> = STEPS.iter().chain(long).collect();
-    let first = match &args.from {
-        None => 0,
-        Some(from) => {
-            let names: Vec<&str> = steps.iter().map(|step| step.name).collect();
-            let first = names.iter().position(|name| name == from);
-            first.with_context(|| format!("no step `{from}`; they are: {}", names.join(", ")))?
+    let steps = select(args)?;
+    if args.list {
+        for step in &steps {
+            println!("{:<21} {:<23} cargo {}", step.part, step.name, step.command);
         }
-    };
-    run(root, steps.into_iter().skip(first))
+        return Ok(());
+    }
+    Run::new(root, program::target_directory(root)?.join("ci"), args)?.all(&steps)
 }
 
 /// Runs all automatic rewrites.
 pub(crate) fn fix(root: &Path) -> Result<()> {
-    run(root, REWRITES)
+    for command in steps::REWRITES {
+        let status = Command::new("cargo")
+            .args(command.split(' '))
+            .current_dir(root)
+            .status()?;
+        ensure!(status.success(), "`cargo {command}` failed");
+    }
+    Ok(())
+}
+
+fn select(args: &Args) -> Result<Vec<Step>> {
+    let mut steps = steps::all(args.long || !args.names.is_empty());
+    let is_named = |step: &Step, name: &String| step.name == *name || step.part == name;
+    let position = |name| {
+        let found = steps.iter().position(|step| is_named(step, name));
+        found.with_context(|| format!("no part or step `{name}`; see `cargo xtask ci --long --list`"))
+    };
+    for name in &args.names {
+        position(name)?;
+    }
+    let first = args.from.as_ref().map_or(Ok(0), position)?;
+    steps.drain(..first);
+    steps.retain(|step| args.names.is_empty() || args.names.iter().any(|name| is_named(step, name)));
+    ensure!(!steps.is_empty(), "--from skips all named steps");
+    Ok(steps)
+}
+
+/// One run of the checks.
+struct Run<'a> {
+    root: &'a Path,
+    /// Directory for the times, and for the builds and output of background steps.
+    dir: PathBuf,
+    args: &'a Args,
+    commit: Option<String>,
+    /// Seconds of each step that has ended; `None` if it has failed. The lock also guards the file of times.
+    ended: Mutex<BTreeMap<String, Option<u64>>>,
 }
 
 #[expect(
     clippy::disallowed_methods,
     reason = "how long a build takes is wall-clock time"
 )]
-fn run<'a>(root: &Path, steps: impl IntoIterator<Item = &'a Step>) -> Result<()> {
-    let mut times: Vec<(&str, Duration)> = Vec::new();
-    for step in steps {
-        println!("==> {}: cargo {}", step.name, step.command.join(" "));
+impl<'a> Run<'a> {
+    fn new(root: &'a Path, dir: PathBuf, args: &'a Args) -> Result<Self> {
+        fs::create_dir_all(&dir)?;
+        let (commit, ended) = (clean_commit(root), Mutex::default());
+        ensure!(
+            commit.is_some() || !args.resume,
+            "--resume needs a commit without changes; commit them, or use --from"
+        );
+        Ok(Self {
+            root,
+            dir,
+            args,
+            commit,
+            ended,
+        })
+    }
+
+    fn all(&self, steps: &[Step]) -> Result<()> {
         let start = Instant::now();
-        let status = Command::new("cargo")
-            .args(step.command)
-            .envs(step.env.iter().copied())
-            .current_dir(root)
-            .status()?;
-        times.push((step.name, start.elapsed()));
-        if !status.success() {
-            bail!(
-                "{} failed; run `cargo {}` to see it alone, and begin here again with `--from '{}'`",
-                step.name,
-                step.command.join(" "),
-                step.name
-            );
+        let mut parts = steps.chunk_by(|one, next| one.part == next.part);
+        while let Some(part) = parts.next() {
+            thread::scope(|scope| {
+                if part.iter().all(|step| step.mode == Mode::Background) {
+                    scope.spawn(|| self.part(part));
+                    self.part(parts.next().unwrap_or_default());
+                } else {
+                    self.part(part);
+                }
+            });
+        }
+        self.report(steps);
+        let ended = self.ended();
+        let failed = ended.iter().filter(|(_, seconds)| seconds.is_none());
+        let failed = failed
+            .map(|(name, _)| name.as_str())
+            .collect::<Vec<_>>()
+            .join(" ");
+        ensure!(
+            failed.is_empty(),
+            "failed: {failed}; repeat with `cargo xtask ci {failed}`, and continue with --resume or --from"
+        );
+        println!(
+            "==> {} steps passed; this run took {} s",
+            ended.len(),
+            start.elapsed().as_secs()
+        );
+        Ok(())
+    }
+
+    fn part(&self, steps: &[Step]) {
+        for step in steps {
+            if !self.args.keep_going && self.ended().values().any(Option::is_none) {
+                return;
+            }
+            let seconds = self.step(step);
+            match &seconds {
+                Ok(seconds) => println!("==> {}: passed in {seconds} s", step.name),
+                Err(error) => println!("==> {}: FAILED: {error:#}", step.name),
+            }
+            self.ended().insert(step.name.clone(), seconds.ok());
         }
     }
-    println!("==> all checks passed");
-    for (name, time) in times {
-        println!("    {name:<18}{:>7.1} s", time.as_secs_f64());
+
+    /// Runs a step unless it can be skipped, and returns its seconds.
+    fn step(&self, step: &Step) -> Result<u64> {
+        if let Some(commit) = self.commit.as_ref().filter(|_| self.args.resume)
+            && let Some(seconds) = self.with_times(|times| times.passed_on(&step.name, commit))?
+        {
+            println!("==> {}: skipped, because it has run on {commit}", step.name);
+            return Ok(seconds);
+        }
+        self.with_times(|times| times.remove(&step.name))?;
+        println!("==> {}: cargo {}", step.name, step.command);
+        let start = Instant::now();
+        self.execute(step)?;
+        let seconds = start.elapsed().as_secs();
+        let commit = clean_commit(self.root).filter(|commit| Some(commit) == self.commit.as_ref());
+        self.with_times(|times| times.insert(&step.name, seconds, commit))?;
+        Ok(seconds)
     }
-    Ok(())
+
+    fn execute(&self, step: &Step) -> Result<()> {
+        let log = self.dir.join(format!("{}.log", step.name));
+        let mut cargo = Command::new("cargo");
+        match step.mode {
+            Mode::Plain => {}
+            Mode::Sweep | Mode::Bench => {
+                cargo.env("RIVVEN_SWEEPS", "1");
+            }
+            Mode::Background => {
+                let output = File::create(&log)?;
+                cargo = Command::new("nice");
+                cargo
+                    .args(["-n", "19", "cargo"])
+                    .env("CARGO_TARGET_DIR", &self.dir);
+                cargo.stdout(output.try_clone()?).stderr(output);
+            }
+        }
+        if step.command.starts_with("doc ") {
+            cargo.env("RUSTDOCFLAGS", "--deny warnings");
+        }
+        let status = cargo
+            .args(step.command.split(' '))
+            .current_dir(self.root)
+            .status()?;
+        if !status.success() && step.mode == Mode::Background {
+            print!("{}", String::from_utf8_lossy(&fs::read(log)?));
+        }
+        ensure!(status.success(), "{status}");
+        Ok(())
+    }
+
+    /// Reads the times of this clone, lets `change` change them, and writes them.
+    fn with_times<T>(&self, change: impl FnOnce(&mut Times) -> T) -> Result<T> {
+        let (_lock, path) = (self.ended(), self.dir.join("times"));
+        let mut times = Times::read(&path);
+        let result = change(&mut times);
+        times.write(&path)?;
+        Ok(result)
+    }
+
+    fn report(&self, steps: &[Step]) {
+        let (usual, ended) = (Times::read(&self.root.join(USUAL_TIMES)), self.ended());
+        for part in steps.chunk_by(|one, next| one.part == next.part) {
+            let total: u64 = part.iter().filter_map(|step| *ended.get(&step.name)?).sum();
+            let remark = if total > PART_SECONDS {
+                "  TOO LONG for one part"
+            } else {
+                ""
+            };
+            println!(
+                "{:<28}{total:>6} s{remark}",
+                part.first().map_or("", |step| step.part)
+            );
+            for Step { name, .. } in part {
+                match ended.get(name) {
+                    Some(Some(seconds)) => {
+                        println!("    {name:<24}{seconds:>6} s{}", usual.remark(name, *seconds))
+                    }
+                    Some(None) => println!("    {name:<24}  FAILED"),
+                    None => println!("    {name:<24} not run"),
+                }
+            }
+        }
+    }
+
+    fn ended(&self) -> MutexGuard<'_, BTreeMap<String, Option<u64>>> {
+        self.ended.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Commit of the files at `root`; `None` if they differ from it, or are in no repository.
+fn clean_commit(root: &Path) -> Option<String> {
+    let git = |words: &str| {
+        let output = Command::new("git")
+            .args(words.split(' '))
+            .current_dir(root)
+            .output()
+            .ok()?;
+        String::from_utf8(output.stdout)
+            .ok()
+            .filter(|_| output.status.success())
+    };
+    git("--no-optional-locks status --porcelain").filter(String::is_empty)?;
+    Some(git("rev-parse --short=12 HEAD")?.trim().to_owned())
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_command_of_the_readme_is_a_step() {
-        let readme = include_str!("../../README.md");
-        let blocks = readme
-            .split("```sh\n")
-            .skip(1)
-            .filter_map(|rest| rest.split_once("```"));
-        let commands: Vec<_> = blocks.flat_map(|(block, _)| block.lines()).collect();
-        assert!(!commands.is_empty());
-        for command in commands {
-            let known = STEPS
-                .iter()
-                .any(|step| format!("cargo {}", step.command.join(" ")) == command);
-            assert!(
-                known,
-                "`{command}` is shown to users and not run by `cargo xtask ci`"
-            );
-        }
-    }
-}
+mod tests;

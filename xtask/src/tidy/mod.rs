@@ -12,6 +12,7 @@ mod modules;
 mod problems;
 mod sizes;
 mod sources;
+mod tiers;
 
 use std::path::{Path, PathBuf};
 
@@ -62,6 +63,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
     let files = Files::of(root)?;
     let mut findings = top_level(root)?;
     findings.extend(edges::check(root)?);
+    findings.extend(tiers::check(root)?);
     findings.extend(sources::check(&files));
     findings.extend(methods::check(&files));
     findings.extend(modules::check(&files));

@@ -1,6 +1,6 @@
 //! Golden files: complete files written by an earlier build, which this build must read.
 //!
-//! `RIVVEN_WRITE_GOLDEN=1 cargo test -p rivven-raft-store golden_files` regenerates them. Do this only together with a
+//! `RIVVEN_WRITE_GOLDEN=1 cargo test --test store golden_files` regenerates them. Do this only together with a
 //! new version number and a line in `docs/formats/disk.md`.
 
 use std::{

@@ -1,0 +1,231 @@
+//! Tables of the checks.
+
+/// Name of a step, and the arguments of cargo, separated by spaces.
+type Row = (&'static str, &'static str);
+
+/// Name of a part, which should take at most 25 minutes on two cores; how its steps run; and their tables.
+type Part = (&'static str, Mode, &'static [&'static [Row]]);
+
+/// Checks of every change. All commands of the README are included word for word.
+const EVERY_CHANGE: &[Part] = &[
+    ("build", Mode::Plain, &[BUILD]),
+    ("lints", Mode::Background, &[LINTS]),
+    (
+        "tests",
+        Mode::Plain,
+        &[FIRST_TIER, COMPONENT_TESTS, CLUSTER_TESTS],
+    ),
+    ("programs", Mode::Plain, &[PROGRAMS]),
+    ("hosts", Mode::Plain, &[HOSTS]),
+];
+
+/// Additional checks of `--long`.
+const LONG: &[Part] = &[
+    ("optimised", Mode::Plain, &[OPTIMISED]),
+    ("sweeps", Mode::Sweep, &[FIRST_TIER]),
+    ("sweeps-of-components", Mode::Sweep, &[COMPONENT_TESTS]),
+    ("sweeps-of-clusters", Mode::Sweep, &[CLUSTER_TESTS]),
+    ("seeds", Mode::Plain, &[SEEDS]),
+    ("sick-seeds", Mode::Plain, &[SICK_SEEDS]),
+    ("defects", Mode::Plain, &[&[("defects", "xtask sim --defects")]]),
+    ("upgrades", Mode::Plain, &[UPGRADES]),
+    ("nemesis-3", Mode::Plain, &[&[NEMESIS_3]]),
+    ("nemesis-5", Mode::Plain, &[&[NEMESIS_5]]),
+    ("peers", Mode::Plain, &[PEERS]),
+    ("benchmarks", Mode::Bench, &[BENCHMARKS]),
+    ("installs", Mode::Plain, &[INSTALLS]),
+    ("platforms", Mode::Plain, &[PLATFORMS]),
+];
+
+#[rustfmt::skip]
+const BUILD: &[Row] = &[
+    ("format", "fmt --all --check"),
+    ("tidy", "xtask tidy"),
+    ("python", "xtask python --require"),
+    ("manifests", "xtask manifests --require"),
+    ("cross", "xtask cross"),
+    ("package", "package --workspace --no-verify --allow-dirty --quiet"),
+    // One build of both tiers keeps all cores busy.
+    ("build-tests", "test --workspace --no-run --lib --bins --test *"),
+];
+
+#[rustfmt::skip]
+const LINTS: &[Row] = &[
+    ("clippy", "clippy --workspace --all-targets --features=kafka -- --deny warnings"),
+    // `--all-targets` leaves out the integration tests of the second tier.
+    ("clippy-tests", "clippy --workspace --test * --features=kafka -- --deny warnings"),
+    ("docs", "doc --workspace --no-deps"),
+    ("swim-no-std", "check -p rivven-swim --no-default-features"),
+    ("hashring-no-std", "check -p rivven-hashring --no-default-features"),
+    ("raft-no-signatures", "check -p rivven-raft --no-default-features"),
+    ("swim-no-tls", "check -p rivven-swim"),
+    ("porcupine-format", "fmt --manifest-path xtask/porcupine/Cargo.toml --check"),
+    ("porcupine-test", "test --manifest-path xtask/porcupine/Cargo.toml --target-dir target/porcupine"),
+    ("porcupine-clippy", "clippy --manifest-path xtask/porcupine/Cargo.toml -- --deny warnings"),
+];
+
+const FIRST_TIER: &[Row] = &[("test", "test --workspace")];
+
+/// Second tier, whose targets have `test = false`: the tests of single components.
+#[rustfmt::skip]
+const COMPONENT_TESTS: &[Row] = &[
+    ("test-transport", "unit rivven-transport"),
+    ("test-store", "test --workspace --test store"),
+    ("test-raft", "unit rivven-raft"),
+    ("test-raft-groups", "test --workspace --test group --test backup_memory --test snapshot_memory"),
+    ("test-released", "test --workspace --test released"),
+    ("test-xtask", "test --workspace --bin xtask"),
+];
+
+/// Second tier: the tests of whole clusters.
+#[rustfmt::skip]
+const CLUSTER_TESTS: &[Row] = &[
+    ("test-problems", "test --workspace --test problems"),
+    ("test-world", "test --workspace --test world --test unfit_nodes"),
+    ("test-cluster", "test --workspace --test cluster"),
+    ("test-streams", "test --workspace --test streams --test groups"),
+    ("test-admin", "test --workspace --test api --test embedded"),
+    ("test-node", "test --workspace --test node"),
+];
+
+#[rustfmt::skip]
+const PROGRAMS: &[Row] = &[
+    ("demo", "run -- demo"),
+    ("example-embed", "run --example embed"),
+    ("example-embed-again", "run --example embed"),
+    ("example-counter", "run --example counter"),
+    ("example-broker", "run --example broker"),
+    ("example-python", "xtask python-example"),
+    ("sim", "xtask sim --seeds 0..4 --seconds 20"),
+    ("sim-sick", "xtask sim --seeds 0..4 --seconds 20 --scenario sick"),
+    ("sim-raft", "xtask sim --seeds 0..4 --seconds 20 --scenario raft"),
+];
+
+#[rustfmt::skip]
+const HOSTS: &[Row] = &[
+    ("cluster-test", "xtask cluster-test --require-hosts"),
+    ("nemesis", "xtask cluster-test --require-hosts nemesis --nodes 5 --seed 1"),
+    ("kubernetes", "xtask kubernetes --require"),
+    ("systemd", "xtask systemd --require"),
+];
+
+const OPTIMISED: &[Row] = &[("optimised", "build --workspace --bins --profile sweep")];
+
+#[rustfmt::skip]
+const SEEDS: &[Row] = &[
+    ("seeds-cluster", "xtask sim --release --seeds 0..300"),
+    ("seeds-kills", "xtask sim --release --seeds 0..200 --scenario kills"),
+    ("seeds-operator", "xtask sim --release --seeds 0..34 --seconds 30 --scenario operator"),
+    ("seeds-raft", "xtask sim --release --seeds 0..300 --scenario raft"),
+    ("seeds-scripts", "xtask sim --release --seeds 0..4 --scenario all"),
+];
+
+#[rustfmt::skip]
+const SICK_SEEDS: &[Row] = &[
+    ("seeds-stuck-replicas", "xtask sim --release --seeds 0..30 --scenario stuck-replicas"),
+    ("seeds-sick", "xtask sim --release --seeds 0..200 --scenario sick"),
+    ("seeds-sick-of-five", "xtask sim --release --seeds 0..50 --nodes 5 --scenario sick"),
+    ("seeds-sick-at-once", "xtask sim --release --seeds 0..100 --scenario sick-at-once"),
+];
+
+#[rustfmt::skip]
+const UPGRADES: &[Row] = &[
+    ("upgrade", "xtask cluster-test --require-hosts upgrade"),
+    ("upgrade-from-wire1", "xtask cluster-test --require-hosts upgrade-from-wire1"),
+    ("upgrade-from-wire0", "xtask cluster-test --require-hosts upgrade-from-wire0"),
+];
+
+#[rustfmt::skip]
+const NEMESIS_3: Row = ("nemesis-3", "xtask cluster-test --require-hosts nemesis --nodes 3 --duration 900 --release");
+#[rustfmt::skip]
+const NEMESIS_5: Row = ("nemesis-5", "xtask cluster-test --require-hosts nemesis --nodes 5 --duration 900 --release");
+
+#[rustfmt::skip]
+const PEERS: &[Row] = &[
+    ("beside-etcd", "xtask cluster-test --require-hosts beside-etcd"),
+    ("kafka-clients", "xtask cluster-test --require-hosts kafka-clients"),
+    ("openapi", "xtask openapi --require"),
+    ("fuzz", "xtask fuzz --seconds 10"),
+];
+
+const BENCHMARKS: &[Row] = &[
+    ("bench-rpc", "rpc"),
+    ("bench-raft", "raft"),
+    ("bench-ring", "ring"),
+    ("bench-plan", "plan"),
+    ("bench-group", "group"),
+    ("bench-store", "store"),
+    ("bench-log", "log"),
+    ("bench-swim", "swim"),
+    ("bench-scale", "scale"),
+];
+
+const INSTALLS: &[Row] = &[
+    ("providers", "xtask providers --require"),
+    ("install", "xtask install"),
+];
+
+const PLATFORMS: &[Row] = &[("macos-windows", "xtask macos-windows"), ("arm", "xtask arm")];
+
+/// Commands of `cargo xtask fix`.
+pub(super) const REWRITES: [&str; 3] = [
+    "clippy --workspace --all-targets --features=kafka --fix --allow-dirty --allow-staged",
+    "clippy --workspace --test * --features=kafka --fix --allow-dirty --allow-staged",
+    "fmt --all",
+];
+
+/// How the steps of a part run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Plain,
+    /// Beside the next part, at the lowest priority, and in a target directory of their own, because cargo locks it.
+    /// Only for steps without time limits.
+    Background,
+    /// Optimised, with all seeds and the ignored tests.
+    Sweep,
+    /// As a short run of the named benchmark, which shows that it works.
+    Bench,
+}
+
+/// One command of the checks.
+#[derive(Clone, Debug)]
+pub(super) struct Step {
+    pub(super) part: &'static str,
+    pub(super) name: String,
+    /// Arguments of cargo, separated by spaces.
+    pub(super) command: String,
+    pub(super) mode: Mode,
+}
+
+/// Steps of every change in their order, and those of `--long` if it is set.
+pub(super) fn all(long: bool) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for &(part, mode, tables) in EVERY_CHANGE.iter().chain(if long { LONG } else { &[] }) {
+        for (name, command) in tables.concat() {
+            let (name, command) = match mode {
+                Mode::Plain | Mode::Background => (name.to_owned(), command.to_owned()),
+                Mode::Sweep => (
+                    format!("sweep-{name}"),
+                    format!("{command} --profile sweep -- --include-ignored"),
+                ),
+                Mode::Bench => (
+                    name.to_owned(),
+                    format!("run --quiet --profile sweep --bin xtask -- bench {command} --quick"),
+                ),
+            };
+            steps.push(Step {
+                part,
+                name,
+                command,
+                mode,
+            });
+        }
+    }
+    steps
+}
+
+/// Whether a step of the second tier selects a target with the two words `selector`, such as `--test node`.
+pub(crate) fn is_in_second_tier(selector: &str) -> bool {
+    let mut rows = COMPONENT_TESTS.iter().chain(CLUSTER_TESTS);
+    rows.any(|(_, command)| format!("{command} ").contains(&format!("{selector} ")))
+}
