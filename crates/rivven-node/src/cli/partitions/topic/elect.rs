@@ -71,7 +71,7 @@ struct Elections<'a> {
 }
 
 pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
-    let (mut elections, mut found) = (Vec::new(), 0);
+    let (mut elections, mut found, mut lacks_stores) = (Vec::new(), 0, false);
     let result = args.change.ask(async |client| {
         let nodes = client.nodes().await?.nodes.into_iter();
         let running = nodes.filter(|node| ["active", "draining"].contains(&node.status.as_str()));
@@ -82,9 +82,13 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
         };
         partitions.retain(|one| args.partition.is_none_or(|number| number == one.partition));
         found = partitions.len();
+        if args.all && !args.accept_loss && args.node.is_none() {
+            lacks_stores = are_all_empty(client, &partitions).await?;
+        }
         for one in partitions.into_iter().filter(|one| one.leader.is_none()) {
             let positions = positions(client, &one).await?;
-            let node = choose(&one, (&running, &positions), args.node, args.accept_loss);
+            let node =
+                choose(&one, (&running, &positions), args.node, args.accept_loss).filter(|_| !lacks_stores);
             let is_unheard =
                 |node: &NodeId| !positions.is_empty() && positions.iter().all(|of| of.node != *node);
             let unheard = one.replicas.iter().copied().filter(is_unheard).collect();
@@ -113,14 +117,30 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
         );
         return Err(Failure::runtime("unknown-partition", message));
     }
+    conclude(&elections, args.plan, lacks_stores, out)
+}
+
+/// Fails if a partition stays without a leader.
+fn conclude(
+    elections: &[Election],
+    is_plan: bool,
+    lacks_stores: bool,
+    out: &mut Output,
+) -> Result<(), Failure> {
     match elections
         .iter()
         .filter(|election| election.node.is_none())
         .count()
     {
         0 if elections.is_empty() => out.line("no partition lacks a leader"),
-        0 if args.plan => out.line("nothing was changed; leave out --plan to do it"),
+        0 if is_plan => out.line("nothing was changed; leave out --plan to do it"),
         0 => {}
+        _ if lacks_stores => {
+            let message = "no replica of any partition has data; if a volume is not mounted or a path is wrong, restart \
+                           the nodes with their storage. If the data is gone for good, or none was written, add \
+                           --accept-loss";
+            return Err(Failure::runtime("no-replica-to-elect", message));
+        }
         left => {
             let message = format!(
                 "no running node qualifies for {left} of the partitions; start the nodes that `rivven-node topic list \
@@ -131,6 +151,21 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Returns `true` if no partition has a leader, and their replicas say that they have no data. A backup does not know
+/// where partitions end, so this is the only sign of missing stores after a restore.
+async fn are_all_empty(client: &mut AdminClient, partitions: &[PartitionBody]) -> Result<bool, ClientError> {
+    for one in partitions {
+        if one.leader.is_some() {
+            return Ok(false);
+        }
+        let end = positions(client, one).await?.iter().map(|of| of.offset).max();
+        if end != Some(0) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Positions of the replicas of a partition; none if the asked node is of an earlier release.
