@@ -136,7 +136,7 @@ pub(crate) fn run(command: MemberCommand, out: &mut Output) -> Result<(), Failur
         let mut client = change.ask.client().await?.with_timeout(change.wait + ANSWER_TIME);
         let changed = match revokes {
             true => client.remove_and_revoke(&ask).await.map_err(revocation_failed)?,
-            false => client.change_member(&ask).await?,
+            false => client.change_member(&ask).await.map_err(change_failed)?,
         };
         Ok(changed)
     })?;
@@ -151,6 +151,17 @@ pub(crate) fn run(command: MemberCommand, out: &mut Output) -> Result<(), Failur
         return Err(not_revoked(ask.node));
     }
     Ok(())
+}
+
+/// Failure of a change. A node that is no member answers with the remedy for that, which may be this very command.
+fn change_failed(error: ClientError) -> Failure {
+    match &error {
+        ClientError::Refused { body, .. } if body.code == "not-ready" => {
+            let remedy = "run this command on another member, or name one with --server";
+            Failure::runtime("not-ready", format!("{}; {remedy}", body.message))
+        }
+        _ => error.into(),
+    }
 }
 
 /// Failure of a removal with a revocation.
