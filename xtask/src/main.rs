@@ -88,6 +88,9 @@ enum Command {
     /// Node of the benchmark of rivven-log.
     #[command(hide = true)]
     BenchLogNode(bench::LogNodeArgs),
+    /// Node with records, which the harness starts like `rivven-node run`.
+    #[command(hide = true)]
+    Run(cluster_test::records_node::NodeArgs),
     /// Measure one component against a reference, in the same run.
     #[command(subcommand)]
     Bench(Bench),
@@ -138,6 +141,7 @@ fn main() -> ExitCode {
         Command::Providers(args) => providers::main(root, args).map(|()| true),
         Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
         Command::ClusterTest(args) => cluster_test::main(root, &args),
+        Command::Run(args) => cluster_test::records_node::main(&args).map(|()| true),
         Command::Sim(args) => sim::main(root, &args),
         Command::Fuzz(args) => fuzz::main(&args),
         Command::BenchPeer(args) => bench::peer(&args),

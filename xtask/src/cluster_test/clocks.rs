@@ -13,13 +13,13 @@ const NOT_YET_VALID: &str = "certificate-not-yet-valid";
 pub(super) async fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let ids = context.harness.ids();
     for (id, clock) in ids.iter().zip([TOLERATED_S, -TOLERATED_S]) {
-        context.host(*id)?.set_clock(clock);
+        context.host(*id)?.set_clock(clock)?;
     }
     let (leader, load) = context.under_load().await?;
     let (id, _) = context.two_others(leader)?;
-    context.host(id)?.set_clock(BEFORE_ALL_S);
+    context.host(id)?.set_clock(BEFORE_ALL_S)?;
     context.restart_until_it_says(id, NOT_YET_VALID).await?;
-    context.host(id)?.set_clock(0);
+    context.host(id)?.set_clock(0)?;
     context.restart(id)?;
     context.harness.wait_ready(&ids, STEP_LIMIT).await?;
     context.finish(load).await

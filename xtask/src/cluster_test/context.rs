@@ -48,6 +48,11 @@ pub(super) struct Context<'a> {
     pub(super) facts: &'a mut Facts,
     /// Value of `--duration`.
     pub(super) duration: Option<Duration>,
+    /// Values of `--mistake`.
+    pub(super) mistakes: Vec<String>,
+    /// Value of `--keep`.
+    pub(super) keeps_files: bool,
+    pub(super) seed: u64,
     random: SplitMix64,
 }
 
@@ -68,6 +73,9 @@ impl<'a> Context<'a> {
             rounds: args.rounds,
             facts,
             duration: args.duration.map(Duration::from_secs),
+            mistakes: args.mistakes.clone(),
+            keeps_files: args.keep,
+            seed,
             random: SplitMix64(seed),
         }
     }

@@ -67,6 +67,11 @@ pub(super) enum Scenario {
     /// random faults of nodes, disks and links stay in place: the cluster serves, its verdict is true, all is
     /// linearizable
     Nemesis,
+    /// an operator makes two mistakes, and follows the advice of `status`: no data is mixed, destroyed or lost in
+    /// silence
+    Mistakes,
+    /// the same with every kind of wrong directory, restore and clock
+    AllMistakes,
     /// fixed faults, with etcd on the same hosts: prints how long each stops keys and partitions, and the verdict
     BesideEtcd,
     /// kcat and confluent-kafka produce and consume through kills, a cut link, a hung disk and an added node: no
@@ -95,7 +100,10 @@ impl Scenario {
     /// Returns `false` if the scenario runs only when it is named, because it builds or needs further programs.
     pub(super) const fn runs_by_default(self) -> bool {
         self.earlier_release().is_none()
-            && !matches!(self, Self::Nemesis | Self::BesideEtcd | Self::KafkaClients)
+            && !matches!(
+                self,
+                Self::Nemesis | Self::Mistakes | Self::AllMistakes | Self::BesideEtcd | Self::KafkaClients
+            )
     }
 
     /// Size of each disk. Long runs write many large values, and etcd preallocates 128 MB.
@@ -124,7 +132,14 @@ impl Scenario {
         };
         if matches!(
             self,
-            PowerCut | FailedDisk | Pods | Self::Nemesis | Self::BesideEtcd | Self::KafkaClients
+            PowerCut
+                | FailedDisk
+                | Pods
+                | Self::Nemesis
+                | Self::Mistakes
+                | Self::AllMistakes
+                | Self::BesideEtcd
+                | Self::KafkaClients
         ) {
             Capability::Disks
         } else if matches!(
@@ -175,6 +190,8 @@ impl Scenario {
             Self::FullDisk => disks::full(context).await,
             Self::Pods => pods::run(context).await,
             Self::Nemesis => nemesis::random::run(context).await,
+            Self::Mistakes => nemesis::mistakes::some(context).await,
+            Self::AllMistakes => nemesis::mistakes::all(context).await,
             Self::BesideEtcd => nemesis::comparison::run(context).await,
             Self::KafkaClients => kafka::run(context).await,
             Self::Upgrade | Self::UpgradeFromWire1 => upgrade::rolling(context).await,

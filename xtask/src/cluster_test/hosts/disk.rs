@@ -4,12 +4,13 @@
 use std::{
     fs::{self, File},
     io::{self, Read as _, Write as _},
-    os::unix::process::CommandExt as _,
+    os::unix::{fs::FileExt as _, process::CommandExt as _},
     path::{Path, PathBuf},
     process::{Child, Stdio},
 };
 
 use anyhow::Context as _;
+use nix::errno::Errno;
 
 use super::{
     Capability,
@@ -18,6 +19,8 @@ use super::{
 
 /// Size of the memory that stores the disk's blocks, beyond that of the disk, so that the file system fills up first.
 const MEDIUM_SPARE_MB: u64 = 32;
+/// Size of a block of the file systems.
+const BLOCK: usize = 4096;
 /// Sizes of the writes that fill a file system: large ones first, then single blocks.
 const CHUNKS: [usize; 2] = [1 << 20, 4 << 10];
 
@@ -113,6 +116,51 @@ impl Disk {
         fs::remove_file(self.medium()?.join("fault"))?;
         run(command("umount").arg(&self.mounted))?;
         self.mount()
+    }
+
+    /// Replaces the file system by an empty btrfs, which answers reads of a damaged block with `EIO`.
+    pub(crate) fn format_with_checksums(&self) -> anyhow::Result<()> {
+        let image = self.medium()?.join("image");
+        let size = image.metadata()?.len();
+        run(command("umount").arg(&self.mounted))?;
+        // The kernel releases the loop device of the old file only later.
+        fs::remove_file(&image)?;
+        File::create(&image)?.set_len(size)?;
+        run(command("mkfs.btrfs -q --mixed -d single -m single").arg(&image))
+            .context("is `btrfs-progs` installed?")?;
+        // Small files get blocks of their own too.
+        run(command("mount -o loop,max_inline=0")
+            .arg(image)
+            .arg(&self.mounted))
+        .map(drop)
+    }
+
+    /// Damages the first block of `file` on a disk [with checksums](Self::format_with_checksums). No process may write
+    /// the file meanwhile.
+    pub(crate) fn make_unreadable(&self, file: &Path) -> anyhow::Result<()> {
+        File::open(file)?.sync_all()?;
+        let mut wanted = fs::read(file)?;
+        wanted.resize(BLOCK, 0);
+        let image = File::options()
+            .read(true)
+            .write(true)
+            .open(self.medium()?.join("image"))?;
+        let mut block = vec![0; BLOCK];
+        for at in (0..image.metadata()?.len()).step_by(BLOCK) {
+            image.read_exact_at(&mut block, at)?;
+            if block != wanted {
+                continue;
+            }
+            image.write_all_at(b"bad sector", at)?;
+            // Drops the file from the page cache.
+            run(command("dd iflag=nocache count=0").arg(format!("if={}", file.display())))?;
+            if fs::read(file).is_err_and(|error| error.raw_os_error() == Some(Errno::EIO as i32)) {
+                return Ok(());
+            }
+            // The block belongs to a copy, or to an earlier version.
+            image.write_all_at(&block, at)?;
+        }
+        anyhow::bail!("{} stays readable", file.display())
     }
 
     /// Fills the disk to its last block.

@@ -5,10 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
     process::{Child, Command},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicI64, Ordering},
-    },
+    sync::{Mutex, PoisonError},
 };
 
 use rivven_cluster::{ClusterConfig, PeerAddr};
@@ -29,8 +26,8 @@ pub(crate) struct Host {
     quic: PeerAddr,
     gossip: PeerAddr,
     addresses: Mutex<Vec<IpAddr>>,
-    /// Offset of the host's clock in seconds; negative if it is slow.
-    clock: AtomicI64,
+    /// File with the offset of the host's clock, once that was set.
+    clock: PathBuf,
     namespaces: Namespaces,
     /// Files that are mounted as `/etc/hosts` and `/etc/resolv.conf`.
     names: PathBuf,
@@ -48,7 +45,7 @@ impl Host {
             quic: format!("{name}:9093").parse()?,
             gossip: format!("{name}:7946").parse()?,
             addresses: Mutex::default(),
-            clock: AtomicI64::new(0),
+            clock: home.join("clock"),
             namespaces: Namespaces::new()?,
             names: home.join("hosts"),
             resolver: home.join("resolv.conf"),
@@ -102,11 +99,13 @@ impl Host {
         Ok(())
     }
 
-    /// Sets the offset of the clock in seconds, negative for a slow one, for programs that are started later.
+    /// Sets the offset of the clock in seconds, negative for a slow one.
     ///
-    /// Only builds with debug assertions use the offset: processes on one machine cannot have different system times.
-    pub(crate) fn set_clock(&self, seconds: i64) {
-        self.clock.store(seconds, Ordering::Relaxed);
+    /// Programs that were started after the first call follow within a second; earlier ones keep the true time.
+    pub(crate) fn set_clock(&self, seconds: i64) -> io::Result<()> {
+        let new = self.clock.with_extension("new");
+        fs::write(&new, format!("{seconds:+}\n"))?;
+        fs::rename(new, &self.clock)
     }
 
     /// Runs a command on the host, and returns its output.
@@ -159,11 +158,11 @@ impl Machine for Host {
     }
 
     fn spawn(&self, command: &mut Command) -> io::Result<Child> {
-        let offset = self.clock.load(Ordering::Relaxed);
-        if offset != 0 {
+        if self.clock.exists() {
             command
                 .env("LD_PRELOAD", libfaketime()?)
-                .env("FAKETIME", format!("{offset:+}"))
+                .env("FAKETIME_TIMESTAMP_FILE", &self.clock)
+                .env("FAKETIME_CACHE_DURATION", "1")
                 .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
         self.namespaces.inside(|| command.spawn())

@@ -1,6 +1,7 @@
 //! Scenarios with sick nodes, which check the cluster while the faults are in place.
 //!
-//! [`random`] injects seeded sequences of faults. [`comparison`] measures fixed faults, beside etcd.
+//! [`random`] injects seeded sequences of faults. [`comparison`] measures fixed faults, beside etcd. In [`mistakes`]
+//! the operator is the fault.
 
 mod checker;
 pub(super) mod comparison;
@@ -8,6 +9,7 @@ pub(super) mod etcd;
 mod fault;
 #[path = "../../../porcupine/src/history.rs"]
 mod history;
+pub(super) mod mistakes;
 mod probes;
 pub(super) mod random;
 mod schedule;
