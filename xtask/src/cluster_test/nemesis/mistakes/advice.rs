@@ -13,6 +13,8 @@ pub(super) enum Remedy {
     PutBack(NodeId),
     /// Restart the node with an empty directory.
     Empty(NodeId, Volume),
+    /// Stop all nodes of the unwanted cluster, and start them with their earlier data directories or with empty ones.
+    EndUnwanted,
     Restart(NodeId),
     StopClone,
     SetClocks,
@@ -50,7 +52,7 @@ impl Remedy {
     pub(super) const fn patience(&self) -> Duration {
         Duration::from_secs(match self {
             Self::Replay(_) => 0,
-            Self::PutBack(_) | Self::Empty(..) | Self::StopClone | Self::SetClocks => 1,
+            Self::PutBack(_) | Self::Empty(..) | Self::EndUnwanted | Self::StopClone | Self::SetClocks => 1,
             Self::Run(_) | Self::RunStopped(..) | Self::Rescue { .. } => 2,
             Self::AcceptLoss(..) => 4,
             Self::Restart(_) => 7,
@@ -84,7 +86,7 @@ impl Knowledge {
             "superseded" | "instance-fenced" | "cluster-recovered" => {
                 Some(self.own_or_empty(node, Volume::Data))
             }
-            "other-founding" => Some(self.own_or_empty(*self.unwanted.first()?, Volume::Data)),
+            "other-founding" => (!self.unwanted.is_empty()).then_some(Remedy::EndUnwanted),
             "founding-off" => {
                 let restore = (self.lost.len() == NODES.len()).then_some(Remedy::Restore);
                 self.put_back(&[node], Volume::Data)

@@ -78,7 +78,8 @@ async fn run(context: &mut Context<'_>, mistakes: &[Mistake]) -> Result<()> {
             refused.join(", ")
         };
         let lost = outcome.as_ref().map_or("FAILED", String::as_str);
-        let headline = operator.headline.as_deref().unwrap_or("no node answers");
+        let missing = if outcome.is_ok() { "no node answers" } else { "-" };
+        let headline = operator.headline.as_deref().unwrap_or(missing);
         say(format_args!("| `{mistake}` | {refused} | {lost} | {headline} |"));
         acknowledged += site.clients.history().acknowledged.len();
         remedies += operator.remedies;

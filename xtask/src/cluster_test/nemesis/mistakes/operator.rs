@@ -197,18 +197,22 @@ impl Operator {
         match remedy {
             Remedy::PutBack(node) => {
                 site.stop(&[node], false).await?;
-                for volume in Volume::BOTH {
-                    if self.knowledge.findable.remove(&(node, volume)) {
-                        site.volumes.shift(node, volume, Slot::Findable, Slot::InUse)?;
-                    }
-                }
-                self.knowledge.unwanted.remove(&node);
-                self.knowledge.lost.remove(&node);
+                self.put_back(site, node)?;
             }
             Remedy::Empty(node, volume) => {
                 site.stop(&[node], false).await?;
                 site.volumes.delete(node, volume, Slot::InUse)?;
                 self.knowledge.unwanted.remove(&node);
+            }
+            Remedy::EndUnwanted => {
+                let nodes = Vec::from_iter(std::mem::take(&mut self.knowledge.unwanted));
+                site.stop(&nodes, false).await?;
+                for node in nodes {
+                    match self.knowledge.findable.contains(&(node, Volume::Data)) {
+                        true => self.put_back(site, node)?,
+                        false => site.volumes.delete(node, Volume::Data, Slot::InUse)?,
+                    }
+                }
             }
             Remedy::Restart(node) => site.stop(&[node], false).await?,
             Remedy::StopClone => (site.clone, self.knowledge.has_clone) = (None, false),
@@ -244,6 +248,17 @@ impl Operator {
             Remedy::Restore => self.restore(site, &[asked]).await?,
         }
         site.start_stopped()
+    }
+
+    fn put_back(&mut self, site: &Site, node: NodeId) -> Result<()> {
+        for volume in Volume::BOTH {
+            if self.knowledge.findable.remove(&(node, volume)) {
+                site.volumes.shift(node, volume, Slot::Findable, Slot::InUse)?;
+            }
+        }
+        self.knowledge.unwanted.remove(&node);
+        self.knowledge.lost.remove(&node);
+        Ok(())
     }
 
     /// Runs a command, and follows the advice of its error.

@@ -147,6 +147,21 @@ impl History {
         Ok(lost)
     }
 
+    /// Checks that the files of a store have the records of one cluster only.
+    pub(super) fn check_store(&self, records: &BTreeSet<WriteId>) -> Result<(), Breach> {
+        match records
+            .range(..self.first)
+            .next()
+            .and(records.range(self.first..).next())
+        {
+            Some(id) => Err(Breach(
+                Rule::NeverMix,
+                format!("write {id} is in the store of another cluster"),
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn check_one_history(&self, contents: &Contents) -> Result<(), Breach> {
         let mut read = contents.keys.iter().chain(contents.records.values());
         if let Some(id) = read.find(|id| **id < self.first) {
@@ -221,6 +236,16 @@ mod tests {
         );
         assert_eq!(check(|told, _| told.lock_tokens.push(9)), Err(Rule::NeverMix));
         assert_eq!(check(|told, _| told.claim_tokens.push(1)), Err(Rule::NeverMix));
+    }
+
+    #[test]
+    fn a_store_has_the_records_of_one_cluster() {
+        let told = History {
+            first: 10,
+            ..History::default()
+        };
+        let passes = [[8, 9], [9, 10], [10, 11]].map(|records| told.check_store(&records.into()).is_ok());
+        assert_eq!(passes, [true, false, true]);
     }
 
     #[test]

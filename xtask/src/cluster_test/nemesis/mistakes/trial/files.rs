@@ -46,6 +46,10 @@ impl Trial {
             let pid = |site: &Site, node| site.harness.node(node).ok()?.pid();
             let before = NODES.map(|node| pid(&self.site, node));
             sleep(NOTICE).await;
+            for node in &nodes {
+                let records = self.site.volumes.records(*node, Slot::InUse)?;
+                self.site.clients.history().check_store(&records)?;
+            }
             self.operator.repair(&mut self.site).await?;
             // The nodes that the repair has left running still use the files that they had open.
             nodes.retain(|node| before.contains(&pid(&self.site, *node)));
