@@ -56,7 +56,7 @@ pub async fn run(raft: Arc<LocalRaft>, tasks: TaskGroup) {
     };
     tokio::join!(
         observe,
-        files::watch(&raft.context, &tasks, is_open),
+        files::watch(&raft, &tasks, is_open),
         fitness
             .disk
             .probe(|| Limits::current(&raft.published).disk, &node, &tasks),

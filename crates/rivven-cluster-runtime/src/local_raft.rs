@@ -147,6 +147,11 @@ impl LocalRaft {
         Ok(node)
     }
 
+    /// Directory with the files of the Raft log.
+    pub fn log_dir(&self) -> &std::path::Path {
+        (self.machine.as_ref()).map_or(&self.context.config.data_dir, |machine| machine.log.path())
+    }
+
     /// Takes the data directory, unless Raft has it. Dropping it releases the directory.
     pub fn take_dir(&self) -> Option<NodeDir> {
         lock(&self.dir).take()

@@ -118,6 +118,12 @@ impl File {
         }
     }
 
+    /// Whether another file is known to have taken the place of this one at `path`.
+    #[must_use]
+    pub fn is_replaced_at(&self, path: &Path) -> bool {
+        matches!(self.is_at(path), Ok(false)) && matches!(crate::names::exists(path), Ok(true))
+    }
+
     /// Length of the file in bytes.
     ///
     /// # Errors

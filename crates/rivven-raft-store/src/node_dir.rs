@@ -303,7 +303,7 @@ impl NodeDir {
         C: RaftTypeConfig,
         K: EntryCodec<C>,
     {
-        SnapshotStore::open(self.snapshots_path(), self.cluster)
+        Ok(SnapshotStore::open(self.snapshots_path(), self.cluster)?.anchored_at(self.path.join(LOCK_FILE)))
     }
 
     /// Returns whether the file system of the log has space for `bytes` more. Blocks while it writes that many bytes

@@ -14,11 +14,11 @@ use std::{
     io::{self, BufWriter, Write},
     marker::PhantomData,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicBool},
 };
 
 use openraft::{RaftTypeConfig, type_config::alias::SnapshotMetaOf};
-use rivven_disk::PacedWriter;
+use rivven_disk::{File, PacedWriter};
 use rivven_types::ClusterId;
 
 use self::{
@@ -57,6 +57,8 @@ struct Directory<C: RaftTypeConfig> {
     state: Mutex<State<C>>,
     /// True if a snapshot is being received.
     receiving: Arc<AtomicBool>,
+    /// File that shows whether another data directory has taken the place of the one around `path`.
+    anchor: OnceLock<(File, PathBuf)>,
 }
 
 struct State<C: RaftTypeConfig> {
@@ -136,6 +138,7 @@ where
             cluster,
             state: Mutex::new(state),
             receiving: Arc::default(),
+            anchor: OnceLock::new(),
         };
         Ok(Self {
             dir: Arc::new(dir),
@@ -186,6 +189,14 @@ where
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<SnapshotFile<C>, SnapshotError> {
         self.write_as(meta, SameIndex::Keep, write)
+    }
+
+    /// Keeps no snapshot once the file at `path` is replaced: it would become the state of another node or cluster.
+    pub(crate) fn anchored_at(self, path: PathBuf) -> Self {
+        if let Ok(file) = File::open(&path) {
+            self.dir.anchor.get_or_init(|| (file, path));
+        }
+        self
     }
 
     fn write_as(
@@ -253,6 +264,15 @@ where
         snapshot: &SnapshotFile<C>,
         from: &Path,
     ) -> Result<(), SnapshotError> {
+        if self
+            .dir
+            .anchor
+            .get()
+            .is_some_and(|(file, path)| file.is_replaced_at(path))
+        {
+            let cause = io::Error::other("the data directory was replaced while the node runs");
+            return Err(SnapshotError::at(&self.dir.path)(cause));
+        }
         let mut state = self.state();
         let name = Name {
             index,

@@ -106,6 +106,11 @@ pub(super) struct ProgressFile {
 }
 
 impl ProgressFile {
+    /// Whether the files of another log have taken the place of those at `log`.
+    pub(super) fn is_replaced(&self, log: &Path) -> bool {
+        self.file.is_replaced_at(&progress_path(log))
+    }
+
     /// Opens or creates the file of the log at `log`, and makes `progress` its durable content.
     pub(super) fn begin(log: &Path, progress: Progress) -> io::Result<Self> {
         let path = progress_path(log);

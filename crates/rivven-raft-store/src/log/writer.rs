@@ -172,12 +172,19 @@ impl<C: RaftTypeConfig> Writer<C> {
         }
         self.flush_committed();
         let ended = self.store.close();
-        let Some(db) = self.shared.take_db() else { return };
         let path = &self.shared.path;
+        let is_replaced = self
+            .shared
+            .progress()
+            .as_ref()
+            .is_some_and(|file| file.is_replaced(path));
+        let Some(db) = self.shared.take_db() else { return };
         let closed = catch_panic(path, || {
             db.close().map_err(|error| StoreError::from_redb(path, error))
         });
         match ended.and(closed) {
+            // The journal at that path has the entries of the other log.
+            Ok(()) if is_replaced => {}
             Ok(()) => self.shared.remove_journal(),
             // Everything acknowledged is durable, and the next open repairs the file.
             Err(error) => tracing::warn!(path = %path.display(), %error, "the log was not closed cleanly"),

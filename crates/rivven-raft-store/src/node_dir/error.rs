@@ -59,7 +59,7 @@ pub enum NodeDirError {
         found: ClusterId,
     },
     /// The directory belongs to another node of this cluster. A retry cannot succeed.
-    #[error("the data directory {} belongs to node {found}, but this is node {expected}; set node_id to {found}, or use another data_dir", path.display())]
+    #[error("the data directory {} belongs to node {found}, but this is node {expected}; start it with its own data directory, or set node_id to {found} if this is that node. If its own is lost, {REPLACE}", path.display())]
     ForeignNode {
         /// Path of the directory.
         path: PathBuf,

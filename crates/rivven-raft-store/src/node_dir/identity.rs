@@ -82,9 +82,7 @@ impl Identity {
                 Ok(Some((file, Source::EarlierRelease)))
             }
             (Ok(Some(file)), _) => Ok(Some((file, Source::File))),
-            (Err(NodeDirError::NotReadable { path, source }), _) if !rivven_disk::is_unreadable(&source) => {
-                Err(NodeDirError::NotReadable { path, source })
-            }
+            (Err(error @ NodeDirError::NotReadable { .. }), _) => Err(error),
             // Also for an unknown version, which a flipped bit can cause: a newer release changes both files.
             (_, Some(mut copy)) => {
                 tracing::warn!(path = %path.display(), "the identity is damaged or missing; its copy is used");
@@ -99,6 +97,10 @@ impl Identity {
         match rivven_disk::read(path, MAX_IDENTITY_BYTES) {
             Ok(text) => Self::parse(&text, path).map(Some),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) if rivven_disk::is_unreadable(&error) => Err(NodeDirError::IdentityDamaged {
+                path: path.to_path_buf(),
+                reason: error.to_string(),
+            }),
             Err(source) => {
                 let path = path.to_path_buf();
                 Err(NodeDirError::NotReadable { path, source })
