@@ -2,6 +2,7 @@
 //! one.
 
 pub(crate) mod adapter;
+pub(crate) mod commit_floor;
 pub(crate) mod elections;
 pub(crate) mod factory;
 pub(crate) mod give_way;
@@ -135,6 +136,12 @@ impl CoreHandle {
     pub(crate) async fn log_end(&self) -> Result<Option<LogEnd>, Fatal<TypeConfig>> {
         self.call(|raft| async move { raft.with_raft_state(LogEnd::of).await })
             .await
+    }
+
+    /// Sets the [committed entry](commit_floor) that the log lacks, or that there is none.
+    pub(crate) fn set_lacked(&self, lacked: Option<LogId>) {
+        self.refill
+            .set_lacked(lacked, |now| self.raft.runtime_config().elect(now));
     }
 
     pub(crate) fn end_refill(&self) {

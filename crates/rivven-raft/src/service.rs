@@ -37,7 +37,7 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    core::refill::AskLogEnd,
+    core::{commit_floor::AskCommitted, refill::AskLogEnd},
     node::{
         Inner, leader_exit,
         read_request::{self, ControlReadIndex},
@@ -86,6 +86,13 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
         let raft = node.raft().map_err(stopped)?;
         let is_complete = !raft.refill().is_active();
         Ok(raft.log_end().await.map_err(stopped)?.filter(|_| is_complete))
+    });
+    route::<AskCommitted, _, _>(router, node, |node, _, ()| async move {
+        let raft = node.raft().map_err(stopped)?;
+        // Once the core has answered, its metrics show the stored state.
+        raft.log_end().await.map_err(stopped)?;
+        let committed = node.source.metrics().borrow_watched().local_committed;
+        Ok(committed.map(Into::into))
     });
     route::<AskMembership, _, _>(router, node, membership);
     route::<RemovedNotice, _, _>(router, node, removed);
@@ -159,7 +166,7 @@ async fn vote(
     let raft = node.raft().map_err(stopped)?;
     let request = VoteRequest::from(request);
     if !raft.refill().admits(caller.peer.node, request.last_log_id) {
-        let message = "the node has lost entries of its log, and the candidate may lack them too";
+        let message = "the node lacks committed entries, and the candidate may lack them too";
         return Err(Rejection::new("log-refilling", message));
     }
     let asked = raft.call(move |raft| async move {

@@ -293,6 +293,12 @@ impl CoreFactory {
                 group: core.group.clone(),
             };
             drop(core.group.spawn(upkeep.run()));
+            let senders = Arc::clone(self.shared.sender_check());
+            drop(core.group.spawn(super::commit_floor::run(
+                raft.clone(),
+                self.transport.clone(),
+                senders,
+            )));
         }
         let timer = CoreTimer {
             node_id: self.node_id,

@@ -92,10 +92,18 @@ pub(crate) struct Refill {
 struct State {
     /// `None` if the log is complete.
     floor: Option<LogId>,
+    /// Committed entry that another voter has named, and that the log lacks.
+    lacked: Option<LogId>,
     /// True if the core would stand for elections with a complete log.
     wants_elections: bool,
     /// Last candidate that was refused. An empty log does not know of it otherwise.
     refused: Option<NodeId>,
+}
+
+impl State {
+    const fn may_stand(&self) -> bool {
+        self.wants_elections && self.floor.is_none() && self.lacked.is_none()
+    }
 }
 
 impl Refill {
@@ -126,7 +134,18 @@ impl Refill {
         if !is_covered {
             self.state().refused = Some(candidate);
         }
-        is_covered
+        is_covered && last >= self.lacked()
+    }
+
+    pub(crate) fn lacked(&self) -> Option<LogId> {
+        self.state().lacked
+    }
+
+    /// Records the committed entry that the log lacks, and tells `enable` whether elections may take place.
+    pub(crate) fn set_lacked(&self, lacked: Option<LogId>, enable: impl FnOnce(bool)) {
+        let mut state = self.state();
+        state.lacked = lacked;
+        enable(state.may_stand());
     }
 
     pub(crate) fn refused(&self) -> Option<NodeId> {
@@ -142,14 +161,14 @@ impl Refill {
     pub(crate) fn want_elections(&self, wanted: bool, enable: impl FnOnce(bool)) {
         let mut state = self.state();
         state.wants_elections = wanted;
-        enable(wanted && state.floor.is_none());
+        enable(state.may_stand());
     }
 
     /// Ends the refill, and tells `enable` whether elections may take place.
     pub(crate) fn end(&self, enable: impl FnOnce(bool)) {
         let mut state = self.state();
         state.floor = None;
-        enable(state.wants_elections);
+        enable(state.may_stand());
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

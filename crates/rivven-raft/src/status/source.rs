@@ -25,8 +25,8 @@ use crate::types::RaftMetrics;
 
 /// Cause and remedy in the status of a node during a refill.
 const REFILLING: &str = "its log was damaged and may lack acknowledged entries, so it takes no part in \
-    elections until the leader has sent them again; keep the other voters running. If they are lost for good, stop the \
-    node and run `rivven-node recover`";
+    elections until the leader has sent them again; keep the other voters running. Only if they are lost for good, \
+    or damaged too, run `rivven-node recover` on the node with the longest log, or restore a backup";
 
 /// Watch of the core's metrics.
 pub(crate) type Metrics = TokioWatchReceiver<RaftMetrics>;

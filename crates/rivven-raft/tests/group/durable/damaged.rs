@@ -496,3 +496,22 @@ async fn the_only_voter_keeps_an_unreadable_log_and_recovers_the_entries_before_
     group.start(1).await;
     assert!((25..=33).contains(&read(&group.running[&1], KvStore::len).await));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_majority_of_old_logs_does_not_outvote_a_node_that_it_reaches() {
+    let mut group = Group::new(7, 3, 1000).await;
+    let [intact, shorter, outdated] = group.write_on_two_and_kill_them(30).await;
+    lose_entries_unnoticed(&group, shorter);
+    // The intact node answers once, and is gone before any election.
+    for id in [intact, shorter, outdated] {
+        group.start(id).await;
+    }
+    sleep(Duration::from_millis(10)).await;
+    group.kill(intact).await;
+    sleep(ELECTION).await;
+    for (id, node) in &group.running {
+        assert_ne!(node.status().leader, Some(*id));
+    }
+    group.start(intact).await;
+    group.assert_whole().await;
+}
