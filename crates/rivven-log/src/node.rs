@@ -5,6 +5,7 @@ mod disk;
 mod faults;
 mod holes;
 mod leading;
+mod lost_files;
 mod metrics;
 mod overruled;
 mod peers;

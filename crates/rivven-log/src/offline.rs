@@ -9,7 +9,9 @@ use std::{
 
 use rivven_cluster::{TopicId, disk};
 
-use crate::{Batch, LogStore as _, SegmentStore, StoredLog, protocol::Storage, segments};
+use crate::{
+    Batch, LogClient, LogStore as _, SegmentStore, StoredLog, protocol::Storage, segments, set_aside::Replay,
+};
 
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 1 << 20;
@@ -71,7 +73,11 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
     let copy = SegmentStore::open(&work)?;
     copy.delete(replica)?;
     let (mut log, mut last) = (copy.open(replica)?, None);
-    segments::scan(&place, &mut |batch| append(&mut *log, &mut last, batch))?;
+    for batches in segments::scan(&place)? {
+        batches?
+            .into_iter()
+            .try_for_each(|batch| append(&mut *log, &mut last, batch))?;
+    }
     log.sync()?;
     drop((log, copy));
     disk::create_dir(&work.join(&name))?;
@@ -79,6 +85,50 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
     disk::rename(&work.join(&name), &place)?;
     fs::remove_dir_all(&work)?;
     Ok((check_replica(&store, replica)?, former))
+}
+
+/// Appends the intact records in the directory of one replica, such as `records/7-3`, to the partition of `topic` with
+/// the same number, and returns their number. It is for a partition that a restored cluster lacks; the node may run.
+///
+/// Keeps the files, and needs memory for one segment. A repeated call appends only what is missing, also with the copy
+/// of another node that begins at the same offset.
+///
+/// # Errors
+/// The directory is not that of a replica or cannot be read, or the cause is a [`LogError`](crate::LogError). Earlier
+/// records have been appended.
+pub async fn replay(replica_dir: &Path, client: &LogClient, topic: &str) -> io::Result<u64> {
+    let invalid = |fact| {
+        io::Error::new(
+            ErrorKind::InvalidInput,
+            format!("{} {fact}", replica_dir.display()),
+        )
+    };
+    let name = replica_dir
+        .file_name()
+        .and_then(|name| name.to_str()?.split_once('-'));
+    let replica = name.and_then(|(id, partition)| Some((id.parse().ok()?, partition.parse().ok()?)));
+    let (id, partition) =
+        replica.ok_or_else(|| invalid("is not the directory of a replica, such as records/7-3"))?;
+    let log = client
+        .partition(topic, partition)
+        .await
+        .map_err(io::Error::other)?;
+    if log.topic_id() == TopicId(id) {
+        return Err(invalid("is a replica of this very partition; name another topic"));
+    }
+    let (mut replay, mut end) = (None, 0);
+    for batches in segments::scan(replica_dir)? {
+        for batch in batches? {
+            if batch.offset() >= end && !batch.is_placeholder() {
+                replay
+                    .get_or_insert_with(|| Replay::new(&log, &[id, batch.offset()]))
+                    .append(&batch)
+                    .await?;
+                end = batch.end();
+            }
+        }
+    }
+    Ok(replay.map_or(0, |replay| replay.records))
 }
 
 fn open(dir: &Path) -> io::Result<SegmentStore> {

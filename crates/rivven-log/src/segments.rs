@@ -134,6 +134,10 @@ impl LogStore for SegmentStore {
     fn dir(&self) -> Option<&Path> {
         Some(self.root.path())
     }
+
+    fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
+        self.root.has_lost_files(replica)
+    }
 }
 
 fn lock(dir: &Path) -> io::Result<File> {
@@ -151,7 +155,8 @@ fn lock(dir: &Path) -> io::Result<File> {
 /// Checks the version of the store, or writes it if there is none.
 fn check_format(path: &Path) -> io::Result<()> {
     let text = match disk::read(path, 64) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
+        // The state of each replica has the version too.
+        Err(error) if error.kind() == ErrorKind::NotFound || disk::is_unreadable(&error) => {
             return disk::replace(path, format!("{FORMAT}{VERSION}\n").as_bytes(), MODE);
         }
         bytes => String::from_utf8(bytes?).unwrap_or_default(),

@@ -1,5 +1,7 @@
 //! [`SetAside`]: a file with records that a follower had and its leader lacked. `docs/formats/log.md` describes it.
 
+mod replay;
+
 use std::{
     fmt,
     io::{self, ErrorKind},
@@ -12,7 +14,8 @@ use rivven_cluster::{
     disk::{self, File},
 };
 
-use crate::{Batch, LogClient, LogError, Sequence};
+pub(crate) use self::replay::Replay;
+use crate::{Batch, LogClient, LogError};
 
 /// Name of the directory in the store.
 const DIR: &str = "set-aside";
@@ -112,7 +115,13 @@ impl SetAside {
     /// # Errors
     /// The file is damaged, or the cause is a [`LogError`]. Earlier records have been appended.
     pub async fn replay(&self, client: &LogClient) -> io::Result<u64> {
-        let Origin { topic, partition, .. } = &self.origin;
+        let Origin {
+            topic,
+            partition,
+            offsets,
+            epoch,
+            ..
+        } = &self.origin;
         let log = client
             .partition(topic, *partition)
             .await
@@ -121,23 +130,14 @@ impl SetAside {
             let topic = topic.clone();
             return Err(io::Error::other(LogError::TopicDeleted { topic }));
         }
-        let (file, producer) = (File::open(&self.path)?, self.origin.producer());
-        let (mut at, mut number, mut stored) = (self.batches.start, 0, 0);
+        let mut replay = Replay::new(&log, &[offsets.start, offsets.end, epoch.0]);
+        let (file, mut at) = (File::open(&self.path)?, self.batches.start);
         while at < self.batches.end {
             let batch = self.batch_at(&file, at)?;
-            if number >= stored {
-                match log
-                    .append_numbered(Sequence { producer, number }, batch.records())
-                    .await
-                {
-                    Err(LogError::OutOfSequence { expected }) if expected > number => stored = expected,
-                    appended => drop(appended.map_err(io::Error::other)?),
-                }
-            }
+            replay.append(&batch).await?;
             at += batch.bytes().len() as u64;
-            number += batch.end() - batch.offset();
         }
-        Ok(number)
+        Ok(replay.records)
     }
 
     /// Durably writes the records of `origin`, which `read` returns from an offset on. All files together stay within
@@ -243,14 +243,5 @@ impl Origin {
             "{id}-{}-{start}-{end}-{}{EXTENSION}",
             self.partition, self.epoch.0
         )
-    }
-
-    /// Producer that replays the records. Replicas that have set aside the same records agree on it.
-    fn producer(&self) -> u64 {
-        let mix = |seed: u64, value: u64| rivven_types::SplitMix64(seed ^ value).bits();
-        [self.offsets.start, self.offsets.end, self.epoch.0]
-            .into_iter()
-            .fold(0, mix)
-            | 1
     }
 }

@@ -43,6 +43,14 @@ pub trait LogStore: Send + Sync + 'static {
     fn dir(&self) -> Option<&Path> {
         None
     }
+
+    /// Whether files of an open replica with records were deleted or replaced, so that the next start would lack what
+    /// is written now. By default `false`.
+    ///
+    /// The node asks at each upkeep, and opens such a replica again once another one is in sync.
+    fn has_lost_files(&self, _replica: (TopicId, u32)) -> bool {
+        false
+    }
 }
 
 /// Batches of one replica, with consecutive offsets, and one small checkpoint.

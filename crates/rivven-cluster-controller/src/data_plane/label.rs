@@ -101,7 +101,7 @@ impl Store {
         };
         match &self.found {
             // Nothing can be mixed.
-            _ if positions.is_empty() => return None,
+            _ if positions.is_empty() || rivven_types::is_planted("any-store") => return None,
             Some(found) if !found.data_directories.iter().any(is_known) => {
                 let dir = self.dir.join(FILE);
                 let refusal = self.refusal(format_args!("belongs to {found}"));
@@ -146,7 +146,8 @@ impl Store {
 
     fn refusal(&self, fact: impl fmt::Display) -> String {
         format!(
-            "the storage in {} {fact}, and this is {}; start the node with its own storage, or with an empty directory",
+            "the storage in {} {fact}, and this is {}; check that the node has its own data directory, and start it \
+             with its own storage, or with an empty directory. Keep these files",
             self.dir.display(),
             self.own
         )

@@ -53,8 +53,16 @@ impl Node {
                  {count}), and {remedy}"
             ))
         });
+        let deleted = faults.lost_files.keys().find_map(|(topic, partition)| {
+            let (topic, count) = (&map.topic_of(*topic)?.name, faults.lost_files.len());
+            Some(format!(
+                "the files of its replica of {topic}/{partition} were deleted or replaced (such replicas: {count}), and it \
+                 serves what it has open. Keep it running until another replica is in sync. If none can be filled, stop \
+                 the producers, copy the records with a reader, and only then start the node again"
+            ))
+        });
         let refuses = faults.refused_append.is_some() || holes.first().is_some_and(|(key, _)| is_led(*key));
-        let messages: Vec<String> = [full, describe(&map, &holes), kept, undeleted]
+        let messages: Vec<String> = [full, deleted, describe(&map, &holes), kept, undeleted]
             .into_iter()
             .flatten()
             .collect();
@@ -88,8 +96,8 @@ fn describe(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<String> {
     let entries: Vec<String> = earlier.chain(entries).collect();
     Some(format!(
         "{topic}/{partition} cannot be read at offset {} to {}, and no running replica has these records: {cause} \
-         (unreadable ranges on this node: {}). Start the other replicas, or restore that file. Only if the records are \
-         gone for good, accept the loss: `rivven-node topic change {topic} --set {ACCEPTED_LOSS}={}`",
+         (unreadable ranges on this node: {}). Start or salvage the other replicas, or restore that file. Only if the \
+         records are gone for good, accept the loss: `rivven-node topic change {topic} --set {ACCEPTED_LOSS}={}`",
         offsets.start,
         offsets.end - 1,
         holes.len(),

@@ -80,13 +80,16 @@ impl Node {
     }
 
     /// Whether a replica that cannot be compared with its leader has to wait for an operator, which is then reported.
-    /// After an unclean election it may be the best copy.
+    /// After an unclean election or a recovery it may be the best copy.
     pub(super) fn keeps_damaged(&self, key: Key) -> bool {
         let map = self.partitions.assignments();
         let was_unclean = map
             .unclean_elections()
             .iter()
-            .any(|of| (of.topic, of.partition) == key);
+            .any(|of| (of.topic, of.partition) == key)
+            || map
+                .partition_of(key.0, key.1)
+                .is_some_and(|of| of.leader_epoch().0 >= REFOUNDING_LEAP);
         let dir = self
             .replicas
             .store
@@ -174,7 +177,12 @@ impl Node {
             return false;
         };
         let (name, partition, limit) = (topic.name.as_str(), key.1, self.options.set_aside_bytes);
-        let Some(dir) = self.replicas.store.dir().filter(|_| limit > 0) else {
+        let Some(dir) = self
+            .replicas
+            .store
+            .dir()
+            .filter(|_| limit > 0 && !rivven_types::is_planted("nothing-set-aside"))
+        else {
             tracing::warn!(
                 topic = name,
                 partition,
@@ -232,7 +240,37 @@ impl Node {
                  {bytes} bytes). Append them again with `rivven-node store replay {path}`, or drop them with `rm {path}`"
             )
         });
-        self.cluster.set_data_set_aside(message.as_deref());
+        self.cluster
+            .set_data_set_aside(message.or_else(|| self.unknown_partitions()).as_deref());
+    }
+
+    /// Message about the stored records of partitions that the cluster does not have. Blocks.
+    fn unknown_partitions(&self) -> Option<String> {
+        let (map, me, dir) = (
+            self.partitions.assignments(),
+            self.cluster.me(),
+            self.replicas.store.dir()?,
+        );
+        // Before the registration, the map may be outdated and the store another cluster's.
+        map.node(me.node).filter(|node| node.registration.start() == me)?;
+        let mut unknown = self.replicas.all().into_iter().filter_map(|replica| {
+            let ((topic, partition), state) = (replica.key, lock(&replica.state));
+            let is_unknown =
+                !state.is_assigned && !state.is_closing && map.partition_of(topic, partition).is_none();
+            let summary = state
+                .summary
+                .filter(|of| is_unknown && of.start < of.last.offset)?;
+            drop(state);
+            let path = dir.join(format!("{}-{partition}", topic.0));
+            rivven_cluster::disk::is_dir(&path).then_some((path, summary.start, summary.last.offset - 1))
+        });
+        let (path, first, last) = unknown.next()?;
+        let (path, count) = (path.display(), unknown.count() + 1);
+        Some(format!(
+            "it has offsets {first} to {last} of a partition that the cluster lacks, as after the restore of an older backup \
+             (such replicas: {count}). Create the topic, and append them with `rivven-node store replay {path} --topic \
+             NAME`, or drop them with `rm -r {path}`"
+        ))
     }
 }
 

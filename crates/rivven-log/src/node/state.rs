@@ -143,6 +143,8 @@ pub(super) struct Faults {
     pub(super) not_set_aside: BTreeMap<Key, (Instant, String)>,
     /// Replicas that are not deleted, because they may have records that their leader lacks: state and remedy.
     pub(super) kept: BTreeMap<Key, String>,
+    /// Replicas that serve from deleted files, each with the number of checks that have found so.
+    pub(super) lost_files: BTreeMap<Key, u32>,
 }
 
 /// Consecutive records of a replica that cannot be read.

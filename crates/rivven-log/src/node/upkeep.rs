@@ -53,6 +53,7 @@ pub(super) async fn run(node: Arc<Node>) {
     loop {
         sleep(node.options.upkeep_interval).await;
         review_faults(&node);
+        drop(timeout(node.options.stall_limit, node.review_files()).await);
         drop(timeout(node.options.stall_limit, node.close_kept()).await);
         drop(timeout(node.options.stall_limit, node.review_set_aside()).await);
         let topics = tidy_all(&node).await;
@@ -89,7 +90,9 @@ fn review_faults(node: &Node) {
 /// Tidies all replicas, and returns the totals by topic.
 async fn tidy_all(node: &Arc<Node>) -> BTreeMap<String, Totals> {
     let (mut topics, mut running) = (BTreeMap::new(), FuturesUnordered::new());
-    let replicas = node.replicas.assigned();
+    let mut replicas = node.replicas.assigned();
+    // A checkpoint would fail the replica, and so close its last copy.
+    replicas.retain(|replica| !lock(&node.faults).lost_files.contains_key(&replica.key));
     let now_ms = if replicas.is_empty() {
         None
     } else {

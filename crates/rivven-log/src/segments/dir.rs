@@ -44,6 +44,34 @@ impl Root {
         &self.path
     }
 
+    /// Whether the state or an open segment of a replica is no longer at its path.
+    pub(super) fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
+        let path = |name: Name| self.path_of(replica).join(name.to_string());
+        let open = self
+            .files
+            .among((replica, Name::State)..=(replica, Name::Segment(Point::MAX)));
+        self.check_place().is_err()
+            || matches!(disk::exists(&path(Name::State)), Ok(false))
+            || open
+                .iter()
+                .any(|((_, name), file)| matches!(file.is_at(&path(*name)), Ok(false)))
+    }
+
+    /// Checks that no other store has taken the place of this one. Only a start can tell whose that is.
+    fn check_place(&self) -> io::Result<()> {
+        if self.lock.is_replaced_at(&self.path.join("lock")) {
+            let path = self.path.display();
+            return Err(io::Error::other(format!(
+                "{path} was replaced while it was in use; restart the node"
+            )));
+        }
+        Ok(())
+    }
+
+    fn path_of(&self, (topic, partition): (TopicId, u32)) -> PathBuf {
+        self.path.join(format!("{}-{partition}", topic.0))
+    }
+
     /// Replicas that have a directory, which may be empty.
     pub(super) fn replicas(&self) -> io::Result<Vec<(TopicId, u32)>> {
         let parse = |name: &String| {
@@ -109,7 +137,7 @@ pub(super) struct Dir {
 
 impl Dir {
     pub(super) fn new(root: Arc<Root>, replica: (TopicId, u32)) -> Self {
-        let path = root.path.join(format!("{}-{}", replica.0.0, replica.1));
+        let path = root.path_of(replica);
         Self { root, replica, path }
     }
 
@@ -121,8 +149,14 @@ impl Dir {
         self.path.join(name.to_string())
     }
 
+    /// Checks that paths still lead to the files of this store.
+    pub(super) fn check_place(&self) -> io::Result<()> {
+        self.root.check_place()
+    }
+
     /// Lists the files in order, without temporary and foreign ones.
     pub(super) fn names(&self) -> io::Result<Vec<Name>> {
+        self.check_place()?;
         let texts = match disk::names(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             texts => texts?,
@@ -134,10 +168,13 @@ impl Dir {
 
     /// Opens a file to read and write it. A missing index is created; any other missing file is damage.
     pub(super) fn file(&self, name: Name) -> io::Result<Arc<File>> {
-        self.root.files.get((self.replica, name), || match name {
-            Name::Index(_) => File::update(&self.path_of(name), MODE),
-            Name::State | Name::Checkpoint | Name::Segment(_) => {
-                File::change(&self.path_of(name)).map_err(|error| self.missing(name, error))
+        self.root.files.get((self.replica, name), || {
+            self.check_place()?;
+            match name {
+                Name::Index(_) => File::update(&self.path_of(name), MODE),
+                Name::State | Name::Checkpoint | Name::Segment(_) => {
+                    File::change(&self.path_of(name)).map_err(|error| self.missing(name, error))
+                }
             }
         })
     }
@@ -167,6 +204,7 @@ impl Dir {
 
     /// Durably removes all files, the state last.
     pub(super) fn delete(&self) -> io::Result<()> {
+        self.check_place()?;
         self.close_files();
         let names = match disk::names(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -201,6 +239,7 @@ impl Dir {
     }
 
     fn remove(&self, name: Name) -> io::Result<()> {
+        self.check_place()?;
         let key = (self.replica, name);
         self.root.files.close(key..=key);
         disk::remove(&self.path_of(name))

@@ -295,6 +295,7 @@ impl StoredLog for Log {
         }
         self.refusable(|log| {
             log.store()?;
+            log.dir.check_place()?;
             let path = log.dir.path_of(Name::Checkpoint);
             log.as_unfinished(|| disk::replace(&path, &state::seal(bytes.to_vec()), MODE))?;
             if log.layout.state.has_checkpoint {

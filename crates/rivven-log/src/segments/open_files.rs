@@ -61,6 +61,15 @@ impl<K: Copy + Ord> OpenFiles<K> {
         drop(evicted);
     }
 
+    /// Open files among `keys`.
+    pub(super) fn among(&self, keys: RangeInclusive<K>) -> Vec<(K, Arc<File>)> {
+        self.cache()
+            .files
+            .range(keys)
+            .map(|(key, (_, file))| (*key, Arc::clone(file)))
+            .collect()
+    }
+
     pub(super) fn pin(&self, file: &Arc<File>) -> Option<Pinned> {
         Some(Pinned {
             _permit: Arc::clone(&self.pins).try_acquire_owned().ok()?,

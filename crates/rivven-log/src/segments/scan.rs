@@ -8,10 +8,10 @@ use rivven_cluster::disk::{self, File};
 use super::{dir::Name, reader::read_sectors};
 use crate::Batch;
 
-/// Calls `found` for the intact batches in the segments below `dir`, in their order.
+/// Intact batches of each segment below `dir`, in their order.
 ///
 /// The salt of the frames is unknown, so only the checksums of the batches count. Their offsets must fit the segment.
-pub(crate) fn scan(dir: &Path, found: &mut dyn FnMut(Batch) -> io::Result<()>) -> io::Result<()> {
+pub(crate) fn scan(dir: &Path) -> io::Result<impl Iterator<Item = io::Result<Vec<Batch>>>> {
     let names = disk::names(dir)?;
     let mut starts: Vec<_> = (names.iter())
         .filter_map(|name| match Name::parse(name)? {
@@ -20,11 +20,11 @@ pub(crate) fn scan(dir: &Path, found: &mut dyn FnMut(Batch) -> io::Result<()>) -
         })
         .collect();
     starts.sort_unstable();
-    for start in starts {
+    Ok(starts.into_iter().map(move |start| {
         let file = File::open(&dir.join(Name::Segment(start).to_string()))?;
         let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
         read_sectors(&file, &mut bytes, 0)?;
-        let (bytes, mut at) = (Bytes::from(bytes), 0);
+        let (bytes, mut at, mut found) = (Bytes::from(bytes), 0, Vec::new());
         while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
             let size = Batch::size_of(rest).filter(|size| *size <= rest.len());
             let batch = size.and_then(|size| Batch::decode(bytes.slice(at..at + size)).ok());
@@ -35,11 +35,11 @@ pub(crate) fn scan(dir: &Path, found: &mut dyn FnMut(Batch) -> io::Result<()>) -
             match batch.filter(fits) {
                 Some(batch) => {
                     at += batch.bytes().len();
-                    found(batch)?;
+                    found.push(batch);
                 }
                 None => at += 1,
             }
         }
-    }
-    Ok(())
+        Ok(found)
+    }))
 }

@@ -383,3 +383,26 @@ async fn stores_follow_a_restore_and_tell_their_positions() {
         .unwrap();
     check(&open(&rig, PATIENCE).await, 0..20).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stores_that_are_deleted_under_all_running_nodes_are_filled_from_the_open_files() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..20).await;
+    rig.whole(20).await;
+    let has_file = |rig: &Rig, node, name| rig.store_dir(node).join("0-0").join(name).exists();
+    // Until the last checkpoint, the nodes would write to the directories and so notice by themselves.
+    let is_committed = |node| rig.replica(node).is_some_and(|of| of.watermark == 20);
+    until("all know the watermark", || {
+        (1..=3).all(is_committed).then_some(())
+    })
+    .await;
+    sleep(Duration::from_millis(900)).await;
+    (1..=3).for_each(|node| unmount(&rig.store_dir(node)));
+    let are_back = || (1..=3).all(|node| has_file(&rig, node, "state")).then_some(());
+    until("all stores are written again", are_back).await;
+    rig.whole(20).await;
+    rig.kill_all().await;
+    rig.boot_all().await;
+    check(&log, 0..20).await;
+}

@@ -1,6 +1,10 @@
 //! `rivven-node store`: the files in which a program with `rivven-log` keeps its records.
 
-use std::{io, ops::Range, path::PathBuf};
+use std::{
+    io,
+    ops::Range,
+    path::{Path, PathBuf},
+};
 
 use clap::Subcommand;
 use rivven_cluster::TopicId;
@@ -37,8 +41,11 @@ pub(crate) enum StoreCommand {
     },
     /// Append records that were set aside to the end of their partition. Can be repeated.
     Replay {
-        /// File in `set-aside` of a store. It is kept.
-        file: PathBuf,
+        /// File in `set-aside` of a store, or with --topic the directory of a replica. It is kept.
+        path: PathBuf,
+        /// Topic that takes the records of a replica whose own topic the cluster lacks.
+        #[arg(long, value_name = "NAME")]
+        topic: Option<String>,
         #[command(flatten)]
         connection: ConnectArgs,
     },
@@ -66,24 +73,47 @@ pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure
             out.line(format_args!("the former files are in {}", former.display()));
             Ok(())
         }
-        StoreCommand::Replay { file, connection } => {
-            let records = SetAside::open(&file).map_err(failed)?;
-            let count = block_on(async {
-                connection.announce();
-                let client = connect(&connection).await?;
-                let log = LogClient::from(&client).with_timeout(connection.timeout);
-                let count = records.replay(&log).await;
-                client.shutdown().await;
-                count.map_err(failed)
-            })?;
-            let text = format!(
-                "appended the {count} records that had {records}; now remove {}",
-                file.display()
-            );
-            out.done(&json!({ "records": count }), text);
-            Ok(())
-        }
+        StoreCommand::Replay {
+            path,
+            topic,
+            connection,
+        } => replay(&path, topic.as_deref(), &connection, out),
     }
+}
+
+fn replay(
+    path: &Path,
+    topic: Option<&str>,
+    connection: &ConnectArgs,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    if path.exists() && path.is_dir() != topic.is_some() {
+        let message = "the directory of a replica needs --topic, and a file that was set aside takes none";
+        return Err(Failure::usage("store-unusable", message));
+    }
+    let file = topic
+        .is_none()
+        .then(|| SetAside::open(path))
+        .transpose()
+        .map_err(failed)?;
+    let count = block_on(async {
+        connection.announce();
+        let client = connect(connection).await?;
+        let log = LogClient::from(&client).with_timeout(connection.timeout);
+        let count = match &file {
+            Some(file) => file.replay(&log).await,
+            None => offline::replay(path, &log, topic.unwrap_or_default()).await,
+        };
+        client.shutdown().await;
+        count.map_err(failed)
+    })?;
+    let origin = file.map_or_else(|| "are intact".to_owned(), |file| format!("had {file}"));
+    let text = format!(
+        "appended the {count} records that {origin}; now remove {}",
+        path.display()
+    );
+    out.done(&json!({ "records": count }), text);
+    Ok(())
 }
 
 fn show(replicas: &[ReplicaCheck], out: &mut Output) {

@@ -1,6 +1,6 @@
 //! The commands of `docs/operating/records.md`, on a program that stores records.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use anyhow::Context as _;
 use rivven_admin::{AdminOptions, AdminService, AdminToken};
@@ -97,11 +97,46 @@ async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() 
     );
     assert_eq!(orders(&first).await.follow(3).next().await.unwrap().value, "c");
 
+    copy_replica(
+        &first,
+        &replay.replace(&path.to_string(), "records-1/0-0"),
+        command,
+    )
+    .await;
+
     block_in_place(|| fails(&mut command("store check records-2"), 1, "store-unusable"));
     server.abort();
     tokio::join!(first.shutdown(), second.shutdown());
+    salvage(dir, command);
+}
+
+fn salvage(dir: &Path, command: impl Fn(&str) -> Command) {
     fs::remove_file(dir.join("records-1/0-0/state")).unwrap();
     fails(&mut command("store check records-1"), 1, "store-damaged");
     assert!(prints(&mut command("store salvage records-1 0-0")).starts_with("0-0  offsets 0 to 2\n"));
     assert!(prints(&mut command("store check records-1")).ends_with("no replica is damaged\n"));
+}
+
+/// Appends the three records in the directory of a replica to another topic.
+async fn copy_replica(first: &Cluster, replay: &str, command: impl Fn(&str) -> Command) {
+    first
+        .partitions()
+        .create_topic("copy", TopicSpec::new(1))
+        .await
+        .unwrap();
+    block_in_place(|| {
+        fails(&mut command(replay), 2, "store-unusable");
+        fails(
+            &mut command(&format!("{replay} --topic orders")),
+            1,
+            "store-unusable",
+        );
+        for _ in 0..2 {
+            assert!(
+                prints(&mut command(&format!("{replay} --topic copy"))).starts_with("appended the 3 records")
+            );
+        }
+    });
+    let copy = LogClient::from(first).partition("copy", 0).await.unwrap();
+    assert_eq!(copy.offsets().await.unwrap(), 0..3);
 }
