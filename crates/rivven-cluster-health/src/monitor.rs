@@ -1,5 +1,6 @@
 //! [`Monitor`]: status, problems and health checks of this node.
 
+mod farewells;
 pub(super) mod measurements;
 pub(super) mod stalls;
 pub(super) mod watch;
@@ -53,6 +54,7 @@ pub struct Monitor {
     pub raft: Arc<LocalRaft>,
     /// Reachability of the other members.
     pub contacts: Contacts,
+    pub(crate) farewells: farewells::Farewells,
     pub(crate) stalls: Mutex<Stalls>,
     pub(crate) keyring: Arc<KeyRingStore>,
     /// Observer of the free space.
@@ -67,11 +69,17 @@ impl Monitor {
         Self {
             raft: Arc::clone(raft),
             contacts: Contacts::new(),
+            farewells: farewells::Farewells::default(),
             stalls: Mutex::default(),
             keyring: Arc::clone(keyring),
             disk: DiskMonitor::new(&raft.context.config.data_dir),
             counted: Mutex::default(),
         }
+    }
+
+    /// Tells the other members why this node has failed, if it has.
+    pub async fn say_farewell(&self) {
+        Box::pin(farewells::send(&self.raft)).await;
     }
 
     /// Observes the other members and the progress of replication. Never returns.

@@ -197,6 +197,7 @@ impl LocalNode {
             let context = &self.raft.context;
             let node_id = context.local.node;
             tracing::info!(node_id, "shutting down");
+            self.monitor.say_farewell().await;
             let plane = self.plane();
             let mut report = hand_over(&self.raft, plane.as_deref()).await;
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.

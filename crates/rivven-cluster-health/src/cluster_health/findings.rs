@@ -250,6 +250,9 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
                 .message("It is no longer a member. Other nodes take over its partitions.")
                 .command("rivven-node status --watch");
         }
+        if let Some(reason) = survey.farewells.get(&node) {
+            return finding.title(format!("node {node} has stopped by itself")).message(format!("Its error was: {reason}."));
+        }
         // The transport has only the text of a refused handshake.
         if cause.contains("certificate") && cause.contains("expired") {
             return finding

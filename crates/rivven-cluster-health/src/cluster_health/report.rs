@@ -192,6 +192,7 @@ impl Reporter {
             monitor: Arc::downgrade(monitor),
             partitions: Arc::default(),
         });
+        monitor.farewells.serve(router);
         let reports = Arc::downgrade(&reporter);
         router.register::<AskReport, _, _>(move |_caller, _request: String| {
             let reporter = reports.upgrade();

@@ -50,6 +50,8 @@ pub(super) struct Survey {
     /// Nodes that are marked as draining, according to the asked node.
     pub(super) drained: BTreeSet<NodeId>,
     pub(super) users: Users,
+    /// Reasons for which nodes have stopped by themselves.
+    pub(super) farewells: BTreeMap<NodeId, String>,
 }
 
 /// Answer of one node.
@@ -137,6 +139,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
         asked: local.node,
         answers,
         users: Users::of(monitor),
+        farewells: monitor.farewells.current(&monitor.raft),
         unanswered: unanswered
             .map(|(addr, cause)| (addr.to_string(), cause))
             .collect(),

@@ -98,16 +98,16 @@ fn clock_problem(local: NodeId, ahead_ms: &BTreeMap<NodeId, i64>) -> Option<Prob
         .filter(|(_, ahead)| is_off(*ahead))
         .collect();
     let ((first, ahead), others) = off.split_first()?;
-    if off.len() * 2 <= ahead_ms.len()
-        || others
-            .iter()
-            .any(|(_, other)| is_off(other.saturating_sub(*ahead)))
-    {
+    if off.len() * 2 <= ahead_ms.len() {
         return None;
     }
     let by = rounded(ahead.unsigned_abs());
     let direction = if *ahead > 0 { "ahead of" } else { "behind" };
-    let whose = if others.is_empty() {
+    let whose = if others.is_empty()
+        || others
+            .iter()
+            .any(|(_, other)| is_off(other.saturating_sub(*ahead)))
+    {
         format!(
             "the clocks of two nodes differ: that of node {local} is {by} {direction} that of node {first}"
         )

@@ -103,7 +103,8 @@ impl Planner<'_> {
             Rule::Never => Err(Wait::NeedsOperator(Problem::new(
                 ProblemKind::FoundingOff,
                 "this node belongs to no cluster, and `raft.found: never` lets it found none; it joins a member that \
-                 answers at an address in `raft.peers`. If every member has lost its data, restore a backup, or remove the setting \
+                 answers at an address in `raft.peers`. If a volume is not mounted, start it with its own data \
+                 directory. If every member has lost its data, restore a backup, or remove the setting \
                  to begin with an empty cluster",
             ))),
         }

@@ -29,6 +29,9 @@ const CONFLICT_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which a conflict about the node id counts as resolved. Gossip repeats it every minute while it lasts.
 const CONFLICT_LIFE: Duration = Duration::from_secs(130);
 
+/// Time after a start in which gossip may still report the process that had this id before.
+const PREDECESSOR_LIFE: Duration = Duration::from_secs(30);
+
 /// Intervals at which nodes compare their foundings. The first are short, because an old node that returns after a
 /// recovery serves until it has met a recovered one.
 const COMPARE_INTERVALS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
@@ -98,7 +101,7 @@ pub async fn watch_gossip(raft: Arc<LocalRaft>) {
         starts,
         ..
     } = &raft.context;
-    let mut events = swim.events();
+    let (mut events, started) = (swim.events(), Instant::now());
     let mut tick = ticker(CONFLICT_INTERVAL);
     // Another data directory that gossip reports under this node's id, and the time of the latest report.
     let mut duplicate: Option<(InstanceId, Instant)> = None;
@@ -109,6 +112,9 @@ pub async fn watch_gossip(raft: Arc<LocalRaft>) {
             _ = tick.tick() => {
                 // Gossip also reports the disk that this one replaces.
                 duplicate.take_if(|(other, at)| at.elapsed() > CONFLICT_LIFE || raft.is_shut_out(local.node, *other));
+                // And a wrong directory that the node ran on before this one, which the cluster has accepted again.
+                let is_back = local.boot_epoch.0 > 1 && starts.is_recorded();
+                duplicate.take_if(|(_, at)| is_back && *at < started + PREDECESSOR_LIFE);
                 // Another cluster has its own node with this id.
                 duplicate.take_if(|(_, at)| founders.had_rival_since(*at));
                 let other = duplicate.filter(|_| !problems.explains(ProblemKind::DuplicateNodeId));

@@ -42,8 +42,16 @@ async fn a_full_or_broken_disk_is_one_finding() {
     lab.disks[&3].log.cut_power();
     lab.node(1).kv().put("k", "v").await.unwrap();
     lab.finds(2, ProblemKind::RaftStopped).await;
+    // The reason outlives the process, but not the next start.
+    let reason = lab.node(3).liveness().remove(0).detail;
+    lab.node(3).shutdown().await;
+    let found = lab.finds(2, ProblemKind::MemberUnreachable).await;
+    assert!(found.message.contains(&reason), "{found:?}");
     lab.restart(3).await;
     lab.healthy().await;
+    lab.kill(3).await;
+    let found = lab.finds(2, ProblemKind::MemberUnreachable).await;
+    assert!(!found.message.contains(&reason), "{found:?}");
 }
 
 /// Provokes and resolves `follower-stalled`.

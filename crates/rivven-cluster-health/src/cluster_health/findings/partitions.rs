@@ -70,7 +70,8 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
     if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
         let finding = finding(&[holder]).message(format!(
             "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it, \
-             or restart its program. If it is lost for good, {}",
+             or restart its program. If `rivven-node store check DIR` finds that it cannot be opened, salvage it. If it \
+             is lost for good, {}",
             first.name(),
             do_without(first, &[holder], "loses")
         ));
@@ -142,8 +143,8 @@ fn below_minimum(survey: &Survey, group: &Group) -> Option<HealthFinding> {
             "{name} has {in_sync} in sync, and `min-in-sync-replicas` is {minimum}."
         ));
     // No number of nodes helps a topic that has fewer replicas than its minimum.
-    if minimum > first.wanted.min(survey.answers.len() as u64) {
-        let (topic, most) = (&first.topic, first.wanted.min(survey.answers.len() as u64));
+    if minimum > first.wanted {
+        let (topic, most) = (&first.topic, first.wanted);
         return Some(finding.command(format!(
             "rivven-node topic change {topic} --set min-in-sync-replicas={most}"
         )));
@@ -191,17 +192,28 @@ fn with_cause(
             ),
             survey.with_remedy(finding, ProblemKind::MemberUnreachable, node),
         ),
-        None if members < example.wanted => (
-            "The cluster has too few nodes: add some, or ask for fewer replicas.".to_owned(),
-            finding.command(format!(
-                "rivven-node topic change {} --replication-factor {members}",
-                example.topic
-            )),
-        ),
+        None if members < example.wanted => (too_few_nodes(example, members), finding),
+        None if example.complete == 0 => ("They are filled once one of them leads.".to_owned(), finding),
         None => ("The others are being filled.".to_owned(), finding),
     };
     let message = format!("{} {cause}", finding.message);
     finding.message(message)
+}
+
+/// Advice for a topic that needs more than these `members`. After a restore or recovery the others are still to join,
+/// so the command that lowers its safety is not the remedy.
+fn too_few_nodes(example: &ReplicaReport, members: u64) -> String {
+    let mut lower = format!(
+        "rivven-node topic change {} --replication-factor {members}",
+        example.topic
+    );
+    if example.minimum > members {
+        lower = format!("{lower} --set min-in-sync-replicas={members}");
+    }
+    if rivven_types::is_planted("fewer-replicas") {
+        return format!("`{lower}`.");
+    }
+    format!("The cluster has too few nodes: start or add some. Only if it is to stay this small: `{lower}`.")
 }
 
 /// Information about a topic that was created with one replica, if the cluster has more nodes.

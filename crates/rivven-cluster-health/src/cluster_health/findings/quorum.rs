@@ -76,6 +76,10 @@ fn too_few(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> HealthFi
 
 /// Advice for a quorum that is lost for good. Names the best copy that answers, and never an emptied or old one.
 fn last_resort(survey: &Survey) -> String {
+    let mut problems = survey.reports().flat_map(|(_, report)| &report.problems);
+    if problems.any(|problem| problem.kind() == Some(ProblemKind::OtherFounding)) {
+        return "Recover no node while two histories run.".to_owned();
+    }
     let unfit = [ProblemKind::Superseded, ProblemKind::InstanceFenced].map(Some);
     let copies = survey.reports().filter_map(|(node, report)| {
         let is_fit = !report
@@ -134,11 +138,25 @@ fn no_leader(survey: &Survey, group: &Group) -> HealthFinding {
                       and for a slow disk";
         (&group.live, advice.to_owned())
     };
+    let is_refilling = |node: &&NodeId| {
+        let mut problems = survey
+            .report(**node)
+            .into_iter()
+            .flat_map(|report| &report.problems);
+        problems.any(|problem| problem.kind() == Some(ProblemKind::LogRefilling))
+    };
+    let advice = match group.voters.iter().filter(is_refilling).count() >= group.needed {
+        true => format!(
+            "Most voters have a damaged log, which counts as a lost disk. {}",
+            last_resort(survey)
+        ),
+        false => format!("{advice}."),
+    };
     survey
         .finding(
             ProblemKind::NoQuorum,
             &concerned.iter().copied().collect::<Vec<_>>(),
         )
         .title("no quorum: the voters elect no leader")
-        .message(format!("Nothing can be written: {cause}. {advice}."))
+        .message(format!("Nothing can be written: {cause}. {advice}"))
 }

@@ -166,6 +166,6 @@ fn the_node_whose_clock_is_off_says_so_and_the_others_do_not() {
     );
     check(&[0, 0, 5 * H, 5 * H], None);
     check(&[0, 5 * H, 5 * H, 5 * H], Some("nodes 3, 4, 5"));
-    check(&[5 * H, -5 * H], None);
+    check(&[5 * H, -5 * H], Some("differ: that of node 1 is 5 h ahead"));
     check(&[i64::MIN, i64::MIN], Some("days behind"));
 }

@@ -1,0 +1,77 @@
+//! [`Farewells`]: reasons for which other nodes have stopped by themselves, so that `status` can name them.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use rivven_cluster_client::mutex::lock;
+use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_transport::{CallCtx, PeerIdentity, Router, methods};
+use rivven_types::NodeId;
+
+/// Longest reason, in characters.
+const MAX_REASON: usize = 1_000;
+
+/// Time limit for telling the other nodes.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+methods! {
+    /// Call by which a node that has failed tells the reason before it exits.
+    Farewell = 0x020b, "cluster.farewell", Control, 4 << 10 => 0, String => ();
+}
+
+/// Latest reason of each node with a certificate, and the process that has told it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Farewells(Arc<Mutex<BTreeMap<NodeId, (PeerIdentity, String)>>>);
+
+impl Farewells {
+    pub(crate) fn serve(&self, router: &Router) {
+        let heard = Arc::clone(&self.0);
+        router.register::<Farewell, _, _>(move |caller, reason| {
+            lock(&heard).insert(caller.peer.node, (caller.peer, reason));
+            async { Ok(()) }
+        });
+    }
+
+    /// Reasons of the nodes that have not registered since.
+    pub(crate) fn current(&self, raft: &LocalRaft) -> BTreeMap<NodeId, String> {
+        let map = raft.published.read(|state| state.map().clone());
+        let mut heard = lock(&self.0);
+        heard.retain(|node, (told, _)| {
+            let start = map.node(*node).map(|node| node.registration.start());
+            start.is_none_or(|start| start.instance == told.instance && start.boot_epoch <= told.boot_epoch)
+        });
+        heard
+            .iter()
+            .map(|(node, (_, reason))| (*node, reason.clone()))
+            .collect()
+    }
+}
+
+/// Tells the other members why Raft has stopped on this node, if it has.
+pub(super) async fn send(raft: &LocalRaft) -> Option<()> {
+    let status = raft.get()?.status();
+    let reason: String = status
+        .stopped
+        .filter(|_| !status.removed)?
+        .chars()
+        .take(MAX_REASON)
+        .collect();
+    let context = &raft.context;
+    let others = status
+        .voters
+        .union(&status.learners)
+        .filter(|node| **node != context.local.node);
+    let calls: Vec<_> = others
+        .map(|node| {
+            context
+                .transport
+                .call::<Farewell>(*node, &reason, CallCtx::timeout(TIMEOUT))
+        })
+        .collect();
+    join_all(calls).await;
+    Some(())
+}
