@@ -36,6 +36,14 @@ fn empty_or_foreign_stores_on_all_nodes_cost_no_record() {
 }
 
 #[test]
+fn files_replaced_under_running_nodes_a_second_restore_and_a_wrong_clock_cost_nothing() {
+    rivven_sim::run(0..4, |world| {
+        let names = "data-live-foreign-most,store-live-swapped-one,restore-twice,clock-ahead";
+        no_mistake_mixes_destroys_or_hides(world, 3, Duration::from_secs(1), Mistake::named(names).unwrap())
+    });
+}
+
+#[test]
 fn the_counter_of_the_example_never_goes_back() {
     simulate::main();
 }

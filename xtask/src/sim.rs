@@ -43,8 +43,9 @@ pub(crate) struct Args {
     /// `cluster` runs whole nodes with `rivven-log` under every kind of fault. `kills` has only power cuts.
     /// `stuck-replicas` lets followers miss records before their leader dies or is suspended. `sick` keeps faults on a
     /// minority, and checks progress and the verdict; `sick=HungDisk,Outage` has only these kinds. `sick-at-once` puts
-    /// those faults on any nodes. `operator` starts nodes with wrong files; `operator=store-empty` has only these
-    /// mistakes. `raft` runs consensus alone with random faults, and `all` runs each of its scripts.
+    /// those faults on any nodes. `operator` makes mistakes with files, backups and clocks, and follows the advice;
+    /// `operator=store-empty` has only these mistakes.
+    /// `raft` runs consensus alone with random faults, and `all` runs each of its scripts.
     #[arg(long, value_name = "NAME", default_value = "cluster")]
     scenario: String,
     /// Write every event to this file. Requires a single seed.

@@ -27,6 +27,8 @@ const LONG: &[Part] = &[
     ("sweeps-of-clusters", Mode::Sweep, &[CLUSTER_TESTS]),
     ("seeds", Mode::Plain, &[SEEDS]),
     ("sick-seeds", Mode::Plain, &[SICK_SEEDS]),
+    ("operator-seeds", Mode::Plain, &[&[OPERATOR_SEEDS]]),
+    ("all-mistakes", Mode::Plain, &[&[ALL_MISTAKES]]),
     ("defects", Mode::Plain, &[&[("defects", "xtask sim --defects")]]),
     ("upgrades", Mode::Plain, &[UPGRADES]),
     ("nemesis-3", Mode::Plain, &[&[NEMESIS_3]]),
@@ -91,6 +93,7 @@ const CLUSTER_TESTS: &[Row] = &[
 #[rustfmt::skip]
 const PROGRAMS: &[Row] = &[
     ("demo", "run -- demo"),
+    ("example-hello", "run --example hello"),
     ("example-embed", "run --example embed"),
     ("example-embed-again", "run --example embed"),
     ("example-counter", "run --example counter"),
@@ -105,6 +108,8 @@ const PROGRAMS: &[Row] = &[
 const HOSTS: &[Row] = &[
     ("cluster-test", "xtask cluster-test --require-hosts"),
     ("nemesis", "xtask cluster-test --require-hosts nemesis --nodes 5 --seed 1"),
+    ("mistakes", "xtask cluster-test --require-hosts mistakes --seed 1"),
+    ("tutorial", "xtask tutorial"),
     ("kubernetes", "xtask kubernetes --require"),
     ("systemd", "xtask systemd --require"),
 ];
@@ -115,7 +120,6 @@ const OPTIMISED: &[Row] = &[("optimised", "build --workspace --bins --profile sw
 const SEEDS: &[Row] = &[
     ("seeds-cluster", "xtask sim --release --seeds 0..300"),
     ("seeds-kills", "xtask sim --release --seeds 0..200 --scenario kills"),
-    ("seeds-operator", "xtask sim --release --seeds 0..34 --seconds 30 --scenario operator"),
     ("seeds-raft", "xtask sim --release --seeds 0..300 --scenario raft"),
     ("seeds-scripts", "xtask sim --release --seeds 0..4 --scenario all"),
 ];
@@ -134,6 +138,10 @@ const UPGRADES: &[Row] = &[
     ("upgrade-from-wire1", "xtask cluster-test --require-hosts upgrade-from-wire1"),
     ("upgrade-from-wire0", "xtask cluster-test --require-hosts upgrade-from-wire0"),
 ];
+
+#[rustfmt::skip]
+const OPERATOR_SEEDS: Row = ("seeds-operator", "xtask sim --release --seeds 0..460 --seconds 30 --scenario operator");
+const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts all-mistakes");
 
 #[rustfmt::skip]
 const NEMESIS_3: Row = ("nemesis-3", "xtask cluster-test --require-hosts nemesis --nodes 3 --duration 900 --release");

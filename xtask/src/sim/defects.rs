@@ -1,9 +1,6 @@
 //! Plants defects in the nodes, and checks that the simulation finds them.
 
-use std::{
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::path::Path;
 
 use anyhow::Result;
 
@@ -42,59 +39,67 @@ const DEFECTS: &[(&str, &str)] = &[
     ("applied-twice", "cluster"),
 ];
 
-/// Number of defects that may remain undetected.
+/// Breaches of the rules for mistakes: defect, scenario, and the text by which its violation must name the rule.
+const BREACHES: &[(&str, &str, &str)] = &[
+    // A node uses the store of another cluster.
+    ("any-store", "operator=store-foreign-all", "mixed: "),
+    // Records that an unclean election has overruled are deleted.
+    ("nothing-set-aside", "operator=store-empty-all", "destroyed: "),
+    // Each node expires records by its own clock.
+    ("own-clock", "operator=clock-", "are missing"),
+    // A missing store passes for an empty log.
+    ("missing-as-empty", "operator=store-empty-all", "hidden: "),
+    // `status` advises fewer replicas while nodes are still to join.
+    ("fewer-replicas", "operator=data-empty-most", "advice: "),
+];
+
+/// Number of [`DEFECTS`] that may remain undetected.
 const MAX_MISSED: usize = 1;
 
-/// Time limit for each defect, on one core. All together have ten minutes.
-const TIME_LIMIT: Duration = Duration::from_secs(50);
+/// Number of seeds within which a defect must be found.
+const SEEDS: u64 = 20;
 
 /// Searches for each defect. Returns `false` if too many were missed.
-#[expect(clippy::disallowed_methods, reason = "the limit is wall-clock time")]
 pub(super) fn find(root: &Path) -> Result<bool> {
     let program = program::build_with_cfg(root, "rivven-sim", "sweep", "rivven_planted_defects")?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let mut missed = Vec::new();
+    let (mut defects, mut breaches) = (0, 0);
     for (defect, scenario) in DEFECTS {
-        let sweep = Sweep {
-            program: &program,
-            seconds: 60,
-            nodes: 3,
-            script: scenario,
-            trace: None,
-            jobs: 1,
-            defect: Some(defect),
-        };
-        let begun = Instant::now();
-        let mut found = None;
-        for seed in 0.. {
-            if begun.elapsed() >= TIME_LIMIT {
-                break;
-            }
-            let ran = runtime.block_on(sweep.run_once(seed))?;
-            // A seed that runs out of time has shown nothing.
-            if !ran.clean && !ran.text.contains(NOT_OVER) {
-                found = Some((seed, ran.text));
-                break;
-            }
-        }
-        let took = begun.elapsed().as_secs_f64();
-        match found {
-            Some((seed, text)) => {
-                let violation = text.lines().nth(1).unwrap_or(&text).trim();
-                println!("{defect}: found after {took:.1} s by seed {seed} of `{scenario}`: {violation}");
-            }
-            None => {
-                println!("{defect}: NOT found within {took:.0} s");
-                missed.push(*defect);
-            }
-        }
+        defects += usize::from(runtime.block_on(search(&program, (defect, scenario, "")))?);
+    }
+    for breach in BREACHES {
+        breaches += usize::from(runtime.block_on(search(&program, *breach))?);
     }
     println!(
         "{} of {} defects found",
-        DEFECTS.len() - missed.len(),
-        DEFECTS.len()
+        defects + breaches,
+        DEFECTS.len() + BREACHES.len()
     );
-    Ok(missed.len() <= MAX_MISSED)
+    Ok(defects + MAX_MISSED >= DEFECTS.len() && breaches == BREACHES.len())
+}
+
+/// Returns whether a seed has a violation that contains `sign`.
+async fn search(program: &Path, (defect, script, sign): (&str, &str, &str)) -> Result<bool> {
+    let sweep = Sweep {
+        program,
+        seconds: 60,
+        nodes: 3,
+        script,
+        trace: None,
+        jobs: 1,
+        defect: Some(defect),
+    };
+    for seed in 0..SEEDS {
+        let ran = sweep.run_once(seed).await?;
+        // A seed that runs out of time has shown nothing.
+        if !ran.clean && !ran.text.contains(NOT_OVER) && ran.text.contains(sign) {
+            let violation = ran.text.lines().nth(1).unwrap_or(&ran.text).trim();
+            println!("{defect}: found by seed {seed} of `{script}`: {violation}");
+            return Ok(true);
+        }
+    }
+    println!("{defect}: NOT found by {SEEDS} seeds");
+    Ok(false)
 }

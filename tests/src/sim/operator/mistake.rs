@@ -1,18 +1,27 @@
-//! [`Mistake`]: which files of how many nodes an operator replaces, and by what.
+//! [`Mistake`]: what an operator does wrong to files, backups or clocks.
 
 use std::fmt;
 
 use rivven_sim::Volume;
 
-/// Names of the mistakes that the nodes are known not to survive. `docs/design/simulation.md` gives the reasons.
-const NOT_SURVIVED: &[&str] = &["data-older-all", "both-older-all"];
-
-/// Kind of mistake. Its name has the files, their new content and the nodes: `store-empty-all`.
+/// Kind of mistake, with a name such as `store-empty-all`, `restore-twice` or `clock-behind`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct Mistake(pub(super) Kind);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Files(WrongFiles),
+    Restore(Restore),
+    Clock { is_ahead: bool },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct WrongFiles {
     files: Files,
     pub(super) content: Content,
-    nodes: Nodes,
+    pub(super) nodes: Nodes,
+    /// Whether the files change under running nodes.
+    pub(super) is_live: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,23 +35,39 @@ enum Files {
 pub(super) enum Content {
     Empty,
     Older,
-    OtherNode,
-    OtherCluster,
+    /// Files of the next node.
+    Swapped,
+    /// Files of another founding with the same certificates.
+    Foreign,
+    /// A copy of the running node, which takes turns with it.
+    Cloned,
+    /// Some files are deleted.
+    Partial,
+    Unreadable,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Nodes {
+pub(super) enum Nodes {
     One,
     /// The smallest majority.
     Most,
     All,
 }
 
+/// Restore of a backup that is older than the records and than a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Restore {
+    Once,
+    Twice,
+    /// On all nodes at the same time.
+    Everywhere,
+}
+
 impl Mistake {
-    /// Mistakes that the nodes must survive.
+    /// Mistakes that the nodes must survive: all but the rollback of all data directories, which nothing remembers.
     #[must_use]
     pub fn survived() -> Vec<Self> {
-        let is_survived = |mistake: &Self| !NOT_SURVIVED.contains(&mistake.to_string().as_str());
+        let is_survived = |mistake: &Self| !matches!(mistake.0, Kind::Files(wrong) if wrong.has_no_witness());
         Self::all().filter(is_survived).collect()
     }
 
@@ -55,6 +80,36 @@ impl Mistake {
         Some(Self::all().filter(is_named).collect::<Vec<_>>()).filter(|named| !named.is_empty())
     }
 
+    fn all() -> impl Iterator<Item = Self> {
+        use Content::{Cloned, Empty, Foreign, Older, Partial, Swapped, Unreadable};
+
+        let mut all = Vec::new();
+        for is_live in [false, true] {
+            for files in [Files::Data, Files::Store, Files::Both] {
+                for content in [Empty, Older, Swapped, Foreign, Cloned, Partial, Unreadable] {
+                    let on = |nodes| WrongFiles {
+                        files,
+                        content,
+                        nodes,
+                        is_live,
+                    };
+                    all.extend([Nodes::One, Nodes::Most, Nodes::All].map(on));
+                }
+            }
+        }
+        // Clones of all nodes are a rollback of all.
+        all.retain(|wrong| wrong.content != Cloned || (!wrong.is_live && wrong.nodes != Nodes::All));
+        let restores = [Restore::Once, Restore::Twice, Restore::Everywhere].map(Kind::Restore);
+        let clocks = [false, true].map(|is_ahead| Kind::Clock { is_ahead });
+        all.into_iter()
+            .map(Kind::Files)
+            .chain(restores)
+            .chain(clocks)
+            .map(Self)
+    }
+}
+
+impl WrongFiles {
     pub(super) const fn volumes(self) -> &'static [Volume] {
         match self.files {
             Files::Data => &[Volume::DataDir],
@@ -72,33 +127,21 @@ impl Mistake {
         }
     }
 
-    fn all() -> impl Iterator<Item = Self> {
-        let contents = [
-            Content::Empty,
-            Content::Older,
-            Content::OtherNode,
-            Content::OtherCluster,
-        ];
-        let of = |files, content| {
-            [Nodes::One, Nodes::Most, Nodes::All].map(|nodes| Self {
-                files,
-                content,
-                nodes,
-            })
-        };
-        let files = [Files::Data, Files::Store, Files::Both].into_iter();
-        files.flat_map(move |files| contents.into_iter().flat_map(move |content| of(files, content)))
+    fn has_no_witness(self) -> bool {
+        (self.content, self.nodes) == (Content::Older, Nodes::All) && self.files != Files::Store
     }
 }
 
 impl fmt::Display for Mistake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let content = match self.content {
-            Content::Empty => "empty",
-            Content::Older => "older",
-            Content::OtherNode => "swapped",
-            Content::OtherCluster => "foreign",
+        let name = match self.0 {
+            Kind::Files(wrong) => {
+                let live = if wrong.is_live { "-live" } else { "" };
+                format!("{:?}{live}-{:?}-{:?}", wrong.files, wrong.content, wrong.nodes)
+            }
+            Kind::Restore(restore) => format!("restore-{restore:?}"),
+            Kind::Clock { is_ahead } => format!("clock-{}", if is_ahead { "ahead" } else { "behind" }),
         };
-        f.write_str(&format!("{:?}-{content}-{:?}", self.files, self.nodes).to_lowercase())
+        f.write_str(&name.to_lowercase())
     }
 }
