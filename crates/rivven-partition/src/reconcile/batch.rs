@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::view::View;
 use crate::{
-    MAX_BATCH_BYTES, MAX_CHANGES_PER_COMMAND, PartitionChange, PartitionCommand, Start, Step,
+    InSyncRule, MAX_BATCH_BYTES, MAX_CHANGES_PER_COMMAND, PartitionChange, PartitionCommand, Start, Step,
     cell::{Cell, Slot},
     ids::PartitionKey,
 };
@@ -27,54 +27,76 @@ pub(super) struct Change {
 pub(super) fn commands(view: &View<'_>, mut changes: Vec<Change>) -> Vec<PartitionCommand> {
     changes.sort_unstable_by_key(|change| change.key);
     let mut commands = Vec::new();
-    let mut batch = Batch::default();
+    // Changes that withhold a start are kept apart, so that they do not split the commands of the others.
+    let (mut plain, mut withholding) = (Batch::default(), Batch::default());
     let mut cursor = view.map.topics.cursor();
     for change in changes {
         let Some(cell) = cursor.cell(change.key) else {
             continue;
         };
-        let next = describe(view, cell, &change);
+        let (next, (named, withheld)) = (describe(view, cell, &change), starts(view, cell, &change));
         let bytes = CHANGE_BYTES + NODE_BYTES * (next.in_sync.len() + 1 + listed(&next.step));
-        if batch.changes.len() == MAX_CHANGES_PER_COMMAND || batch.bytes + bytes > MAX_BATCH_BYTES {
-            commands.push(std::mem::take(&mut batch).command());
+        let batch = if withheld == 0 {
+            &mut plain
+        } else {
+            &mut withholding
+        };
+        let slots = |bits| cell.among(bits).map(|replica| replica.slot);
+        let conflicts = slots(named).any(|slot| batch.withheld.contains(&slot))
+            || slots(withheld).any(|slot| batch.named.contains(&slot));
+        if conflicts
+            || batch.changes.len() == MAX_CHANGES_PER_COMMAND
+            || batch.bytes + bytes > MAX_BATCH_BYTES
+        {
+            commands.extend(std::mem::take(batch).command(view));
         }
         batch.bytes += bytes;
-        batch.confirm(view, cell, change.in_sync);
+        batch.named.extend(slots(named));
+        batch.withheld.extend(slots(withheld));
         batch.changes.push(next);
     }
-    if !batch.changes.is_empty() {
-        commands.push(batch.command());
-    }
+    commands.extend(
+        [plain, withholding]
+            .into_iter()
+            .filter_map(|batch| batch.command(view)),
+    );
     commands
+}
+
+/// Replicas whose current starts the command of a change must name, and those whose starts it must withhold, as bits.
+///
+/// A named start counts as in sync. A node that was so with an earlier data directory has yet to prove that.
+fn starts(view: &View<'_>, cell: &Cell, change: &Change) -> (u32, u32) {
+    let stays = change.in_sync & cell.in_sync;
+    let leads = change.leader.map_or(0, |at| 1 << at);
+    let withheld = match view.policy.in_sync {
+        InSyncRule::Reported => stays & !leads & !cell.bits(|replica| view.map.nodes.is_same_disk(replica)),
+        InSyncRule::LiveReplica => 0,
+    };
+    let known = stays & cell.bits(|replica| view.is_current(replica));
+    (
+        change.in_sync & !known & !withheld & cell.bits(|replica| view.confirms(replica)),
+        withheld,
+    )
 }
 
 #[derive(Default)]
 struct Batch {
-    /// Starts that the command must name.
-    starts: BTreeSet<Start>,
     named: BTreeSet<Slot>,
+    withheld: BTreeSet<Slot>,
     changes: Vec<PartitionChange>,
     bytes: usize,
 }
 
 impl Batch {
-    /// Adds the starts of replicas that become in sync, or are recorded as in sync under an earlier start.
-    fn confirm(&mut self, view: &View<'_>, cell: &Cell, in_sync: u32) {
-        for (at, replica) in cell.replicas().iter().enumerate() {
-            let is = in_sync & (1 << at) != 0;
-            let known = cell.is_in_sync(at) && view.is_current(*replica);
-            if is && !known && view.confirms(*replica) && self.named.insert(replica.slot) {
-                let node = view.map.nodes.at(replica.slot);
-                self.starts.extend(node.map(|node| node.registration.start()));
-            }
-        }
-    }
-
-    fn command(self) -> PartitionCommand {
-        PartitionCommand::ChangePartitions {
-            starts: self.starts.into_iter().collect(),
+    /// `None` without changes.
+    fn command(self, view: &View<'_>) -> Option<PartitionCommand> {
+        let nodes = self.named.into_iter().filter_map(|slot| view.map.nodes.at(slot));
+        let starts: BTreeSet<Start> = nodes.map(|node| node.registration.start()).collect();
+        (!self.changes.is_empty()).then(|| PartitionCommand::ChangePartitions {
+            starts: starts.into_iter().collect(),
             changes: self.changes,
-        }
+        })
     }
 }
 

@@ -469,3 +469,25 @@ fn a_snapshot_ends_with_crashes_and_marks() {
     let command = postcard::to_allocvec(&world.failure(3)).unwrap();
     assert_eq!(command, [&[1], &start[..], &[7], &replicas].concat());
 }
+
+#[test]
+fn a_move_does_not_vouch_for_a_node_that_returns_with_another_disk() {
+    // As after a restore: the nodes are removed, and join again one by one.
+    let mut world = World::new("1", &[&[1, 2]]);
+    world.kill(&[1, 2]);
+    for node in [3, 4, 1, 2] {
+        set_status(&mut world.state, node, NodeStatus::Removed);
+    }
+    for node in [1, 3] {
+        let instance = rivven_types::InstanceId::from_random([90 + node; 16]);
+        let other_disk = crate::Registration {
+            instance,
+            ..registration(node.into(), 1, None)
+        };
+        apply(&mut world.state, PartitionCommand::RegisterNode(other_disk));
+        world.members.insert(node.into(), Liveness::Alive);
+        world.settle();
+    }
+    assert!(world.partition().adding().eq([3]));
+    assert_eq!(world.partition().leader(), None);
+}
