@@ -76,7 +76,9 @@ impl Holdings {
     /// Compares the replicas that the node holds with what it has `found`. Returns whether other replicas lack data
     /// than before.
     pub(super) fn start(&mut self, found: Found<'_>, held: impl Iterator<Item = PartitionKey>) -> bool {
-        let grown_in = (found.has_changed && !self.is_final).then_some(self.store);
+        // Empty replicas wait with the others. They would otherwise take data that is hidden once the storage is back.
+        let is_missing = found.positions.is_empty() && !self.extents.is_empty();
+        let grown_in = (is_missing || (found.has_changed && !self.is_final)).then_some(self.store);
         let before = std::mem::take(&mut self.lacking);
         for key in held {
             let lack = before.get(&key).copied().unwrap_or_else(|| Lack {

@@ -111,3 +111,20 @@ fn the_file_keeps_its_format() {
     assert_eq!(bytes[..bytes.len() - 8], [0, 0, 1, 1, 7, 3, 2, 5, 2, 6, 0]);
     assert_eq!(sealed::decode(&bytes), Some(holdings));
 }
+
+#[test]
+fn an_empty_replica_waits_with_the_others_of_a_missing_storage() {
+    let mut holdings = after(90, 100, true);
+    let own = holdings.store;
+    let other = own.map(|start| Start { node: 2, ..start });
+    for (store, positions, lacking) in [(other, &[][..], 2), (own, &[(KEY, at(100))], 0)] {
+        let found = Found {
+            boot_epoch: BootEpoch(2),
+            store,
+            positions,
+            has_changed: true,
+        };
+        holdings.start(found, [KEY, (TopicId(8), 0)].into_iter());
+        assert_eq!(holdings.lacking().count(), lacking);
+    }
+}
