@@ -68,12 +68,17 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         return Some(finding(&first.lacking).message(lacked_data(first)).command(plan));
     }
     if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
+        // The node runs, and may hold the only copies of other partitions, so it must not be removed.
+        let remedy = match first.replicas {
+            1 => "move its files away, restart the program, and follow `rivven-node status`.".to_owned(),
+            _ => do_without(first, &[holder], "loses"),
+        };
         let finding = finding(&[holder]).message(format!(
             "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it, \
              or restart its program. If `rivven-node store check DIR` finds that it cannot be opened, salvage it. If it \
              is lost for good, {}",
             first.name(),
-            do_without(first, &[holder], "loses")
+            remedy
         ));
         return Some(survey.with_remedy(finding, ProblemKind::ReplicaFailed, holder));
     }
