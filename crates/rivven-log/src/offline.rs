@@ -87,16 +87,21 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
     Ok((check_replica(&store, replica)?, former))
 }
 
-/// Appends the intact records in the directory of one replica, such as `records/7-3`, to the partition of `topic` with
+/// Appends the records in the directory of one replica, such as `records/7-3`, to the partition of `topic` with
 /// the same number, and returns their number. It is for a partition that a restored cluster lacks; the node may run.
 ///
 /// Keeps the files, and needs memory for one segment. A repeated call appends only what is missing, also with the copy
 /// of another node that begins at the same offset.
 ///
 /// # Errors
-/// The directory is not that of a replica or cannot be read, or the cause is a [`LogError`](crate::LogError). Earlier
-/// records have been appended.
-pub async fn replay(replica_dir: &Path, client: &LogClient, topic: &str) -> io::Result<u64> {
+/// The directory is not that of a replica or cannot be read, it has a hole and the call does not skip these, or the
+/// cause is a [`LogError`](crate::LogError). Earlier records have been appended.
+pub async fn replay(
+    replica_dir: &Path,
+    client: &LogClient,
+    topic: &str,
+    skips_holes: bool,
+) -> io::Result<u64> {
     let invalid = |fact| {
         io::Error::new(
             ErrorKind::InvalidInput,
@@ -116,19 +121,25 @@ pub async fn replay(replica_dir: &Path, client: &LogClient, topic: &str) -> io::
     if log.topic_id() == TopicId(id) {
         return Err(invalid("is a replica of this very partition; name another topic"));
     }
-    let (mut replay, mut end) = (None, 0);
+    let mut replay = Replay::new(&log, &[id]);
     for batches in segments::scan(replica_dir)? {
-        for batch in batches? {
-            if batch.offset() >= end && !batch.is_placeholder() {
-                replay
-                    .get_or_insert_with(|| Replay::new(&log, &[id, batch.offset()]))
-                    .append(&batch)
-                    .await?;
-                end = batch.end();
+        for batch in batches?.iter().filter(|batch| !batch.is_placeholder()) {
+            let (next, found) = (replay.run.end, batch.offset());
+            if found > next && replay.records > 0 && !skips_holes {
+                let message = format!(
+                    "{} lacks the offsets {next} to {}; the records before them are appended. Continue with the copy of \
+                     another node, or with --accept-loss if none has them",
+                    replica_dir.display(),
+                    found - 1
+                );
+                return Err(io::Error::new(ErrorKind::InvalidData, message));
+            }
+            if found >= next {
+                replay.append(batch).await?;
             }
         }
     }
-    Ok(replay.map_or(0, |replay| replay.records))
+    Ok(replay.records)
 }
 
 fn open(dir: &Path) -> io::Result<SegmentStore> {
@@ -230,6 +241,7 @@ mod tests {
         storage.tidy(u64::MAX, 0).unwrap();
         let files = fs::read_dir(dir.path().join("7-3")).unwrap();
         let mut files: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+        files.retain(|file| !file.ends_with("7-3.replica"));
         files.sort();
         (dir, files)
     }
@@ -281,6 +293,6 @@ mod tests {
             (found.offsets, found.lost, found.damaged),
             (1..9, vec![4..5, 7..8], vec![])
         );
-        assert_eq!(fs::read_dir(former).unwrap().count(), 4);
+        assert_eq!(fs::read_dir(former).unwrap().count(), 5);
     }
 }

@@ -118,12 +118,17 @@ impl LogStore for SegmentStore {
 
     fn open(&self, replica: (TopicId, u32)) -> io::Result<Box<dyn StoredLog>> {
         let dir = self.dir_of(replica);
+        let is_marked = dir.check_mark()?;
         let layout = recovery::recover(&dir, self.salt)?;
+        if layout.is_stored && !is_marked {
+            dir::unless_full(dir.mark())?;
+        }
         Ok(Box::new(Log::new(dir, layout, self.segment_bytes)))
     }
 
     fn delete(&self, replica: (TopicId, u32)) -> io::Result<()> {
         let dir = self.dir_of(replica);
+        dir.check_mark()?;
         // A crash then leaves an empty replica. Without a readable state it is damaged, and stays so until it is gone.
         if let Ok(state) = State::load(&dir) {
             dir::unless_full(state.cleared(0).commit(&dir))?;

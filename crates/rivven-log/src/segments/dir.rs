@@ -21,6 +21,9 @@ use super::{
 /// Mode of all files.
 pub(super) const MODE: u32 = 0o600;
 
+/// End of the name of the empty file by which a directory tells whose it is, after the name that it had at first.
+const MARK: &str = ".replica";
+
 /// Directory of a store, with the resources that its replicas share.
 #[derive(Debug)]
 pub(super) struct Root {
@@ -152,6 +155,26 @@ impl Dir {
     /// Checks that paths still lead to the files of this store.
     pub(super) fn check_place(&self) -> io::Result<()> {
         self.root.check_place()
+    }
+
+    /// Marks the directory as this replica's. The next sync of the directory makes that durable.
+    pub(super) fn mark(&self) -> io::Result<()> {
+        let name = format!("{}-{}{MARK}", self.replica.0.0, self.replica.1);
+        File::update(&self.path.join(name), MODE).map(drop)
+    }
+
+    /// Checks that the directory was not renamed or copied from that of another replica. Returns whether it is marked.
+    pub(super) fn check_mark(&self) -> io::Result<bool> {
+        // The caller meets the error again.
+        let names = disk::names(&self.path).unwrap_or_default();
+        let mut marks = names.iter().filter_map(|name| name.strip_suffix(MARK));
+        match marks.clone().find(|mark| !self.path.ends_with(mark)) {
+            None => Ok(marks.next().is_some()),
+            Some(other) => Err(io::Error::other(format!(
+                "{} has the files of replica {other}; move them away, and put back its own if they exist",
+                self.path.display()
+            ))),
+        }
     }
 
     /// Lists the files in order, without temporary and foreign ones.

@@ -62,6 +62,7 @@ impl State {
     pub(super) fn create(self, dir: &Dir) -> io::Result<()> {
         dir.check_place()?;
         disk::create_dir(dir.path())?;
+        dir.mark()?;
         disk::replace(&dir.path_of(Name::State), &self.encode(true), MODE)
     }
 

@@ -56,9 +56,10 @@ fn content(log: &dyn StoredLog) -> io::Result<(Range<u64>, Vec<Batch>, Vec<u8>)>
     Ok((log.offsets(), batches, log.checkpoint()?))
 }
 
-/// Names and bytes of the files of [`REPLICA`], in order.
+/// Names and bytes of the files of [`REPLICA`], in order, without its empty mark.
 fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut names = disk::names(&dir.join("7-3")).unwrap_or_default();
+    names.retain(|name| name != "7-3.replica");
     names.sort();
     let read = |name: &str| disk::read(&dir.join("7-3").join(name), u64::MAX).unwrap();
     names.iter().map(|name| (name.clone(), read(name))).collect()

@@ -1,37 +1,44 @@
 //! [`Replay`]: appends stored batches again, each only once however often that is repeated.
 
-use std::io;
+use std::{io, ops::Range};
 
 use rivven_types::SplitMix64;
 
 use crate::{Batch, LogError, PartitionLog, Sequence};
 
+/// Each run of consecutive offsets has a producer of its own, whose numbers therefore mean the same records in every
+/// copy, whatever holes that has.
 pub(crate) struct Replay<'a> {
     log: &'a PartitionLog,
-    producer: u64,
+    origin: u64,
+    /// Former offsets of the current run.
+    pub(crate) run: Range<u64>,
+    /// Number of the run's records that an earlier replay is known to have appended.
+    stored: u64,
     /// Number of the records so far.
     pub(crate) records: u64,
-    /// Number of the records that an earlier replay is known to have appended.
-    stored: u64,
 }
 
 impl<'a> Replay<'a> {
-    /// Replays with equal `origin` count as one producer, so they must begin with the same batches.
+    /// Copies with equal `origin` must have the same records at the same offsets.
     pub(crate) fn new(log: &'a PartitionLog, origin: &[u64]) -> Self {
-        let producer = origin
-            .iter()
-            .fold(0, |seed, value| SplitMix64(seed ^ value).bits())
-            | 1;
         Self {
             log,
-            producer,
-            records: 0,
+            origin: origin.iter().copied().fold(0, mix),
+            run: 0..0,
             stored: 0,
+            records: 0,
         }
     }
 
     pub(crate) async fn append(&mut self, batch: &Batch) -> io::Result<()> {
-        let (producer, number) = (self.producer, self.records);
+        if batch.offset() != self.run.end {
+            (self.run.start, self.stored) = (batch.offset(), 0);
+        }
+        let (producer, number) = (
+            mix(self.origin, self.run.start) | 1,
+            batch.offset() - self.run.start,
+        );
         if number >= self.stored {
             match self
                 .log
@@ -42,7 +49,12 @@ impl<'a> Replay<'a> {
                 appended => drop(appended.map_err(io::Error::other)?),
             }
         }
+        self.run.end = batch.end();
         self.records += batch.end() - batch.offset();
         Ok(())
     }
+}
+
+fn mix(seed: u64, value: u64) -> u64 {
+    SplitMix64(seed ^ value).bits()
 }

@@ -131,3 +131,28 @@ async fn a_replica_that_cannot_be_opened_is_kept_while_the_leader_has_a_hole() {
     rig.whole(100).await;
     check(&log, 0..100).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_stops_at_a_hole_and_continues_with_another_copy() {
+    let rig = Rig::plain(3).await;
+    append(&rig.create(&[]).await, 0..100).await;
+    rig.whole(100).await;
+    flip_a_bit(&rig.segments(1)[1]);
+    let (client, spec) = (
+        rivven_log::LogClient::from(rig.any()),
+        rivven_cluster::TopicSpec::new(1),
+    );
+    let replay = async |node, topic, skips_holes| {
+        rig.any()
+            .partitions()
+            .ensure_topic(topic, spec.clone())
+            .await
+            .unwrap();
+        rivven_log::offline::replay(&rig.store_dir(node).join("0-0"), &client, topic, skips_holes).await
+    };
+    let error = replay(1, "whole", false).await.unwrap_err().to_string();
+    assert!(error.contains("lacks the offsets 30 to 39"), "{error}");
+    assert_eq!(replay(2, "whole", false).await.unwrap(), 100);
+    check(&client.partition("whole", 0).await.unwrap(), 0..100).await;
+    assert_eq!(replay(1, "rest", true).await.unwrap(), 90);
+}

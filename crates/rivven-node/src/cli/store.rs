@@ -46,6 +46,9 @@ pub(crate) enum StoreCommand {
         /// Topic that takes the records of a replica whose own topic the cluster lacks.
         #[arg(long, value_name = "NAME")]
         topic: Option<String>,
+        /// Skip the records that are damaged in that directory.
+        #[arg(long, requires = "topic")]
+        accept_loss: bool,
         #[command(flatten)]
         connection: ConnectArgs,
     },
@@ -76,14 +79,16 @@ pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure
         StoreCommand::Replay {
             path,
             topic,
+            accept_loss,
             connection,
-        } => replay(&path, topic.as_deref(), &connection, out),
+        } => replay(&path, topic.as_deref(), accept_loss, &connection, out),
     }
 }
 
 fn replay(
     path: &Path,
     topic: Option<&str>,
+    skips_holes: bool,
     connection: &ConnectArgs,
     out: &mut Output,
 ) -> Result<(), Failure> {
@@ -102,7 +107,7 @@ fn replay(
         let log = LogClient::from(&client).with_timeout(connection.timeout);
         let count = match &file {
             Some(file) => file.replay(&log).await,
-            None => offline::replay(path, &log, topic.unwrap_or_default()).await,
+            None => offline::replay(path, &log, topic.unwrap_or_default(), skips_holes).await,
         };
         client.shutdown().await;
         count.map_err(failed)

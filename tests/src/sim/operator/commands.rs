@@ -196,7 +196,7 @@ impl Site {
         if disk::is_dir(path) {
             let partitions = self.member().ok_or(NO_MEMBER)?.partitions();
             partitions.ensure_topic(LATE_TOPIC, TopicSpec::new(1)).await?;
-            rivven_log::offline::replay(path, &self.load.logs, LATE_TOPIC).await?;
+            rivven_log::offline::replay(path, &self.load.logs, LATE_TOPIC, false).await?;
         } else {
             SetAside::open(path)?.replay(&self.load.logs).await?;
             // The name of the file has the offsets that other records have taken.

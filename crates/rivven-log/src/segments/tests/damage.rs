@@ -349,3 +349,28 @@ fn mutated_batch_with_a_right_checksum_is_refused_or_consistent() {
     }
     assert!((1000..4500).contains(&accepted), "{accepted}");
 }
+
+#[test]
+fn the_directory_of_another_replica_is_neither_opened_nor_deleted() {
+    for is_of_earlier_release in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (own, renamed) = (dir.path().join("7-3"), dir.path().join("7-4"));
+        fill(&mut *open(dir.path(), 200).unwrap(), 0..6, 100);
+        if is_of_earlier_release {
+            std::fs::remove_file(own.join("7-3.replica")).unwrap();
+            open(dir.path(), 200).unwrap();
+        }
+        std::fs::rename(&own, &renamed).unwrap();
+        let store = SegmentStore::open(dir.path()).unwrap();
+        for refused in [store.open((REPLICA.0, 4)).map(drop), store.delete((REPLICA.0, 4))] {
+            assert!(
+                refused
+                    .unwrap_err()
+                    .to_string()
+                    .contains("has the files of replica 7-3")
+            );
+        }
+        std::fs::rename(&renamed, &own).unwrap();
+        assert_eq!(store.open(REPLICA).unwrap().offsets(), 0..6);
+    }
+}
