@@ -240,8 +240,8 @@ impl Operator {
                 }
             }
             Remedy::AcceptLoss(nodes, line) => {
-                if !self.salvage(site, &nodes).await? && site.shell(Some(asked), &line).await?.is_success {
-                    site.clients.history().accept_loss(Volume::Store);
+                if !self.salvage(site, &nodes).await? {
+                    accept_loss(site, asked, &line).await?;
                 }
             }
             Remedy::Recover(node, plan) => self.recover(site, node, &plan).await?,
@@ -326,5 +326,18 @@ impl Operator {
         nodes
             .iter()
             .try_for_each(|node| site.volumes.delete(*node, Volume::Data, Slot::InUse))
+    }
+}
+
+/// Runs a command that accepts a loss of records, and follows the advice of its error.
+async fn accept_loss(site: &mut Site, asked: NodeId, line: &str) -> Result<()> {
+    let output = site.shell(Some(asked), line).await?;
+    if output.is_success {
+        site.clients.history().accept_loss(Volume::Store);
+    }
+    let is_named = |node: &NodeId| output.text.contains(&format!("restart node {node}"));
+    match NODES.into_iter().find(is_named) {
+        Some(node) => site.stop(&[node], false).await,
+        None => Ok(()),
     }
 }

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use clap::Args;
 use rivven_admin::{PartitionBody, PositionBody, internal::endpoints};
-use rivven_cluster::NodeId;
+use rivven_cluster::{NodeId, partition::Rule};
 use serde::Serialize;
 
 use crate::{
@@ -71,7 +71,7 @@ struct Elections<'a> {
 }
 
 pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
-    let (mut elections, mut found, mut lacks_stores) = (Vec::new(), 0, false);
+    let (mut elections, mut found, mut lacks_stores, mut failed) = (Vec::new(), 0, false, None);
     let result = args.change.ask(async |client| {
         let nodes = client.nodes().await?.nodes.into_iter();
         let running = nodes.filter(|node| ["active", "draining"].contains(&node.status.as_str()));
@@ -96,7 +96,15 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
             if let (Some(node), Some(reason), false) = (node, &args.reason, args.plan) {
                 let (topic, reason) = (percent_encoded(&topic), percent_encoded(reason));
                 let query = format!("topic={topic}&partition={partition}&node={node}&reason={reason}");
-                client.call(endpoints::ELECT_UNCLEAN.query(query)).await?;
+                let elected = client.call(endpoints::ELECT_UNCLEAN.query(query)).await;
+                // The answer has only the text of the rule.
+                if elected
+                    .as_ref()
+                    .is_err_and(|error| error.to_string().contains(&Rule::NotFailed.to_string()))
+                {
+                    failed = Some((node, format!("{topic}/{partition}")));
+                }
+                elected?;
             }
             elections.push(Election {
                 topic,
@@ -110,6 +118,13 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
     });
     // Those before a failure have happened.
     show(&elections, args.plan, out);
+    if let Some((node, partition)) = failed {
+        let message = format!(
+            "the replica of {partition} on node {node} has failed, and may have the most data; repair it as `rivven-node \
+             status` says, or restart node {node}, and elect again"
+        );
+        return Err(Failure::runtime("illegal-change", message));
+    }
     result?;
     if let (Some(number), 0) = (args.partition, found) {
         let message = format!(
