@@ -233,6 +233,14 @@ async fn bad_input_and_missing_permissions_get_clear_errors() {
         rig.segments(1).is_empty().then_some(())
     })
     .await;
+    // A client learns of a deletion a moment after the nodes.
+    let logs = LogClient::from(&rig.client);
+    let is_forgotten = async {
+        while logs.partition("log", 0).await.is_ok() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, is_forgotten).await.unwrap();
     let again = rig.create(&[]).await;
     assert_eq!(code(log.append("x").await), "unknown-topic");
     check(&again, 0..0).await;

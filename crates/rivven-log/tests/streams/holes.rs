@@ -1,6 +1,6 @@
 //! Damage on several replicas costs only the records that none of them has.
 
-use std::{fs, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use rivven_cluster::{HealthState, TopicChange};
 
@@ -137,22 +137,29 @@ async fn a_replay_stops_at_a_hole_and_continues_with_another_copy() {
     let rig = Rig::plain(3).await;
     append(&rig.create(&[]).await, 0..100).await;
     rig.whole(100).await;
-    flip_a_bit(&rig.segments(1)[1]);
+    // The node would mend its own files.
+    let (damaged, intact) = (rig.dir.path().join("0-0"), rig.store_dir(2).join("0-0"));
+    let copy_of = |segment: &Path| damaged.join(segment.file_name().unwrap());
+    fs::create_dir(&damaged).unwrap();
+    for segment in rig.segments(1) {
+        fs::copy(&segment, copy_of(&segment)).unwrap();
+    }
+    flip_a_bit(&copy_of(&rig.segments(1)[1]));
     let (client, spec) = (
         rivven_log::LogClient::from(rig.any()),
         rivven_cluster::TopicSpec::new(1),
     );
-    let replay = async |node, topic, skips_holes| {
+    let replay = async |dir: &Path, topic, skips_holes| {
         rig.any()
             .partitions()
             .ensure_topic(topic, spec.clone())
             .await
             .unwrap();
-        rivven_log::offline::replay(&rig.store_dir(node).join("0-0"), &client, topic, skips_holes).await
+        rivven_log::offline::replay(dir, &client, topic, skips_holes).await
     };
-    let error = replay(1, "whole", false).await.unwrap_err().to_string();
+    let error = replay(&damaged, "whole", false).await.unwrap_err().to_string();
     assert!(error.contains("lacks the offsets 30 to 39"), "{error}");
-    assert_eq!(replay(2, "whole", false).await.unwrap(), 100);
+    assert_eq!(replay(&intact, "whole", false).await.unwrap(), 100);
     check(&client.partition("whole", 0).await.unwrap(), 0..100).await;
-    assert_eq!(replay(1, "rest", true).await.unwrap(), 90);
+    assert_eq!(replay(&damaged, "rest", true).await.unwrap(), 90);
 }

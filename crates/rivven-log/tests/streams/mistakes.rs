@@ -386,7 +386,10 @@ async fn stores_follow_a_restore_and_tell_their_positions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_that_are_deleted_under_all_running_nodes_are_filled_from_the_open_files() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = Rig::start_as(3, true, |options| {
+        options.upkeep_interval = Duration::from_secs(1)
+    })
+    .await;
     let log = rig.create(&[]).await;
     append(&log, 0..20).await;
     rig.whole(20).await;
@@ -397,7 +400,7 @@ async fn stores_that_are_deleted_under_all_running_nodes_are_filled_from_the_ope
         (1..=3).all(is_committed).then_some(())
     })
     .await;
-    sleep(Duration::from_millis(900)).await;
+    sleep(Duration::from_secs(3)).await;
     (1..=3).for_each(|node| unmount(&rig.store_dir(node)));
     let are_back = || (1..=3).all(|node| has_file(&rig, node, "state")).then_some(());
     until("all stores are written again", are_back).await;

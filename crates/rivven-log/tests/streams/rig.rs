@@ -72,7 +72,7 @@ impl Rig {
         Self::start_as(count, true, scrub).await
     }
 
-    async fn start_as(count: u16, is_plain: bool, change: impl FnOnce(&mut LogOptions)) -> Self {
+    pub(crate) async fn start_as(count: u16, is_plain: bool, change: impl FnOnce(&mut LogOptions)) -> Self {
         let (dir, mut options) = (tempfile::tempdir().unwrap(), LogOptions::default());
         (options.upkeep_interval, options.scrub_interval) = (Duration::from_millis(200), None);
         change(&mut options);
