@@ -83,18 +83,12 @@ impl Node {
     /// After an unclean election or a recovery it may be the best copy.
     pub(super) fn keeps_damaged(&self, key: Key) -> bool {
         let map = self.partitions.assignments();
+        let summary = self.replicas.get(key).and_then(|of| lock(&of.state).summary);
+        let written = summary.map_or(LeaderEpoch(0), |summary| summary.last.epoch);
         let was_unclean = map
-            .unclean_elections()
-            .iter()
-            .any(|of| (of.topic, of.partition) == key)
-            || map
-                .partition_of(key.0, key.1)
-                .is_some_and(|of| of.leader_epoch().0 >= REFOUNDING_LEAP);
-        let dir = self
-            .replicas
-            .store
-            .dir()
-            .filter(|_| was_unclean && map.topic_of(key.0).is_some());
+            .partition_of(key.0, key.1)
+            .is_some_and(|of| is_unclean_between(&map, key, written, of.leader_epoch()));
+        let dir = self.replicas.store.dir().filter(|_| was_unclean);
         let Some(dir) = dir else {
             return false;
         };
@@ -282,12 +276,15 @@ fn may_be_acknowledged(
     (summary, offsets): (&Summary, &Range<u64>),
     epoch: LeaderEpoch,
 ) -> bool {
-    let written = summary.last.epoch.0;
+    offsets.start < summary.watermark || is_unclean_between(map, key, summary.last.epoch, epoch)
+}
+
+/// Whether an unclean election, a recovery or a restore may lie between two epochs of a partition.
+fn is_unclean_between(map: &PartitionMap, key: Key, written: LeaderEpoch, now: LeaderEpoch) -> bool {
     // A partition epoch is never below the leader epoch of its time.
     let mut elections = map.unclean_elections().iter();
-    offsets.start < summary.watermark
-        || epoch.0.saturating_sub(written) >= REFOUNDING_LEAP
-        || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written)
+    now.0.saturating_sub(written.0) >= REFOUNDING_LEAP
+        || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written.0)
 }
 
 /// Next batches from `offset` on that are not damaged.
