@@ -44,6 +44,31 @@ fn files_replaced_under_running_nodes_a_second_restore_and_a_wrong_clock_cost_no
 }
 
 #[test]
+fn a_log_without_its_founding_does_not_start() {
+    use rivven_cluster::Cluster;
+
+    rivven_sim::run(0, |world| async move {
+        let start = |node: rivven_sim::Node| async move {
+            Ok::<_, String>(
+                Cluster::start(node.config())
+                    .await
+                    .map_err(|error| error.to_string()),
+            )
+        };
+        let host = world.cluster(1, start).await.remove(0);
+        let lose = |dir: std::path::PathBuf| async move {
+            for name in ["founding.json", "founding.copy"] {
+                std::fs::remove_file(dir.join(name)).unwrap();
+            }
+        };
+        host.offline(rivven_sim::Volume::DataDir, lose).await;
+        host.boot().await;
+        let refusal = (*host.program().unwrap()).clone().unwrap_err();
+        assert!(refusal.contains("missing beside a log"), "{refusal}");
+    });
+}
+
+#[test]
 fn the_counter_of_the_example_never_goes_back() {
     simulate::main();
 }

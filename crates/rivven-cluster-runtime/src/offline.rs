@@ -301,6 +301,20 @@ async fn recover_audited(data_dir: &Path, audit: AuditConfig) -> Result<Recovere
     })
 }
 
+/// Prepares the founding of `dir` for a start.
+///
+/// # Errors
+/// As [`finish_recovery`]; also if the log has lost its founding, and so could continue in any other.
+pub fn prepare_founding(dir: &NodeDir) -> Result<(), StartError> {
+    finish_recovery(dir)?;
+    let path = dir.path().join(FOUNDING_FILE);
+    if dir.has_log() && file::read(&path, &local(dir))?.is_none() {
+        let cause = io::Error::other("it is missing beside a log, and so is its copy");
+        return Err(StartError::file(&path, cause));
+    }
+    Ok(())
+}
+
 /// Completes a recovery that was interrupted after it changed the log; discards one that was interrupted earlier.
 ///
 /// # Errors

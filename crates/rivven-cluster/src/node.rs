@@ -90,7 +90,7 @@ impl LocalNode {
             let (cluster, node) = (identity.cluster(), identity.node());
             let dir = NodeDir::open(&config.data_dir, cluster, node, random_bytes()?)?;
             let local = offline::local(&dir);
-            offline::finish_recovery(&dir)?;
+            offline::prepare_founding(&dir)?;
             let machine = machine::machine(&config.data_dir);
             let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
             let starts = Starts::open(dir.path(), local.clone(), tasks.clone());
