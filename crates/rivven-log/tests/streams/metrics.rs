@@ -49,6 +49,10 @@ async fn sizes_and_lag_are_in_the_metrics() {
         rig.replica(3 - leader).filter(|of| of.offsets.end == 10)
     })
     .await;
+    until("the leader knows that", || {
+        rig.replica(leader).filter(|of| of.lag == Some(0))
+    })
+    .await;
     follower.disk.is_full.store(true, SeqCst);
     append(&log, 10..30).await;
     reaches(lag, 20.0..21.0).await;
