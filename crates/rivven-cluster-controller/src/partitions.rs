@@ -23,7 +23,7 @@ use tokio::{
 
 use crate::duty::{Duties, DutySource};
 
-/// Longest wait for voters that are starting, when a topic is created. One node can be ready before the others.
+/// Longest wait for voters that are starting, when partitions are placed. One node can be ready before the others.
 const STARTING_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Interval of the attempts during that wait.
@@ -123,10 +123,17 @@ fn voters_are_starting(raft: &LocalRaft, map: &PartitionMap, wanted: usize) -> b
     let voters = raft.get().map(|node| node.status().voters).unwrap_or_default();
     let is_starting = |id: &NodeId| match map.node(*id).map(|node| node.status) {
         None | Some(NodeStatus::Joining) => true,
-        Some(NodeStatus::Active) => *id != raft.context.local.node && raft.context.swim.member(*id).is_none(),
+        Some(NodeStatus::Active) => {
+            let (context, is_other) = (&raft.context, *id != raft.context.local.node);
+            is_other && (context.swim.member(*id).is_none() || !context.may_be_alive(*id))
+        }
         Some(NodeStatus::Draining | NodeStatus::Down | NodeStatus::Removed) => false,
     };
-    voters.len() >= wanted && voters.iter().any(is_starting)
+    let has_restarted = |id: &NodeId| {
+        let known = map.node(*id).zip(raft.context.transport.peer(*id));
+        known.is_some_and(|(node, peer)| peer.boot_epoch > node.registration.boot_epoch)
+    };
+    voters.len() >= wanted && voters.iter().any(|id| is_starting(id) || has_restarted(id))
 }
 
 impl PartitionManager {
@@ -154,20 +161,21 @@ impl PartitionManager {
         let mut spec = spec;
         spec.replication_factor
             .get_or_insert(context.config.replication_factor);
-        let deadline = Instant::now() + self.timeout.min(STARTING_PATIENCE);
-        let command = loop {
-            let state = self.newest(&raft).await?;
-            let (virtual_nodes, members) = (context.config.virtual_nodes, context.liveness(&state));
-            match place_with(virtual_nodes, &state, &members, name, &spec) {
-                Err(PartitionError::NotEnoughNodes { wanted, .. })
-                    if Instant::now() < deadline
-                        && voters_are_starting(&raft, state.map(), wanted.into()) =>
-                {
-                    sleep(STARTING_INTERVAL).await;
-                }
-                placed => break placed.map_err(WriteError::Partition)?,
+        let place = |state: &PartitionState| {
+            if state.map().topic(name).is_some() {
+                return Err(PartitionError::TopicExists {
+                    name: name.to_owned(),
+                });
             }
+            place_with(
+                context.config.virtual_nodes,
+                state,
+                &context.liveness(state),
+                name,
+                &spec,
+            )
         };
+        let command = self.place(&raft, &place).await?;
         match self.propose(command).await? {
             Applied::TopicCreated { topic, .. } => Ok(topic),
             other @ (Applied::Changed { .. } | Applied::Unchanged { .. }) => {
@@ -181,7 +189,7 @@ impl PartitionManager {
     /// Cancel safety: if the future is dropped, the topic may still be created.
     ///
     /// # Errors
-    /// [`WriteError`]: there are too few nodes, or no quorum answered.
+    /// [`WriteError`]: there are too few nodes for a new topic, or no quorum answered.
     pub async fn ensure_topic(&self, name: &str, spec: TopicSpec) -> Result<TopicId, WriteError> {
         let refused = match self.create_topic(name, spec).await {
             Err(refused @ WriteError::Partition(PartitionError::TopicExists { .. })) => refused,
@@ -201,6 +209,27 @@ impl PartitionManager {
             name: name.to_owned(),
         };
         Ok(self.propose(command).await?.generation())
+    }
+
+    /// Computes a command that places replicas. Tries again for a while if too few nodes are live because voters start.
+    async fn place(
+        &self,
+        raft: &LocalRaft,
+        place: &(dyn Fn(&PartitionState) -> Result<PartitionCommand, PartitionError> + Sync),
+    ) -> Result<PartitionCommand, WriteError> {
+        let deadline = Instant::now() + self.timeout.min(STARTING_PATIENCE);
+        loop {
+            let state = self.newest(raft).await?;
+            match place(&state) {
+                Err(
+                    PartitionError::NotEnoughNodes { wanted, .. }
+                    | PartitionError::NotEnoughZones { wanted, .. },
+                ) if Instant::now() < deadline && voters_are_starting(raft, state.map(), wanted.into()) => {
+                    sleep(STARTING_INTERVAL).await;
+                }
+                placed => return placed.map_err(WriteError::Partition),
+            }
+        }
     }
 
     pub(crate) fn running(&self) -> Result<Arc<LocalRaft>, WriteError> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use rivven_cluster_client::{WriteError, clock};
 use rivven_partition::{
-    LEVEL_4_KEYS, PartitionCommand, PartitionError, Plan, PlanOptions, Rebalance, RebalanceCommand, Scope,
-    Settings, UncleanElection, grow_with, plan,
+    LEVEL_4_KEYS, PartitionCommand, PartitionError, PartitionState, Plan, PlanOptions, Rebalance,
+    RebalanceCommand, Scope, Settings, UncleanElection, grow_with, plan,
 };
 use rivven_types::NodeId;
 
@@ -50,9 +50,16 @@ impl PartitionManager {
         let mut commands = Vec::new();
         if let Some(partitions) = change.partitions {
             let context = &raft.context;
-            let (virtual_nodes, members) = (context.config.virtual_nodes, context.liveness(&state));
-            let grown = grow_with(virtual_nodes, &state, &members, name, partitions);
-            commands.push(grown.map_err(WriteError::Partition)?);
+            let grow = |state: &PartitionState| {
+                grow_with(
+                    context.config.virtual_nodes,
+                    state,
+                    &context.liveness(state),
+                    name,
+                    partitions,
+                )
+            };
+            commands.push(self.place(&raft, &grow).await?);
         }
         if let Some(replication_factor) = change.replication_factor {
             commands.push(PartitionCommand::SetReplicationFactor {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rivven_cluster::{
     DataPlane, HealthState, Lead, MemberChange, MemberOptions, ProblemKind, Release, Replica, TopicChange,
+    TopicSpec,
 };
 use tokio::time::sleep;
 
@@ -139,4 +140,43 @@ async fn the_advice_for_a_lost_single_replica_gives_it_a_leader() {
         .change_membership(MemberChange::Remove { node: 3 }, force);
     removed.await.unwrap();
     lab.finds(1, ProblemKind::SingleReplica).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_existing_topic_is_found_while_too_few_nodes_run_to_create_it() {
+    let mut lab = Lab::cluster(3).await;
+    lab.topic(3, 2).await;
+    lab.kill(3).await;
+    sleep(NAMED_WITHIN).await;
+    let (partitions, spec) = (lab.node(1).partitions(), TopicSpec::new(6).replication_factor(3));
+    let found = partitions.ensure_topic("orders", spec.clone()).await.unwrap();
+    assert_eq!(found, partitions.topics()[0].id);
+    for (name, code) in [("orders", "topic-exists"), ("new", "not-enough-nodes")] {
+        let refused = partitions.create_topic(name, spec.clone()).await.unwrap_err();
+        assert_eq!(refused.code(), code);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_partitions_wait_for_a_voter_that_is_starting_again() {
+    let mut lab = Lab::cluster(3).await;
+    lab.topic(3, 2).await;
+    for is_new_topic in [true, false] {
+        lab.kill(3).await;
+        sleep(NAMED_WITHIN).await;
+        // It connects long before it has registered.
+        lab.network.default_link(link(40));
+        lab.start(3).await;
+        sleep(Duration::from_millis(200)).await;
+        if is_new_topic {
+            let (partitions, spec) = (lab.node(1).partitions(), TopicSpec::new(1).replication_factor(3));
+            partitions.create_topic("new", spec).await.unwrap();
+        } else {
+            let more = TopicChange {
+                partitions: Some(7),
+                ..TopicChange::default()
+            };
+            change(&lab, more).await;
+        }
+    }
 }
