@@ -268,6 +268,10 @@ async fn membership(
             let text = "the request names another node or data directory than its sender";
             return Err(Rejection::new("sender-mismatch", text));
         }
+        let is_new = !node.source.has_member(request.node);
+        if let Some(refusal) = node.abandoned.explained().filter(|_| is_new) {
+            return Err(Rejection::new(refusal.code, refusal.message));
+        }
         let fit = node.shared.read_system(|system| joiner.check(&system.features));
         if let Err(refusal) = fit.await {
             return Ok(WireAnswer::Refused(MemberRefusal::Refused(refusal)));

@@ -119,6 +119,13 @@ async fn a_node_that_founds_again_gives_way_to_its_cluster() {
         [put.unwrap_err().code(), get.unwrap_err().code()],
         ["other-founding"; 2]
     );
+    // With new members it could outgrow the real cluster.
+    lab.config(4).raft.peers.drain(..2);
+    lab.network.partition(&[4], &[1, 2]);
+    lab.start(4).await;
+    sleep(NAMED_WITHIN).await;
+    assert_eq!(lab.node(4).status().founding_id, None);
+    lab.kill(4).await;
     lab.node(2).kv().put("side", "still real").await.unwrap();
     let client = lab.client(&[3, 1]).await;
     let entry = client.kv().get("side", Consistency::Linearizable).await;

@@ -1,7 +1,7 @@
 //! [`Abandonment`]: refusals of a node whose history must not be continued.
 //!
 //! Raft continues, so that backups work and the node can serve again. It refuses proposals, reads that must not be
-//! stale, and the watches of clients.
+//! stale, the watches of clients, and new members.
 
 use rivven_kv::Refusal;
 use rivven_transport_rpc::{Rejection, identity::Role};
@@ -40,7 +40,7 @@ impl Abandonment {
     }
 
     /// Code, with cause and remedy as a whole sentence.
-    fn explained(&self) -> Option<Refusal> {
+    pub fn explained(&self) -> Option<Refusal> {
         let Refusal { code, message, .. } = self.cause.borrow().clone()?;
         Some(Refusal::new(code, format!("node {} {message}", self.node)))
     }
