@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_partition::{NodeStatus, Partition, PartitionMap, TopicRef};
+use rivven_partition::{NodeStatus, Partition, PartitionMap, TopicId, TopicRef};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -58,13 +58,33 @@ pub(super) struct ReplicaReport {
     pub(super) disks_are_gone: bool,
     /// Nodes whose storage is missing or older than it was.
     pub(super) lacking: Vec<NodeId>,
-    /// Offsets from the greatest that one of those has to the greatest that they know as acknowledged.
+    /// Offsets from the greatest that one of those has to the greatest that they know as acknowledged; empty if
+    /// only the first is known.
     pub(super) lacked: (u64, u64),
 }
 
 impl ReplicaReport {
     pub(super) fn name(&self) -> String {
         format!("{}/{}", self.topic, self.partition)
+    }
+}
+
+/// Value of [`ReplicaReport::lacked`].
+fn lacked(map: &PartitionMap, key: (TopicId, u32), partition: Partition<'_>) -> (u64, u64) {
+    let best = partition.lacking().map(|(_, lacked)| lacked.start).max();
+    let acknowledged = partition.lacking().map(|(_, lacked)| lacked.end).max();
+    let Some((best, acknowledged)) = best.zip(acknowledged) else {
+        return (0, 0);
+    };
+    // An unclean election gives out offsets again, so a copy from before it may have other data at any of them.
+    let mut elections = map.unclean_elections().iter();
+    let may_differ = best.offset > 0
+        && best.epoch < acknowledged.epoch
+        && elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= best.epoch.0);
+    if may_differ {
+        (0, 0)
+    } else {
+        (best.offset, acknowledged.offset)
     }
 }
 
@@ -135,14 +155,7 @@ impl PartitionReport {
             unverified: partition.unverified().filter(lives).collect(),
             disks_are_gone: partition.leader().is_none() && disks_are_gone(map, partition),
             lacking: partition.lacking().map(|(node, _)| node).collect(),
-            lacked: partition
-                .lacking()
-                .fold((0, 0), |(stored, acknowledged), (_, lacked)| {
-                    (
-                        stored.max(lacked.start.offset),
-                        acknowledged.max(lacked.end.offset),
-                    )
-                }),
+            lacked: lacked(map, (topic.id, number), partition),
         };
         if !is_led {
             self.leaderless += 1;

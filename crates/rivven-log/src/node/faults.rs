@@ -61,7 +61,9 @@ impl Node {
                  the producers, copy the records with a reader, and only then start the node again"
             ))
         });
-        let refuses = faults.refused_append.is_some() || holes.first().is_some_and(|(key, _)| is_led(*key));
+        let refuses = faults.refused_append.is_some()
+            || holes.first().is_some_and(|(key, _)| is_led(*key))
+            || faults.lost_files.keys().any(|key| self.is_last_copy(*key));
         let messages: Vec<String> = [full, deleted, describe(&map, &holes), kept, undeleted]
             .into_iter()
             .flatten()

@@ -4,14 +4,14 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use super::state::{Node, Replica, lock};
+use super::state::{Key, Node, Replica, lock};
 
 /// Number of checks for which a leader keeps its open files, so that its followers have made theirs.
 const LEADER_CHECKS: u32 = 2;
 
 impl Node {
     /// Fails the replicas that have lost their files, and reports those that have to wait.
-    pub(super) async fn review_files(self: &Arc<Self>) {
+    pub(super) async fn review_files(self: Arc<Self>) {
         let replicas = Arc::clone(&self.replicas);
         let suspects = self.tasks.blocking(move || {
             let mut all = replicas.assigned();
@@ -38,6 +38,12 @@ impl Node {
             }
         }
         self.change_faults(|faults| faults.lost_files = waiting);
+    }
+
+    /// Whether a new record would be only in files that are deleted.
+    pub(super) fn would_lose_appends(&self, key: Key) -> bool {
+        let is_lost = lock(&self.faults).lost_files.contains_key(&key);
+        is_lost && self.is_last_copy(key)
     }
 }
 

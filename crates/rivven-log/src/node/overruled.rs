@@ -216,8 +216,8 @@ impl Node {
     }
 
     /// Shows the records that are set aside in the status, or ends that once their files are gone.
-    pub(super) async fn review_set_aside(self: &Arc<Self>) {
-        let node = Arc::clone(self);
+    pub(super) async fn review_set_aside(self: Arc<Self>) {
+        let node = Arc::clone(&self);
         drop(self.tasks.blocking(move || node.report_set_aside()).await);
     }
 

@@ -180,6 +180,9 @@ async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
         .await
         .ok_or(Lapsed::Stopped)?;
     led.confirm().await?;
+    if node.would_lose_appends(led.replica.key) {
+        return Err(Lapsed::TooFewInSync.into());
+    }
     let (answer, accepted) = oneshot::channel();
     let proposal = Proposal {
         sequence,

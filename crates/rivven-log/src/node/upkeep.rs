@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::TopicRef;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{
     disk::Slot,
@@ -47,15 +50,30 @@ impl Totals {
     }
 }
 
+/// Check of the whole store. It runs to its end, and only once at a time, because on a hung disk it keeps a thread.
+#[derive(Default)]
+struct Review(Option<JoinHandle<Option<()>>>);
+
+impl Review {
+    /// Starts `check` unless the last one still runs, and waits for it up to the stall limit.
+    async fn run(&mut self, node: &Node, check: impl Future<Output = ()> + Send + 'static) {
+        if self.0.as_ref().is_none_or(JoinHandle::is_finished) {
+            let running = self.0.insert(node.tasks.spawn(check));
+            drop(timeout(node.options.stall_limit, running).await);
+        }
+    }
+}
+
 /// Runs until the node stops.
 pub(super) async fn run(node: Arc<Node>) {
     let mut earlier: BTreeMap<String, Totals> = BTreeMap::new();
+    let (mut files, mut set_aside) = (Review::default(), Review::default());
     loop {
         sleep(node.options.upkeep_interval).await;
         review_faults(&node);
-        drop(timeout(node.options.stall_limit, node.review_files()).await);
+        files.run(&node, Arc::clone(&node).review_files()).await;
         drop(timeout(node.options.stall_limit, node.close_kept()).await);
-        drop(timeout(node.options.stall_limit, node.review_set_aside()).await);
+        set_aside.run(&node, Arc::clone(&node).review_set_aside()).await;
         let topics = tidy_all(&node).await;
         for (name, before) in &earlier {
             let now = topics.get(name);

@@ -204,3 +204,18 @@ async fn the_last_copy_is_kept_and_serves_what_is_intact() {
     until("the problem is over", || fault(&rig).is_none().then_some(())).await;
     check(&log, 0..110).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_of_the_files_that_hangs_is_not_begun_again() {
+    let round = Duration::from_millis(50);
+    let rig = Rig::start_with(1, |options| {
+        (options.upkeep_interval, options.stall_limit) = (round, round)
+    })
+    .await;
+    append(&rig.create(&[]).await, 0..1).await;
+    let disk = &rig.nodes[&1].disk;
+    disk.hangs.store(true, SeqCst);
+    until("a check hangs", || (disk.checking.load(SeqCst) > 0).then_some(())).await;
+    tokio::time::sleep(10 * round).await;
+    assert_eq!(disk.checking.load(SeqCst), 1);
+}

@@ -409,3 +409,41 @@ async fn stores_that_are_deleted_under_all_running_nodes_are_filled_from_the_ope
     rig.boot_all().await;
     check(&log, 0..20).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_last_copy_without_files_is_read_and_takes_no_appends() {
+    let rig = Rig::start_as(1, true, |_| {}).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    // A checkpoint that is under way would close the replica.
+    let checkpoint = rig.segments(1)[0].with_file_name("checkpoint");
+    until("the checkpoint is saved", || checkpoint.exists().then_some(())).await;
+    sleep(5 * rig.options.upkeep_interval).await;
+    unmount(&rig.store_dir(1));
+    let message = until("the loss is named", || rig.problem("plane-cannot-serve")).await;
+    assert!(message.contains("deleted or replaced"), "{message}");
+    let hasty = open(&rig, Duration::from_secs(1)).await;
+    hasty.append("lost at a restart").await.unwrap_err();
+    check(&log, 0..10).await;
+    fs::rename(away(&rig.store_dir(1)), rig.store_dir(1)).unwrap();
+    append(&log, 10..20).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_from_before_an_accepted_loss_lacks_all_later_records_however_long_it_is() {
+    let mut rig = Rig::plain(1).await;
+    append(&rig.create(&[]).await, 0..30).await;
+    rig.stop(1).await;
+    unmount(&rig.store_dir(1));
+    rig.boot(1).await;
+    lack(&rig).await;
+    let partitions = rig.any().partitions();
+    partitions.elect_unclean("log", 0, 1, "gone").await.unwrap();
+    append(&open(&rig, PATIENCE).await, 0..10).await;
+    rig.stop(1).await;
+    mount(&rig.store_dir(1));
+    rig.boot(1).await;
+    rig.any().wait_ready(PATIENCE).await.unwrap();
+    let message = lack(&rig).await;
+    assert!(message.contains("from offset 0 on"), "{message}");
+}

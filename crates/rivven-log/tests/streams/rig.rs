@@ -49,6 +49,16 @@ pub(crate) struct Disk {
     pub(crate) is_full: AtomicBool,
     /// Bytes appended since the node has started.
     pub(crate) written: AtomicU64,
+    /// Number of checks for lost files that are under way.
+    pub(crate) checking: AtomicU64,
+}
+
+impl Disk {
+    fn wait_while_hung(&self) {
+        while self.hangs.load(Ordering::SeqCst) {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
 }
 
 impl Drop for Node {
@@ -304,6 +314,13 @@ impl LogStore for Faulty<SegmentStore> {
     fn delete(&self, replica: (TopicId, u32)) -> io::Result<()> {
         self.0.delete(replica)
     }
+
+    fn has_lost_files(&self, _: (TopicId, u32)) -> bool {
+        self.1.checking.fetch_add(1, Ordering::SeqCst);
+        self.1.wait_while_hung();
+        self.1.checking.fetch_sub(1, Ordering::SeqCst);
+        false
+    }
 }
 
 impl StoredLog for Faulty<Box<dyn StoredLog>> {
@@ -317,9 +334,7 @@ impl StoredLog for Faulty<Box<dyn StoredLog>> {
     }
 
     fn sync(&self) -> io::Result<()> {
-        while self.1.hangs.load(Ordering::SeqCst) {
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        self.1.wait_while_hung();
         self.0.sync()
     }
 
