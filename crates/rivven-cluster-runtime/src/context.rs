@@ -127,6 +127,9 @@ impl Context {
         }
         match self.founders.waiting_for() {
             Some(waits) => format!("the cluster is not founded yet; {waits}"),
+            None if self.local.boot_epoch.0 > 1 && self.founders.accepted().is_some() => {
+                "this node is starting; wait a moment".into()
+            }
             None => "the founders are agreeing on the founding; wait a moment".into(),
         }
     }

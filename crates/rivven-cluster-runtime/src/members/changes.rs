@@ -23,7 +23,8 @@ pub enum MembershipError {
     /// drain the node first, or force the change with a reason, which gives up the data of those partitions.
     #[error(
         "node {node} has the only replica in sync of {partitions} partitions; wait until others are in sync, drain \
-         the node first with the weight 0, or force the change with a reason, which loses their data"
+         the node first with the weight 0, or force the change with a reason, which leaves them without a \
+         leader, and loses their data unless its storage returns"
     )]
     SoleReplica {
         /// Node to remove.
