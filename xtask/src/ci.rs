@@ -128,7 +128,7 @@ impl<'a> Run<'a> {
         let mut parts = steps.chunk_by(|one, next| one.part == next.part);
         while let Some(part) = parts.next() {
             thread::scope(|scope| {
-                if part.iter().all(|step| step.mode == Mode::Background) {
+                if part.iter().all(|step| step.mode.is_beside_next()) {
                     scope.spawn(|| self.part(part));
                     self.part(parts.next().unwrap_or_default());
                 } else {
@@ -195,14 +195,15 @@ impl<'a> Run<'a> {
             Mode::Sweep | Mode::Bench => {
                 cargo.env("RIVVEN_SWEEPS", "1");
             }
-            Mode::Background => {
+            Mode::Background | Mode::Simulation => {
                 let output = File::create(&log)?;
                 cargo = Command::new("nice");
-                cargo
-                    .args(["-n", "19", "cargo"])
-                    .env("CARGO_TARGET_DIR", &self.dir);
+                cargo.args(["-n", "19", "cargo"]);
                 cargo.stdout(output.try_clone()?).stderr(output);
             }
+        }
+        if step.mode == Mode::Background {
+            cargo.env("CARGO_TARGET_DIR", &self.dir);
         }
         if step.command.starts_with("doc ") {
             cargo.env("RUSTDOCFLAGS", "--deny warnings");
@@ -211,7 +212,7 @@ impl<'a> Run<'a> {
             .args(step.command.split(' '))
             .current_dir(self.root)
             .status()?;
-        if !status.success() && step.mode == Mode::Background {
+        if !status.success() && step.mode.is_beside_next() {
             print!("{}", String::from_utf8_lossy(&fs::read(log)?));
         }
         ensure!(status.success(), "{status}");
@@ -258,7 +259,7 @@ impl<'a> Run<'a> {
 }
 
 /// Commit of the files at `root`; `None` if they differ from it, or are in no repository.
-fn clean_commit(root: &Path) -> Option<String> {
+pub(crate) fn clean_commit(root: &Path) -> Option<String> {
     let git = |words: &str| {
         let output = Command::new("git")
             .args(words.split(' '))

@@ -5,6 +5,7 @@ mod defects;
 use std::{
     collections::BTreeMap,
     ops::Range,
+    os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     process::{Output, Stdio},
     str::FromStr,
@@ -13,6 +14,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use futures_util::{StreamExt, stream};
+use nix::sys::signal::Signal;
 use tokio::process::Command;
 
 use crate::program;
@@ -20,8 +22,11 @@ use crate::program;
 /// Interval of seeds that are run twice, to check that both runs give the same hash.
 const REPEAT_ONE_IN: u64 = 50;
 
-/// Minimum wall-clock time limit for a seed.
-const MIN_TIME_LIMIT: Duration = Duration::from_secs(120);
+/// Minimum limit of processor time for a seed, in seconds. Unlike wall-clock time, it does not depend on other programs.
+const MIN_CPU_SECONDS: u64 = 120;
+
+/// Wall-clock time for each of those seconds. It ends a seed that waits without computing.
+const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Result of a seed that has reached its time limit.
 const NOT_OVER: &str = "is not over after";
@@ -54,6 +59,9 @@ pub(crate) struct Args {
     /// Build with optimisation, which saves time for more than about fifty seeds.
     #[arg(long)]
     release: bool,
+    /// Build with full optimisation and without debug assertions, for thousands of seeds.
+    #[arg(long, conflicts_with = "release")]
+    soak: bool,
     /// Plant known defects, one after the other, and check that the simulation finds them.
     #[arg(long)]
     defects: bool,
@@ -125,7 +133,11 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
     if args.trace.is_some() && count != 1 {
         bail!("--trace writes down one seed; give --seeds one");
     }
-    let program = program::build(root, "rivven-sim", args.release.then_some("sweep"))?;
+    let program = if args.soak {
+        build_for_soak(root)?
+    } else {
+        program::build(root, "rivven-sim", args.release.then_some("sweep"))?
+    };
     let scripts = scripts(&program, &args.scenario)?;
     let cores = || std::thread::available_parallelism().map_or(1, Into::into);
     let jobs = args.jobs.unwrap_or_else(cores).max(1);
@@ -151,6 +163,11 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
         clean &= runtime.block_on(sweep.run(seeds.clone()))?;
     }
     Ok(clean)
+}
+
+/// Builds the fastest simulator. `--defects` shares it, so it can plant a defect, but does so only on request.
+fn build_for_soak(root: &Path) -> Result<PathBuf> {
+    program::build_with_cfg(root, "rivven-sim", "soak", "rivven_planted_defects")
 }
 
 /// Names of the requested scenarios.
@@ -242,19 +259,28 @@ impl Sweep<'_> {
     }
 
     async fn run_once(&self, seed: u64) -> Result<SeedResult> {
-        let mut command = Command::new(self.program);
+        let limit = MIN_CPU_SECONDS.max(self.seconds.saturating_mul(4));
+        let mut command = Command::new("sh");
         command
+            .args([
+                "-c",
+                &format!("ulimit -c 0; ulimit -S -t {limit}; exec \"$0\" \"$@\""),
+            ])
+            .arg(self.program)
             .args([seed, self.seconds, self.nodes].map(|number| number.to_string()))
             .arg(self.script)
             .args(self.trace)
             .envs(self.defect.map(|defect| ("RIVVEN_DEFECT", defect)))
             .stdin(Stdio::null())
             .kill_on_drop(true);
-        let limit = MIN_TIME_LIMIT.max(Duration::from_secs(self.seconds.saturating_mul(4)));
-        let ended = tokio::time::timeout(limit, command.output()).await;
-        let Ok(output) = ended else {
+        let ended = tokio::time::timeout(PATIENCE.saturating_mul(limit.try_into()?), command.output()).await;
+        let is_over_limit = |output: &Output| output.status.signal() == Some(Signal::SIGXCPU as i32);
+        let Some(output) = ended
+            .ok()
+            .filter(|output| !output.as_ref().is_ok_and(is_over_limit))
+        else {
             return Ok(SeedResult {
-                text: format!("seed {seed} {NOT_OVER} {limit:?}\n"),
+                text: format!("seed {seed} {NOT_OVER} {limit} s of processor time, or hangs\n"),
                 counts: Counts::new(),
                 clean: false,
                 differs: false,

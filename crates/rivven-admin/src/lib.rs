@@ -3,7 +3,8 @@
 //! [`AdminService`] serves operators and programs; [`HealthService`] serves health probes and metrics scrapers. Run
 //! them with their `serve` methods, or mount them in an existing server. Bodies are JSON, such as [`StatusBody`];
 //! errors are an [`ErrorBody`]. [`AdminService::with_remote_operators`] serves the same requests over QUIC.
-#![cfg_attr(doctest, doc = include_str!("../README.md"))]
+#![doc = ""]
+#![doc = include_str!("../README.md")]
 
 mod access;
 mod api;

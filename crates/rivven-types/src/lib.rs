@@ -23,3 +23,10 @@ pub use planted::is_planted;
 #[doc(hidden)]
 pub use random::SplitMix64;
 pub use scope::AddrScope;
+
+/// Version that a node reports: that of these crates, unless the variable `RIVVEN_VERSION` names the build when they are
+/// compiled, as in `0.1.3+5f2c81d09e4b`.
+pub const VERSION: &str = match option_env!("RIVVEN_VERSION") {
+    Some(version) => version,
+    None => env!("CARGO_PKG_VERSION"),
+};

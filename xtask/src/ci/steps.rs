@@ -16,6 +16,7 @@ const EVERY_CHANGE: &[Part] = &[
         &[FIRST_TIER, COMPONENT_TESTS, CLUSTER_TESTS],
     ),
     ("programs", Mode::Plain, &[PROGRAMS]),
+    ("simulations", Mode::Simulation, &[SIMULATED_TESTS, SIMULATIONS]),
     ("hosts", Mode::Plain, &[HOSTS]),
 ];
 
@@ -24,15 +25,18 @@ const LONG: &[Part] = &[
     ("optimised", Mode::Plain, &[OPTIMISED]),
     ("sweeps", Mode::Sweep, &[FIRST_TIER]),
     ("sweeps-of-components", Mode::Sweep, &[COMPONENT_TESTS]),
-    ("sweeps-of-clusters", Mode::Sweep, &[CLUSTER_TESTS]),
-    ("seeds", Mode::Plain, &[SEEDS]),
-    ("sick-seeds", Mode::Plain, &[SICK_SEEDS]),
-    ("operator-seeds", Mode::Plain, &[&[OPERATOR_SEEDS]]),
+    (
+        "sweeps-of-clusters",
+        Mode::Sweep,
+        &[CLUSTER_TESTS, SIMULATED_TESTS],
+    ),
+    ("operator-seeds", Mode::Simulation, &[&[OPERATOR_SEEDS, DEFECTS]]),
     ("all-mistakes", Mode::Plain, &[&[ALL_MISTAKES]]),
-    ("defects", Mode::Plain, &[&[("defects", "xtask sim --defects")]]),
-    ("upgrades", Mode::Plain, &[UPGRADES]),
+    ("seeds", Mode::Simulation, &[SEEDS]),
     ("nemesis-3", Mode::Plain, &[&[NEMESIS_3]]),
+    ("sick-seeds", Mode::Simulation, &[SICK_SEEDS]),
     ("nemesis-5", Mode::Plain, &[&[NEMESIS_5]]),
+    ("upgrades", Mode::Plain, &[UPGRADES]),
     ("peers", Mode::Plain, &[PEERS]),
     ("benchmarks", Mode::Bench, &[BENCHMARKS]),
     ("installs", Mode::Plain, &[INSTALLS]),
@@ -83,12 +87,14 @@ const COMPONENT_TESTS: &[Row] = &[
 #[rustfmt::skip]
 const CLUSTER_TESTS: &[Row] = &[
     ("test-problems", "test --workspace --test problems"),
-    ("test-world", "test --workspace --test world --test unfit_nodes"),
     ("test-cluster", "test --workspace --test cluster"),
     ("test-streams", "test --workspace --test streams --test groups"),
     ("test-admin", "test --workspace --test api --test embedded"),
     ("test-node", "test --workspace --test node"),
 ];
+
+/// Second tier: the tests that run in `rivven-sim`.
+const SIMULATED_TESTS: &[Row] = &[("test-world", "test --workspace --test world --test unfit_nodes")];
 
 #[rustfmt::skip]
 const PROGRAMS: &[Row] = &[
@@ -99,6 +105,10 @@ const PROGRAMS: &[Row] = &[
     ("example-counter", "run --example counter"),
     ("example-broker", "run --example broker"),
     ("example-python", "xtask python-example"),
+];
+
+#[rustfmt::skip]
+const SIMULATIONS: &[Row] = &[
     ("sim", "xtask sim --seeds 0..4 --seconds 20"),
     ("sim-sick", "xtask sim --seeds 0..4 --seconds 20 --scenario sick"),
     ("sim-raft", "xtask sim --seeds 0..4 --seconds 20 --scenario raft"),
@@ -140,7 +150,8 @@ const UPGRADES: &[Row] = &[
 ];
 
 #[rustfmt::skip]
-const OPERATOR_SEEDS: Row = ("seeds-operator", "xtask sim --release --seeds 0..460 --seconds 30 --scenario operator");
+const OPERATOR_SEEDS: Row = ("seeds-operator", "xtask sim --soak --seeds 0..1150 --seconds 30 --scenario operator");
+const DEFECTS: Row = ("defects", "xtask sim --defects");
 const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts all-mistakes");
 
 #[rustfmt::skip]
@@ -189,10 +200,18 @@ pub(super) enum Mode {
     /// Beside the next part, at the lowest priority, and in a target directory of their own, because cargo locks it.
     /// Only for steps without time limits.
     Background,
+    /// Beside the next part, at the lowest priority. For steps in simulated time, beside steps that mostly wait.
+    Simulation,
     /// Optimised, with all seeds and the ignored tests.
     Sweep,
     /// As a short run of the named benchmark, which shows that it works.
     Bench,
+}
+
+impl Mode {
+    pub(super) const fn is_beside_next(self) -> bool {
+        matches!(self, Self::Background | Self::Simulation)
+    }
 }
 
 /// One command of the checks.
@@ -211,7 +230,7 @@ pub(super) fn all(long: bool) -> Vec<Step> {
     for &(part, mode, tables) in EVERY_CHANGE.iter().chain(if long { LONG } else { &[] }) {
         for (name, command) in tables.concat() {
             let (name, command) = match mode {
-                Mode::Plain | Mode::Background => (name.to_owned(), command.to_owned()),
+                Mode::Plain | Mode::Background | Mode::Simulation => (name.to_owned(), command.to_owned()),
                 Mode::Sweep => (
                     format!("sweep-{name}"),
                     format!("{command} --profile sweep -- --include-ignored"),
@@ -234,6 +253,6 @@ pub(super) fn all(long: bool) -> Vec<Step> {
 
 /// Whether a step of the second tier selects a target with the two words `selector`, such as `--test node`.
 pub(crate) fn is_in_second_tier(selector: &str) -> bool {
-    let mut rows = COMPONENT_TESTS.iter().chain(CLUSTER_TESTS);
+    let mut rows = COMPONENT_TESTS.iter().chain(CLUSTER_TESTS).chain(SIMULATED_TESTS);
     rows.any(|(_, command)| format!("{command} ").contains(&format!("{selector} ")))
 }

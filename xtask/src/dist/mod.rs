@@ -128,6 +128,7 @@ fn build(root: &Path, target: &str) -> Result<()> {
             target,
         ])
         .env(format!("{prefix}_RUSTFLAGS"), flags)
+        .env("RIVVEN_VERSION", version(root))
         .current_dir(root);
     // The linker of the toolchain: it needs no C compiler for the target.
     if env::var_os(format!("{prefix}_LINKER")).is_none() {
@@ -138,6 +139,14 @@ fn build(root: &Path, target: &str) -> Result<()> {
         bail!("{PROGRAM} does not build for {target}");
     }
     Ok(())
+}
+
+/// Version that the program reports: the release and the commit, unless the environment names one.
+fn version(root: &Path) -> String {
+    env::var("RIVVEN_VERSION").unwrap_or_else(|_| {
+        let commit = crate::ci::clean_commit(root).unwrap_or_else(|| "uncommitted".to_owned());
+        format!("{}+{commit}", env!("CARGO_PKG_VERSION"))
+    })
 }
 
 /// Whether a 64-bit ELF program runs without a dynamic linker (no segment `PT_INTERP`).

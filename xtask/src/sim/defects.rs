@@ -4,8 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::{NOT_OVER, Sweep};
-use crate::program;
+use super::{NOT_OVER, Sweep, build_for_soak};
 
 /// Defects, and the scenario that finds them soonest. The code calls `rivven_types::is_planted` with their names.
 const DEFECTS: &[(&str, &str)] = &[
@@ -61,7 +60,7 @@ const SEEDS: u64 = 20;
 
 /// Searches for each defect. Returns `false` if too many were missed.
 pub(super) fn find(root: &Path) -> Result<bool> {
-    let program = program::build_with_cfg(root, "rivven-sim", "sweep", "rivven_planted_defects")?;
+    let program = build_for_soak(root)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -34,7 +34,7 @@ pub(super) fn status_body(status: ClusterStatus) -> StatusBody {
         learners: status.learners,
         gossip_key_epoch: status.gossip_key_epoch,
         backup: status.backup.map(Into::into),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: rivven_types::VERSION.to_owned(),
     }
 }
 

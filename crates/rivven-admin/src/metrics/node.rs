@@ -55,7 +55,7 @@ fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
         (AUDIT_LOST, cluster.audit().lost()),
         (AUDIT_OMITTED, cluster.audit().omitted()),
     ];
-    let version = Some(("version", env!("CARGO_PKG_VERSION")));
+    let version = Some(("version", rivven_types::VERSION));
     let mut samples = vec![(BUILD_INFO, version, 1)];
     samples.extend(plain.map(|(name, value)| (name, None, value)));
     samples.extend(status.backup.as_ref().map(|backup| {

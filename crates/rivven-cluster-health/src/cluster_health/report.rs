@@ -238,7 +238,7 @@ impl Reporter {
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
         let members = Members::new(context.swim.clone()).list().into_iter();
         NodeReport {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: rivven_types::VERSION.to_owned(),
             phase: status.phase.as_str().to_owned(),
             founding: status.founding_id,
             sides: context.founders.sides(),

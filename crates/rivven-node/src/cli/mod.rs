@@ -64,7 +64,7 @@ use self::{
 
 /// One node of a rivven cluster, and the tools to administer it.
 #[derive(Debug, Parser)]
-#[command(name = "rivven-node", version, max_term_width = 100)]
+#[command(name = "rivven-node", version = rivven_types::VERSION, max_term_width = 100)]
 #[command(after_help = "Exit codes: 0 done, 1 failed, 2 wrong usage or configuration.")]
 struct Cli {
     #[arg(

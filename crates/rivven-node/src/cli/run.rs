@@ -139,7 +139,7 @@ async fn serve(config: ClusterConfig, mut stop: Stop, reload: Reload) -> Result<
         node_id = config.node_id,
         admin = addresses.0,
         health = addresses.1,
-        version = env!("CARGO_PKG_VERSION"),
+        version = rivven_types::VERSION,
         "node started"
     );
     let mut supervisor = Supervisor::from_env();
