@@ -44,10 +44,17 @@ fn files_replaced_under_running_nodes_a_second_restore_and_a_wrong_clock_cost_no
 }
 
 #[test]
-fn a_log_without_its_founding_does_not_start() {
+fn a_directory_without_its_founding_or_its_identity_does_not_start() {
     use rivven_cluster::Cluster;
 
-    rivven_sim::run(0, |world| async move {
+    rivven_sim::run(0..2, |world| async move {
+        let (names, cause) = match world.seed() {
+            0 => (&["founding.json", "founding.copy"][..], "missing beside a log"),
+            _ => (
+                &["identity.json", "identity.copy", "log.redb"][..],
+                "owner is unknown",
+            ),
+        };
         let start = |node: rivven_sim::Node| async move {
             Ok::<_, String>(
                 Cluster::start(node.config())
@@ -57,14 +64,14 @@ fn a_log_without_its_founding_does_not_start() {
         };
         let host = world.cluster(1, start).await.remove(0);
         let lose = |dir: std::path::PathBuf| async move {
-            for name in ["founding.json", "founding.copy"] {
+            for name in names {
                 std::fs::remove_file(dir.join(name)).unwrap();
             }
         };
         host.offline(rivven_sim::Volume::DataDir, lose).await;
         host.boot().await;
         let refusal = (*host.program().unwrap()).clone().unwrap_err();
-        assert!(refusal.contains("missing beside a log"), "{refusal}");
+        assert!(refusal.contains(cause), "{refusal}");
     });
 }
 

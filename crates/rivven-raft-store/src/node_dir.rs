@@ -31,6 +31,9 @@ const IDENTITY_FILE: &str = "identity.json";
 const PROBE_FILE: &str = "room.probe";
 const LOCK_FILE: &str = "lock";
 
+/// Files that only a directory with an identity has.
+const MEMBER_FILES: [&str; 3] = [LOG_FILE, "founding.json", "founding.copy"];
+
 /// Name of a [`PartialDir`] inside a target that exists.
 const INSIDE: &str = "restore.partial";
 
@@ -167,7 +170,8 @@ impl NodeDir {
         let identity_path = path.join(IDENTITY_FILE);
         let (mut identity, source) = match Identity::read(&identity_path)? {
             Some(found) => found,
-            None if may_exist(&path.join(LOG_FILE)) => {
+            // Under a new identity, the node would take itself for a member and never ask to join.
+            None if MEMBER_FILES.iter().any(|name| may_exist(&path.join(name))) => {
                 return Err(NodeDirError::IdentityMissing { path: identity_path });
             }
             None => {

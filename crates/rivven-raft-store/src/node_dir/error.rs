@@ -86,8 +86,8 @@ pub enum NodeDirError {
         /// Path of the directory.
         path: PathBuf,
     },
-    /// A log exists, but the identity file that names its owner is missing. A retry cannot succeed.
-    #[error("{} is missing next to an existing log, so the owner of the log is unknown; restore the file from a backup, or {REPLACE}", path.display())]
+    /// A log or a founding exists, but the identity file that names its owner is missing. A retry cannot succeed.
+    #[error("{} is missing next to an existing log or founding, so their owner is unknown; restore the file from a backup, or {REPLACE}", path.display())]
     IdentityMissing {
         /// Path of the identity file.
         path: PathBuf,
