@@ -120,7 +120,8 @@ impl Context {
             return "this node is stopping; ask another one".into();
         }
         if let Some(problem) = self.problems().first() {
-            return format!("{} ({})", problem.message, problem.code);
+            let code = format!(" ({})", problem.code);
+            return format!("{}{code}", problem.message.trim_end_matches(&code));
         }
         if let Some(asked) = self.asks_to_join() {
             return asked;

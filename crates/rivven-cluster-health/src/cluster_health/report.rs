@@ -277,12 +277,17 @@ impl Reporter {
         // The scan owns the lock, so its result is kept even if this caller gives up.
         let mut last = Arc::clone(&self.partitions).lock_owned().await;
         let published = &monitor.raft.published;
-        let (generation, nodes): (u64, Vec<NodeId>) = published.read(|state| {
-            let nodes = state.map().nodes().map(|node| node.registration.node);
+        let (generation, nodes): (u64, Vec<_>) = published.read(|state| {
+            let nodes = state.map().nodes().map(|node| node.registration.start());
             (state.generation(), nodes.collect())
         });
-        let is_gone = |node: &NodeId| monitor.is_gone(*node) && !alive.contains(node);
-        let gone: BTreeSet<NodeId> = nodes.into_iter().filter(is_gone).collect();
+        let gone = nodes.into_iter().filter(|start| {
+            // A process with another data directory serves none of the replicas.
+            let peer = monitor.raft.context.transport.peer(start.node);
+            peer.is_some_and(|peer| peer.instance != start.instance)
+                || (monitor.is_gone(start.node) && !alive.contains(&start.node))
+        });
+        let gone: BTreeSet<NodeId> = gone.map(|start| start.node).collect();
         if (last.generation, &last.gone) == (generation, &gone) {
             return last.clone();
         }

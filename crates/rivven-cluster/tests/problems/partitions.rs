@@ -8,7 +8,7 @@ use rivven_cluster::{
 };
 use tokio::time::sleep;
 
-use crate::lab::{Lab, NAMED_WITHIN, link, mentions};
+use crate::lab::{Disk, Lab, NAMED_WITHIN, link, mentions};
 
 async fn change(lab: &Lab, change: TopicChange) {
     lab.node(1)
@@ -179,4 +179,22 @@ async fn new_partitions_wait_for_a_voter_that_is_starting_again() {
             change(&lab, more).await;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_copy_on_a_node_with_a_new_data_directory_is_not_given_up() {
+    let mut lab = Lab::cluster(3).await;
+    lab.topic(1, 1).await;
+    lab.swap_disk(3, Disk::empty()).await;
+    // Gossip no longer knows the old directory then.
+    for node in [1, 2] {
+        lab.restart(node).await;
+    }
+    sleep(3 * NAMED_WITHIN).await;
+    let advice = format!("{:#?}", lab.node(1).health().await.findings);
+    assert!(advice.contains("member replace 3 --force"), "{advice}");
+    assert!(
+        !advice.contains("member remove") && !advice.contains("in a moment"),
+        "{advice}"
+    );
 }

@@ -15,6 +15,8 @@ pub(super) enum Step {
     /// Removes a file or directory of a store.
     Remove(NodeId, String),
     Replace(NodeId),
+    /// Replaces a node that has the last copy of a partition.
+    ForceReplace(NodeId),
     SetClock(NodeId),
     SaveBackup(NodeId),
     Replay(NodeId, String),
@@ -38,6 +40,7 @@ impl Step {
         matches!(
             self,
             Self::Elect { accepts_loss: true }
+                | Self::ForceReplace(_)
                 | Self::Set(_)
                 | Self::GiveUpOpenFiles(_)
                 | Self::Recover(_)
@@ -94,6 +97,9 @@ const PHRASES: &[(&[&str], Reading)] = &[
     }),
     (&["member replace"], |node, id| {
         Some(Step::Replace(id.parse().unwrap_or(node)))
+    }),
+    (&["keep the partition data of node"], |_, id| {
+        id.parse().ok().map(Step::ForceReplace)
     }),
     (&["timedatectl"], |node, _| Some(Step::SetClock(node))),
     (&["snapshot save", "save a backup"], |node, _| {

@@ -39,9 +39,10 @@ impl Site {
                 }
             }
             Step::Remove(_, path) => remove(Path::new(path))?,
-            Step::Replace(node) => {
+            Step::Replace(node) | Step::ForceReplace(node) => {
                 let options = MemberOptions {
                     wait: TIMEOUT,
+                    force: step.is_last_resort().then(|| "advised".to_owned()),
                     ..MemberOptions::default()
                 };
                 let member = self.member().ok_or(NO_MEMBER)?;

@@ -65,7 +65,12 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         .filter(|first| first.complete == 0);
     if let Some(first) = first.filter(|first| !first.lacking.is_empty()) {
         let plan = format!("rivven-node topic elect {} --accept-loss --plan", first.topic);
-        return Some(finding(&first.lacking).message(lacked_data(first)).command(plan));
+        // A failed replica may have more data, once it is salvaged.
+        let failed = first
+            .failed_last_copy
+            .filter(|node| !first.lacking.contains(node));
+        let concerned: Vec<NodeId> = first.lacking.iter().copied().chain(failed).collect();
+        return Some(finding(&concerned).message(lacked_data(first)).command(plan));
     }
     if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
         // The node runs, and may hold the only copies of other partitions, so it must not be removed.
@@ -86,16 +91,38 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         let leaders: Vec<NodeId> = group.failed_leaders.iter().copied().collect();
         return Some(finding(&leaders).message("Other replicas take over in a moment, if they are in sync."));
     };
+    let finding = finding(&first.candidates);
+    Some(without_holder(survey, finding, first, holder))
+}
+
+/// Completes the finding about a partition that waits for `holder` or another of its candidates.
+fn without_holder(
+    survey: &Survey,
+    finding: HealthFinding,
+    first: &ReplicaReport,
+    holder: NodeId,
+) -> HealthFinding {
     let (holders, name) = (nodes(&first.candidates), first.name());
     let (others, loses) = match first.unverified.first() {
         Some(node) => (format!("node {node} has crashed and may lack"), "may lose"),
         None => ("no other replica has all".to_owned(), "loses"),
     };
-    let finding = finding(&first.candidates).message(format!(
-        "Only {holders} may lead {name}, since {others} acknowledged data. Start it. If its disk is lost for good, {}",
-        do_without(first, &first.candidates, loses)
+    let cause = format!("Only {holders} may lead {name}, since {others} acknowledged data");
+    let mut problems = survey
+        .report(holder)
+        .into_iter()
+        .flat_map(|report| &report.problems);
+    if problems.any(|problem| problem.kind() == Some(ProblemKind::InstanceDiffers)) {
+        return finding.message(format!(
+            "{cause}. Start node {holder} with its own data directory. If that is lost for good, keep the partition \
+             data of node {holder}, run `rivven-node member replace {holder} --force WHY`, and follow `rivven-node status`."
+        ));
+    }
+    let remedy = do_without(first, &first.candidates, loses);
+    let finding = finding.message(format!(
+        "{cause}. Start it. If its disk is lost for good, {remedy}"
     ));
-    Some(survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder))
+    survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder)
 }
 
 /// Message about a partition that waits because storage is missing.
