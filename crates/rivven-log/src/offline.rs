@@ -48,7 +48,7 @@ pub fn check(dir: &Path) -> io::Result<Vec<ReplicaCheck>> {
 /// others. Use it only for the last copy. Returns the result, and the directory to which the former files have moved.
 ///
 /// Needs space for a second copy, and memory for one segment. Records that are missing at the end leave no trace in the
-/// result; the node notices them at its start.
+/// result. So unless a clean stop has recorded that end, only an operator can elect the replica before it is refilled.
 ///
 /// # Errors
 /// As [`check`]; [`ErrorKind::InvalidInput`] if the replica can be opened. The former files are kept.
@@ -81,6 +81,7 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
     log.sync()?;
     drop((log, copy));
     disk::create_dir(&work.join(&name))?;
+    disk::replace(&dir.join(format!("{name}.incomplete")), b"", 0o600)?;
     disk::rename(&place, &former)?;
     disk::rename(&work.join(&name), &place)?;
     fs::remove_dir_all(&work)?;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rivven_partition::Position;
+use rivven_partition::{LeaderEpoch, Position};
 use rivven_types::BootEpoch;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,9 @@ use crate::duty::PartitionKey;
 
 /// Name of the file in the data directory.
 pub(super) const FILE: &str = "holdings";
+
+/// End of a replica that has had an unknown amount of data. No replica reaches it.
+const UNKNOWN_END: Position = Position::new(LeaderEpoch(u64::MAX), u64::MAX);
 
 /// Data of one replica, for `DataPlane::extent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +66,8 @@ pub(super) struct Found<'a> {
     pub(super) store: StoreId,
     /// Positions of the replicas that have data, ascending.
     pub(super) positions: &'a [(PartitionKey, Position)],
+    /// Replicas whose end a repair may have cut off.
+    pub(super) incomplete: &'a [PartitionKey],
     /// Whether the start that the cluster knows has crashed, or has left other data.
     pub(super) has_changed: bool,
 }
@@ -81,11 +86,15 @@ impl Holdings {
         let grown_in = (is_missing || (found.has_changed && !self.is_final)).then_some(self.store);
         let before = std::mem::take(&mut self.lacking);
         for key in held {
-            let lack = before.get(&key).copied().unwrap_or_else(|| Lack {
+            let mut lack = before.get(&key).copied().unwrap_or_else(|| Lack {
                 extent: self.extents.get(&key).copied().unwrap_or(Extent::EMPTY),
                 grown_in,
                 since: found.boot_epoch,
             });
+            let is_end_known = lack.grown_in.is_none() && lack.extent != Extent::EMPTY;
+            if !is_end_known && found.incomplete.contains(&key) {
+                lack.extent.end = UNKNOWN_END;
+            }
             // A storage with data and without an id may be this one, whose label was lost.
             let is_elsewhere =
                 found.store.is_some() && lack.grown_in.is_some_and(|store| store != found.store);

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_partition::{PartitionState, Position, Start};
+use rivven_partition::{PartitionState, Position, Start, TopicId};
 use rivven_types::{ClusterId, InstanceId, NodeId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,6 +14,9 @@ use crate::duty::PartitionKey;
 
 /// Name of the file in the storage directory.
 const FILE: &str = "owner.json";
+
+/// End of the name of a file that marks the replica `TOPIC_ID-PARTITION` as repaired, perhaps without its last data.
+const INCOMPLETE: &str = ".incomplete";
 
 /// Limit for reading the file, in bytes.
 const MAX_BYTES: u64 = 16 << 10;
@@ -49,6 +52,8 @@ pub(super) struct Store {
     /// Label once this start has accepted the storage.
     own: Label,
     me: Start,
+    /// Replicas that are marked as [`INCOMPLETE`].
+    pub(super) incomplete: Vec<PartitionKey>,
 }
 
 impl Store {
@@ -70,7 +75,22 @@ impl Store {
             data_directories: all.take(MAX_DATA_DIRECTORIES).collect(),
             store: (found.as_ref()).map_or((!has_data).then_some(me), |label| label.store),
         };
-        Self { dir, found, own, me }
+        let marked = |name: String| {
+            let (topic, partition) = name.strip_suffix(INCOMPLETE)?.split_once('-')?;
+            Some((TopicId(topic.parse().ok()?), partition.parse().ok()?))
+        };
+        let incomplete = rivven_disk::names(&dir)
+            .into_iter()
+            .flatten()
+            .filter_map(marked)
+            .collect();
+        Self {
+            dir,
+            found,
+            own,
+            me,
+            incomplete,
+        }
     }
 
     pub(super) const fn id(&self) -> StoreId {
@@ -142,6 +162,14 @@ impl Store {
         let mut text = serde_json::to_vec_pretty(&Sealed { owner, checksum })?;
         text.push(b'\n');
         rivven_disk::replace(&self.dir.join(FILE), &text, 0o600)
+    }
+
+    /// Removes the marks of incomplete replicas. Blocks.
+    pub(super) fn remove_marks(&self) -> io::Result<()> {
+        for (topic, partition) in &self.incomplete {
+            rivven_disk::remove(&self.dir.join(format!("{}-{partition}{INCOMPLETE}", topic.0)))?;
+        }
+        rivven_disk::sync_dir(&self.dir)
     }
 
     fn refusal(&self, fact: impl fmt::Display) -> String {

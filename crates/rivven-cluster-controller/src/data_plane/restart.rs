@@ -167,6 +167,10 @@ impl Restart {
         }
         self.claim_store().await?;
         *stored = self.write(holdings).await?;
+        if let Some(store) = self.store.clone().filter(|store| !store.incomplete.is_empty()) {
+            // A mark that stays only makes the next start as careful as this one.
+            drop(self.tasks.blocking(move || store.remove_marks()).await);
+        }
         if let count @ 1.. = stored.lacking().count() {
             tracing::warn!(
                 target: LOG_TARGET,
@@ -190,6 +194,7 @@ impl Restart {
             boot_epoch: self.me.boot_epoch,
             store: self.store.as_ref().and_then(Store::id),
             positions: self.positions.as_deref().unwrap_or_default(),
+            incomplete: self.store.as_ref().map_or(&[], |store| &store.incomplete),
             has_changed: registered.is_some_and(|registered| registered < self.intact_since),
         };
         // A plane that names no storage and no extent may keep its data in memory, and expects to lead without it.

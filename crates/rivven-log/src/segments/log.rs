@@ -177,7 +177,7 @@ impl StoredLog for Log {
         let mut durability = lock(&self.durability);
         match std::mem::replace(&mut *durability, Durability::Failed) {
             Durability::Synced => {}
-            Durability::Unsynced { pinned, .. } => self.sync_file(&pinned.file)?,
+            Durability::Unsynced { since, pinned } => self.sync_file(&pinned.file, since)?,
             Durability::Failed => return Err(failed_before()),
         }
         *durability = Durability::Synced;

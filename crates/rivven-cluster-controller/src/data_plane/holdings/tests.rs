@@ -26,6 +26,7 @@ fn start(holdings: &mut Holdings, store: u64, offset: u64, has_changed: bool) ->
         boot_epoch: BootEpoch(2),
         store,
         positions: &[(KEY, at(offset))],
+        incomplete: &[],
         has_changed,
     };
     holdings.start(found, [KEY].into_iter());
@@ -75,6 +76,7 @@ fn neither_a_lost_label_nor_a_lost_epoch_is_a_lack() {
             boot_epoch: BootEpoch(2),
             store: None,
             positions: &[(KEY, position)],
+            incomplete: &[],
             has_changed: true,
         };
         assert_eq!(holdings.start(found, [KEY].into_iter()), lacks, "{position:?}");
@@ -122,9 +124,26 @@ fn an_empty_replica_waits_with_the_others_of_a_missing_storage() {
             boot_epoch: BootEpoch(2),
             store,
             positions,
+            incomplete: &[],
             has_changed: true,
         };
         holdings.start(found, [KEY, (TopicId(8), 0)].into_iter());
         assert_eq!(holdings.lacking().count(), lacking);
+    }
+}
+
+#[test]
+fn a_repaired_replica_keeps_lacking_data_unless_a_clean_stop_has_recorded_its_end() {
+    for (is_final, expected) in [(true, None), (false, Some(90))] {
+        let mut holdings = after(90, 100, is_final);
+        let found = Found {
+            boot_epoch: BootEpoch(2),
+            store: holdings.store,
+            positions: &[(KEY, at(100))],
+            incomplete: &[KEY],
+            has_changed: true,
+        };
+        holdings.start(found, [KEY].into_iter());
+        assert_eq!(start(&mut holdings, 1, 100, true), expected);
     }
 }

@@ -103,7 +103,7 @@ impl Log {
         match self.dir.pin(&file) {
             Some(pinned) => *lock(&self.durability) = Durability::Unsynced { since, pinned },
             // The file cannot stay open for a later sync.
-            None => self.sync_file(&file).map_err(|error| self.fail(error))?,
+            None => self.sync_file(&file, since).map_err(|error| self.fail(error))?,
         }
         Ok(())
     }
@@ -158,9 +158,15 @@ impl Log {
         state.note(&self.dir)
     }
 
-    pub(super) fn sync_file(&self, file: &File) -> io::Result<()> {
+    /// Syncs the frames from the position `since` on.
+    pub(super) fn sync_file(&self, file: &File, since: u64) -> io::Result<()> {
         file.sync_data()?;
-        self.layout.state.note(&self.dir)
+        self.layout.state.note(&self.dir)?;
+        // Until the state on the disk covers a frame of this segment, the loss of its whole file would go unnoticed.
+        if since == self.layout.state.active.position {
+            self.dir.file(Name::State)?.sync_data()?;
+        }
+        Ok(())
     }
 
     /// Stops all writes. The error loses the kind of a full disk, which would tell the caller to continue.

@@ -81,6 +81,18 @@ fn every_missing_file_is_reported() {
     }
 }
 
+#[test]
+fn a_missing_active_segment_is_reported_after_a_power_cut() {
+    for seed in 0..16 {
+        let disk = SimulatedFiles::mount(seed);
+        fill(&mut *open(disk.path(), 200).unwrap(), 0..3, 100);
+        disk.cut_power();
+        let mut files = files(disk.path());
+        let (active, _) = files.remove(1);
+        assert_damage(&files, &active, 0);
+    }
+}
+
 /// Checks that the batches outside `hole` can be read, and that patches of `step` batches bring back the rest.
 fn check_hole(disk: &SimulatedFiles, (count, size): (u64, usize), hole: Range<u64>, step: usize) {
     let mut log = open(disk.path(), 200).unwrap();
