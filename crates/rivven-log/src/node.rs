@@ -1,5 +1,6 @@
 //! Drivers on a node: they connect [the protocol](crate::protocol) to duties, disks, timers and other nodes.
 
+mod adoption;
 mod clock;
 mod disk;
 mod faults;

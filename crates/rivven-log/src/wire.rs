@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rivven_cluster::{
-    PartitionEpoch, Position, Start, TopicId,
+    LeaderEpoch, PartitionEpoch, Position, Start, TopicId,
     transport::{identity::Roles, methods},
 };
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,9 @@ methods! {
     /// Start of a leader's log, and the last position that it may share with a replica that is about to be closed.
     pub(crate) Locate = 0x0512, "log.locate", Bulk, 64 => 64,
         ((TopicId, u32), Position) => Option<(u64, Option<Position>)>;
+    /// Batches of earlier leaders that follow a position. Returns the end of the log if the leader has them now.
+    pub(crate) Offer = 0x0513, "log.offer", Bulk, ONE_BATCH => 64,
+        ((TopicId, u32), LeaderEpoch, Position, Vec<Batch>) => Option<Position>;
 }
 
 /// Answer to [`Verify`].

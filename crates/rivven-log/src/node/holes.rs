@@ -332,7 +332,7 @@ fn find(storage: &Storage, offset: u64) -> Option<(Range<u64>, io::Error)> {
     Some((offsets.unwrap_or(offset..offset + 1), error))
 }
 
-fn is_of_earlier_release(error: &CallError) -> bool {
+pub(super) fn is_of_earlier_release(error: &CallError) -> bool {
     error.code() == "unknown-method"
 }
 

@@ -283,8 +283,13 @@ fn may_be_acknowledged(
 fn is_unclean_between(map: &PartitionMap, key: Key, written: LeaderEpoch, now: LeaderEpoch) -> bool {
     // A partition epoch is never below the leader epoch of its time.
     let mut elections = map.unclean_elections().iter();
-    now.0.saturating_sub(written.0) >= REFOUNDING_LEAP
+    is_refounded_between(written, now)
         || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written.0)
+}
+
+/// Whether a recovery or a restore lies between two epochs of a partition.
+pub(super) const fn is_refounded_between(written: LeaderEpoch, now: LeaderEpoch) -> bool {
+    now.0.saturating_sub(written.0) >= REFOUNDING_LEAP
 }
 
 /// Next batches from `offset` on that are not damaged.

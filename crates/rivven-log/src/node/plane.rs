@@ -14,6 +14,7 @@ use rivven_cluster::{
 use tokio::time::timeout;
 
 use super::{
+    adoption,
     disk::Slot,
     holes, overruled, peers, scrub, serve,
     state::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
@@ -149,6 +150,7 @@ impl DataPlane for Log {
         };
         let node = self.node.get_or_init(|| Arc::new(node));
         serve::register(&cluster.router(), node);
+        adoption::serve(&cluster.router(), node);
         holes::serve(&cluster.router(), node);
         overruled::serve(&cluster.router(), node);
         node.tasks.spawn(holes::run(Arc::clone(node)));

@@ -383,8 +383,11 @@ fn copy(node: &Arc<Node>, addressed: Addressed) -> Option<JoinHandle<Option<Answ
     let of = Arc::clone(node);
     Some(node.tasks.spawn(async move {
         replica.step_down_before(piece.epoch);
-        let node = Arc::clone(&of);
-        let store = move |storage: &mut Storage| match node.make_way_for(key, storage, &piece) {
+        let (node, is_offered) = (
+            Arc::clone(&of),
+            of.offer_surplus(&replica, &piece).await.is_some(),
+        );
+        let store = move |storage: &mut Storage| match is_offered && node.make_way_for(key, storage, &piece) {
             true => storage.copy(piece),
             false => Ok(Answer::Refused),
         };

@@ -113,6 +113,14 @@ impl Leader {
         self.epochs.extend(self.epoch, end);
     }
 
+    /// Takes note of [`Storage::adopt`].
+    pub(crate) fn handle_adopted(&mut self, storage: &Storage) {
+        if storage.epochs().end() > self.epochs.end() {
+            self.epochs = storage.epochs().clone();
+            (self.epoch_start, self.synced) = (self.epochs.end(), self.epochs.end());
+        }
+    }
+
     pub(crate) const fn handle_synced(&mut self, end: u64) {
         self.synced = end;
     }

@@ -186,6 +186,23 @@ impl Storage {
         Ok(answer)
     }
 
+    /// Appends and syncs batches of earlier leaders, as the leader of `epoch`, unless that would replace any record.
+    /// Returns the end of the log if it has them now.
+    pub(crate) fn adopt(
+        &mut self,
+        epoch: LeaderEpoch,
+        after: Position,
+        batches: &[Batch],
+    ) -> io::Result<Option<Position>> {
+        // Another follower may have offered the same ones.
+        let first = self.unstored(batches).first();
+        if !self.is_in(epoch) || first.is_some_and(|first| first.offset() != self.index.epochs.end()) {
+            return Ok(None);
+        }
+        let answer = self.extend(LeaderEpoch(epoch.0.saturating_sub(1)), after, batches)?;
+        Ok(matches!(answer, Answer::Matched(_)).then(|| self.index.epochs.last()))
+    }
+
     /// Offsets of the records that [`Self::copy`] would remove, other than by the retention of the leader.
     pub(crate) fn overruled_by(&self, piece: &Piece) -> Option<Range<u64>> {
         let epochs = &self.index.epochs;

@@ -329,7 +329,7 @@ async fn the_store_of_another_node_or_cluster_is_refused_and_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stores_follow_a_restore_and_tell_their_positions() {
+async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_the_others() {
     let mut rig = Rig::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
@@ -342,7 +342,8 @@ async fn stores_follow_a_restore_and_tell_their_positions() {
     let file = rig.dir.path().join("backup");
     fs::write(&file, bytes).unwrap();
     rig.stop(1).await;
-    append(&log, 10..20).await;
+    // More than one call carries.
+    append(&log, 10..150).await;
     rig.stop_all().await;
 
     let stores: Vec<_> = (1..=3).map(|node| rig.store_dir(node)).collect();
@@ -373,15 +374,17 @@ async fn stores_follow_a_restore_and_tell_their_positions() {
         positions
             .values()
             .map(|position| position.offset)
-            .eq([10, 20, 20]),
+            .eq([10, 150, 150]),
         "{positions:?}"
     );
     rig.any()
         .partitions()
-        .elect_unclean("log", 0, 2, "restore")
+        .elect_unclean("log", 0, 1, "restore")
         .await
         .unwrap();
-    check(&open(&rig, PATIENCE).await, 0..20).await;
+    let log = open(&rig, PATIENCE).await;
+    append(&log, 150..160).await;
+    check(&log, 0..160).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -446,4 +449,23 @@ async fn a_store_from_before_an_accepted_loss_lacks_all_later_records_however_lo
     rig.any().wait_ready(PATIENCE).await.unwrap();
     let message = lack(&rig).await;
     assert!(message.contains("from offset 0 on"), "{message}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_is_salvaged_after_a_crash_leads_once_an_operator_has_elected_it() {
+    let mut rig = Rig::plain(1).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    rig.kill(1).await;
+    fs::remove_file(rig.segments(1)[0].with_file_name("state")).unwrap();
+    rivven_log::offline::salvage(&rig.store_dir(1), (log.topic_id(), 0)).unwrap();
+    rig.boot(1).await;
+    let message = lack(&rig).await;
+    assert!(message.contains("from offset 10 on"), "{message}");
+    let partitions = rig.any().partitions();
+    partitions.elect_unclean("log", 0, 1, "salvaged").await.unwrap();
+    check(&log, 0..10).await;
+    rig.kill(1).await;
+    rig.boot(1).await;
+    append(&log, 10..20).await;
 }

@@ -1,0 +1,78 @@
+//! Records from before a recovery or a restore that a follower has beyond the end of its leader.
+//!
+//! That leader was elected before the follower could be compared. Until it has appended a record of its own, it takes
+//! these over at their offsets, as if it had had them at its election. Afterwards they can only be set aside.
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_cluster::transport::{CallCtx, Router};
+
+use super::{
+    holes::is_of_earlier_release,
+    overruled::is_refounded_between,
+    state::{Node, Replica, lock},
+};
+use crate::{
+    protocol::{Content, Piece, Storage},
+    wire::{MAX_READ_BYTES, Offer},
+};
+
+/// Timeout of a call of [`Offer`].
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn serve(router: &Router, node: &Arc<Node>) {
+    router.serve(Offer, node, async |node, (key, epoch, after, batches)| {
+        let Some(replica) = node.replicas.get(key) else {
+            return Ok(None);
+        };
+        let (of, led) = (Arc::clone(&node), Arc::clone(&replica));
+        let adopt = move |storage: &mut Storage| {
+            if led.leading(epoch, |_| ()).is_none() {
+                return Ok(None);
+            }
+            let end = storage.adopt(epoch, after, &batches)?;
+            Ok(end.and_then(|end| {
+                led.leading(epoch, |leading| {
+                    leading.core.handle_adopted(storage);
+                    leading.settle(&of, &led);
+                    end
+                })
+            }))
+        };
+        Ok(node.change(&replica, adopt).await.flatten())
+    });
+}
+
+impl Node {
+    /// Offers the leader such records, if `piece` is a probe that ends before them. `None` if that must be repeated.
+    pub(super) async fn offer_surplus(self: &Arc<Self>, replica: &Arc<Replica>, piece: &Piece) -> Option<()> {
+        let (key, epoch, last) = (replica.key, piece.epoch, lock(&replica.state).summary?.last);
+        let mut after = match &piece.content {
+            Content::Batches { after, batches } if batches.is_empty() => *after,
+            Content::Batches { .. } | Content::Restart(_) => return Some(()),
+        };
+        while after.offset < last.offset && is_refounded_between(last.epoch, epoch) {
+            let read = move |storage: &Storage| {
+                let is_shared = storage.last_shared(after) == Some(after);
+                is_shared
+                    .then(|| storage.read(after.offset, MAX_READ_BYTES))?
+                    .ok()
+            };
+            let Some(batches) = self.inspect(replica, read).await? else {
+                break;
+            };
+            let leader = self
+                .partitions
+                .assignments()
+                .partition_of(key.0, key.1)?
+                .leader()?;
+            let (offer, ctx) = ((key, epoch, after, batches), CallCtx::timeout(TIMEOUT));
+            match self.cluster.call::<Offer>(leader, &offer, ctx).await {
+                Ok(Some(end)) if end.offset > after.offset => after = end,
+                Err(error) if !is_of_earlier_release(&error) => return None,
+                Ok(_) | Err(_) => break,
+            }
+        }
+        Some(())
+    }
+}
