@@ -81,11 +81,21 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
     log.sync()?;
     drop((log, copy));
     disk::create_dir(&work.join(&name))?;
-    disk::replace(&dir.join(format!("{name}.incomplete")), b"", 0o600)?;
+    set_incomplete(dir, replica, true)?;
     disk::rename(&place, &former)?;
     disk::rename(&work.join(&name), &place)?;
     fs::remove_dir_all(&work)?;
     Ok((check_replica(&store, replica)?, former))
+}
+
+/// Writes or removes the mark that tells the next start of the node that a replica may have lost its end.
+pub(crate) fn set_incomplete(dir: &Path, (topic, partition): (TopicId, u32), is_so: bool) -> io::Result<()> {
+    let mark = dir.join(format!("{}-{partition}.incomplete", topic.0));
+    if is_so {
+        disk::replace(&mark, b"", 0o600)
+    } else {
+        disk::remove(&mark)
+    }
 }
 
 /// Appends the records in the directory of one replica, such as `records/7-3`, to the partition of `topic` with

@@ -20,7 +20,7 @@ use super::{
     state::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
     supervisor, upkeep,
 };
-use crate::{LogStore, protocol::Leader};
+use crate::{LogStore, offline, protocol::Leader};
 
 /// Range of the times in [`LogOptions`].
 const TIMES: std::ops::RangeInclusive<Duration> =
@@ -93,6 +93,13 @@ impl Log {
             if slot.is_none() || !replica.is_intact() {
                 *slot = None;
                 let opened = replica.open(&*node.replicas.store, &mut slot, false);
+                if opened
+                    .as_ref()
+                    .is_err_and(|error| Condition::after(error) == Condition::Damaged)
+                {
+                    // Once a bad sector reads as zeroes, the loss looks like an interrupted write.
+                    node.set_incomplete(key, true);
+                }
                 opened.map_err(|error| node.fail(replica, &error)).ok()?;
             }
             let storage = slot.as_mut()?;
@@ -110,6 +117,17 @@ impl Log {
             Some(())
         };
         node.patiently(&replica, work).await?
+    }
+}
+
+impl Node {
+    /// Blocks.
+    fn set_incomplete(&self, key: Key, is_so: bool) {
+        if let Some(dir) = self.replicas.store.dir()
+            && let Err(error) = offline::set_incomplete(dir, key, is_so)
+        {
+            tracing::warn!(topic_id = key.0.0, partition = key.1, %error, "cannot change the mark of a damaged replica");
+        }
     }
 }
 
@@ -237,7 +255,11 @@ impl DataPlane for Log {
                     state.condition = state.condition.max(Condition::after(&error));
                 }
             }
-            slot.as_ref().inspect(|_| node.end_keeping(replica.key)).is_some()
+            if slot.is_some() {
+                node.end_keeping(replica.key);
+                node.set_incomplete(replica.key, false);
+            }
+            slot.is_some()
         };
         node.patiently(&replica, work).await == Some(true)
     }
