@@ -10,5 +10,6 @@
 #[path = "released/data.rs"]
 mod data;
 
+include!("../released/1f99e114/all.rs");
 include!("../released/210dbfa/all.rs");
 include!("../released/44a43d7/all.rs");

@@ -29,6 +29,9 @@ const PRELUDE: &str = "boxed::Box clone::Clone cmp::Eq cmp::Ord cmp::PartialEq c
     convert::From convert::Into default::Default future::future::Future iter::traits::iterator::Iterator marker::Copy \
     marker::Send marker::Sized marker::Sync marker::Unpin option::Option result::Result string::String vec::Vec";
 
+/// Words with which the documentation of a module excludes it from the promise, or that of a crate all its modules.
+const UNPROMISED: &str = "may change in any release";
+
 /// Path of the definition of an item, and its kind. Identifies the item in the JSON of every crate.
 pub(super) type Key = (String, String);
 
@@ -73,6 +76,8 @@ pub(super) struct Api<'a> {
     pub(super) paths: BTreeMap<Key, BTreeSet<String>>,
     /// Implementations written or derived in the release, and those of auto traits.
     pub(super) impls: Vec<Item<'a>>,
+    /// Paths of the modules that are public only for the crates of the release.
+    unpromised: Vec<String>,
     /// One public path for each item of another library that a signature names.
     foreign: BTreeMap<Key, String>,
 }
@@ -121,6 +126,14 @@ impl<'a> Api<'a> {
                     self.visit_children(key(item.krate, import.at("id")), path, &above);
                     continue;
                 }
+                ("module", _)
+                    if [item, child]
+                        .iter()
+                        .any(|of| of.json.text("docs").contains(UNPROMISED)) =>
+                {
+                    self.unpromised.push(format!("{path}::{}::", child.name()));
+                    continue;
+                }
                 ("use", import) => (import.text("name"), import.at("id")),
                 _ => (child.name(), id),
             };
@@ -163,6 +176,11 @@ impl<'a> Api<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a line of code names no module that may change.
+    pub(super) fn is_promised(&self, line: &str) -> bool {
+        !self.unpromised.iter().any(|module| line.contains(module))
     }
 
     /// Main path of an item: the shortest one, in the defining crate if possible. An item without a public path gets

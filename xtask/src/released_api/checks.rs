@@ -59,6 +59,7 @@ pub(super) fn of(api: &Api<'_>) -> BTreeSet<Check> {
         }
     }
     checks.trait_impls(api);
+    checks.0.retain(|check| api.is_promised(&check.line));
     checks.0
 }
 
