@@ -183,6 +183,7 @@ const _: () = { fn f(x: *mut rivven_raft::TransferError) -> *mut rivven_raft_pro
 const _: () = { fn f(x: *mut rivven_raft::WatchFrom) -> *mut rivven_raft_proto::WatchFrom { x } };
 const _: () = { fn f(a0: &rivven_transport_rpc::Transport, a1: rivven_types::NodeId, a2: rivven_raft_proto::JoinRequest) -> impl Future<Output = Result<(), rivven_raft_proto::MemberError>> { rivven_raft::ask_to_join(a0, a1, a2) } };
 const _: () = { fn f(a0: &rivven_transport_rpc::Transport, a1: rivven_types::NodeId, a2: rivven_raft_proto::JoinRequest) -> impl Send { rivven_raft::ask_to_join(a0, a1, a2) } };
+const _: () = { use rivven_raft::recover as _; };
 const _: () = { fn f(a0: &rivven_raft_store::NodeDir, a1: u64) -> impl Future<Output = Result<rivven_raft_proto::Refounding, rivven_raft::OfflineError>> { rivven_raft::recover(a0, a1) } };
 const _: () = { fn f<S: rivven_raft_proto::StateMachine>(a0: &std::path::Path, a1: &rivven_raft_store::NodeDir, a2: rivven_raft::RestoreAs) -> impl Future<Output = Result<rivven_raft_proto::Refounding, rivven_raft::OfflineError>> { rivven_raft::restore_backup::<S>(a0, a1, a2) } };
 const _: () = { fn f<S: rivven_raft_proto::StateMachine>(a0: &std::path::Path, a1: &rivven_raft_store::NodeDir, a2: rivven_raft::RestoreAs) -> impl Send where S: Send + Sync { rivven_raft::restore_backup::<S>(a0, a1, a2) } };

@@ -195,6 +195,11 @@ impl<'a> Api<'a> {
 /// Key of the item `id` in the JSON of `krate`.
 pub(super) fn key(krate: &Value, id: &Value) -> Key {
     let summary = krate.at(&format!("paths/{id}"));
+    // A private module has no path, and is still needed where a glob re-exports its items.
+    if summary.is_null() {
+        let name = krate.text(&format!("index/{}/name", krate.at("root")));
+        return (format!("{name}::{id}"), String::new());
+    }
     let segments: Vec<_> = summary
         .list("path")
         .iter()

@@ -43,7 +43,6 @@ impl Site {
                 let options = MemberOptions {
                     wait: TIMEOUT,
                     force: step.is_last_resort().then(|| "advised".to_owned()),
-                    ..MemberOptions::default()
                 };
                 let member = self.member().ok_or(NO_MEMBER)?;
                 member
