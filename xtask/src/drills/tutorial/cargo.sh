@@ -14,7 +14,7 @@ esac
 command=$1 program=target/debug/$(basename "$PWD")
 if [ ! -e "$program" ] || [ -n "$(find src -newer "$program")" ]; then
     set --
-    for name in $(sed '1,/^\[dependencies]/d; s/ .*//; y/-/_/' Cargo.toml); do
+    for name in $(sed '1,/^\[dependencies]/d; /^\[/,$d; s/ .*//; y/-/_/' Cargo.toml); do
         set -- "$@" --extern "$name=$(grep "/lib$name[-.][^/]*$" "$bin/libraries")"
     done
     mkdir -p target/debug

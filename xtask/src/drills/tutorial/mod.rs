@@ -52,7 +52,6 @@ const STEPS: &[Step] = &[
     Page("write the job", &[]),
     Page("write the second program", &[]),
     Page("the job moves", &["by node1", "node 1 is dead", "by node2"]),
-    Page("add dependencies", &[]),
     Page("write the service", &[]),
     Page("build", &[VERSION]),
     Page("certificates and configuration", &[]),
