@@ -8,7 +8,7 @@ use std::{
     fs::{self, File},
     path::{Path, PathBuf},
     process::Command,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
     thread,
     time::Instant,
 };
@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 
 use self::{
-    steps::{Mode, Step},
+    steps::{Mode, Queue, Step},
     times::Times,
 };
 use crate::program;
@@ -24,8 +24,11 @@ use crate::program;
 /// File with the usual times of the steps.
 const USUAL_TIMES: &str = ".ci/times";
 
-/// Time after which a part should be split. Exceeding it is no failure, because machines differ.
+/// Time on two cores after which a part should be split. Exceeding it is no failure, because machines differ.
 const PART_SECONDS: u64 = 25 * 60;
+
+/// Runs a command, and writes its processor time to the file `$0`.
+const MEASURE: &str = r#""$@"; status=$?; times >"$0"; exit $status"#;
 
 /// Extent of the checks.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -39,7 +42,7 @@ pub(crate) struct Args {
     /// List the parts and steps with their commands.
     #[arg(long)]
     list: bool,
-    /// Start with this part or step, and skip earlier ones.
+    /// Skip the steps that are listed before this part or step.
     #[arg(long, value_name = "NAME")]
     from: Option<String>,
     /// Skip the steps that have passed on this commit.
@@ -91,6 +94,12 @@ fn select(args: &Args) -> Result<Vec<Step>> {
     Ok(steps)
 }
 
+/// First step and all steps of each part.
+fn parts(steps: &[Step]) -> impl Iterator<Item = (&Step, &[Step])> {
+    let parts = steps.chunk_by(|one, next| one.part == next.part);
+    parts.filter_map(|part| Some((part.first()?, part)))
+}
+
 /// One run of the checks.
 struct Run<'a> {
     root: &'a Path,
@@ -125,17 +134,11 @@ impl<'a> Run<'a> {
 
     fn all(&self, steps: &[Step]) -> Result<()> {
         let start = Instant::now();
-        let mut parts = steps.chunk_by(|one, next| one.part == next.part);
-        while let Some(part) = parts.next() {
-            thread::scope(|scope| {
-                if part.iter().all(|step| step.mode.is_beside_next()) {
-                    scope.spawn(|| self.part(part));
-                    self.part(parts.next().unwrap_or_default());
-                } else {
-                    self.part(part);
-                }
-            });
-        }
+        let part_ends = BTreeMap::from_iter(steps.iter().map(|step| (step.part, OnceLock::new())));
+        thread::scope(|scope| {
+            scope.spawn(|| self.queue(Queue::Background, steps, &part_ends));
+            self.queue(Queue::Foreground, steps, &part_ends);
+        });
         self.report(steps);
         let ended = self.ended();
         let failed = ended.iter().filter(|(_, seconds)| seconds.is_none());
@@ -145,7 +148,7 @@ impl<'a> Run<'a> {
             .join(" ");
         ensure!(
             failed.is_empty(),
-            "failed: {failed}; repeat with `cargo xtask ci {failed}`, and continue with --resume or --from"
+            "failed: {failed}; repeat with `cargo xtask ci {failed}`, and continue with --resume"
         );
         println!(
             "==> {} steps passed; this run took {} s",
@@ -155,21 +158,34 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Runs the parts of one queue, and announces the end of each in `part_ends`.
+    fn queue(&self, queue: Queue, steps: &[Step], part_ends: &BTreeMap<&str, OnceLock<()>>) {
+        for (first, part) in parts(steps).filter(|(first, _)| first.queue == queue) {
+            if let Some(end) = first.after.and_then(|other| part_ends.get(other)) {
+                end.wait();
+            }
+            self.part(part);
+            if let Some(end) = part_ends.get(first.part) {
+                end.get_or_init(|| ());
+            }
+        }
+    }
+
     fn part(&self, steps: &[Step]) {
         for step in steps {
             if !self.args.keep_going && self.ended().values().any(Option::is_none) {
                 return;
             }
             let seconds = self.step(step);
-            match &seconds {
-                Ok(seconds) => println!("==> {}: passed in {seconds} s", step.name),
-                Err(error) => println!("==> {}: FAILED: {error:#}", step.name),
+            if let Err(error) = &seconds {
+                println!("==> {}: FAILED: {error:#}", step.name);
             }
             self.ended().insert(step.name.clone(), seconds.ok());
         }
     }
 
-    /// Runs a step unless it can be skipped, and returns its seconds.
+    /// Runs a step unless it can be skipped, and returns its seconds. In the background these are seconds of processor
+    /// time, because the wall-clock time there depends on the foreground.
     fn step(&self, step: &Step) -> Result<u64> {
         if let Some(commit) = self.commit.as_ref().filter(|_| self.args.resume)
             && let Some(seconds) = self.with_times(|times| times.passed_on(&step.name, commit))?
@@ -180,43 +196,44 @@ impl<'a> Run<'a> {
         self.with_times(|times| times.remove(&step.name))?;
         println!("==> {}: cargo {}", step.name, step.command);
         let start = Instant::now();
-        self.execute(step)?;
-        let seconds = start.elapsed().as_secs();
+        let cpu = self.execute(step)?;
+        let wall = start.elapsed().as_secs();
+        println!("==> {}: passed in {wall} s, with {cpu} s of CPU", step.name);
+        let seconds = match step.queue {
+            Queue::Foreground => wall,
+            Queue::Background => cpu,
+        };
         let commit = clean_commit(self.root).filter(|commit| Some(commit) == self.commit.as_ref());
         self.with_times(|times| times.insert(&step.name, seconds, commit))?;
         Ok(seconds)
     }
 
-    fn execute(&self, step: &Step) -> Result<()> {
-        let log = self.dir.join(format!("{}.log", step.name));
-        let mut cargo = Command::new("cargo");
+    /// Runs a step, and returns its seconds of processor time.
+    fn execute(&self, step: &Step) -> Result<u64> {
+        let [log, cpu] = ["log", "cpu"].map(|end| self.dir.join(format!("{}.{end}", step.name)));
+        let mut shell = Command::new("sh");
+        shell.args(["-c", MEASURE]).arg(&cpu).current_dir(self.root);
+        if step.queue == Queue::Background {
+            let output = File::create(&log)?;
+            shell.args(["nice", "-n", "19"]);
+            shell.stdout(output.try_clone()?).stderr(output);
+        }
         match step.mode {
-            Mode::Plain => {}
-            Mode::Sweep | Mode::Bench => {
-                cargo.env("RIVVEN_SWEEPS", "1");
-            }
-            Mode::Background | Mode::Simulation => {
-                let output = File::create(&log)?;
-                cargo = Command::new("nice");
-                cargo.args(["-n", "19", "cargo"]);
-                cargo.stdout(output.try_clone()?).stderr(output);
-            }
-        }
-        if step.mode == Mode::Background {
-            cargo.env("CARGO_TARGET_DIR", &self.dir);
-        }
+            Mode::Plain => &mut shell,
+            Mode::Lint => shell
+                .env("CARGO_TARGET_DIR", &self.dir)
+                .env("CARGO_INCREMENTAL", "0"),
+            Mode::Sweep | Mode::Bench => shell.env("RIVVEN_SWEEPS", "1"),
+        };
         if step.command.starts_with("doc ") {
-            cargo.env("RUSTDOCFLAGS", "--deny warnings");
+            shell.env("RUSTDOCFLAGS", "--deny warnings");
         }
-        let status = cargo
-            .args(step.command.split(' '))
-            .current_dir(self.root)
-            .status()?;
-        if !status.success() && step.mode.is_beside_next() {
+        let status = shell.arg("cargo").args(step.command.split(' ')).status()?;
+        if !status.success() && step.queue == Queue::Background {
             print!("{}", String::from_utf8_lossy(&fs::read(log)?));
         }
         ensure!(status.success(), "{status}");
-        Ok(())
+        Ok(times::processor_seconds(&fs::read_to_string(cpu)?))
     }
 
     /// Reads the times of this clone, lets `change` change them, and writes them.
@@ -230,21 +247,25 @@ impl<'a> Run<'a> {
 
     fn report(&self, steps: &[Step]) {
         let (usual, ended) = (Times::read(&self.root.join(USUAL_TIMES)), self.ended());
-        for part in steps.chunk_by(|one, next| one.part == next.part) {
+        for (first, part) in parts(steps) {
             let total: u64 = part.iter().filter_map(|step| *ended.get(&step.name)?).sum();
-            let remark = if total > PART_SECONDS {
+            let (unit, limit) = match first.queue {
+                Queue::Foreground => ("s", PART_SECONDS),
+                Queue::Background => ("s of CPU", 2 * PART_SECONDS),
+            };
+            let remark = if total > limit {
                 "  TOO LONG for one part"
             } else {
                 ""
             };
-            println!(
-                "{:<28}{total:>6} s{remark}",
-                part.first().map_or("", |step| step.part)
-            );
+            println!("{:<28}{total:>6} {unit}{remark}", first.part);
             for Step { name, .. } in part {
                 match ended.get(name) {
                     Some(Some(seconds)) => {
-                        println!("    {name:<24}{seconds:>6} s{}", usual.remark(name, *seconds))
+                        println!(
+                            "    {name:<24}{seconds:>6} {unit}{}",
+                            usual.remark(name, *seconds)
+                        )
                     }
                     Some(None) => println!("    {name:<24}  FAILED"),
                     None => println!("    {name:<24} not run"),

@@ -52,12 +52,15 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Creates a `cargo` command with disabled C tools and a shared target directory.
+    /// Creates a `cargo` command with disabled C tools and a shared target directory. Without debug information, as in
+    /// the workspace and the tutorial, the builds from both sources share most dependencies.
     fn cargo(&self, dir: &Path) -> Command {
         let mut cargo = Command::new("cargo");
         cargo
             .current_dir(dir)
             .envs(TOOLS.map(|tool| (tool, "false")))
+            .env("CARGO_PROFILE_DEV_DEBUG", "false")
+            .env("CARGO_INCREMENTAL", "0")
             .env("CARGO_TARGET_DIR", self.dir.join("target"));
         cargo
     }

@@ -77,6 +77,7 @@ pub(crate) fn build_commit(root: &Path, commit: &str, name: &str) -> Result<Path
         .args(["build", "--quiet", "--locked", "--bin", name])
         .env("CARGO_TARGET_DIR", source.join("target"))
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
+        .env("CARGO_INCREMENTAL", "0")
         .current_dir(&source)
         .status()
         .context("cannot run cargo; is it in PATH?")?;

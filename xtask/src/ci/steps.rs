@@ -1,46 +1,54 @@
 //! Tables of the checks.
 
+use self::{
+    Mode::{Bench, Lint, Plain, Sweep},
+    Queue::{Background, Foreground},
+};
+
 /// Name of a step, and the arguments of cargo, separated by spaces.
 type Row = (&'static str, &'static str);
 
-/// Name of a part, which should take at most 25 minutes on two cores; how its steps run; and their tables.
-type Part = (&'static str, Mode, &'static [&'static [Row]]);
+/// Name of a part, which should take at most 25 minutes on two cores; how its steps run; the part of the other queue
+/// whose builds it uses; and the tables of its steps.
+type Part = (
+    &'static str,
+    Mode,
+    Option<&'static str>,
+    &'static [&'static [Row]],
+);
 
 /// Checks of every change. All commands of the README are included word for word.
-const EVERY_CHANGE: &[Part] = &[
-    ("build", Mode::Plain, &[BUILD]),
-    ("lints", Mode::Background, &[LINTS]),
-    (
-        "tests",
-        Mode::Plain,
-        &[FIRST_TIER, COMPONENT_TESTS, CLUSTER_TESTS],
-    ),
-    ("programs", Mode::Plain, &[PROGRAMS]),
-    ("simulations", Mode::Simulation, &[SIMULATED_TESTS, SIMULATIONS]),
-    ("hosts", Mode::Plain, &[HOSTS]),
+#[rustfmt::skip]
+const EVERY_CHANGE: &[(Queue, Part)] = &[
+    (Foreground, ("build", Plain, None, &[BUILD])),
+    (Foreground, ("tests", Plain, None, &[FIRST_TIER, COMPONENT_TESTS, CLUSTER_TESTS])),
+    (Foreground, ("programs", Plain, None, &[PROGRAMS])),
+    (Foreground, ("hosts", Plain, None, &[HOSTS])),
+    (Background, ("lints", Lint, None, &[LINTS])),
+    (Background, ("simulations", Plain, Some("build"), &[SIMULATED_TESTS, SIMULATIONS])),
 ];
 
-/// Additional checks of `--long`.
-const LONG: &[Part] = &[
-    ("optimised", Mode::Plain, &[OPTIMISED]),
-    ("sweeps", Mode::Sweep, &[FIRST_TIER]),
-    ("sweeps-of-components", Mode::Sweep, &[COMPONENT_TESTS]),
-    (
-        "sweeps-of-clusters",
-        Mode::Sweep,
-        &[CLUSTER_TESTS, SIMULATED_TESTS],
-    ),
-    ("operator-seeds", Mode::Simulation, &[&[OPERATOR_SEEDS, DEFECTS]]),
-    ("all-mistakes", Mode::Plain, &[&[ALL_MISTAKES]]),
-    ("seeds", Mode::Simulation, &[SEEDS]),
-    ("nemesis-3", Mode::Plain, &[&[NEMESIS_3]]),
-    ("sick-seeds", Mode::Simulation, &[SICK_SEEDS]),
-    ("nemesis-5", Mode::Plain, &[&[NEMESIS_5]]),
-    ("upgrades", Mode::Plain, &[UPGRADES]),
-    ("peers", Mode::Plain, &[PEERS]),
-    ("benchmarks", Mode::Bench, &[BENCHMARKS]),
-    ("installs", Mode::Plain, &[INSTALLS]),
-    ("platforms", Mode::Plain, &[PLATFORMS]),
+/// Additional checks of `--long`. The foreground begins with the parts that need no optimised build.
+#[rustfmt::skip]
+const LONG: &[(Queue, Part)] = &[
+    (Foreground, ("all-mistakes", Plain, None, &[&[ALL_MISTAKES]])),
+    (Foreground, ("upgrades", Plain, None, &[UPGRADES])),
+    (Foreground, ("peers", Plain, None, &[PEERS])),
+    (Foreground, ("nemesis-3", Plain, Some("optimised"), &[&[NEMESIS_3]])),
+    (Foreground, ("nemesis-5", Plain, Some("optimised"), &[&[NEMESIS_5]])),
+    (Foreground, ("sweeps", Sweep, Some("optimised-tests"), &[FIRST_TIER])),
+    (Foreground, ("sweeps-of-components", Sweep, Some("optimised-tests"), &[COMPONENT_TESTS])),
+    (Foreground, ("sweeps-of-clusters", Sweep, Some("optimised-tests"), &[CLUSTER_TESTS])),
+    (Foreground, ("benchmarks", Bench, Some("optimised"), &[BENCHMARKS])),
+    (Foreground, ("installs", Plain, None, &[INSTALLS])),
+    (Foreground, ("arm", Plain, None, &[&[ARM]])),
+    (Background, ("optimised", Plain, None, &[&[OPTIMISED]])),
+    (Background, ("optimised-tests", Plain, None, &[&[OPTIMISED_TESTS]])),
+    (Background, ("operator-seeds", Plain, None, &[&[OPERATOR_SEEDS, DEFECTS]])),
+    (Background, ("seeds", Plain, None, &[SEEDS])),
+    (Background, ("sick-seeds", Plain, None, &[SICK_SEEDS])),
+    (Background, ("sweeps-of-simulations", Sweep, None, &[SIMULATED_TESTS])),
+    (Background, ("macos-windows", Plain, None, &[&[MACOS_WINDOWS]])),
 ];
 
 #[rustfmt::skip]
@@ -124,7 +132,10 @@ const HOSTS: &[Row] = &[
     ("systemd", "xtask systemd --require"),
 ];
 
-const OPTIMISED: &[Row] = &[("optimised", "build --workspace --bins --profile sweep")];
+const OPTIMISED: Row = ("optimised", "build --workspace --bins --profile sweep");
+
+#[rustfmt::skip]
+const OPTIMISED_TESTS: Row = ("optimised-tests", "test --workspace --no-run --lib --bins --test * --profile sweep");
 
 #[rustfmt::skip]
 const SEEDS: &[Row] = &[
@@ -184,7 +195,8 @@ const INSTALLS: &[Row] = &[
     ("install", "xtask install"),
 ];
 
-const PLATFORMS: &[Row] = &[("macos-windows", "xtask macos-windows"), ("arm", "xtask arm")];
+const ARM: Row = ("arm", "xtask arm");
+const MACOS_WINDOWS: Row = ("macos-windows", "xtask macos-windows");
 
 /// Commands of `cargo xtask fix`.
 pub(super) const REWRITES: [&str; 3] = [
@@ -193,25 +205,26 @@ pub(super) const REWRITES: [&str; 3] = [
     "fmt --all",
 ];
 
+/// Queue of parts. Both run at the same time, each one step after the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Queue {
+    /// Steps with nodes in real time, which mostly wait.
+    Foreground,
+    /// Builds and simulations, which have no time limits. They run at the lowest priority, and so get the processor
+    /// time that the foreground leaves.
+    Background,
+}
+
 /// How the steps of a part run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     Plain,
-    /// Beside the next part, at the lowest priority, and in a target directory of their own, because cargo locks it.
-    /// Only for steps without time limits.
-    Background,
-    /// Beside the next part, at the lowest priority. For steps in simulated time, beside steps that mostly wait.
-    Simulation,
+    /// In a target directory of their own, because cargo locks it.
+    Lint,
     /// Optimised, with all seeds and the ignored tests.
     Sweep,
     /// As a short run of the named benchmark, which shows that it works.
     Bench,
-}
-
-impl Mode {
-    pub(super) const fn is_beside_next(self) -> bool {
-        matches!(self, Self::Background | Self::Simulation)
-    }
 }
 
 /// One command of the checks.
@@ -221,21 +234,24 @@ pub(super) struct Step {
     pub(super) name: String,
     /// Arguments of cargo, separated by spaces.
     pub(super) command: String,
+    pub(super) queue: Queue,
     pub(super) mode: Mode,
+    /// Part of the other queue that must have ended, if it is selected.
+    pub(super) after: Option<&'static str>,
 }
 
-/// Steps of every change in their order, and those of `--long` if it is set.
+/// Steps of every change, and those of `--long` if it is set. Those of one queue are in their order.
 pub(super) fn all(long: bool) -> Vec<Step> {
     let mut steps = Vec::new();
-    for &(part, mode, tables) in EVERY_CHANGE.iter().chain(if long { LONG } else { &[] }) {
+    for &(queue, (part, mode, after, tables)) in EVERY_CHANGE.iter().chain(if long { LONG } else { &[] }) {
         for (name, command) in tables.concat() {
             let (name, command) = match mode {
-                Mode::Plain | Mode::Background | Mode::Simulation => (name.to_owned(), command.to_owned()),
-                Mode::Sweep => (
+                Plain | Lint => (name.to_owned(), command.to_owned()),
+                Sweep => (
                     format!("sweep-{name}"),
                     format!("{command} --profile sweep -- --include-ignored"),
                 ),
-                Mode::Bench => (
+                Bench => (
                     name.to_owned(),
                     format!("run --quiet --profile sweep --bin xtask -- bench {command} --quick"),
                 ),
@@ -244,7 +260,9 @@ pub(super) fn all(long: bool) -> Vec<Step> {
                 part,
                 name,
                 command,
+                queue,
                 mode,
+                after,
             });
         }
     }

@@ -58,8 +58,10 @@ fn a_failure_fails_the_run_and_only_passes_on_the_same_commit_are_skipped() {
             part: "part",
             name: name.to_owned(),
             command: command.to_owned(),
-            // The output of other modes would not be captured.
-            mode: Mode::Background,
+            // The output of the foreground would not be captured.
+            queue: Queue::Background,
+            mode: Mode::Plain,
+            after: None,
         });
         let args = Args {
             resume,
@@ -82,6 +84,30 @@ fn a_failure_fails_the_run_and_only_passes_on_the_same_commit_are_skipped() {
     assert_eq!(run([bad, good], resume), Some((false, 1)));
     fs::write(root.path().join("changed"), "").unwrap();
     assert_eq!(run([good, good], resume), None);
+}
+
+#[test]
+fn the_two_queues_never_wait_for_each_other_at_once() {
+    for steps in [steps::all(false), steps::all(true)] {
+        let mut waiting: Vec<&Step> = parts(&steps).map(|(first, _)| first).collect();
+        let mut ended = BTreeSet::new();
+        while !waiting.is_empty() {
+            let heads = [Queue::Foreground, Queue::Background]
+                .map(|queue| waiting.iter().position(|step| step.queue == queue));
+            let is_ready = |head: &usize| waiting[*head].after.is_none_or(|part| ended.contains(part));
+            let ready = heads.into_iter().flatten().find(is_ready);
+            let ready = ready.unwrap_or_else(|| panic!("no part can begin: {waiting:#?}"));
+            ended.insert(waiting.remove(ready).part);
+        }
+    }
+}
+
+#[test]
+fn processor_time_includes_the_children_and_the_kernel() {
+    assert_eq!(
+        times::processor_seconds("0m0.01s 0m0.00s\n12m3.250000s 0m41,9s\n"),
+        764
+    );
 }
 
 #[test]

@@ -65,3 +65,13 @@ impl Times {
         }
     }
 }
+
+/// Sum of the times that the shell's `times` prints, each like `1m2.50s`, in whole seconds.
+pub(super) fn processor_seconds(text: &str) -> u64 {
+    let seconds = |time: &str| {
+        let (minutes, seconds) = time.split_once('m')?;
+        let whole = seconds.split(['.', ',', 's']).next()?;
+        Some(minutes.parse::<u64>().ok()? * 60 + whole.parse::<u64>().ok()?)
+    };
+    text.split_whitespace().filter_map(seconds).sum()
+}
