@@ -7,9 +7,9 @@
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use bytes::Bytes;
-use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, TopicSpec};
+use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, LeaderEpoch, Position, TopicSpec};
 use rivven_group::{Claim, Group, Groups, Subscription};
-use rivven_log::{Log, LogClient, LogOptions, SegmentStore};
+use rivven_log::{Log, LogClient, LogError, LogOptions, SegmentStore};
 use tokio::{sync::mpsc, task::JoinSet};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -41,17 +41,26 @@ async fn work(group: Group, logs: LogClient, out: mpsc::Sender<Bytes>) -> Result
 /// Consumes one partition from its committed offset on. After a failure, its next owner repeats what was not committed.
 async fn consume(claim: Claim, logs: LogClient, out: mpsc::Sender<Bytes>) -> Result<(), Error> {
     let log = logs.partition("orders", claim.partition().number).await?;
-    // Retention may have removed the committed offset.
-    let committed = claim.offset().await?.unwrap_or_default().position;
-    let mut next = committed.max(log.offsets().await?.start);
+    let mut next = Position::from(claim.offset().await?.unwrap_or_default());
     loop {
         let fetched = tokio::select! {
             () = claim.revoked() => return Ok(()),
-            fetched = log.read(next, 1 << 20, Duration::from_secs(3_600)) => fetched?,
+            fetched = log.read_after(next, 1 << 20, Duration::from_secs(3_600)) => fetched,
         };
-        for record in fetched.records {
-            out.send(record.value).await?;
-            next = record.offset + 1;
+        match fetched {
+            Ok(fetched) => {
+                for record in fetched.records {
+                    next = record.position_after();
+                    out.send(record.value).await?;
+                }
+            }
+            // An operator has accepted the loss of records that were consumed, and others take their offsets.
+            Err(LogError::Truncated { resume_at, .. }) => next = resume_at,
+            // Retention has removed the committed offset.
+            Err(LogError::OffsetOutOfRange { available, .. }) => {
+                next = Position::new(LeaderEpoch(0), available.start)
+            }
+            Err(error) => return Err(error.into()),
         }
         claim.commit(next).await?;
     }

@@ -12,7 +12,7 @@ use crate::{
     error::GroupError,
     link::{Link, Origin},
     offsets::{MAX_TXN_OPS, puts},
-    record::{self, GROUPS, Record, decode},
+    record::{self, GROUPS, Record, decode_offset},
     types::{Assignment, Offset, PartitionId, check_group_name},
 };
 
@@ -130,7 +130,7 @@ impl Group {
     pub async fn offset(&self, partition: PartitionId) -> Result<Option<Offset>, GroupError> {
         let key = record::offset_key(&self.name, partition);
         let entry = self.link.kv.get(&key, Consistency::Linearizable).await?;
-        entry.map(|entry| decode(&key, &entry.value)).transpose()
+        entry.map(|entry| decode_offset(&key, &entry.value)).transpose()
     }
 
     /// All committed offsets at one moment, including those of deleted topics.
@@ -145,7 +145,7 @@ impl Group {
             let partition = key.strip_prefix(&prefix).and_then(record::partition_of);
             Ok((
                 partition.ok_or_else(|| record::unreadable(key))?,
-                decode(key, &entry.value)?,
+                decode_offset(key, &entry.value)?,
             ))
         });
         offsets.collect()

@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use crate::{
     error::GroupError,
     planted::is_planted,
-    record::{Record, encode, member_key, offset_key},
+    record::{Record, encode_offset, member_key, offset_key},
     types::{MemberId, Offset, PartitionId},
 };
 
@@ -93,7 +93,7 @@ pub(crate) fn commit_txn(member_key: &str, revision: u64, puts: &[KvOp]) -> KvTx
 pub(crate) fn puts(group: &str, offsets: &[(PartitionId, Offset)]) -> Result<Vec<KvOp>, GroupError> {
     let put = |(partition, offset): &(PartitionId, Offset)| {
         offset.check()?;
-        Ok(KvOp::put(offset_key(group, *partition), encode(offset)))
+        Ok(KvOp::put(offset_key(group, *partition), encode_offset(offset)))
     };
     offsets.iter().map(put).collect()
 }

@@ -3,13 +3,15 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use rivven_cluster::{KeyRange, KvCompare, KvOp, KvTxn, NodeId, TopicId};
+use rivven_cluster::{KeyRange, KvCompare, KvOp, KvTxn, LeaderEpoch, NodeId, TopicId};
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
 use crate::{
     error::GroupError,
     planted::is_planted,
-    types::{Assignment, Grants, MAX_NAME_BYTES, MAX_SHARE, PartitionId, Sources, TIMEOUTS, check_topics},
+    types::{
+        Assignment, Grants, MAX_NAME_BYTES, MAX_SHARE, Offset, PartitionId, Sources, TIMEOUTS, check_topics,
+    },
 };
 
 /// Prefix of the keys of all groups.
@@ -151,8 +153,28 @@ pub(crate) fn decode<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, 
     }
 }
 
+/// Stored form of an [`Offset`].
+#[derive(Serialize, Deserialize)]
+struct StoredOffset {
+    offset: Offset,
+    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    epoch: Option<LeaderEpoch>,
+}
+
+pub(crate) fn encode_offset(offset: &Offset) -> Bytes {
+    let (offset, epoch) = (offset.clone(), offset.epoch);
+    encode(&StoredOffset { offset, epoch })
+}
+
+pub(crate) fn decode_offset(key: &str, value: &[u8]) -> Result<Offset, GroupError> {
+    let StoredOffset { offset, epoch } = decode(key, value)?;
+    Ok(Offset { epoch, ..offset })
+}
+
 /// Reads a last field that earlier releases neither write nor read.
-pub(crate) fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+pub(crate) fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
     Ok(Option::deserialize(deserializer).unwrap_or_default())
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_cluster::TopicId;
+use rivven_cluster::{LeaderEpoch, Position, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{GroupError, require};
@@ -228,7 +228,7 @@ pub struct Assignment {
     pub topics: BTreeMap<TopicId, String>,
 }
 
-/// Progress of a group in one partition. A `u64` converts into it.
+/// Progress of a group in one partition. A `u64` converts into it, and so does the [`Position`] of a reader of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Offset {
@@ -236,13 +236,20 @@ pub struct Offset {
     pub position: u64,
     /// State of your own, at most 4 KiB.
     pub metadata: Bytes,
+    /// Leader epoch of the record before `position`, by which the next owner notices a truncated log. It is committed,
+    /// but is not part of the serde form of this type.
+    #[serde(skip)]
+    pub epoch: Option<LeaderEpoch>,
 }
 
 impl Offset {
     /// Offset with metadata.
     pub fn new(position: u64, metadata: impl Into<Bytes>) -> Self {
-        let metadata = metadata.into();
-        Self { position, metadata }
+        Self {
+            position,
+            metadata: metadata.into(),
+            epoch: None,
+        }
     }
 
     pub(crate) fn check(&self) -> Result<(), GroupError> {
@@ -258,5 +265,21 @@ impl Offset {
 impl From<u64> for Offset {
     fn from(position: u64) -> Self {
         Self::new(position, Bytes::new())
+    }
+}
+
+impl From<Position> for Offset {
+    fn from(position: Position) -> Self {
+        Self {
+            epoch: Some(position.epoch),
+            ..position.offset.into()
+        }
+    }
+}
+
+/// An offset without an epoch gives the epoch 0, which readers do not check.
+impl From<Offset> for Position {
+    fn from(offset: Offset) -> Self {
+        Self::new(offset.epoch.unwrap_or(Self::EMPTY.epoch), offset.position)
     }
 }

@@ -3,11 +3,12 @@
 mod appender;
 mod reader;
 mod route;
+mod truncation;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use rivven_cluster::{Client, Cluster, TopicId};
+use rivven_cluster::{Client, Cluster, Position, TopicId};
 
 use self::{
     appender::{Appender, Records},
@@ -142,15 +143,38 @@ impl PartitionLog {
     /// Reads committed records from `offset` on: whole batches of about `max_bytes`, at least one, and at most 1 MiB.
     /// At the end of the log it waits up to `wait` for further ones.
     ///
+    /// An offset alone cannot show that an unclean election has replaced earlier records. To continue a read, use
+    /// [`Self::read_after`].
+    ///
     /// # Errors
     /// [`LogError`], such as [`LogError::OffsetOutOfRange`].
     pub async fn read(&self, offset: u64, max_bytes: usize, wait: Duration) -> Result<Fetched, LogError> {
         reader::read(&self.link, offset, max_bytes, wait).await
     }
 
+    /// Reads like [`Self::read`] from the offset of `position` on, and checks that the log still has the record before
+    /// it. Take `position` from [`Record::position_after`]; one with the epoch 0 is not checked.
+    ///
+    /// # Errors
+    /// As [`Self::read`], or [`LogError::Truncated`].
+    pub async fn read_after(
+        &self,
+        position: Position,
+        max_bytes: usize,
+        wait: Duration,
+    ) -> Result<Fetched, LogError> {
+        reader::read_after(&self.link, position, max_bytes, wait).await
+    }
+
     /// Follows the log from `offset` on, through changes of the leader.
     #[must_use]
     pub fn follow(&self, offset: u64) -> Tail {
-        Tail::new(Arc::clone(&self.link), offset)
+        self.resume(Position::new(Position::EMPTY.epoch, offset))
+    }
+
+    /// Follows the log from the [`Tail::position`] of an earlier reader on, with the check of [`Self::read_after`].
+    #[must_use]
+    pub fn resume(&self, position: Position) -> Tail {
+        Tail::new(Arc::clone(&self.link), position)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use rivven_cluster::{LeaderError, NodeId, Outcome, transport::CallError};
+use rivven_cluster::{LeaderError, NodeId, Outcome, Position, transport::CallError};
 use serde::{Deserialize, Serialize};
 
 use crate::MAX_RECORD_BYTES;
@@ -86,6 +86,19 @@ pub enum LogError {
         /// Error of the last attempt.
         cause: String,
     },
+    /// An unclean election, a recovery or a restore has removed records that this reader has read. Other records may
+    /// have their offsets. The reader has not moved.
+    #[error(
+        "the log has lost records that were read before offset {offset}, and later leaders have written from offset {} \
+         on; resume there",
+        resume_at.offset
+    )]
+    Truncated {
+        /// Offset that the reader has reached.
+        offset: u64,
+        /// Position from which the reader misses no record of a later leader.
+        resume_at: Position,
+    },
 }
 
 impl LogError {
@@ -113,6 +126,7 @@ impl LogError {
             Self::Leader(error) => error.code(),
             Self::Unavailable(error) => error.code(),
             Self::Unknown { .. } => "unknown-outcome",
+            Self::Truncated { .. } => "log-truncated",
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, time::Duration};
 
-use rivven_cluster::{MAX_VALUE_BYTES, TopicId, transport::Method};
+use rivven_cluster::{LeaderEpoch, MAX_VALUE_BYTES, Position, TopicId, transport::Method};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -39,6 +39,20 @@ fn check_stored<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, 
 #[track_caller]
 fn check_sent(message: &impl Serialize, bytes: &[u8]) {
     assert_eq!(postcard::to_allocvec(message).unwrap(), bytes);
+}
+
+#[test]
+fn an_offset_keeps_its_epoch_in_bytes_that_earlier_releases_ignore() {
+    let position = Position::new(LeaderEpoch(7), 300);
+    for (offset, bytes) in [
+        (Offset::from(300), &b"\x01\xac\x02\0"[..]),
+        (Offset::from(position), b"\x01\xac\x02\0\x01\x07"),
+    ] {
+        assert_eq!(record::encode_offset(&offset), bytes);
+        assert_eq!(record::decode_offset("key", bytes).unwrap(), offset);
+        assert_eq!(decode::<Offset>("key", bytes).unwrap(), Offset::from(300));
+    }
+    assert_eq!(Position::from(Offset::from(position)), position);
 }
 
 #[test]

@@ -3,9 +3,13 @@
 use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use rivven_cluster::{LeaderEpoch, Position};
 use tokio::time::{Instant, sleep_until};
 
-use super::route::{LONGEST_TIME, Link};
+use super::{
+    route::{LONGEST_TIME, Link},
+    truncation,
+};
 use crate::{
     Batch, LogError,
     wire::{MAX_READ_BYTES, Read, ReadRequest, ReadResponse},
@@ -27,6 +31,16 @@ pub struct Record {
     pub time_ms: u64,
     /// Content. It shares its memory with the other records of its batch.
     pub value: Bytes,
+    /// Epoch of the leader that accepted it. Another record at this offset, after an unclean election, has another.
+    pub epoch: LeaderEpoch,
+}
+
+impl Record {
+    /// Position of a reader that has read this record. Store it to continue later.
+    #[must_use]
+    pub const fn position_after(&self) -> Position {
+        Position::new(self.epoch, self.offset + 1)
+    }
 }
 
 /// Result of [`PartitionLog::read`](crate::PartitionLog::read).
@@ -41,19 +55,20 @@ pub struct Fetched {
     pub end: Option<u64>,
 }
 
-/// Reader that follows a log. From [`PartitionLog::follow`](crate::PartitionLog::follow).
+/// Reader that follows a log. From [`PartitionLog::follow`](crate::PartitionLog::follow) or
+/// [`PartitionLog::resume`](crate::PartitionLog::resume).
 #[derive(Debug)]
 pub struct Tail {
     link: Arc<Link>,
-    offset: u64,
+    position: Position,
     fetched: VecDeque<Record>,
 }
 
 impl Tail {
-    pub(super) const fn new(link: Arc<Link>, offset: u64) -> Self {
+    pub(super) const fn new(link: Arc<Link>, position: Position) -> Self {
         Self {
             link,
-            offset,
+            position,
             fetched: VecDeque::new(),
         }
     }
@@ -64,14 +79,14 @@ impl Tail {
     ///
     /// # Errors
     /// [`LogError`]. After [`LogError::Unavailable`], call again to continue. [`LogError::OffsetOutOfRange`] says that
-    /// retention has overtaken this reader.
+    /// retention has overtaken this reader, and [`LogError::Truncated`] that the log has lost records that it has read.
     pub async fn next(&mut self) -> Result<Record, LogError> {
         loop {
             if let Some(record) = self.fetched.pop_front() {
-                self.offset = record.offset + 1;
+                self.position = record.position_after();
                 return Ok(record);
             }
-            let fetched = read(&self.link, self.offset, MAX_READ_BYTES, MAX_WAIT).await?;
+            let fetched = read_after(&self.link, self.position, MAX_READ_BYTES, MAX_WAIT).await?;
             self.fetched = fetched.records.into();
         }
     }
@@ -79,13 +94,57 @@ impl Tail {
     /// Offset of the record that [`Self::next`] returns.
     #[must_use]
     pub const fn offset(&self) -> u64 {
-        self.offset
+        self.position.offset
+    }
+
+    /// Position after the last record that [`Self::next`] has returned. Store it to continue later.
+    #[must_use]
+    pub const fn position(&self) -> Position {
+        self.position
     }
 }
 
 pub(super) async fn offsets(link: &Link) -> Result<Range<u64>, LogError> {
     let response = call(link, None, 0, Duration::ZERO).await?;
     Ok(response.start..response.end.unwrap_or(response.start))
+}
+
+/// Reads like [`read`], unless the log has lost the record before `position`.
+pub(super) async fn read_after(
+    link: &Link,
+    position: Position,
+    max_bytes: usize,
+    wait: Duration,
+) -> Result<Fetched, LogError> {
+    let fetched = read(link, position.offset, max_bytes, wait).await;
+    // A leader never changes what it has written, so only a change of the epoch needs a check.
+    let doubted = match &fetched {
+        _ if position.epoch == Position::EMPTY.epoch => None,
+        Ok(Fetched { records, start, .. }) => {
+            let other = records.first().filter(|first| first.epoch != position.epoch);
+            other.map(|_| *start..position.offset)
+        }
+        Err(LogError::OffsetOutOfRange { available, .. }) if available.end < position.offset => {
+            Some(available.clone())
+        }
+        Err(_) => None,
+    };
+    if let Some(offsets) = doubted
+        && let Some(resume_at) = truncation::find(position, offsets, |offset| epoch_at(link, offset)).await?
+    {
+        let offset = position.offset;
+        return Err(LogError::Truncated { offset, resume_at });
+    }
+    fetched
+}
+
+/// Epoch of the record at `offset`. `None` if it has expired or cannot be read.
+async fn epoch_at(link: &Link, offset: u64) -> Result<Option<LeaderEpoch>, LogError> {
+    match call(link, Some(offset), 0, Duration::ZERO).await {
+        Ok(response) => Ok(response.batches.first().map(|batch| batch.header().epoch)),
+        Err(LogError::OffsetOutOfRange { .. } | LogError::Unreadable { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 pub(super) async fn read(
@@ -128,11 +187,12 @@ async fn call(
 }
 
 fn records_of(batch: &Batch) -> impl Iterator<Item = Record> {
-    let time_ms = batch.time_ms();
+    let (time_ms, epoch) = (batch.time_ms(), batch.header().epoch);
     let numbered = (batch.offset()..).zip(batch.records());
     numbered.map(move |(offset, value)| Record {
         offset,
         time_ms,
         value,
+        epoch,
     })
 }

@@ -14,3 +14,4 @@ mod metrics;
 mod mistakes;
 mod moves;
 mod rig;
+mod truncations;
