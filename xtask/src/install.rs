@@ -37,7 +37,8 @@ pub(crate) fn main(root: &Path) -> Result<()> {
         dir: work.path(),
     };
     let url = format!("file://{}", root.display());
-    work.install("git", &["--git", &url, "rivven-node"])?;
+    let version = work.install("git", &["--git", &url, "rivven-node"])?;
+    ensure!(version.contains('+'), "`{version}` does not name the commit");
     work.embed("git", &format!("rivven-cluster = {{ git = \"{url}\" }}"))?;
     let packages = work.packages()?;
     let node = packages.join(format!("rivven-node-{}", env!("CARGO_PKG_VERSION")));
@@ -65,7 +66,8 @@ impl Work<'_> {
         cargo
     }
 
-    fn install(&self, source: &str, arguments: &[&str]) -> Result<()> {
+    /// Installs the program and runs its demo. Returns its `--version`.
+    fn install(&self, source: &str, arguments: &[&str]) -> Result<String> {
         let installed = self.dir.join(source);
         let mut cargo = self.cargo(self.dir);
         cargo
@@ -74,9 +76,10 @@ impl Work<'_> {
             .args(arguments);
         run(&mut cargo)?;
         let program = installed.join("bin").join("rivven-node");
-        run(Command::new(program).arg("demo"))?;
-        println!("rivven-node installs from {source}, and its demo passes");
-        Ok(())
+        run(Command::new(&program).arg("demo"))?;
+        let version = String::from_utf8(Command::new(program).arg("--version").output()?.stdout)?;
+        println!("{} installs from {source}, and its demo passes", version.trim());
+        Ok(version)
     }
 
     /// Builds the example of the README as a separate program, and again after an edit.

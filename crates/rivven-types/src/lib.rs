@@ -24,8 +24,8 @@ pub use planted::is_planted;
 pub use random::SplitMix64;
 pub use scope::AddrScope;
 
-/// Version that a node reports: that of these crates, unless the variable `RIVVEN_VERSION` names the build when they are
-/// compiled, as in `0.1.3+5f2c81d09e4b`.
+/// Version that a node reports: that of these crates, with the commit if cargo has fetched them from git, as in
+/// `0.1.3+5f2c81d`. The variable `RIVVEN_VERSION` replaces it when they are compiled.
 pub const VERSION: &str = match option_env!("RIVVEN_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),
