@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_partition::{NodeStatus, Partition, PartitionMap, TopicId, TopicRef};
+use rivven_partition::{NodeStatus, Partition, PartitionMap, Start, TopicId, TopicRef};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -127,7 +127,13 @@ impl PartitionReport {
         }
         let wanted = u64::from(topic.replication_factor);
         let lives = |node: &NodeId| !self.gone.contains(node);
-        let in_sync = partition.in_sync().filter(lives).count() as u64;
+        // Without a leader, the last in-sync replicas stay recorded even if their data directories were given up.
+        let is_there = |node: &NodeId| {
+            let mut starts = partition.in_sync_starts();
+            partition.leader().is_some()
+                || starts.any(|start| start.node == *node && !is_given_up(map, start))
+        };
+        let in_sync = partition.in_sync().filter(is_there).filter(lives).count() as u64;
         let complete = in_sync + partition.eligible().filter(lives).count() as u64;
         let is_led = partition.leader().as_ref().is_some_and(lives);
         self.total += 1;
@@ -148,7 +154,7 @@ impl PartitionReport {
             complete,
             in_sync,
             minimum,
-            candidates: (partition.in_sync().chain(partition.eligible()))
+            candidates: (partition.in_sync().filter(is_there).chain(partition.eligible()))
                 .chain(partition.unverified().filter(|node| !lives(node)))
                 .collect(),
             failed_last_copy: partition.failed().find(|node| partition.is_last_copy(*node)),
@@ -177,13 +183,13 @@ impl PartitionReport {
 fn disks_are_gone(map: &PartitionMap, partition: Partition<'_>) -> bool {
     let mut starts = partition.in_sync_starts().peekable();
     let has_others = partition.eligible().next().is_some();
-    starts.peek().is_some()
-        && !has_others
-        && starts.all(|start| {
-            map.node(start.node).is_none_or(|node| {
-                node.status == NodeStatus::Removed || node.registration.instance != start.instance
-            })
-        })
+    starts.peek().is_some() && !has_others && starts.all(|start| is_given_up(map, start))
+}
+
+/// Whether the data directory of `start` was replaced, or its node removed.
+fn is_given_up(map: &PartitionMap, start: Start) -> bool {
+    map.node(start.node)
+        .is_none_or(|node| node.status == NodeStatus::Removed || node.registration.instance != start.instance)
 }
 
 fn shares(map: &PartitionMap) -> BTreeMap<NodeId, Share> {
