@@ -147,7 +147,7 @@ impl Store {
         });
         Some(format!(
             "{}. If the data directories are older than the storage, bring back the newer ones, or save a backup and \
-             restore it",
+             restore it, with a clock that is not behind that of an earlier restore",
             self.refusal(ahead?)
         ))
     }
