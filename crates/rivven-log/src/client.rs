@@ -8,13 +8,16 @@ mod truncation;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use rivven_cluster::{Client, Cluster, Position, TopicId};
+use rivven_cluster::{Client, Cluster, InstanceId, Position, TopicId};
 
 use self::{
     appender::{Appender, Records},
     route::{Link, Route},
 };
-use crate::{LogError, Sequence, wire::Target};
+use crate::{
+    LogError, Sequence,
+    wire::{KnowsDirectory, Target, is_of_earlier_release},
+};
 
 pub use self::reader::{Fetched, Record, Tail};
 
@@ -176,5 +179,17 @@ impl PartitionLog {
     #[must_use]
     pub fn resume(&self, position: Position) -> Tail {
         Tail::new(Arc::clone(&self.link), position)
+    }
+
+    /// Whether the cluster has ever had one of these data directories. A leader of an earlier release is trusted.
+    pub(crate) async fn knows_any(&self, directories: &[InstanceId]) -> Result<bool, LogError> {
+        let request = (self.link.target.clone(), directories.to_vec());
+        let known = self
+            .link
+            .call::<KnowsDirectory, _>(&request, self.link.deadline());
+        known.await.or_else(|failed| match failed.error {
+            LogError::Unavailable(error) if is_of_earlier_release(&error) => Ok(true),
+            error => Err(error),
+        })
     }
 }

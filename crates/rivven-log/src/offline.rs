@@ -9,9 +9,7 @@ use std::{
 
 use rivven_cluster::{TopicId, disk};
 
-use crate::{
-    Batch, LogClient, LogStore as _, SegmentStore, StoredLog, protocol::Storage, segments, set_aside::Replay,
-};
+use crate::{Batch, LogClient, LogStore as _, SegmentStore, protocol::Storage, segments, set_aside::Replay};
 
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 1 << 20;
@@ -44,10 +42,10 @@ pub fn check(dir: &Path) -> io::Result<Vec<ReplicaCheck>> {
     replicas.map(|replica| check_replica(&store, replica)).collect()
 }
 
-/// Builds a replica that cannot be opened anew from the intact batches in its files, and accepts the loss of the
-/// others. Use it only for the last copy. Returns the result, and the directory to which the former files have moved.
+/// Builds a replica that cannot be opened anew from the intact batches in its files. The others stay damaged, so a
+/// running node fetches or reports them. Returns the result, and the directory to which the former files have moved.
 ///
-/// Needs space for a second copy, and memory for one segment. Records that are missing at the end leave no trace in the
+/// Needs space for a second copy, and memory for two segments. Records that are missing at the end leave no trace in the
 /// result. So unless a clean stop has recorded that end, only an operator can elect the replica before it is refilled.
 ///
 /// # Errors
@@ -71,15 +69,9 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
         return Err(io::Error::new(ErrorKind::AlreadyExists, message));
     }
     let copy = SegmentStore::open(&work)?;
-    copy.delete(replica)?;
-    let (mut log, mut last) = (copy.open(replica)?, None);
-    for batches in segments::scan(&place)? {
-        batches?
-            .into_iter()
-            .try_for_each(|batch| append(&mut *log, &mut last, batch))?;
-    }
-    log.sync()?;
-    drop((log, copy));
+    let checkpoint = copy.salvage(replica, &place)?;
+    Storage::salvage(copy.open(replica)?, &checkpoint)?;
+    drop(copy);
     disk::create_dir(&work.join(&name))?;
     set_incomplete(dir, replica, true)?;
     disk::rename(&place, &former)?;
@@ -105,8 +97,8 @@ pub(crate) fn set_incomplete(dir: &Path, (topic, partition): (TopicId, u32), is_
 /// of another node that begins at the same offset.
 ///
 /// # Errors
-/// The directory is not that of a replica or cannot be read, it has a hole and the call does not skip these, or the
-/// cause is a [`LogError`](crate::LogError). Earlier records have been appended.
+/// The directory is not that of a replica or cannot be read, it may lack records and the call does not skip these, or
+/// the cause is a [`LogError`](crate::LogError). Earlier records have been appended.
 pub async fn replay(
     replica_dir: &Path,
     client: &LogClient,
@@ -132,23 +124,35 @@ pub async fn replay(
     if log.topic_id() == TopicId(id) {
         return Err(invalid("is a replica of this very partition; name another topic"));
     }
-    let mut replay = Replay::new(&log, &[id]);
+    let lacks = |what: String| {
+        let message = format!(
+            "{} {what}; the records before them are appended. Continue with the copy of another node, or with \
+             --accept-loss if none has them",
+            replica_dir.display()
+        );
+        skips_holes
+            .then_some(())
+            .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, message))
+    };
+    let lacks_offsets = |start: u64, end: u64| lacks(format!("lacks the offsets {start} to {}", end - 1));
+    let ((mut next, end), mut replay) = (segments::extent(replica_dir)?, Replay::new(&log, &[id]));
     for batches in segments::scan(replica_dir)? {
         for batch in batches?.iter().filter(|batch| !batch.is_placeholder()) {
-            let (next, found) = (replay.run.end, batch.offset());
-            if found > next && replay.records > 0 && !skips_holes {
-                let message = format!(
-                    "{} lacks the offsets {next} to {}; the records before them are appended. Continue with the copy of \
-                     another node, or with --accept-loss if none has them",
-                    replica_dir.display(),
-                    found - 1
-                );
-                return Err(io::Error::new(ErrorKind::InvalidData, message));
+            if batch.offset() > next {
+                lacks_offsets(next, batch.offset())?;
             }
-            if found >= next {
+            if batch.offset() >= next {
                 replay.append(batch).await?;
+                next = batch.end();
             }
         }
+    }
+    match end {
+        Some(end) if end > next => lacks_offsets(next, end)?,
+        Some(_) => {}
+        None => lacks(format!(
+            "has no readable file `state`, and may lack offsets from {next} on"
+        ))?,
     }
     Ok(replay.records)
 }
@@ -202,21 +206,6 @@ fn check_replica(store: &SegmentStore, replica: (TopicId, u32)) -> io::Result<Re
     Ok(check)
 }
 
-/// Adds a batch that was found behind `last`, and placeholders for the records between them.
-fn append(log: &mut dyn StoredLog, last: &mut Option<Batch>, batch: Batch) -> io::Result<()> {
-    let Some(epoch) = last.as_ref().map(|last| last.header().epoch) else {
-        log.clear(batch.offset())?;
-        return log.append(std::slice::from_ref(last.insert(batch)));
-    };
-    if batch.offset() < log.offsets().end || batch.header().epoch < epoch {
-        return Ok(());
-    }
-    while log.offsets().end < batch.offset() {
-        log.append(&[Batch::placeholder(epoch, log.offsets().end..batch.offset())])?;
-    }
-    log.append(std::slice::from_ref(last.insert(batch)))
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
@@ -227,13 +216,13 @@ mod tests {
 
     const REPLICA: (TopicId, u32) = (TopicId(7), 3);
 
-    /// Store with nine records of 1 kB, three in each segment, and a checkpoint. Returns the segments too.
+    /// Store with nine records of 1 kB, three in each segment and epoch, and a checkpoint. Returns its files too.
     fn store() -> (tempfile::TempDir, Vec<PathBuf>) {
         let dir = tempfile::tempdir().unwrap();
         let store = SegmentStore::open(dir.path()).unwrap().with_segment_bytes(3_000);
         let mut storage = Storage::open(store.open(REPLICA).unwrap()).unwrap();
-        storage.enter(LeaderEpoch::FIRST);
         for number in 0..9 {
+            storage.enter(LeaderEpoch(1 + number / 3));
             let mut body = BytesMut::new();
             put_record(&mut body, &[b'x'; 1_000]);
             let (sequence, body) = (Sequence { producer: 1, number }, body.freeze());
@@ -301,9 +290,37 @@ mod tests {
         let (found, former) = salvage(dir.path(), REPLICA).unwrap();
         assert_eq!(check(dir.path()).unwrap(), std::slice::from_ref(&found));
         assert_eq!(
-            (found.offsets, found.lost, found.damaged),
-            (1..9, vec![4..5, 7..8], vec![])
+            (found.offsets, found.damaged, found.lost),
+            (0..9, vec![0..1, 4..5, 7..8], vec![])
         );
         assert_eq!(fs::read_dir(former).unwrap().count(), 5);
+    }
+
+    #[test]
+    fn the_holes_of_a_salvaged_replica_take_the_batches_of_another() {
+        // Each segment has another epoch, which only the checkpoint knows for a hole at its edge.
+        for (file, at) in [(0, 30), (1, 30), (1, 2_500)] {
+            let (dir, files) = store();
+            let storage = || Storage::open(open(dir.path()).unwrap().open(REPLICA).unwrap()).unwrap();
+            let all = |storage: &Storage| Vec::from_iter((0..9).flat_map(|at| storage.read(at, 0).unwrap()));
+            let intact = all(&storage());
+            fs::remove_file(dir.path().join("7-3/state")).unwrap();
+            flip(&files[file], at);
+            let hole = salvage(dir.path(), REPLICA).unwrap().0.damaged.remove(0);
+            let (mut storage, first) = (storage(), usize::try_from(hole.start).unwrap());
+            assert!(storage.patch(hole.start, &intact[first..]).unwrap(), "{hole:?}");
+            assert_eq!(all(&storage), intact);
+        }
+    }
+
+    #[test]
+    fn a_salvage_needs_neither_a_checkpoint_nor_every_segment() {
+        let (dir, files) = store();
+        for lost in [&files[1], &files[3], &files[4]] {
+            fs::remove_file(lost).unwrap();
+        }
+        flip(&files[0], 30);
+        let found = salvage(dir.path(), REPLICA).unwrap().0;
+        assert_eq!((found.offsets, found.damaged), (0..9, vec![0..1, 3..6]));
     }
 }

@@ -9,6 +9,7 @@ mod open_files;
 mod reader;
 mod recovery;
 mod reserve;
+mod salvage;
 mod scan;
 mod state;
 
@@ -25,7 +26,7 @@ use rivven_cluster::{
     disk::{self, File},
 };
 
-pub(crate) use self::scan::scan;
+pub(crate) use self::scan::{extent, scan};
 use self::{
     dir::{Dir, MODE, Root},
     log::Log,

@@ -10,12 +10,12 @@ use std::{
 };
 
 use rivven_cluster::{
-    LeaderEpoch, TopicId,
+    InstanceId, LeaderEpoch, TopicId,
     disk::{self, File},
 };
 
 pub(crate) use self::replay::Replay;
-use crate::{Batch, LogClient, LogError};
+use crate::{Batch, LogClient, LogError, PartitionLog};
 
 /// Name of the directory in the store.
 const DIR: &str = "set-aside";
@@ -50,6 +50,8 @@ pub(crate) struct Origin {
     pub(crate) offsets: Range<u64>,
     /// Leader epoch of the last record.
     pub(crate) epoch: LeaderEpoch,
+    /// First data directories of some nodes. Only their own cluster knows one of them, also after a restore.
+    pub(crate) history: Vec<InstanceId>,
 }
 
 impl SetAside {
@@ -113,24 +115,45 @@ impl SetAside {
     /// partition remembers the producer. A record that its producer had sent again meanwhile appears twice.
     ///
     /// # Errors
-    /// The file is damaged, or the cause is a [`LogError`]. Earlier records have been appended.
+    /// The file is of another cluster or damaged, or the cause is a [`LogError`]. Earlier records have been appended.
     pub async fn replay(&self, client: &LogClient) -> io::Result<u64> {
         let Origin {
             topic,
             partition,
-            offsets,
-            epoch,
+            history,
             ..
         } = &self.origin;
         let log = client
             .partition(topic, *partition)
             .await
             .map_err(io::Error::other)?;
+        if !history.is_empty() && !log.knows_any(history).await.map_err(io::Error::other)? {
+            let message = format!(
+                "{} has records of another cluster, or of another founding of this one; check --server. To copy them \
+                 here all the same, name a topic with --topic",
+                self.path.display()
+            );
+            return Err(io::Error::new(ErrorKind::InvalidInput, message));
+        }
         if log.topic_id() != self.origin.topic_id {
             let topic = topic.clone();
             return Err(io::Error::other(LogError::TopicDeleted { topic }));
         }
-        let mut replay = Replay::new(&log, &[offsets.start, offsets.end, epoch.0]);
+        self.append_to(&log).await
+    }
+
+    /// Appends the records like [`Self::replay`], but to the partition with their number of any `topic` in any cluster.
+    ///
+    /// # Errors
+    /// The file is damaged, or the cause is a [`LogError`]. Earlier records have been appended.
+    pub async fn replay_to(&self, client: &LogClient, topic: &str) -> io::Result<u64> {
+        let log = client.partition(topic, self.origin.partition).await;
+        self.append_to(&log.map_err(io::Error::other)?).await
+    }
+
+    async fn append_to(&self, log: &PartitionLog) -> io::Result<u64> {
+        let Origin { offsets, epoch, .. } = &self.origin;
+        let mut replay = Replay::new(log, &[offsets.start, offsets.end, epoch.0]);
         let (file, mut at) = (File::open(&self.path)?, self.batches.start);
         while at < self.batches.end {
             let batch = self.batch_at(&file, at)?;
@@ -215,8 +238,13 @@ impl fmt::Display for SetAside {
 impl Origin {
     fn line(&self) -> String {
         let (Range { start, end }, id) = (&self.offsets, self.topic_id.0);
+        let history: String = self
+            .history
+            .iter()
+            .flat_map(|of| [" ".to_owned(), of.to_string()])
+            .collect();
         format!(
-            "{MAGIC} {id} {} {start} {end} {} {}\n",
+            "{MAGIC} {id} {} {start} {end} {} {}{history}\n",
             self.partition, self.epoch.0, self.topic
         )
     }
@@ -226,7 +254,7 @@ impl Origin {
             .strip_prefix(MAGIC)?
             .strip_prefix(' ')?
             .strip_suffix('\n')?
-            .splitn(6, ' ');
+            .split(' ');
         let [id, partition, start, end, epoch] = [(); 5].map(|()| fields.next()?.parse::<u64>().ok());
         Some(Self {
             topic: rivven_cluster::TopicName::new(fields.next()?).ok()?.to_string(),
@@ -234,6 +262,7 @@ impl Origin {
             partition: partition?.try_into().ok()?,
             offsets: Some(start?..end?).filter(|offsets| !offsets.is_empty())?,
             epoch: LeaderEpoch(epoch?),
+            history: fields.map(str::parse).collect::<Result<_, _>>().ok()?,
         })
     }
 

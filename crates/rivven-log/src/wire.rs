@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use rivven_cluster::{
-    LeaderEpoch, PartitionEpoch, Position, Start, TopicId,
-    transport::{identity::Roles, methods},
+    InstanceId, LeaderEpoch, PartitionEpoch, Position, Start, TopicId,
+    transport::{CallError, identity::Roles, methods},
 };
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +48,14 @@ methods! {
     /// Batches of earlier leaders that follow a position. Returns the end of the log if the leader has them now.
     pub(crate) Offer = 0x0513, "log.offer", Bulk, ONE_BATCH => 64,
         ((TopicId, u32), LeaderEpoch, Position, Vec<Batch>) => Option<Position>;
+    /// Whether the cluster has ever had one of these data directories.
+    pub(crate) KnowsDirectory = 0x0514, "log.knows-directory", Client, 1 << 10 => 1 << 10,
+        (Target, Vec<InstanceId>) => Result<bool, Refusal>, Roles::ANY;
+}
+
+/// Whether a call has failed because its peer does not have the method yet.
+pub(crate) fn is_of_earlier_release(error: &CallError) -> bool {
+    error.code() == "unknown-method"
 }
 
 /// Answer to [`Verify`].

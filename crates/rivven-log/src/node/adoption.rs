@@ -8,13 +8,12 @@ use std::{sync::Arc, time::Duration};
 use rivven_cluster::transport::{CallCtx, Router};
 
 use super::{
-    holes::is_of_earlier_release,
     overruled::is_refounded_between,
     state::{Node, Replica, lock},
 };
 use crate::{
     protocol::{Content, Piece, Storage},
-    wire::{MAX_READ_BYTES, Offer},
+    wire::{MAX_READ_BYTES, Offer, is_of_earlier_release},
 };
 
 /// Timeout of a call of [`Offer`].

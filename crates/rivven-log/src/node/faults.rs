@@ -28,7 +28,7 @@ impl Node {
                 .to_owned()
         });
         let is_open = |((key, _), hole): &(&(Key, u64), &Hole)| {
-            hole.given_up.is_some() && !is_accepted(accepted_losses(&map, *key), key.1, &hole.offsets)
+            hole.given_up.is_some() && !is_accepted(accepted_losses(&map, *key), key.1, hole)
         };
         let holes = faults.holes.iter().filter(is_open);
         let mut holes: Vec<(Key, &Hole)> = holes.map(|((key, _), hole)| (*key, hole)).collect();
@@ -85,11 +85,12 @@ fn describe(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<String> {
         .iter()
         .filter(|(other, _)| other.0 == key.0)
         .take(MAX_OFFERED);
-    let entries =
-        of_topic.map(|(key, hole)| format!("{}:{}-{}", key.1, hole.offsets.start, hole.offsets.end - 1));
+    let entries = of_topic.map(|((_, partition), Hole { offsets, epoch, .. })| {
+        format!("{partition}:{}-{}@{}", offsets.start, offsets.end - 1, epoch.0)
+    });
     // The command is copied to a shell, so it repeats only what looks like an entry.
     let is_entry =
-        |entry: &&str| !entry.is_empty() && entry.chars().all(|c| c.is_ascii_digit() || ":-".contains(c));
+        |entry: &&str| !entry.is_empty() && entry.chars().all(|c| c.is_ascii_digit() || ":-@".contains(c));
     let earlier = accepted
         .split(',')
         .map(str::trim)

@@ -4,7 +4,7 @@
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use rivven_cluster::{
-    NodeId, NodeStatus, PartitionMap,
+    LeaderEpoch, NodeId, NodeStatus, PartitionMap,
     transport::{CallCtx, CallError, Router},
 };
 use tokio::time::{Instant, sleep};
@@ -16,10 +16,12 @@ use super::{
 use crate::{
     Batch,
     protocol::Storage,
-    wire::{Fetch, MAX_READ_BYTES, Verified, Verify},
+    wire::{Fetch, MAX_READ_BYTES, Verified, Verify, is_of_earlier_release},
 };
 
-/// Setting of a topic that lists the records whose loss an operator has accepted: `PARTITION:FIRST-LAST,…`.
+/// Setting of a topic that lists the records whose loss an operator has accepted: `PARTITION:FIRST-LAST@EPOCH,…`.
+///
+/// The leader epoch keeps an entry from covering later records, to which an unclean election gives the same offsets.
 pub(super) const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
 /// Time after a failed search in which reads of the hole do not ask the other replicas again.
@@ -83,16 +85,15 @@ impl Node {
                 },
             },
         };
-        self.give_up(replica, offset..offset + 1, &error).map(Err)
+        let damage = self.inspect(replica, move |storage| {
+            Damage::new(storage, offset..offset + 1, error)
+        });
+        self.give_up(replica, &damage.await?).map(Err)
     }
 
     /// Whether an operator has accepted the loss of these records.
-    pub(super) fn is_accepted(&self, key: Key, offsets: &Range<u64>) -> bool {
-        is_accepted(
-            accepted_losses(&self.partitions.assignments(), key),
-            key.1,
-            offsets,
-        )
+    pub(super) fn is_accepted(&self, key: Key, hole: &Hole) -> bool {
+        is_accepted(accepted_losses(&self.partitions.assignments(), key), key.1, hole)
     }
 
     /// Whether the leader of a partition can read all its records, so that another replica may be deleted.
@@ -124,25 +125,26 @@ impl Node {
             let found = self
                 .inspect(replica, move |storage| find(storage, offset))
                 .await?;
-            let Some((offsets, error)) = found else {
+            let Some(damage) = found else {
                 return Some(Ok(()));
             };
-            if error.kind() != io::ErrorKind::InvalidData {
-                return self.give_up(replica, offsets, &error).map(Err);
+            if damage.error.kind() != io::ErrorKind::InvalidData {
+                return self.give_up(replica, &damage).map(Err);
             }
-            self.note_hole(key, &offsets, &error, None);
-            match self.patch(replica, &offsets).await? {
+            self.note_hole(key, &damage, None);
+            let Range { start, end } = damage.offsets;
+            match self.patch(replica, &damage.offsets).await? {
                 Ok(true) => {
-                    self.change_faults(|faults| drop(faults.holes.remove(&(key, offsets.start))));
-                    let rest = self.inspect(replica, move |storage| find(storage, offsets.end - 1));
-                    if let Some((rest, error)) = rest.await? {
-                        self.note_hole(key, &rest, &error, None);
+                    self.change_faults(|faults| drop(faults.holes.remove(&(key, start))));
+                    let rest = self.inspect(replica, move |storage| find(storage, end - 1));
+                    if let Some(rest) = rest.await? {
+                        self.note_hole(key, &rest, None);
                     }
                 }
-                Ok(false) => return Some(Err(self.note_hole(key, &offsets, &error, Some(Instant::now())))),
+                Ok(false) => return Some(Err(self.note_hole(key, &damage, Some(Instant::now())))),
                 Err(cause) => {
                     tracing::info!(topic_id = key.0.0, partition = key.1, %cause, "cannot mend single batches of a replica");
-                    return self.give_up(replica, offsets, &error).map(Err);
+                    return self.give_up(replica, &damage).map(Err);
                 }
             }
         }
@@ -229,8 +231,7 @@ impl Node {
                     .collect(),
             ),
             Err(found) => {
-                let (offsets, error) = found?;
-                self.note_hole(key, &offsets, &error, None);
+                self.note_hole(key, &found?, None);
                 None
             }
         }
@@ -253,31 +254,27 @@ impl Node {
             });
             offset = match read.await? {
                 Ok(batches) => batches.last()?.end(),
-                Err(hole) => self.is_accepted(key, &hole.offsets).then_some(hole.offsets.end)?,
+                Err(hole) => self.is_accepted(key, &hole).then_some(hole.offsets.end)?,
             };
         }
         Some(Verified::Until(offset))
     }
 
     /// Fails a replica that cannot be mended in place. The last copy goes on serving the rest, and reports the hole.
-    fn give_up(&self, replica: &Replica, offsets: Range<u64>, error: &io::Error) -> Option<Hole> {
+    fn give_up(&self, replica: &Replica, damage: &Damage) -> Option<Hole> {
         if self.is_last_copy(replica.key) {
-            return Some(self.note_hole(replica.key, &offsets, error, Some(Instant::now())));
+            return Some(self.note_hole(replica.key, damage, Some(Instant::now())));
         }
-        self.fail(replica, error);
+        self.fail(replica, &damage.error);
         None
     }
 
-    fn note_hole(
-        &self,
-        key: Key,
-        offsets: &Range<u64>,
-        error: &io::Error,
-        given_up: Option<Instant>,
-    ) -> Hole {
+    fn note_hole(&self, key: Key, damage: &Damage, given_up: Option<Instant>) -> Hole {
+        let offsets = &damage.offsets;
         let mut hole = Hole {
             offsets: offsets.clone(),
-            cause: error.to_string(),
+            epoch: damage.epoch,
+            cause: damage.error.to_string(),
             given_up,
         };
         self.change_faults(|faults| {
@@ -320,8 +317,27 @@ impl Node {
     }
 }
 
-/// Records around `offset` that cannot be read, and the error. Blocks.
-fn find(storage: &Storage, offset: u64) -> Option<(Range<u64>, io::Error)> {
+/// Records that a read has failed on.
+struct Damage {
+    offsets: Range<u64>,
+    /// Leader epoch of the last one.
+    epoch: LeaderEpoch,
+    error: io::Error,
+}
+
+impl Damage {
+    fn new(storage: &Storage, offsets: Range<u64>, error: io::Error) -> Self {
+        let epoch = storage.epoch_before(offsets.end);
+        Self {
+            offsets,
+            epoch,
+            error,
+        }
+    }
+}
+
+/// Records around `offset` that cannot be read. Blocks.
+fn find(storage: &Storage, offset: u64) -> Option<Damage> {
     // Retention may have removed the beginning of a hole.
     let offset = offset.max(storage.summary().start);
     let error = storage.read(offset, 0).err()?;
@@ -329,11 +345,7 @@ fn find(storage: &Storage, offset: u64) -> Option<(Range<u64>, io::Error)> {
         .damage_at(offset)
         .ok()
         .filter(|offsets| !offsets.is_empty());
-    Some((offsets.unwrap_or(offset..offset + 1), error))
-}
-
-pub(super) fn is_of_earlier_release(error: &CallError) -> bool {
-    error.code() == "unknown-method"
+    Some(Damage::new(storage, offsets.unwrap_or(offset..offset + 1), error))
 }
 
 /// Value of [`ACCEPTED_LOSS`] for a topic. One of the cluster does not count.
@@ -344,16 +356,18 @@ pub(super) fn accepted_losses(map: &PartitionMap, (topic, _): Key) -> &str {
     value.unwrap_or_default()
 }
 
-/// Whether one entry of the `setting` covers all these offsets.
-pub(super) fn is_accepted(setting: &str, partition: u32, offsets: &Range<u64>) -> bool {
+/// Whether one entry of the `setting` covers the whole hole.
+pub(super) fn is_accepted(setting: &str, partition: u32, hole: &Hole) -> bool {
     let covers = |entry: &str| {
-        let (number, range) = entry.trim().split_once(':')?;
+        let (number, rest) = entry.trim().split_once(':')?;
+        let (range, epoch) = rest.split_once('@')?;
         let (first, last) = range.split_once('-')?;
         let accepted = first.parse::<u64>().ok()?..=last.parse().ok()?;
         Some(
             number.parse() == Ok(partition)
-                && accepted.contains(&offsets.start)
-                && accepted.contains(&(offsets.end - 1)),
+                && accepted.contains(&hole.offsets.start)
+                && accepted.contains(&(hole.offsets.end - 1))
+                && hole.epoch.0 <= epoch.parse().ok()?,
         )
     };
     setting.split(',').any(|entry| covers(entry) == Some(true))
@@ -364,21 +378,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_listed_offsets_of_a_partition_are_accepted() {
-        let setting = "nonsense, 0:10-19,3:5-5,4:7-";
-        for (partition, offsets, expected) in [
-            (0, 10..20, true),
-            (0, 12..13, true),
-            (0, 9..12, false),
-            (0, 19..21, false),
-            (1, 10..20, false),
-            (3, 5..6, true),
-            (4, 7..8, false),
+    fn only_the_listed_offsets_of_a_partition_are_accepted_up_to_their_epoch() {
+        let setting = "nonsense, 0:10-19@2,3:5-5@1,4:7-@1,5:7-7";
+        for (partition, offsets, epoch, expected) in [
+            (0, 10..20, 2, true),
+            (0, 12..13, 1, true),
+            (0, 10..20, 3, false),
+            (0, 9..12, 2, false),
+            (0, 19..21, 2, false),
+            (1, 10..20, 2, false),
+            (3, 5..6, 1, true),
+            (4, 7..8, 1, false),
+            (5, 7..8, 1, false),
         ] {
+            let hole = Hole {
+                offsets,
+                epoch: LeaderEpoch(epoch),
+                cause: String::new(),
+                given_up: None,
+            };
             assert_eq!(
-                is_accepted(setting, partition, &offsets),
+                is_accepted(setting, partition, &hole),
                 expected,
-                "{partition}: {offsets:?}"
+                "{partition}: {hole:?}"
             );
         }
     }

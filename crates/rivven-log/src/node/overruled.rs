@@ -23,6 +23,9 @@ use crate::{
 /// Leap of the leader epoch that only a restore or a recovery makes.
 const REFOUNDING_LEAP: u64 = 1 << 20;
 
+/// Number of nodes by whose first data directories a file names its cluster. A backup may lack some of them.
+const HISTORY_NODES: usize = 8;
+
 /// Timeout of a call of [`Locate`].
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -191,6 +194,9 @@ impl Node {
             partition,
             offsets: offsets.clone(),
             epoch: summary.last.epoch,
+            history: (map.nodes().take(HISTORY_NODES))
+                .map(|node| *node.former.first().unwrap_or(&node.registration.instance))
+                .collect(),
         };
         let written = {
             let _turn = lock(&self.setting_aside);

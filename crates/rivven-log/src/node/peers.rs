@@ -171,7 +171,7 @@ async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Con
     });
     let hole = match read.await? {
         Ok(content) => return content,
-        Err(hole) => Some(hole.offsets).filter(|lost| node.is_accepted(due.replica.key, lost))?,
+        Err(hole) => node.is_accepted(due.replica.key, &hole).then_some(hole.offsets)?,
     };
     let (after, lost) = (order.after?, offset..hole.end);
     let placeholder = move |storage: &Storage| storage.placeholder(lost).filter(|_| storage.is_in(epoch));

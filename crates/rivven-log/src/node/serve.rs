@@ -27,8 +27,8 @@ use crate::{
     error::Refusal,
     protocol::{Accepted, Answer, Proposal, Storage, Watermark},
     wire::{
-        Addressed, Append, AppendRequest, CatchUp, MAX_PIECES, MAX_READ_BYTES, Read, ReadRequest,
-        ReadResponse, Replicate, Target,
+        Addressed, Append, AppendRequest, CatchUp, KnowsDirectory, MAX_PIECES, MAX_READ_BYTES, Read,
+        ReadRequest, ReadResponse, Replicate, Target,
     },
 };
 
@@ -85,6 +85,13 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
             let _wait = wait;
             respond(read(&node, request).await)
         }
+    });
+    router.serve(KnowsDirectory, node, async |node, (target, directories)| {
+        let map = node.partitions.assignments();
+        let mut known = map
+            .nodes()
+            .flat_map(|of| of.former.iter().chain([&of.registration.instance]));
+        respond(Led::find(&node, &target, true).map(|_| known.any(|known| directories.contains(known))))
     });
     router.serve(Replicate, node, async |node, pieces| {
         Ok(replicate(&node, pieces).await)

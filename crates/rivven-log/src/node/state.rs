@@ -151,6 +151,8 @@ pub(super) struct Faults {
 #[derive(Clone, Debug)]
 pub(super) struct Hole {
     pub(super) offsets: Range<u64>,
+    /// Leader epoch of the last one.
+    pub(super) epoch: LeaderEpoch,
     pub(super) cause: String,
     /// Last time at which no other replica could supply them.
     pub(super) given_up: Option<Instant>,

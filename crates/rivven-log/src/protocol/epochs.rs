@@ -33,6 +33,20 @@ impl Epochs {
         self.end = end;
     }
 
+    /// Adds unreadable records up to the offset of `next`, where a record of its epoch follows. They get the epochs that
+    /// `former` has for them, and otherwise that of the record before.
+    pub(crate) fn bridge(&mut self, next: Position, former: &Self) {
+        while self.end < next.offset {
+            let before = self.firsts.last().map(|(epoch, _)| *epoch);
+            let fitting = before.unwrap_or(LeaderEpoch::FIRST)..=next.epoch;
+            let known = (former.position_at(self.end + 1))
+                .filter(|known| fitting.contains(&known.epoch))
+                .and_then(|known| former.last_shared(Position::new(known.epoch, next.offset)));
+            let known = known.unwrap_or(Position::new(before.unwrap_or(next.epoch), next.offset));
+            self.extend(known.epoch, known.offset);
+        }
+    }
+
     /// Removes the records from `offset` on.
     pub(crate) fn truncate(&mut self, offset: u64) {
         self.firsts.truncate(self.count_before(offset));

@@ -76,6 +76,18 @@ pub(crate) struct Summary {
 impl Storage {
     /// Reads the checkpoint of `log`, and the batches after it: all of them if the checkpoint is damaged.
     pub(crate) fn open(log: Box<dyn StoredLog>) -> io::Result<Self> {
+        Self::open_with(log, None)
+    }
+
+    /// Gives a salvaged log a checkpoint, so that it can be opened although holes lie between its epochs. `former` is
+    /// the checkpoint that it had, or empty.
+    pub(crate) fn salvage(log: Box<dyn StoredLog>, former: &[u8]) -> io::Result<()> {
+        let former = Checkpoint::decode(former).unwrap_or_default().index.epochs;
+        let mut storage = Self::open_with(log, Some(&former))?;
+        storage.save(storage.index.clone())
+    }
+
+    fn open_with(log: Box<dyn StoredLog>, former: Option<&Epochs>) -> io::Result<Self> {
         let offsets = log.offsets();
         let checkpoint = match log.checkpoint().and_then(|bytes| Checkpoint::decode(&bytes)) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -96,8 +108,9 @@ impl Storage {
             let batches = match log.read(index.epochs.end(), REPLAY_BYTES) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     let last = index.epochs.last();
-                    let end = end_of_hole(&*log, last).ok_or(error)?;
-                    index.epochs.extend(last.epoch, end);
+                    let is_known = |next: &Position| next.epoch == last.epoch || former.is_some();
+                    let next = end_of_hole(&*log, last.offset).filter(is_known).ok_or(error)?;
+                    index.epochs.bridge(next, former.unwrap_or(&Epochs::default()));
                     continue;
                 }
                 batches => batches?,
@@ -262,6 +275,12 @@ impl Storage {
         self.index.epochs.last_shared(other)
     }
 
+    /// Leader epoch of the record before `offset`, intact or not; that of the last record if the log lacks it.
+    pub(crate) fn epoch_before(&self, offset: u64) -> LeaderEpoch {
+        let epochs = &self.index.epochs;
+        epochs.position_at(offset).unwrap_or_else(|| epochs.last()).epoch
+    }
+
     pub(crate) fn damage_at(&self, offset: u64) -> io::Result<Range<u64>> {
         self.log.damage_at(offset)
     }
@@ -397,14 +416,14 @@ impl Checkpoint {
     }
 }
 
-/// End of the damaged batches after `last`, if their epoch is known: the batch behind them has the same.
-fn end_of_hole(log: &dyn StoredLog, last: Position) -> Option<u64> {
-    let mut end = last.offset;
+/// End of the damaged batches from `start` on, with the epoch of the batch behind them.
+fn end_of_hole(log: &dyn StoredLog, start: u64) -> Option<Position> {
+    let mut end = start;
     loop {
         let hole = log.damage_at(end).ok()?;
         if hole.is_empty() {
-            let next = log.read(end, 0).ok()?;
-            return (end > last.offset && next.first()?.header().epoch == last.epoch).then_some(end);
+            let epoch = log.read(end, 0).ok()?.first()?.header().epoch;
+            return (end > start).then_some(Position::new(epoch, end));
         }
         end = hole.end;
     }

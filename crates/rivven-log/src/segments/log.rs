@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{Batch, Retention, StoredLog};
 
-const MAX_CHECKPOINT_BYTES: usize = 4 << 20;
+pub(super) const MAX_CHECKPOINT_BYTES: usize = 4 << 20;
 
 /// Size below which a size limit does not shrink segments.
 const MIN_SEGMENT_BYTES: u64 = 64 << 10;

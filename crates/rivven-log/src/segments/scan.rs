@@ -5,13 +5,30 @@ use std::{io, path::Path};
 use bytes::Bytes;
 use rivven_cluster::disk::{self, File};
 
-use super::{dir::Name, reader::read_sectors};
+use super::{
+    dir::Name,
+    frame::{Point, Prefix},
+    reader::read_sectors,
+    state::State,
+};
 use crate::Batch;
 
 /// Intact batches of each segment below `dir`, in their order.
-///
-/// The salt of the frames is unknown, so only the checksums of the batches count. Their offsets must fit the segment.
 pub(crate) fn scan(dir: &Path) -> io::Result<impl Iterator<Item = io::Result<Vec<Batch>>>> {
+    let batches = move |start| Ok(frames(dir, start)?.into_iter().map(|(_, batch)| batch).collect());
+    Ok(starts(dir)?.into_iter().map(batches))
+}
+
+/// First offset that the replica in `dir` should have, and the one after its last, unless its state is unreadable.
+pub(crate) fn extent(dir: &Path) -> io::Result<(u64, Option<u64>)> {
+    Ok(match State::peek(dir) {
+        Some(state) => (state.start.offset, Some(state.end.offset)),
+        None => (starts(dir)?.first().map_or(0, |start| start.offset), None),
+    })
+}
+
+/// Starts of the segments, ascending.
+pub(super) fn starts(dir: &Path) -> io::Result<Vec<Point>> {
     let names = disk::names(dir)?;
     let mut starts: Vec<_> = (names.iter())
         .filter_map(|name| match Name::parse(name)? {
@@ -20,26 +37,32 @@ pub(crate) fn scan(dir: &Path) -> io::Result<impl Iterator<Item = io::Result<Vec
         })
         .collect();
     starts.sort_unstable();
-    Ok(starts.into_iter().map(move |start| {
-        let file = File::open(&dir.join(Name::Segment(start).to_string()))?;
-        let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
-        read_sectors(&file, &mut bytes, 0)?;
-        let (bytes, mut at, mut found) = (Bytes::from(bytes), 0, Vec::new());
-        while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
-            let size = Batch::size_of(rest).filter(|size| *size <= rest.len());
-            let batch = size.and_then(|size| Batch::decode(bytes.slice(at..at + size)).ok());
-            // Each record before it takes at least a byte.
-            let fits = |batch: &Batch| {
-                (start.offset..=start.offset.saturating_add(at as u64)).contains(&batch.offset())
-            };
-            match batch.filter(fits) {
-                Some(batch) => {
-                    at += batch.bytes().len();
-                    found.push(batch);
-                }
-                None => at += 1,
+    Ok(starts)
+}
+
+/// Intact batches of one segment, each with the start of its frame.
+///
+/// The salt of the frames is unknown, so only the checksums of the batches count. Their offsets must fit the segment.
+pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>> {
+    let file = File::open(&dir.join(Name::Segment(start).to_string()))?;
+    let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
+    read_sectors(&file, &mut bytes, 0)?;
+    let (bytes, mut at, mut found) = (Bytes::from(bytes), Prefix::BYTES, Vec::new());
+    while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
+        let size = Batch::size_of(rest).filter(|size| *size <= rest.len());
+        let batch = size.and_then(|size| Batch::decode(bytes.slice(at..at + size)).ok());
+        let before = (at - Prefix::BYTES) as u64;
+        // Each record before it takes at least a byte.
+        let fits =
+            |batch: &Batch| (start.offset..=start.offset.saturating_add(before)).contains(&batch.offset());
+        match batch.filter(fits) {
+            Some(batch) => {
+                let (offset, position) = (batch.offset(), start.position.saturating_add(before));
+                at += batch.bytes().len();
+                found.push((Point { offset, position }, batch));
             }
+            None => at += 1,
         }
-        Ok(found)
-    }))
+    }
+    Ok(found)
 }

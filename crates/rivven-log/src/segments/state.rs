@@ -58,6 +58,12 @@ impl State {
         Self::decode(fields).ok_or_else(damage)
     }
 
+    /// State in the directory of a replica that is not open. `None` if it is missing or unreadable.
+    pub(super) fn peek(dir: &Path) -> Option<Self> {
+        let bytes = disk::read(&dir.join(Name::State.to_string()), SECTOR_BYTES).ok()?;
+        Self::decode(unseal(&bytes)?.strip_prefix(&VERSION.to_le_bytes())?)
+    }
+
     /// Creates the directory and the file.
     pub(super) fn create(self, dir: &Dir) -> io::Result<()> {
         dir.check_place()?;

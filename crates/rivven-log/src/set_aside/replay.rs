@@ -11,8 +11,9 @@ use crate::{Batch, LogError, PartitionLog, Sequence};
 pub(crate) struct Replay<'a> {
     log: &'a PartitionLog,
     origin: u64,
-    /// Former offsets of the current run.
-    pub(crate) run: Range<u64>,
+    /// Former offsets of the current run, and its producer.
+    run: Range<u64>,
+    producer: u64,
     /// Number of the run's records that an earlier replay is known to have appended.
     stored: u64,
     /// Number of the records so far.
@@ -20,25 +21,29 @@ pub(crate) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Copies with equal `origin` must have the same records at the same offsets.
+    /// Copies with equal `origin` that begin with the same batch must have the same records.
     pub(crate) fn new(log: &'a PartitionLog, origin: &[u64]) -> Self {
         Self {
             log,
             origin: origin.iter().copied().fold(0, mix),
             run: 0..0,
+            producer: 0,
             stored: 0,
             records: 0,
         }
     }
 
     pub(crate) async fn append(&mut self, batch: &Batch) -> io::Result<()> {
-        if batch.offset() != self.run.end {
+        if batch.offset() != self.run.end || self.records == 0 {
             (self.run.start, self.stored) = (batch.offset(), 0);
+            // The first batch tells the records of two clusters apart, whose ids and offsets may be equal.
+            let writer = batch.header().sequence.map_or(0, |of| of.producer);
+            self.producer = [batch.offset(), batch.time_ms(), writer]
+                .into_iter()
+                .fold(self.origin, mix)
+                | 1;
         }
-        let (producer, number) = (
-            mix(self.origin, self.run.start) | 1,
-            batch.offset() - self.run.start,
-        );
+        let (producer, number) = (self.producer, batch.offset() - self.run.start);
         if number >= self.stored {
             match self
                 .log

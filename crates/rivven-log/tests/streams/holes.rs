@@ -42,6 +42,24 @@ async fn damage_in_different_places_of_all_replicas_is_mended_in_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn salvaged_replicas_get_their_damaged_records_from_each_other() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..100).await;
+    let [leader, ..] = rig.whole(100).await;
+    rig.stop_all().await;
+    for (node, segment) in (1..=3).zip(rig.segments(leader)) {
+        let files = rig.store_dir(node).join("0-0");
+        flip_a_bit(&files.join(segment.file_name().unwrap()));
+        fs::remove_file(files.join("state")).unwrap();
+        let (salvaged, _) = rivven_log::offline::salvage(&rig.store_dir(node), (log.topic_id(), 0)).unwrap();
+        assert_eq!((salvaged.offsets, salvaged.damaged.len()), (0..100, 1));
+    }
+    rig.boot_all().await;
+    check(&log, 0..100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn records_that_no_replica_has_are_reported_until_their_loss_is_accepted() {
     let mut rig = Rig::plain(3).await;
     let log = rig.create(&[]).await;
@@ -139,12 +157,14 @@ async fn a_replay_stops_at_a_hole_and_continues_with_another_copy() {
     rig.whole(100).await;
     // The node would mend its own files.
     let (damaged, intact) = (rig.dir.path().join("0-0"), rig.store_dir(2).join("0-0"));
-    let copy_of = |segment: &Path| damaged.join(segment.file_name().unwrap());
-    fs::create_dir(&damaged).unwrap();
-    for segment in rig.segments(1) {
-        fs::copy(&segment, copy_of(&segment)).unwrap();
-    }
-    flip_a_bit(&copy_of(&rig.segments(1)[1]));
+    let copy_with_damage_in = |segment: usize| {
+        fs::create_dir_all(&damaged).unwrap();
+        for file in fs::read_dir(&intact).unwrap().flatten() {
+            // A checkpoint is replaced through a file that exists only for a moment.
+            drop(fs::copy(file.path(), damaged.join(file.file_name())));
+        }
+        flip_a_bit(&damaged.join(rig.segments(2)[segment].file_name().unwrap()));
+    };
     let (client, spec) = (
         rivven_log::LogClient::from(rig.any()),
         rivven_cluster::TopicSpec::new(1),
@@ -157,9 +177,16 @@ async fn a_replay_stops_at_a_hole_and_continues_with_another_copy() {
             .unwrap();
         rivven_log::offline::replay(dir, &client, topic, skips_holes).await
     };
+    for (segment, offsets) in [(0, "0 to 9"), (1, "30 to 39"), (3, "90 to 99")] {
+        copy_with_damage_in(segment);
+        let error = replay(&damaged, "whole", false).await.unwrap_err().to_string();
+        assert!(error.contains(&format!("lacks the offsets {offsets}")), "{error}");
+    }
+    fs::remove_file(damaged.join("state")).unwrap();
     let error = replay(&damaged, "whole", false).await.unwrap_err().to_string();
-    assert!(error.contains("lacks the offsets 30 to 39"), "{error}");
+    assert!(error.contains("may lack offsets from 90 on"), "{error}");
     assert_eq!(replay(&intact, "whole", false).await.unwrap(), 100);
     check(&client.partition("whole", 0).await.unwrap(), 0..100).await;
+    copy_with_damage_in(1);
     assert_eq!(replay(&damaged, "rest", true).await.unwrap(), 90);
 }

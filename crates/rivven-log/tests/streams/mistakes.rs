@@ -6,7 +6,9 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster::{ClusterConfig, Found, HealthState, NodeId, ProblemKind, TopicSpec, offline};
+use rivven_cluster::{
+    ClusterConfig, Found, HealthState, MemberChange, MemberOptions, NodeId, ProblemKind, TopicSpec, offline,
+};
 use rivven_log::{LogClient, PartitionLog, SetAside};
 use tokio::time::{Instant, sleep};
 
@@ -169,11 +171,54 @@ async fn records_that_return_after_their_loss_was_accepted_are_set_aside_and_can
     }
     assert_eq!(log.offsets().await.unwrap(), 0..31);
     assert!(log.follow(30).next().await.unwrap().value == record(29));
+
+    // The first topic of another cluster has the same id.
+    let other = Rig::plain(1).await;
+    let (theirs, client) = (other.create(&[]).await, LogClient::from(other.any()));
+    let error = file.replay(&client).await.unwrap_err().to_string();
+    assert!(error.contains("records of another cluster"), "{error}");
+    assert_eq!(theirs.offsets().await.unwrap(), 0..0);
+    assert_eq!(file.replay_to(&client, "log").await.unwrap(), 30);
+    check(&theirs, 0..30).await;
+
     fs::remove_file(file.path()).unwrap();
     until("the problem is over", || {
         rig.problem("data-set-aside").is_none().then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_data_directory_was_replaced_does_not_pass_for_the_next_leader() {
+    let mut rig = Rig::plain(3).await;
+    let spec = TopicSpec::new(1).replication_factor(2);
+    rig.any().partitions().create_topic("log", spec).await.unwrap();
+    append(&open(&rig, PATIENCE).await, 0..10).await;
+    let both = || <[NodeId; 2]>::try_from(rig.in_sync()).ok();
+    let [emptied, replaced] = until("two replicas are in sync", both).await;
+    rig.kill_all().await;
+    unmount(&rig.store_dir(emptied));
+    unmount(rig.config(replaced).data_dir.as_ref().unwrap());
+    rig.boot_all().await;
+    let (member, change) = (
+        &rig.nodes[&emptied].cluster,
+        MemberChange::Replace { node: replaced },
+    );
+    member.wait_ready(PATIENCE).await.unwrap();
+    let deadline = Instant::now() + PATIENCE;
+    let options = MemberOptions {
+        force: Some("lost".into()),
+        ..MemberOptions::default()
+    };
+    while let Err(error) = member.change_membership(change, options.clone()).await {
+        assert!(Instant::now() < deadline, "{error}");
+        sleep(Duration::from_millis(100)).await;
+    }
+    let message = lack(&rig).await;
+    assert!(
+        message.contains("--accept-loss") && !message.contains("Start "),
+        "{message}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,7 +29,7 @@ pub(crate) enum StoreCommand {
         /// Directory of the store.
         dir: PathBuf,
     },
-    /// Build a replica that cannot be opened anew from its intact records, and give up the others.
+    /// Build a replica that cannot be opened anew from its intact records. The others stay damaged.
     ///
     /// Only for a copy that a running node does not replace by itself. The former files are kept.
     Salvage {
@@ -43,7 +43,7 @@ pub(crate) enum StoreCommand {
     Replay {
         /// File in `set-aside` of a store, or with --topic the directory of a replica. It is kept.
         path: PathBuf,
-        /// Topic that takes the records of a replica whose own topic the cluster lacks.
+        /// Topic that takes the records, if the cluster lacks their own or they come from another cluster.
         #[arg(long, value_name = "NAME")]
         topic: Option<String>,
         /// Skip the records that are damaged in that directory.
@@ -65,12 +65,15 @@ pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure
         StoreCommand::Salvage { dir, replica } => {
             let _root_files = become_owner(&dir)?;
             let (replica, former) = offline::salvage(&dir, replica).map_err(failed)?;
-            let start = replica.offsets.start;
+            let (start, is_damaged) = (replica.offsets.start, !replica.damaged.is_empty());
             show(&[replica], out);
             if start > 0 {
                 out.line(format_args!(
                     "offsets before {start} are absent: retention has removed them, or they are lost"
                 ));
+            }
+            if is_damaged {
+                out.line("the running node fetches the damaged records from other replicas, or `status` names them");
             }
             out.fields(json!({ "former": former }));
             out.line(format_args!("the former files are in {}", former.display()));
@@ -92,12 +95,11 @@ fn replay(
     connection: &ConnectArgs,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    if path.exists() && path.is_dir() != topic.is_some() {
-        let message = "the directory of a replica needs --topic, and a file that was set aside takes none";
+    if path.is_dir() && topic.is_none() {
+        let message = "the directory of a replica needs --topic";
         return Err(Failure::usage("store-unusable", message));
     }
-    let file = topic
-        .is_none()
+    let file = (!path.is_dir())
         .then(|| SetAside::open(path))
         .transpose()
         .map_err(failed)?;
@@ -105,9 +107,10 @@ fn replay(
         connection.announce();
         let client = connect(connection).await?;
         let log = LogClient::from(&client).with_timeout(connection.timeout);
-        let count = match &file {
-            Some(file) => file.replay(&log).await,
-            None => offline::replay(path, &log, topic.unwrap_or_default(), skips_holes).await,
+        let count = match (&file, topic) {
+            (Some(file), None) => file.replay(&log).await,
+            (Some(file), Some(topic)) => file.replay_to(&log, topic).await,
+            (None, _) => offline::replay(path, &log, topic.unwrap_or_default(), skips_holes).await,
         };
         client.shutdown().await;
         count.map_err(failed)

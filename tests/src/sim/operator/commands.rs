@@ -220,9 +220,7 @@ impl Site {
                 .transpose()
         });
         if let Some((replica, _)) = salvaged.await? {
-            self.give_up_records(|offset| {
-                offset < replica.offsets.start || replica.lost.iter().any(|lost| lost.contains(&offset))
-            });
+            self.give_up_records(|offset| offset < replica.offsets.start);
         }
         Ok(())
     }
@@ -254,6 +252,7 @@ impl Site {
     async fn set(&self, setting: &str) -> Done {
         let (name, value) = setting.split_once('=').ok_or("no value")?;
         for range in value.split(',').filter_map(|entry| entry.strip_prefix("0:")) {
+            let (range, _) = range.split_once('@').ok_or("no epoch")?;
             let (first, last) = range.split_once('-').ok_or("no range")?;
             let range = first.parse::<u64>()?..=last.parse()?;
             self.give_up_records(|offset| range.contains(&offset));

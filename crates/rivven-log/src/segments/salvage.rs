@@ -1,0 +1,97 @@
+//! Salvage: copies the intact batches of a replica that cannot be opened to the same places of a new one.
+//!
+//! Damaged batches leave holes of their size, so a running node can still fetch them from another replica.
+
+use std::{io, path::Path};
+
+use rivven_cluster::{LeaderEpoch, TopicId, disk};
+
+use super::{
+    SegmentStore,
+    dir::Name,
+    frame::{Point, Prefix},
+    log::MAX_CHECKPOINT_BYTES,
+    scan,
+    state::{self, State},
+};
+use crate::{Batch, LogStore as _};
+
+impl SegmentStore {
+    /// Replaces `replica` by the intact batches of the directory `from`. Returns the checkpoint there, if that is intact.
+    pub(crate) fn salvage(&self, replica: (TopicId, u32), from: &Path) -> io::Result<Vec<u8>> {
+        self.delete(replica)?;
+        let (dir, salt) = (self.dir_of(replica), self.salt);
+        let mut state = State {
+            salt,
+            ..State::default()
+        };
+        state.create(&dir)?;
+        let (mut starts, mut epoch) = (Vec::<Point>::new(), LeaderEpoch(0));
+        for start in scan::starts(from)? {
+            let is_next = starts.last().is_none_or(|last| is_before(*last, start));
+            if !is_next || !may_follow(state.end, start) && state.end != Point::default() {
+                continue;
+            }
+            starts.push(start);
+            let segment = Salvaged::of(scan::frames(from, start)?, start, salt, &mut epoch);
+            let file = dir.create(Name::Segment(start))?;
+            file.write_all_at(&segment.bytes, 0)?;
+            file.sync_data()?;
+            if segment.end != start {
+                state.start = starts.first().copied().unwrap_or(start);
+                state.sealed = starts.len() as u64 - 1;
+                (state.active, state.end, state.newest_ms) = (start, segment.end, segment.newest_ms);
+            }
+        }
+        // It stays marked as unfinished, so opening the replica removes the segments behind the last batch.
+        state.commit(&dir)?;
+        let checkpoint = disk::read(
+            &from.join(Name::Checkpoint.to_string()),
+            MAX_CHECKPOINT_BYTES as u64 + 5,
+        );
+        let checkpoint = checkpoint.unwrap_or_default();
+        Ok(state::unseal(&checkpoint).unwrap_or_default().to_vec())
+    }
+}
+
+/// Content of a salvaged segment.
+struct Salvaged {
+    bytes: Vec<u8>,
+    end: Point,
+    newest_ms: u64,
+}
+
+impl Salvaged {
+    /// Encodes those of the `frames` that are in order, with zeroes between them. `epoch` is that of the last batch.
+    fn of(frames: Vec<(Point, Batch)>, start: Point, salt: u64, epoch: &mut LeaderEpoch) -> Self {
+        let (mut bytes, mut end, mut newest_ms) = (Vec::new(), start, 0);
+        for (at, batch) in frames {
+            if !may_follow(end, at) || batch.header().epoch < *epoch {
+                continue;
+            }
+            newest_ms = batch.time_ms().max(newest_ms);
+            let prefix = Prefix {
+                generation: 0,
+                synced: at.position,
+                newest_ms,
+            };
+            bytes.resize(usize::try_from(at.position - start.position).unwrap_or(0), 0);
+            prefix.encode(salt, at.position, &batch, &mut bytes);
+            (end, *epoch) = (at.after(&batch), batch.header().epoch);
+        }
+        Self {
+            bytes,
+            end,
+            newest_ms,
+        }
+    }
+}
+
+/// Whether a frame at `next` can follow one that ends at `end`, at once or behind a hole.
+fn may_follow(end: Point, next: Point) -> bool {
+    end == next || is_before(end, next)
+}
+
+const fn is_before(one: Point, other: Point) -> bool {
+    one.offset < other.offset && one.position < other.position
+}
