@@ -16,7 +16,7 @@ use self::{
 };
 use crate::{
     LogError, Sequence,
-    wire::{KnowsDirectory, Target, is_of_earlier_release},
+    wire::{KnowsDirectory, Target},
 };
 
 pub use self::reader::{Fetched, Record, Tail};
@@ -181,15 +181,12 @@ impl PartitionLog {
         Tail::new(Arc::clone(&self.link), position)
     }
 
-    /// Whether the cluster has ever had one of these data directories. A leader of an earlier release is trusted.
+    /// Whether the cluster has ever had one of these data directories.
     pub(crate) async fn knows_any(&self, directories: &[InstanceId]) -> Result<bool, LogError> {
         let request = (self.link.target.clone(), directories.to_vec());
         let known = self
             .link
             .call::<KnowsDirectory, _>(&request, self.link.deadline());
-        known.await.or_else(|failed| match failed.error {
-            LogError::Unavailable(error) if is_of_earlier_release(&error) => Ok(true),
-            error => Err(error),
-        })
+        known.await.map_err(|failed| failed.error)
     }
 }

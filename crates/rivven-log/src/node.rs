@@ -3,6 +3,7 @@
 mod adoption;
 mod clock;
 mod disk;
+mod earlier_release;
 mod faults;
 mod holes;
 mod leading;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rivven_cluster::{
     InstanceId, LeaderEpoch, PartitionEpoch, Position, Start, TopicId,
-    transport::{CallError, identity::Roles, methods},
+    transport::{identity::Roles, methods},
 };
 use serde::{Deserialize, Serialize};
 
@@ -51,11 +51,6 @@ methods! {
     /// Whether the cluster has ever had one of these data directories.
     pub(crate) KnowsDirectory = 0x0514, "log.knows-directory", Client, 1 << 10 => 1 << 10,
         (Target, Vec<InstanceId>) => Result<bool, Refusal>, Roles::ANY;
-}
-
-/// Whether a call has failed because its peer does not have the method yet.
-pub(crate) fn is_of_earlier_release(error: &CallError) -> bool {
-    error.code() == "unknown-method"
 }
 
 /// Answer to [`Verify`].

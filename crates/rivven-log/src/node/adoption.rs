@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster::transport::{CallCtx, Router};
+use rivven_cluster::transport::Router;
 
 use super::{
     overruled::is_refounded_between,
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     protocol::{Content, Piece, Storage},
-    wire::{MAX_READ_BYTES, Offer, is_of_earlier_release},
+    wire::{MAX_READ_BYTES, Offer},
 };
 
 /// Timeout of a call of [`Offer`].
@@ -65,11 +65,15 @@ impl Node {
                 .assignments()
                 .partition_of(key.0, key.1)?
                 .leader()?;
-            let (offer, ctx) = ((key, epoch, after, batches), CallCtx::timeout(TIMEOUT));
-            match self.cluster.call::<Offer>(leader, &offer, ctx).await {
-                Ok(Some(end)) if end.offset > after.offset => after = end,
-                Err(error) if !is_of_earlier_release(&error) => return None,
-                Ok(_) | Err(_) => break,
+            let offer = (key, epoch, after, batches);
+            match self
+                .call_unless_earlier::<Offer>(leader, &offer, TIMEOUT)
+                .await
+                .ok()?
+                .flatten()
+            {
+                Some(end) if end.offset > after.offset => after = end,
+                Some(_) | None => break,
             }
         }
         Some(())

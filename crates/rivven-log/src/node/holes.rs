@@ -5,7 +5,7 @@ use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use rivven_cluster::{
     LeaderEpoch, NodeId, NodeStatus, PartitionMap,
-    transport::{CallCtx, CallError, Router},
+    transport::{CallError, Router},
 };
 use tokio::time::{Instant, sleep};
 
@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     Batch,
-    protocol::Storage,
-    wire::{Fetch, MAX_READ_BYTES, Verified, Verify, is_of_earlier_release},
+    protocol::{Content, Piece, Storage},
+    wire::{Fetch, MAX_READ_BYTES, Verified, Verify},
 };
 
 /// Setting of a topic that lists the records whose loss an operator has accepted: `PARTITION:FIRST-LAST@EPOCH,…`.
@@ -105,12 +105,41 @@ impl Node {
         drop(map);
         let mut offset = 0;
         loop {
-            let ctx = CallCtx::timeout(VERIFY_TIMEOUT);
-            match self.cluster.call::<Verify>(leader, &(key, offset), ctx).await {
-                Ok(Verified::Until(next)) if next > offset => offset = next,
-                Ok(verified) => return verified == Verified::Intact,
-                Err(error) => return is_of_earlier_release(&error),
+            match self
+                .call_unless_earlier::<Verify>(leader, &(key, offset), VERIFY_TIMEOUT)
+                .await
+            {
+                Ok(Some(Verified::Until(next))) if next > offset => offset = next,
+                Ok(verified) => return verified.is_none_or(|verified| verified == Verified::Intact),
+                Err(_) => return false,
             }
+        }
+    }
+
+    /// Mends the batch at which `piece` would truncate a replica, because a store cannot end in a hole. `None` if the
+    /// piece has to wait.
+    pub(super) async fn mend_before_truncation(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        piece: &Piece,
+    ) -> Option<()> {
+        let end = lock(&replica.state).summary?.last.offset;
+        if !matches!(&piece.content, Content::Batches { after, batches } if after.offset < end && !batches.is_empty())
+        {
+            return Some(());
+        }
+        let piece = piece.clone();
+        let last_kept = move |storage: &Storage| storage.overruled_by(&piece)?.start.checked_sub(1);
+        let Some(offset) = self.inspect(replica, last_kept).await? else {
+            return Some(());
+        };
+        match self
+            .read(replica, offset, move |storage| storage.read(offset, 0))
+            .await?
+        {
+            Ok(_) => Some(()),
+            // The truncation then fails the replica, which is copied whole.
+            Err(hole) => self.is_accepted(replica.key, &hole).then_some(()),
         }
     }
 
@@ -156,8 +185,8 @@ impl Node {
         let mut result = Ok(false);
         for peer in self.other_replicas(replica.key) {
             let batches = match self.fetch(peer, replica.key, hole).await {
-                Ok(batches) if !batches.is_empty() => batches,
-                Err(error) if is_of_earlier_release(&error) => {
+                Ok(Some(batches)) if !batches.is_empty() => batches,
+                Ok(None) => {
                     result = Err(io::Error::other(format!("node {peer} runs an earlier release")));
                     continue;
                 }
@@ -199,12 +228,21 @@ impl Node {
         Some(result)
     }
 
-    /// Batches of `peer` from the beginning of a hole on.
-    async fn fetch(&self, peer: NodeId, key: Key, hole: &Range<u64>) -> Result<Vec<Batch>, CallError> {
+    /// Batches of `peer` from the beginning of a hole on. `None` if it runs an earlier release.
+    async fn fetch(
+        &self,
+        peer: NodeId,
+        key: Key,
+        hole: &Range<u64>,
+    ) -> Result<Option<Vec<Batch>>, CallError> {
         let (mut batches, mut offset, mut bytes) = (Vec::new(), hole.start, 0);
         while offset < hole.end && bytes < PATCH_BYTES {
-            let ctx = CallCtx::timeout(FETCH_TIMEOUT);
-            let more = self.cluster.call::<Fetch>(peer, &(key, offset), ctx).await?;
+            let Some(more) = self
+                .call_unless_earlier::<Fetch>(peer, &(key, offset), FETCH_TIMEOUT)
+                .await?
+            else {
+                return Ok(None);
+            };
             match more.last() {
                 Some(last) if last.end() > offset => offset = last.end(),
                 Some(_) | None => break,
@@ -212,7 +250,7 @@ impl Node {
             bytes += more.iter().map(|batch| batch.bytes().len()).sum::<usize>();
             batches.extend(more);
         }
-        Ok(batches)
+        Ok(Some(batches))
     }
 
     /// Answers [`Fetch`]. Own damage is only noted, since the caller may hold the batches that would mend it.

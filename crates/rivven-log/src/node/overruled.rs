@@ -48,7 +48,7 @@ impl Node {
     pub(super) async fn close(self: &Arc<Self>, replica: &Arc<Replica>) {
         let key = replica.key;
         let is_damaged = lock(&replica.state).condition == Condition::Damaged;
-        if is_damaged && self.keeps_damaged(key) {
+        if is_damaged && !self.is_open(replica).await && self.keeps_damaged(key) {
             return;
         }
         if !self.may_close(replica).await {
@@ -82,9 +82,30 @@ impl Node {
         }
     }
 
+    /// Whether a damaged replica of `partition` may be deleted and copied whole. Sets aside what its leader lacks.
+    pub(super) async fn may_discard(self: &Arc<Self>, replica: &Arc<Replica>, partition: &str) -> bool {
+        let is_open = self.is_open(replica).await;
+        if !is_open && self.keeps_damaged(replica.key) {
+            return false;
+        }
+        if !self.has_intact_leader(replica.key).await {
+            tracing::warn!(
+                partition,
+                "keeping a damaged replica until a leader can read all records"
+            );
+            return false;
+        }
+        !is_open || self.may_close(replica).await
+    }
+
+    /// Whether a replica could be opened, so that it can be compared with its leader even if it has failed since.
+    async fn is_open(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
+        self.patiently(replica, |_, _, slot| slot.is_some()).await == Some(true)
+    }
+
     /// Whether a replica that cannot be compared with its leader has to wait for an operator, which is then reported.
     /// After an unclean election or a recovery it may be the best copy.
-    pub(super) fn keeps_damaged(&self, key: Key) -> bool {
+    fn keeps_damaged(&self, key: Key) -> bool {
         let map = self.partitions.assignments();
         let summary = self.replicas.get(key).and_then(|of| lock(&of.state).summary);
         let written = summary.map_or(LeaderEpoch(0), |summary| summary.last.epoch);
@@ -110,7 +131,7 @@ impl Node {
         }
     }
 
-    /// Sets aside the records of a replica that has moved away, where that is needed. Returns whether it may be deleted.
+    /// Sets aside the records of a replica that its leader lacks, where that is needed. Returns whether it may be deleted.
     async fn may_close(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
         let (key, map) = (replica.key, self.partitions.assignments());
         let summary = lock(&replica.state)
@@ -145,8 +166,10 @@ impl Node {
         loop {
             let (request, ctx) = ((replica.key, asked), CallCtx::timeout(LOCATE_TIMEOUT));
             let (start, theirs) = self.cluster.call::<Locate>(leader, &request, ctx).await.ok()??;
-            let ours = move |storage: &Storage| storage.last_shared(theirs?);
-            match self.inspect(replica, ours).await? {
+            let ours = move |_: &Arc<Self>, _: &Arc<Replica>, slot: Slot| {
+                slot.as_ref().map(|storage| storage.last_shared(theirs?))
+            };
+            match self.patiently(replica, ours).await?? {
                 Some(ours) if Some(ours) == theirs => return Some(ours.offset),
                 Some(ours) if ours < asked => asked = ours,
                 Some(_) | None => return Some(start.max(own.start)),

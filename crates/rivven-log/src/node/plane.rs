@@ -167,10 +167,11 @@ impl DataPlane for Log {
             return;
         };
         let node = self.node.get_or_init(|| Arc::new(node));
-        serve::register(&cluster.router(), node);
         adoption::serve(&cluster.router(), node);
         holes::serve(&cluster.router(), node);
         overruled::serve(&cluster.router(), node);
+        // Last, because other nodes conclude from these methods that the ones above are served.
+        serve::register(&cluster.router(), node);
         node.tasks.spawn(holes::run(Arc::clone(node)));
         node.tasks.spawn(supervisor::watch_assignments(Arc::clone(node)));
         node.tasks.spawn(upkeep::run(Arc::clone(node)));
@@ -225,14 +226,7 @@ impl DataPlane for Log {
         };
         let (is_last_copy, partition) = (failure.is_last_copy, failure.replica.to_string());
         let discards = lock(&replica.state).condition == Condition::Damaged && !is_last_copy;
-        if discards && node.keeps_damaged(replica.key) {
-            return false;
-        }
-        if discards && !node.has_intact_leader(replica.key).await {
-            tracing::warn!(
-                partition,
-                "keeping a damaged replica until a leader can read all records"
-            );
+        if discards && !node.may_discard(&replica, &partition).await {
             return false;
         }
         let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {

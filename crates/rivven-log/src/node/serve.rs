@@ -390,11 +390,11 @@ fn copy(node: &Arc<Node>, addressed: Addressed) -> Option<JoinHandle<Option<Answ
     let of = Arc::clone(node);
     Some(node.tasks.spawn(async move {
         replica.step_down_before(piece.epoch);
-        let (node, is_offered) = (
-            Arc::clone(&of),
-            of.offer_surplus(&replica, &piece).await.is_some(),
-        );
-        let store = move |storage: &mut Storage| match is_offered && node.make_way_for(key, storage, &piece) {
+        let is_prepared = of.offer_surplus(&replica, &piece).await.is_some()
+            && of.mend_before_truncation(&replica, &piece).await.is_some();
+        let node = Arc::clone(&of);
+        let store = move |storage: &mut Storage| match is_prepared && node.make_way_for(key, storage, &piece)
+        {
             true => storage.copy(piece),
             false => Ok(Answer::Refused),
         };

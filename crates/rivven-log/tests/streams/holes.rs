@@ -2,7 +2,8 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use rivven_cluster::{HealthState, TopicChange};
+use rivven_cluster::{Cluster, HealthState, TopicChange};
+use rivven_log::SetAside;
 
 use crate::rig::{Rig, append, check, flip_a_bit, record, until};
 
@@ -13,6 +14,70 @@ fn has(rig: &Rig, node: u64, offset: u64) -> bool {
     files
         .into_iter()
         .any(|bytes| String::from_utf8_lossy(&bytes).contains(&record))
+}
+
+/// Changes the setting as the `message` about a hole says.
+async fn accept_loss(rig: &Rig, message: &str) {
+    let setting = message.rsplit_once("--set ").unwrap().1.trim_end_matches('`');
+    let (key, value) = setting.split_once('=').unwrap();
+    let settings = [(key.to_owned(), Some(value.to_owned()))].into();
+    let change = TopicChange {
+        settings,
+        ..TopicChange::default()
+    };
+    rig.any().partitions().change_topic("log", change).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_is_truncated_although_the_record_before_the_cut_is_damaged() {
+    let truncate = async |is_lost: bool| {
+        let mut rig = Rig::start_as(3, true, |_| {}).await;
+        let (log, [behind, best]) = rig.create_on_two(0..10).await;
+        rig.stop(behind).await;
+        append(&log, 10..20).await;
+        rig.stop(best).await;
+        rig.elect_on_return(behind).await;
+        log.append("new").await.unwrap();
+        flip_a_bit(&rig.segments(best)[0]);
+        if is_lost {
+            flip_a_bit(&rig.segments(behind)[0]);
+        }
+        rig.boot(best).await;
+        if is_lost {
+            let message = until("the hole is reported", || rig.problem("plane-cannot-serve")).await;
+            accept_loss(&rig, &message).await;
+        }
+        let has_followed = || rig.replica(best).filter(|of| of.offsets.end == 11);
+        until("the replica has followed", has_followed).await;
+        let files = SetAside::list(&rig.store_dir(best)).unwrap();
+        assert_eq!(files[0].to_string(), "offsets 10 to 19 of log/0");
+        assert_eq!(has(&rig, best, 4), !is_lost);
+    };
+    tokio::join!(truncate(false), truncate(true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_serves_no_log_yet_is_not_taken_for_an_earlier_release() {
+    let mut rig = Rig::plain(3).await;
+    append(&rig.create(&[]).await, 0..100).await;
+    let [leader, follower, starting] = rig.whole(100).await;
+    rig.stop(starting).await;
+    let starting = Cluster::start(rig.config(starting).clone()).await.unwrap();
+    starting.wait_ready(crate::rig::PATIENCE).await.unwrap();
+    // Beside an earlier release, which cannot supply single batches, damage fails a replica.
+    [leader, follower]
+        .iter()
+        .for_each(|node| flip_a_bit(&rig.segments(*node)[1]));
+    let problems = || rig.nodes[&follower].cluster.status().problems;
+    let is_reported = || {
+        problems()
+            .into_iter()
+            .find(|problem| ["plane-impaired", "replica-failed"].contains(&&*problem.code))
+    };
+    assert_eq!(
+        until("the damage is reported", is_reported).await.code,
+        "plane-impaired"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,14 +152,7 @@ async fn records_that_no_replica_has_are_reported_until_their_loss_is_accepted()
     };
     unreadable().await;
 
-    let setting = message.rsplit_once("--set ").unwrap().1.trim_end_matches('`');
-    let (key, value) = setting.split_once('=').unwrap();
-    let settings = [(key.to_owned(), Some(value.to_owned()))].into();
-    let change = TopicChange {
-        settings,
-        ..TopicChange::default()
-    };
-    rig.any().partitions().change_topic("log", change).await.unwrap();
+    accept_loss(&rig, &message).await;
     rig.whole(110).await;
     let is_over = || {
         rig.problem("plane-cannot-serve")

@@ -224,15 +224,7 @@ async fn a_replica_whose_data_directory_was_replaced_does_not_pass_for_the_next_
 #[tokio::test(flavor = "multi_thread")]
 async fn the_best_copy_is_set_aside_if_its_replica_has_moved_away_after_an_unclean_election() {
     let mut rig = Rig::plain(3).await;
-    let spec = TopicSpec::new(1)
-        .replication_factor(2)
-        .setting("min-in-sync-replicas", "1");
-    rig.any().partitions().create_topic("log", spec).await.unwrap();
-    let log = LogClient::from(&rig.client).with_timeout(PATIENCE);
-    let log = log.partition("log", 0).await.unwrap();
-    append(&log, 0..10).await;
-    let both = || <[NodeId; 2]>::try_from(rig.in_sync()).ok();
-    let [best, behind] = until("both are in sync", both).await;
+    let (log, [best, behind]) = rig.create_on_two(0..10).await;
     rig.stop(behind).await;
     append(&log, 10..20).await;
     rig.stop(best).await;

@@ -133,6 +133,37 @@ impl Rig {
             .unwrap()
     }
 
+    /// Creates the topic `log` with two replicas, of which one suffices, and these records. Returns its leader first.
+    pub(crate) async fn create_on_two(&self, offsets: Range<u64>) -> (PartitionLog, [NodeId; 2]) {
+        let spec = TopicSpec::new(1)
+            .replication_factor(2)
+            .setting("min-in-sync-replicas", "1");
+        self.any().partitions().create_topic("log", spec).await.unwrap();
+        let log = LogClient::from(&self.client).with_timeout(PATIENCE);
+        let log = log.partition("log", 0).await.unwrap();
+        append(&log, offsets).await;
+        let both = || <[NodeId; 2]>::try_from(self.in_sync()).ok();
+        (log, until("two replicas are in sync", both).await)
+    }
+
+    /// Starts a node whose replica is behind, and elects it once no other leads.
+    pub(crate) async fn elect_on_return(&mut self, node: NodeId) {
+        self.boot(node).await;
+        let cluster = &self.nodes[&node].cluster;
+        cluster.wait_ready(PATIENCE).await.unwrap();
+        let partitions = cluster.partitions();
+        let is_leaderless = || {
+            partitions
+                .assignments()
+                .partition("log", 0)?
+                .leader()
+                .is_none()
+                .then_some(())
+        };
+        until("no replica leads", is_leaderless).await;
+        partitions.elect_unclean("log", 0, node, "gone").await.unwrap();
+    }
+
     pub(crate) async fn stop(&mut self, node: NodeId) {
         self.nodes.remove(&node).unwrap().cluster.shutdown().await;
     }

@@ -1,9 +1,8 @@
 //! Readers whose records an unclean election has removed.
 
-use rivven_cluster::{NodeId, TopicSpec};
-use rivven_log::{LogClient, LogError, Tail};
+use rivven_log::{LogError, Tail};
 
-use crate::rig::{PATIENCE, Rig, append, record, until};
+use crate::rig::{Rig, append, record};
 
 async fn read_up_to(tail: &mut Tail, end: u64) {
     while tail.offset() < end {
@@ -15,15 +14,7 @@ async fn read_up_to(tail: &mut Tail, end: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_learns_of_a_truncation_also_after_the_log_has_grown_again() {
     let mut rig = Rig::plain(3).await;
-    let spec = TopicSpec::new(1)
-        .replication_factor(2)
-        .setting("min-in-sync-replicas", "1");
-    rig.any().partitions().create_topic("log", spec).await.unwrap();
-    let log = LogClient::from(&rig.client).with_timeout(PATIENCE);
-    let log = log.partition("log", 0).await.unwrap();
-    append(&log, 0..10).await;
-    let both = || <[NodeId; 2]>::try_from(rig.in_sync()).ok();
-    let [behind, best] = until("two replicas are in sync", both).await;
+    let (log, [behind, best]) = rig.create_on_two(0..10).await;
     let (mut early, mut late) = (log.follow(0), log.follow(0));
     read_up_to(&mut early, 10).await;
     read_up_to(&mut late, 10).await;
@@ -35,12 +26,7 @@ async fn a_reader_learns_of_a_truncation_also_after_the_log_has_grown_again() {
     assert!(late.position().epoch > early.position().epoch);
 
     rig.kill(best).await;
-    rig.boot(behind).await;
-    let cluster = &rig.nodes[&behind].cluster;
-    cluster.wait_ready(PATIENCE).await.unwrap();
-    until("no replica leads", || rig.in_sync().is_empty().then_some(())).await;
-    let partitions = cluster.partitions();
-    partitions.elect_unclean("log", 0, behind, "gone").await.unwrap();
+    rig.elect_on_return(behind).await;
 
     // The log ends before the reader, and then beyond it.
     for new in [5, 30] {
