@@ -15,12 +15,15 @@ use std::{
 use anyhow::{Context, Result, bail};
 use futures_util::{StreamExt, stream};
 use nix::sys::signal::Signal;
-use tokio::process::Command;
+use tokio::{process::Command, sync::Semaphore};
 
 use crate::program;
 
 /// Interval of seeds that are run twice, to check that both runs give the same hash.
 const REPEAT_ONE_IN: u64 = 50;
+
+/// Seeds by which each job may get ahead of the one that is printed next, so that a slow seed leaves no core idle.
+const AHEAD: usize = 32;
 
 /// Minimum limit of processor time for a seed, in seconds. Unlike wall-clock time, it does not depend on other programs.
 const MIN_CPU_SECONDS: u64 = 120;
@@ -202,9 +205,12 @@ impl Sweep<'_> {
         println!("{}:", self.script);
         let begun = Instant::now();
         let (mut clean, mut dirty, mut counts) = (0_u64, Vec::new(), Counts::new());
-        let mut ran = stream::iter(seeds.clone())
-            .map(|seed| async move { (seed, self.run_seed(seed).await) })
-            .buffered(self.jobs);
+        let jobs = &Semaphore::new(self.jobs);
+        let run = |seed| async move {
+            let _job = jobs.acquire().await;
+            (seed, self.run_seed(seed).await)
+        };
+        let mut ran = stream::iter(seeds.clone()).map(run).buffered(self.jobs * AHEAD);
         while let Some((seed, ran)) = ran.next().await {
             let ran = ran?;
             print!("{}", ran.text);
