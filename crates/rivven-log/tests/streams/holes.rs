@@ -72,7 +72,7 @@ async fn a_node_that_serves_no_log_yet_is_not_taken_for_an_earlier_release() {
     let is_reported = || {
         problems()
             .into_iter()
-            .find(|problem| ["plane-impaired", "replica-failed"].contains(&&*problem.code))
+            .find(|problem| ["plane-impaired", "replica-failed"].contains(&problem.code))
     };
     assert_eq!(
         until("the damage is reported", is_reported).await.code,
