@@ -219,7 +219,7 @@ impl<'a> Run<'a> {
             shell.stdout(output.try_clone()?).stderr(output);
         }
         match step.mode {
-            Mode::Plain => &mut shell,
+            Mode::Plain | Mode::Optimised => &mut shell,
             Mode::Lint => shell
                 .env("CARGO_TARGET_DIR", &self.dir)
                 .env("CARGO_INCREMENTAL", "0"),

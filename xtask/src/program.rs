@@ -11,17 +11,14 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use cargo_metadata::MetadataCommand;
 
+/// Options of cargo for the profile `sweep`. All its builds have them, so that they share their work.
+pub(crate) const SWEEP: &str = "--profile sweep --config .cargo/sweep.toml";
+
 /// Builds the program `name`, and returns its path. The default profile is that of `cargo run`.
 ///
 /// No package is selected, so the features are those of the whole workspace, and the builds of the tests are reused.
 pub(crate) fn build(root: &Path, name: &str, profile: Option<&str>) -> Result<PathBuf> {
-    let target = target_directory(root)?;
-    build_in(
-        Command::new("cargo").current_dir(root),
-        &target,
-        (name, &[]),
-        profile.unwrap_or("dev"),
-    )
+    build_with(root, name, &[], profile)
 }
 
 /// Builds the program `name` like [`build`], with the feature of its package that it requires.
@@ -30,43 +27,24 @@ pub(crate) fn build_with_feature(
     (name, feature): (&str, &str),
     profile: Option<&str>,
 ) -> Result<PathBuf> {
-    let (target, profile) = (target_directory(root)?, profile.unwrap_or("dev"));
-    build_in(
-        Command::new("cargo").current_dir(root),
-        &target,
-        (name, &["--features", feature]),
-        profile,
-    )
+    build_with(root, name, &["--features", feature], profile)
 }
 
-/// Builds the program `name` with `--cfg` and the name `cfg`, in a directory of its own, so that no other build gets
-/// it.
-pub(crate) fn build_with_cfg(root: &Path, name: &str, profile: &str, cfg: &str) -> Result<PathBuf> {
-    let target = target_directory(root)?.join(cfg);
-    let flags = format!("{} --cfg {cfg}", std::env::var("RUSTFLAGS").unwrap_or_default());
+fn build_with(root: &Path, name: &str, options: &[&str], profile: Option<&str>) -> Result<PathBuf> {
     let mut cargo = Command::new("cargo");
-    cargo
-        .current_dir(root)
-        .env("RUSTFLAGS", flags)
-        .env("CARGO_TARGET_DIR", &target);
-    build_in(&mut cargo, &target, (name, &[]), profile)
-}
-
-fn build_in(
-    cargo: &mut Command,
-    target: &Path,
-    (name, options): (&str, &[&str]),
-    profile: &str,
-) -> Result<PathBuf> {
-    let status = cargo
-        .args(["build", "--quiet", "--bin", name, "--profile", profile])
-        .args(options)
-        .status()
-        .context("cannot run cargo; is it in PATH?")?;
+    cargo.args(["build", "--quiet", "--bin", name]).args(options);
+    match profile {
+        Some("sweep") => cargo.args(SWEEP.split(' ')),
+        Some(profile) => cargo.args(["--profile", profile]),
+        None => &mut cargo,
+    };
+    let status = cargo.current_dir(root).status();
+    let status = status.context("cannot run cargo; is it in PATH?")?;
     ensure!(status.success(), "{name} does not build");
-    let folder = if profile == "dev" { "debug" } else { profile };
     let file = format!("{name}{}", std::env::consts::EXE_SUFFIX);
-    Ok(target.join(folder).join(file))
+    Ok(target_directory(root)?
+        .join(profile.unwrap_or("debug"))
+        .join(file))
 }
 
 /// Builds the program `name` of an earlier commit, and returns its path. Its source and builds are kept in the target

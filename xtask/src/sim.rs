@@ -136,11 +136,8 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
     if args.trace.is_some() && count != 1 {
         bail!("--trace writes down one seed; give --seeds one");
     }
-    let program = if args.soak {
-        build_for_soak(root)?
-    } else {
-        program::build(root, "rivven-sim", args.release.then_some("sweep"))?
-    };
+    let profile = args.soak.then_some("soak").or(args.release.then_some("sweep"));
+    let program = program::build(root, "rivven-sim", profile)?;
     let scripts = scripts(&program, &args.scenario)?;
     let cores = || std::thread::available_parallelism().map_or(1, Into::into);
     let jobs = args.jobs.unwrap_or_else(cores).max(1);
@@ -166,11 +163,6 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
         clean &= runtime.block_on(sweep.run(seeds.clone()))?;
     }
     Ok(clean)
-}
-
-/// Builds the fastest simulator. `--defects` shares it, so it can plant a defect, but does so only on request.
-fn build_for_soak(root: &Path) -> Result<PathBuf> {
-    program::build_with_cfg(root, "rivven-sim", "soak", "rivven_planted_defects")
 }
 
 /// Names of the requested scenarios.

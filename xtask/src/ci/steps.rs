@@ -1,9 +1,10 @@
 //! Tables of the checks.
 
 use self::{
-    Mode::{Bench, Lint, Plain, Sweep},
+    Mode::{Bench, Lint, Optimised, Plain, Sweep},
     Queue::{Background, Foreground},
 };
+use crate::program::SWEEP;
 
 /// Name of a step, and the arguments of cargo, separated by spaces.
 type Row = (&'static str, &'static str);
@@ -28,26 +29,26 @@ const EVERY_CHANGE: &[(Queue, Part)] = &[
     (Background, ("simulations", Plain, Some("build"), &[SIMULATED_TESTS, SIMULATIONS])),
 ];
 
-/// Additional checks of `--long`. The foreground begins with the parts that need no optimised build.
+/// Additional checks of `--long`. The foreground begins with parts that need no optimised build, and ends with those
+/// that mostly compile, and so leave nothing to the background.
 #[rustfmt::skip]
 const LONG: &[(Queue, Part)] = &[
     (Foreground, ("all-mistakes", Plain, None, &[&[ALL_MISTAKES]])),
-    (Foreground, ("upgrades", Plain, None, &[UPGRADES])),
     (Foreground, ("peers", Plain, None, &[PEERS])),
     (Foreground, ("nemesis-3", Plain, Some("optimised"), &[&[NEMESIS_3]])),
     (Foreground, ("nemesis-5", Plain, Some("optimised"), &[&[NEMESIS_5]])),
-    (Foreground, ("sweeps", Sweep, Some("optimised-tests"), &[FIRST_TIER])),
-    (Foreground, ("sweeps-of-components", Sweep, Some("optimised-tests"), &[COMPONENT_TESTS])),
-    (Foreground, ("sweeps-of-clusters", Sweep, Some("optimised-tests"), &[CLUSTER_TESTS])),
+    (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
+    (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
+    (Foreground, ("sweeps-of-clusters", Sweep, Some("optimised"), &[CLUSTER_TESTS])),
     (Foreground, ("benchmarks", Bench, Some("optimised"), &[BENCHMARKS])),
-    (Foreground, ("installs", Plain, None, &[INSTALLS])),
     (Foreground, ("arm", Plain, None, &[&[ARM]])),
-    (Background, ("optimised", Plain, None, &[&[OPTIMISED]])),
-    (Background, ("optimised-tests", Plain, None, &[&[OPTIMISED_TESTS]])),
-    (Background, ("operator-seeds", Plain, None, &[&[OPERATOR_SEEDS, DEFECTS]])),
+    (Foreground, ("installs", Plain, None, &[INSTALLS])),
+    (Foreground, ("upgrades", Plain, None, &[UPGRADES])),
+    (Background, ("optimised", Optimised, None, &[&[OPTIMISED]])),
     (Background, ("seeds", Plain, None, &[SEEDS])),
     (Background, ("sick-seeds", Plain, None, &[SICK_SEEDS])),
     (Background, ("sweeps-of-simulations", Sweep, None, &[SIMULATED_TESTS])),
+    (Background, ("operator-seeds", Plain, None, &[&[DEFECTS, OPERATOR_SEEDS]])),
     (Background, ("macos-windows", Plain, None, &[&[MACOS_WINDOWS]])),
 ];
 
@@ -132,10 +133,8 @@ const HOSTS: &[Row] = &[
     ("systemd", "xtask systemd --require"),
 ];
 
-const OPTIMISED: Row = ("optimised", "build --workspace --bins --profile sweep");
-
 #[rustfmt::skip]
-const OPTIMISED_TESTS: Row = ("optimised-tests", "test --workspace --no-run --lib --bins --test * --profile sweep");
+const OPTIMISED: Row = ("build-optimised", "test --workspace --no-run --lib --bins --test *");
 
 #[rustfmt::skip]
 const SEEDS: &[Row] = &[
@@ -161,7 +160,7 @@ const UPGRADES: &[Row] = &[
 ];
 
 #[rustfmt::skip]
-const OPERATOR_SEEDS: Row = ("seeds-operator", "xtask sim --soak --seeds 0..1150 --seconds 30 --scenario operator");
+const OPERATOR_SEEDS: Row = ("seeds-operator", "xtask sim --release --seeds 0..1150 --seconds 30 --scenario operator");
 const DEFECTS: Row = ("defects", "xtask sim --defects");
 const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts all-mistakes");
 
@@ -221,6 +220,8 @@ pub(super) enum Mode {
     Plain,
     /// In a target directory of their own, because cargo locks it.
     Lint,
+    /// In the profile `sweep`.
+    Optimised,
     /// Optimised, with all seeds and the ignored tests.
     Sweep,
     /// As a short run of the named benchmark, which shows that it works.
@@ -247,13 +248,14 @@ pub(super) fn all(long: bool) -> Vec<Step> {
         for (name, command) in tables.concat() {
             let (name, command) = match mode {
                 Plain | Lint => (name.to_owned(), command.to_owned()),
+                Optimised => (name.to_owned(), format!("{command} {SWEEP}")),
                 Sweep => (
                     format!("sweep-{name}"),
-                    format!("{command} --profile sweep -- --include-ignored"),
+                    format!("{command} {SWEEP} -- --include-ignored"),
                 ),
                 Bench => (
                     name.to_owned(),
-                    format!("run --quiet --profile sweep --bin xtask -- bench {command} --quick"),
+                    format!("run --quiet {SWEEP} --bin xtask -- bench {command} --quick"),
                 ),
             };
             steps.push(Step {

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
-use super::{NOT_OVER, Sweep, build_for_soak};
+use super::{NOT_OVER, Sweep};
+use crate::program;
 
 /// Defects, and the scenario that finds them soonest. The code calls `rivven_types::is_planted` with their names.
 const DEFECTS: &[(&str, &str)] = &[
@@ -60,7 +61,11 @@ const SEEDS: u64 = 20;
 
 /// Searches for each defect. Returns `false` if too many were missed.
 pub(super) fn find(root: &Path) -> Result<bool> {
-    let program = build_for_soak(root)?;
+    ensure!(
+        std::env::var_os("RUSTFLAGS").is_none(),
+        "RUSTFLAGS overrides .cargo/sweep.toml, so no defect would be planted; unset it"
+    );
+    let program = program::build(root, "rivven-sim", Some("sweep"))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
