@@ -38,6 +38,10 @@ fn build_with(root: &Path, name: &str, options: &[&str], profile: Option<&str>) 
         Some(profile) => cargo.args(["--profile", profile]),
         None => &mut cargo,
     };
+    // Cargo ignores the flags of the file if this variable is set.
+    if let (Some("sweep"), Ok(flags)) = (profile, std::env::var("RUSTFLAGS")) {
+        cargo.env("RUSTFLAGS", format!("{flags} --cfg rivven_planted_defects"));
+    }
     let status = cargo.current_dir(root).status();
     let status = status.context("cannot run cargo; is it in PATH?")?;
     ensure!(status.success(), "{name} does not build");

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use super::{NOT_OVER, Sweep};
 use crate::program;
@@ -61,10 +61,6 @@ const SEEDS: u64 = 20;
 
 /// Searches for each defect. Returns `false` if too many were missed.
 pub(super) fn find(root: &Path) -> Result<bool> {
-    ensure!(
-        std::env::var_os("RUSTFLAGS").is_none(),
-        "RUSTFLAGS overrides .cargo/sweep.toml, so no defect would be planted; unset it"
-    );
     let program = program::build(root, "rivven-sim", Some("sweep"))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
