@@ -2,8 +2,10 @@
 
 use rivven_kv::{KvReadError, Refusal};
 use rivven_partition::PartitionError;
-use rivven_raft_proto::ProposeError;
-use rivven_raft_proto::clients::load::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
+use rivven_raft_proto::{
+    ProposeError,
+    error::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS},
+};
 use rivven_transport::Outcome;
 
 /// Failure of a write. [`WriteError::outcome`] tells whether it may have taken effect.

@@ -13,8 +13,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use rivven_kv::Refusal;
 use rivven_raft_proto::{
     Consistency, ProposeError, Read, ReadError, StateMachine,
-    clients::abandonment::read_error,
-    error::{leader_replaced, not_leader},
+    error::{leader_replaced, not_leader, read_error},
     wire::{ProposeResponse, Query, RelayQuery, WireQuery, WireQueryResponse, WireWait},
 };
 use rivven_transport_rpc::{CallCtx, CallError, Method, TaskGroup, Transport};

@@ -11,7 +11,7 @@ use futures_util::{
     future::{BoxFuture, Either, select},
 };
 use rivven_kv::Refusal;
-pub use rivven_raft_proto::clients::load::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
+pub use rivven_raft_proto::error::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
 use rivven_raft_proto::{
     ProposeError, StateMachine,
     command::Sender,

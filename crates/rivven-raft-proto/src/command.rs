@@ -5,6 +5,7 @@ pub(super) mod client;
 use std::fmt;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 
 pub use client::{CLIENT_COMMANDS_LEVEL, Client, ClientCommand, OWN_LEASES_LEVEL, Sender, encode};
 
@@ -44,3 +45,15 @@ impl fmt::Debug for LogCommand {
 
 /// Size limit in bytes of an encoded command. Larger commands are refused before they are proposed.
 pub const MAX_COMMAND_BYTES: usize = 4 << 20;
+
+/// Decodes a value that must fill `bytes`. postcard ignores what follows a value, such as a field that another release
+/// has appended.
+///
+/// # Errors
+/// The bytes are not exactly one value of this type.
+pub fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match postcard::take_from_bytes(bytes).map_err(|error| error.to_string())? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(format!("{} bytes follow its last known field", rest.len())),
+    }
+}

@@ -1,7 +1,5 @@
 //! Consistency of reads.
 
-pub mod read_index;
-
 /// Consistency of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]

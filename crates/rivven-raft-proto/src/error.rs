@@ -249,3 +249,16 @@ impl From<KvReadError> for ReadError {
         Self::Revision(error)
     }
 }
+
+/// Error of a read that is refused because of the history of a node.
+pub fn read_error(
+    Refusal {
+        code, message: cause, ..
+    }: Refusal,
+) -> ReadError {
+    match code.as_str() {
+        CLUSTER_RECOVERED => ReadError::Abandoned { cause },
+        OTHER_FOUNDING => ReadError::OtherFounding { cause },
+        _ => ReadError::Stopped { cause },
+    }
+}

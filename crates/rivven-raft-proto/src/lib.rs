@@ -4,16 +4,13 @@
 //! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
-pub mod clients;
 pub mod command;
 pub mod config;
 pub mod consistency;
-pub mod erased;
 pub mod error;
 mod kv;
 pub mod machine;
 pub mod observer;
-pub mod snapshots;
 pub mod system;
 pub mod watch;
 pub mod wire;

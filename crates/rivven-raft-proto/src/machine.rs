@@ -336,7 +336,7 @@ pub fn not_allowed(role: Option<Role>) -> Refusal {
 }
 
 /// Refusal of an action on keys that the caller's certificate does not grant.
-pub(crate) fn key_not_granted(keys: &KeyGrants) -> Refusal {
+pub fn key_not_granted(keys: &KeyGrants) -> Refusal {
     let message = format!(
         "the certificate of this client allows no more than: {keys}; use those keys, or another certificate"
     );

@@ -1,13 +1,6 @@
-//! Watches of keys: their start, updates and errors, and the parts with which a node serves them.
+//! Watches of keys: their start, updates and errors.
 
-pub mod feed;
-pub mod listings;
-mod range_index;
-pub mod readers;
-pub mod session;
 pub mod wire;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rivven_kv::{KvEntry, KvEvent, KvReadError, MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS, Refusal};
 
@@ -101,18 +94,4 @@ impl From<ReadError> for KvWatchError {
             },
         }
     }
-}
-
-/// Bytes counted for a change in addition to its key and values.
-const EVENT_OVERHEAD_BYTES: usize = 160;
-
-/// Memory that a change holds, in bytes.
-fn event_bytes(event: &KvEvent) -> usize {
-    let value = |entry: &Option<KvEntry>| entry.as_ref().map_or(0, |entry| entry.value.len());
-    event.key.len() + value(&event.entry) + value(&event.previous) + EVENT_OVERHEAD_BYTES
-}
-
-/// Locks state that no critical section can leave inconsistent.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,14 +6,16 @@ use std::{fmt, num::NonZeroU64, time::Duration};
 
 use rivven_raft_proto::{
     RIVVEN_FEATURE, RaftConfig, StartError, StateMachine,
-    snapshots::SnapshotRule,
     system::{Features, membership::Replace},
 };
 use rivven_raft_store::{NodeDir, SimulatedDisk, WriterMode};
 use rivven_transport_rpc::{Router, TaskGroup, Transport};
 
 use self::start::Settings;
-use crate::{Fabric, JoinAs, KvStore, RaftNode, runtime::scope::ClockSpeed, state::applied::Shared};
+use crate::{
+    Fabric, JoinAs, KvStore, RaftNode, runtime::scope::ClockSpeed, snapshots::SnapshotRule,
+    state::applied::Shared,
+};
 
 /// Settings of a node. [`Self::start`] starts it.
 pub struct RaftBuilder<S: StateMachine> {

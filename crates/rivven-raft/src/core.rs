@@ -9,6 +9,7 @@ pub(crate) mod give_way;
 pub(crate) mod hand_over;
 pub(crate) mod later_commit;
 pub(crate) mod leader_lease;
+mod log_clock;
 pub(crate) mod log_disk;
 pub(crate) mod log_upkeep;
 pub(crate) mod network;

@@ -2,12 +2,14 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
 };
 
 use rivven_raft_proto::StartError;
 use rivven_raft_store::NodeDir;
-use rivven_transport_rpc::{LocalIdentity, MemoryNetwork, MemoryNetworkError, Router, Transport};
+use rivven_transport_rpc::{
+    LocalIdentity, MemoryNetwork, MemoryNetworkError, Router, Transport, internal::lock,
+};
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::runtime;
 
@@ -47,11 +49,6 @@ struct NamedFabric {
 
 /// Fabrics in use. A fabric exists while a node uses it.
 static NAMED: Mutex<Vec<NamedFabric>> = Mutex::new(Vec::new());
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No critical section can leave the value inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn random_bytes() -> [u8; 16] {
     let (high, low) = (u128::from(entropy()), u128::from(entropy()));

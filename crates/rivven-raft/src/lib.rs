@@ -22,6 +22,7 @@ mod node;
 mod offline;
 mod runtime;
 mod service;
+mod snapshots;
 mod state;
 mod status;
 mod types;
@@ -44,7 +45,7 @@ pub use offline::{
 };
 #[doc(hidden)]
 pub use rivven_raft_proto::config::skipped_heartbeats;
-pub use rivven_raft_proto::snapshots::rate::MIN_SNAPSHOT_RATE;
+pub use snapshots::rate::MIN_SNAPSHOT_RATE;
 pub use status::{Leadership, NoLeader, RaftStatus, RaftWatch, Role, StatusChange, StatusUpdate};
 
 #[cfg(feature = "signed-backups")]

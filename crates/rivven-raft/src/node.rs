@@ -15,6 +15,7 @@ pub(crate) mod membership;
 pub(crate) mod propose;
 pub(crate) mod quorum;
 pub(crate) mod read;
+mod read_index;
 pub(crate) mod read_request;
 mod sessions;
 pub(crate) mod transfer;
@@ -31,12 +32,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use openraft::{async_runtime::watch::WatchReceiver, errors::RaftError};
 use rivven_raft_client::submit::{BatchForwarder, ProposalLimits};
 use rivven_raft_proto::{
-    CommandObserver, InitializeError, StartError, StateMachine, TransferError,
-    clients::{abandonment::Abandonment, load::ClientLoads, reply_cache::ReplyCache},
-    config::Timing,
-    consistency::read_index::ReadIndexBatchers,
-    error::Down,
-    snapshots::{SnapshotState, rate::SnapshotRate},
+    CommandObserver, InitializeError, StartError, StateMachine, TransferError, config::Timing, error::Down,
     system::Levels,
 };
 use rivven_raft_store::NodeDir;
@@ -44,6 +40,15 @@ use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Transport};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::sync::{Semaphore, watch};
 
+use self::{
+    append_order::AppendOrder,
+    clients::{abandonment::Abandonment, load::ClientLoads, reply_cache::ReplyCache},
+    cut_off::CutOff,
+    divergence::compare_replicas,
+    leader_signs::LeaderSigns,
+    membership::Driver,
+    read_index::ReadIndexBatchers,
+};
 use crate::{
     Fabric, NoLeader, RaftStatus, RaftWatch,
     core::{
@@ -53,11 +58,8 @@ use crate::{
         vote_lease::VoteLease,
         write_metrics::WriteMetrics,
     },
-    node::{
-        append_order::AppendOrder, cut_off::CutOff, divergence::compare_replicas, leader_signs::LeaderSigns,
-        membership::Driver,
-    },
     runtime::scope::NodeScope,
+    snapshots::{SnapshotState, rate::SnapshotRate},
     state::{
         applied::Shared,
         snapshot::{ReceiveSlot, Snapshots},

@@ -5,7 +5,7 @@ mod table;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -14,7 +14,7 @@ use std::{
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use rivven_kv::{ChangePosition, KeyRange, Refusal};
 use rivven_raft_proto::watch::wire::{MAX_WAIT, PollWatches, Turn, WatchAnswer, WatchPoll, WatchResults};
-use rivven_transport_rpc::{CallCtx, CallError, Transport};
+use rivven_transport_rpc::{CallCtx, CallError, Transport, internal::lock};
 use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
@@ -296,9 +296,4 @@ fn failure(error: CallError) -> End {
         )))),
         error => End::Failed(error.to_string()),
     }
-}
-
-/// Locks state that no critical section can leave inconsistent.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

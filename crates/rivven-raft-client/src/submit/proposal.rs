@@ -8,10 +8,9 @@ use rivven_raft_proto::{
     MAX_COMMAND_BYTES, ProposeError, SessionId, StateMachine,
     command::{
         self, ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM,
-        Sender,
+        Sender, decode_exact,
     },
-    erased::{Needs, decode_exact},
-    system::{Reply, SessionTag, SystemCommand, SystemResponse},
+    system::{Needs, Reply, SessionTag, SystemCommand, SystemResponse},
 };
 use serde::de::DeserializeOwned;
 

@@ -28,7 +28,10 @@ pub enum Reply {
 
 impl Reply {
     /// Encodes a tag byte, followed by the response or the refusal.
-    pub(crate) fn encode(&self) -> Result<Bytes, postcard::Error> {
+    ///
+    /// # Errors
+    /// postcard cannot encode the refusal.
+    pub fn encode(&self) -> Result<Bytes, postcard::Error> {
         Ok(match self {
             Self::Response(response) => tagged(RESPONSE, response),
             Self::Refused(refusal) => tagged(REFUSED, &postcard::to_allocvec(refusal)?),
@@ -60,6 +63,9 @@ fn tagged(tag: u8, rest: &[u8]) -> Bytes {
 }
 
 /// Encodes a response directly after its tag byte, which saves a copy.
-pub(crate) fn encode_response<T: serde::Serialize>(response: &T) -> Result<Bytes, postcard::Error> {
+///
+/// # Errors
+/// postcard cannot encode the type.
+pub fn encode_response<T: serde::Serialize>(response: &T) -> Result<Bytes, postcard::Error> {
     postcard::to_extend(response, vec![RESPONSE]).map(Bytes::from)
 }

@@ -3,7 +3,7 @@
 use std::{io, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_raft_proto::{Consistency, ReadError, erased::contain};
+use rivven_raft_proto::{Consistency, ReadError};
 use rivven_raft_store::write_snapshot;
 use tokio::{
     sync::OwnedSemaphorePermit,
@@ -13,7 +13,10 @@ use tokio::{
 use super::{Backup, BackupError};
 use crate::{
     node::Inner,
-    state::snapshot::{SnapshotData, Snapshots},
+    state::{
+        erased::contain,
+        snapshot::{SnapshotData, Snapshots},
+    },
     types::{SnapshotMeta, codec::LogCodec},
 };
 

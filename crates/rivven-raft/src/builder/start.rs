@@ -8,11 +8,9 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_raft_proto::snapshots::rate::SnapshotRate;
 use rivven_raft_proto::{
     InitializeError, RaftConfig, StartError,
     config::Timing,
-    snapshots::{DEFAULT_MAX_GROWTH_BYTES, SnapshotRule},
     system::membership::{MAX_VOTERS as MAX_VOTER_TARGET, Policy, Replace},
 };
 use rivven_raft_store::{MemLogStore, NodeDir, SimulatedDisk, WriterMode};
@@ -40,6 +38,7 @@ use crate::{
         scope::{ClockSpeed, NodeScope, entropy},
     },
     service,
+    snapshots::{DEFAULT_MAX_GROWTH_BYTES, SnapshotRule, rate::SnapshotRate},
     state::{applied::Shared, snapshot::Snapshots},
     types::Member,
 };

@@ -12,17 +12,15 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
 };
-use rivven_raft_proto::{
-    erased::{ErasedSnapshot, contain},
-    snapshots::{AppliedBytes, LogGrowth, SnapshotState},
-    system::System,
-};
+use rivven_raft_proto::system::System;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
     runtime::scope::NodeScope,
+    snapshots::{AppliedBytes, LogGrowth, SnapshotState},
     state::{
-        applied::{Decoded, Shared},
+        applied::Shared,
+        erased::{ErasedSnapshot, contain, decoded::Decoded},
         snapshot::{SnapshotData, Snapshots},
     },
     types::{LogEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},

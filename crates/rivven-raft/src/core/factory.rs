@@ -10,12 +10,7 @@ use std::{
 };
 
 use openraft::{Config, Raft, RaftLogReader, SnapshotPolicy, storage::RaftLogStorage};
-use rivven_raft_proto::{
-    StartError,
-    config::Timing,
-    snapshots::{SnapshotRule, SnapshotState, rate::SnapshotRate},
-    system::membership::Policy,
-};
+use rivven_raft_proto::{StartError, config::Timing, system::membership::Policy};
 use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
 use rivven_transport_rpc::Transport;
 use rivven_types::NodeId;
@@ -39,6 +34,7 @@ use crate::{
         write_metrics::{WriteMetrics, report_lag},
     },
     runtime::scope::NodeScope,
+    snapshots::{SnapshotRule, SnapshotState, rate::SnapshotRate},
     state::{applied::Shared, snapshot::Snapshots},
     status::StatusSource,
     types::{TypeConfig, codec::LogCodec},

@@ -3,13 +3,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_raft_proto::snapshots::{Failure, LogGrowth, SnapshotState};
 use tokio::{
     sync::watch,
     time::{sleep_until, timeout},
 };
 
-use crate::{core::CoreHandle, state::snapshot::Snapshots};
+use crate::{
+    core::CoreHandle,
+    snapshots::{Failure, LogGrowth, SnapshotState},
+    state::snapshot::Snapshots,
+};
 
 /// Interval at which the core is asked again for a snapshot. A snapshot in progress is not affected; a core that
 /// still replays its log ignores requests without notice.

@@ -3,15 +3,19 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use rivven_raft_client::submit::may_retry;
-use rivven_raft_proto::system::{
-    SystemCommand,
-    log_clock::{LogClock, MAX_ADVANCE},
-};
+use rivven_raft_proto::system::SystemCommand;
 use rivven_transport_rpc::internal::Ticks;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::{core::CoreHandle, state::applied::Shared, status::StatusSource};
+use crate::{
+    core::{
+        CoreHandle,
+        log_clock::{LogClock, MAX_ADVANCE},
+    },
+    state::applied::Shared,
+    status::StatusSource,
+};
 
 /// Interval at which the leader proposes ticks while the state depends on time.
 ///

@@ -1,13 +1,16 @@
-//! Clients of a node, as the replicated state knows them.
+//! Clients of a node: their names in the replicated state, their load, and the replies kept for them.
+
+pub(crate) mod abandonment;
+pub(crate) mod load;
+pub(crate) mod reply_cache;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft_proto::{
-    StateMachine, clients::load::InFlight, command::CLIENT_COMMANDS_LEVEL, wire::ProposeResponse,
-};
+use rivven_raft_proto::{StateMachine, command::CLIENT_COMMANDS_LEVEL, wire::ProposeResponse};
 use rivven_transport_rpc::identity::Principal;
 use tokio::time::Instant;
 
+use self::load::InFlight;
 use crate::{
     RaftNode, Refusal,
     node::{Inner, cut_off::without_leader},

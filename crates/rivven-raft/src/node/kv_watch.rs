@@ -7,20 +7,17 @@ use std::{
 };
 
 use futures_util::Stream;
-use rivven_raft_proto::{
-    KvUpdate, KvWatchError, StateMachine, WatchFrom,
-    erased::typed,
-    watch::{
-        SNAPSHOT_KEYS,
-        feed::{Signal, Subscription, Taken},
-    },
-};
+use rivven_raft_proto::{KvUpdate, KvWatchError, StateMachine, WatchFrom, watch::SNAPSHOT_KEYS};
 use tokio::time::Instant;
 
 use crate::{
     KeyRange, KvEntry, KvEvent, KvReadError, KvStore, RaftNode,
     node::cut_off::{CutOff, GRACE},
-    state::applied::Shared,
+    state::{
+        applied::Shared,
+        erased::typed,
+        readers::feed::{Signal, Subscription, Taken},
+    },
     status::StatusSource,
 };
 

@@ -16,9 +16,8 @@ use rivven_raft_client::{
 use rivven_raft_proto::{
     FinalizeError, ProposeError, StateMachine,
     command::{CLIENT_COMMANDS_LEVEL, LogCommand, Sender},
-    erased::Needs,
     error::leader_replaced,
-    system::SystemCommand,
+    system::{Needs, SystemCommand},
     wire::ProposeResponse,
 };
 use rivven_transport_rpc::{CallError, identity::Principal};

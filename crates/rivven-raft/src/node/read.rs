@@ -10,15 +10,16 @@ use openraft::{
 };
 use rivven_raft_client::submit::RETRY_INTERVAL;
 use rivven_raft_proto::{
-    Consistency, Read, ReadError, StateMachine,
-    consistency::{Freshness, read_index::ReadIndexFailure},
-    erased::{ErasedMachine, typed},
-    error::not_leader,
+    Consistency, Read, ReadError, StateMachine, consistency::Freshness, error::not_leader,
 };
 use rivven_types::{Backoff, NodeId};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{RaftNode, node::Inner};
+use crate::{
+    RaftNode,
+    node::{Inner, read_index::ReadIndexFailure},
+    state::erased::{ErasedMachine, typed},
+};
 
 /// Default time limit of a read.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);

@@ -9,7 +9,6 @@ use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
 use rivven_raft_proto::{
     Refounding, RefoundingCause, StateMachine,
-    erased::MachineType,
     system::{Features, Levels},
 };
 use rivven_raft_store::{LogOptions, NodeDir, RedbLogStore, SnapshotError, WriterMode};
@@ -21,7 +20,7 @@ use super::{
     voters,
 };
 use crate::{
-    state::applied::Decoded,
+    state::erased::{MachineType, decoded::Decoded},
     types::{self, TypeConfig, codec::LogCodec},
 };
 

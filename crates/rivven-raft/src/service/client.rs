@@ -7,11 +7,13 @@ use futures_util::FutureExt as _;
 use rivven_raft_client::submit::{Proposal, Proposer, none_done};
 use rivven_raft_proto::{
     Consistency, ReadError,
-    command::{ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
-    erased::{ErasedMachine, MachineType, Needs, decode_exact},
+    command::{
+        ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM,
+        decode_exact,
+    },
     machine::not_allowed,
     observer::Observer,
-    system::{SessionTag, SystemCommand},
+    system::{Needs, SessionTag, SystemCommand},
     wire::{
         ANSWER_BYTES, MAX_BATCH, MAX_QUERY_WAIT_MS, ProposeResponse, WireHistory, WireMembers, WireProposal,
         WireQuery, WireQueryResponse, WireWait,
@@ -31,6 +33,7 @@ use crate::{
         reject::{malformed, stopped},
         relay,
     },
+    state::erased::{ErasedMachine, MachineType},
 };
 
 /// Part that the caller expects of this node.

@@ -6,10 +6,7 @@ use rivven_kv::KvAnswer;
 use rivven_raft_proto::{
     machine::not_allowed,
     observer::Observer,
-    watch::{
-        session::Session,
-        wire::{MAX_PER_CALL, MAX_WAIT, Turn, WatchAnswer, WatchPoll, WatchResults},
-    },
+    watch::wire::{MAX_PER_CALL, MAX_WAIT, Turn, WatchAnswer, WatchPoll, WatchResults},
 };
 use rivven_transport_rpc::{Caller, Rejection, identity::Principal};
 use rivven_types::NodeId;
@@ -20,7 +17,7 @@ use crate::{
     node::Inner,
     runtime::scope::entropy,
     service::reject::{malformed, stopped},
-    state::applied::Shared,
+    state::{applied::Shared, readers::session::Session},
 };
 
 /// Number of sessions from which a leader spreads new ones over the members. Below it, a client saves a second

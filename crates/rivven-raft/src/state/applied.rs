@@ -14,30 +14,30 @@ use rivven_raft_proto::{
         Client, ClientCommand, LogCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION,
         NAMESPACE_SYSTEM,
     },
-    erased::{
-        Answer, ErasedMachine, ErasedSnapshot, MachineType, at, contain, erase, not_decoded, not_encoded,
-        typed,
-    },
-    snapshots::{LogGrowth, SnapshotRule},
     system::{
         Admission, Features, Numbers, Published, Reply, SessionTag, System, SystemCommand, SystemResponse,
         body_crc, encode_system_response, membership::SenderCheck,
     },
-    watch::readers::Readers,
 };
 use tokio::sync::{Mutex, RwLock, watch};
 
 use super::member_events::Journal;
 use crate::{
-    state::snapshot::SnapshotData,
+    snapshots::{LogGrowth, SnapshotRule},
+    state::{
+        erased::{
+            Answer, ErasedMachine, ErasedSnapshot, MachineType, at, contain, decoded::Decoded, erase,
+            not_decoded, not_encoded, typed,
+        },
+        readers::Readers,
+        snapshot::SnapshotData,
+    },
     types::{
         LogEntry, LogId, LogReply, SnapshotMeta, StoredMembership, TypeConfig,
         codec::{KIND_BLANK, KIND_COMMAND, KIND_MEMBERSHIP},
         term_of,
     },
 };
-
-pub(crate) use rivven_raft_proto::erased::decoded::Decoded;
 
 /// State machine shared between the core, which applies entries, and readers.
 ///

@@ -3,11 +3,12 @@
 use std::{
     io::{self, Read, Write},
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use bytes::Bytes;
 use rivven_raft_store::{SnapshotFile, SnapshotReceiver, SnapshotStore, SnapshotTransfer};
+use rivven_transport_rpc::internal::lock;
 
 use crate::types::{SnapshotMeta, TypeConfig, codec::LogCodec};
 
@@ -196,11 +197,6 @@ fn keep_in_memory(
     kept.push((meta.clone(), bytes.clone()));
     let surplus = kept.len().saturating_sub(KEPT);
     kept.drain(..surplus);
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No critical section can leave the list inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl SnapshotData {

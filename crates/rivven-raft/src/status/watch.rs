@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use futures_util::Stream;
 use openraft::async_runtime::watch::WatchReceiver;
-use rivven_raft_proto::snapshots::SnapshotState;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -14,6 +13,7 @@ use super::{
     quorum::LastQuorum,
     source::{Life, Metrics, StatusSource},
 };
+use crate::snapshots::SnapshotState;
 
 /// Watch of a node's status.
 ///

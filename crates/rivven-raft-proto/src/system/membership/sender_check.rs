@@ -2,10 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::Mutex,
 };
 
-use rivven_transport_rpc::{CallError, Caller, Rejection, identity::Role};
+use rivven_transport_rpc::{CallError, Caller, Rejection, identity::Role, internal::lock};
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::watch;
 
@@ -39,11 +39,6 @@ pub struct Blocked {
     pub(crate) fenced: BTreeSet<InstanceId>,
     /// Last leader that this node has followed since its start.
     leader: Option<NodeId>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is harmless: every critical section leaves the value consistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Blocked {

@@ -6,23 +6,23 @@ use tokio::time::Instant;
 
 /// Maximum time that one tick adds. After a leader was suspended for longer, leases and sessions that could not be
 /// renewed meanwhile must not all expire at once.
-pub const MAX_ADVANCE: Duration = Duration::from_secs(2);
+pub(crate) const MAX_ADVANCE: Duration = Duration::from_secs(2);
 
 /// Log time as the leader computes it: the last log time plus the elapsed time of its monotonic clock.
 #[derive(Clone, Copy, Debug)]
-pub struct LogClock {
+pub(crate) struct LogClock {
     log_time_ms: u64,
     at: Instant,
 }
 
 impl LogClock {
     /// Starts a clock that shows `log_time_ms` at the time `at`.
-    pub const fn new(log_time_ms: u64, at: Instant) -> Self {
+    pub(crate) const fn new(log_time_ms: u64, at: Instant) -> Self {
         Self { log_time_ms, at }
     }
 
     /// Advances to `now` and returns the log time.
-    pub fn advance(&mut self, now: Instant) -> u64 {
+    pub(crate) fn advance(&mut self, now: Instant) -> u64 {
         let passed = now.saturating_duration_since(self.at).min(MAX_ADVANCE);
         let passed = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
         // Fractions of a millisecond are dropped, so durations get slightly longer.

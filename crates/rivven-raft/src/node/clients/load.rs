@@ -7,13 +7,16 @@ use std::{
 };
 
 use rivven_kv::Refusal;
+use rivven_raft_proto::{
+    ClientLimits,
+    error::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS},
+};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout_at},
 };
 
-pub use crate::error::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
-use crate::{ClientLimits, watch::session::over_quota};
+use crate::state::readers::session::over_quota;
 
 /// Bytes of a request or an answer that count as one further request.
 const BYTES_PER_REQUEST: usize = 4 << 10;
@@ -36,7 +39,7 @@ const MAX_CLIENTS: usize = 10_000;
 
 /// Loads by the name of the client. Idle clients are forgotten.
 #[derive(Debug, Default)]
-pub struct ClientLoads(Mutex<BTreeMap<String, Load>>);
+pub(crate) struct ClientLoads(Mutex<BTreeMap<String, Load>>);
 
 #[derive(Debug)]
 struct Load {
@@ -90,7 +93,7 @@ fn time_of(cost: usize, per_second: u32) -> Duration {
 
 /// Proposals or a watch of a client, counted until this is dropped.
 #[derive(Debug)]
-pub struct InFlight<'a> {
+pub(crate) struct InFlight<'a> {
     loads: &'a ClientLoads,
     client: String,
     proposals: usize,
@@ -104,7 +107,7 @@ pub struct InFlight<'a> {
 impl InFlight<'_> {
     /// Ends proposals that have reached no leader. They cost nothing, or their repetitions would use up the client's
     /// rate.
-    pub fn refund(self) {
+    pub(crate) fn refund(self) {
         if let Some(load) = self.loads.lock().get_mut(&self.client) {
             load.served_at = load.served_at.checked_sub(self.charged).unwrap_or(load.served_at);
         }
@@ -130,7 +133,7 @@ impl ClientLoads {
     ///
     /// # Errors
     /// The client has too many in flight, or sends so many that their turn comes after `deadline`.
-    pub async fn propose(
+    pub(crate) async fn propose(
         &self,
         client: &str,
         (count, bytes): (usize, usize),
@@ -169,7 +172,7 @@ impl ClientLoads {
     ///
     /// # Errors
     /// The client has `most` on this node already.
-    pub fn watch(&self, client: &str, most: usize) -> Result<InFlight<'_>, Refusal> {
+    pub(crate) fn watch(&self, client: &str, most: usize) -> Result<InFlight<'_>, Refusal> {
         let watch = self.begin(client, |load| (load.watches < most).then_some((0, 0, 1)));
         watch.ok_or_else(|| over_quota(client, most))
     }
@@ -178,7 +181,7 @@ impl ClientLoads {
     ///
     /// # Errors
     /// Its turn comes after `deadline`.
-    pub async fn pace(
+    pub(crate) async fn pace(
         &self,
         client: &str,
         cost: usize,
@@ -209,7 +212,7 @@ impl ClientLoads {
     ///
     /// # Errors
     /// The client exceeds one of its `limits`.
-    pub async fn read(
+    pub(crate) async fn read(
         &self,
         client: &str,
         waits: bool,
@@ -222,7 +225,7 @@ impl ClientLoads {
     }
 
     /// Counts an answer of this many bytes. Returns the time for which the next request of the client waits.
-    pub fn charge(&self, client: &str, bytes: usize, per_second: u32) -> Duration {
+    pub(crate) fn charge(&self, client: &str, bytes: usize, per_second: u32) -> Duration {
         let (cost, now) = (bytes / BYTES_PER_REQUEST, Instant::now());
         if cost == 0 {
             return Duration::ZERO;

@@ -2,17 +2,16 @@
 
 use std::{fmt, io};
 
-use crate::{
-    erased::{ErasedSnapshot, LOG_TARGET, MachineType, contain},
-    system::{Features, System},
-};
+use rivven_raft_proto::system::{Features, System};
+
+use crate::state::erased::{ErasedSnapshot, LOG_TARGET, MachineType, contain};
 
 /// Decoded snapshot that has not replaced the current state yet.
-pub struct Decoded {
+pub(crate) struct Decoded {
     /// System state.
-    pub system: System,
+    pub(crate) system: System,
     /// State of the application.
-    pub machine: Box<dyn ErasedSnapshot>,
+    pub(crate) machine: Box<dyn ErasedSnapshot>,
 }
 
 impl Decoded {
@@ -20,7 +19,7 @@ impl Decoded {
     ///
     /// # Errors
     /// The snapshot is damaged, or this release or application cannot decode it.
-    pub fn read(
+    pub(crate) fn read(
         machine_type: MachineType,
         features: Features,
         input: &mut dyn io::Read,

@@ -4,66 +4,65 @@
 //! stale, the watches of clients, and new members.
 
 use rivven_kv::Refusal;
+use rivven_raft_proto::{
+    ReadError,
+    error::{CLUSTER_RECOVERED, read_error},
+    wire::ProposeResponse,
+};
 use rivven_transport_rpc::{Rejection, identity::Role};
 use rivven_types::NodeId;
 use tokio::sync::watch;
 
-use crate::{
-    ReadError,
-    error::{CLUSTER_RECOVERED, OTHER_FOUNDING},
-    wire::ProposeResponse,
-};
-
 /// Reason why a node refuses requests, if it does.
 #[derive(Debug)]
-pub struct Abandonment {
+pub(crate) struct Abandonment {
     node: NodeId,
     cause: watch::Sender<Option<Refusal>>,
 }
 
 impl Abandonment {
     /// Creates the state of a `node` that serves.
-    pub fn new(node: NodeId) -> Self {
+    pub(crate) fn new(node: NodeId) -> Self {
         let cause = watch::Sender::new(None);
         Self { node, cause }
     }
 
     /// Makes the node refuse requests, or serve again with `None`. The message is the rest of a sentence about the
     /// node.
-    pub fn set(&self, cause: Option<Refusal>) {
+    pub(crate) fn set(&self, cause: Option<Refusal>) {
         self.cause.send_replace(cause);
     }
 
     /// Cause and remedy, as the rest of a sentence about the node.
-    pub fn cause(&self) -> Option<String> {
+    pub(crate) fn cause(&self) -> Option<String> {
         Some(self.cause.borrow().as_ref()?.message.clone())
     }
 
     /// Code, with cause and remedy as a whole sentence.
-    pub fn explained(&self) -> Option<Refusal> {
+    pub(crate) fn explained(&self) -> Option<Refusal> {
         let Refusal { code, message, .. } = self.cause.borrow().clone()?;
         Some(Refusal::new(code, format!("node {} {message}", self.node)))
     }
 
     /// Answer to a client that looks for the members, unless a recovery is the cause: then they lead to the recovered
     /// nodes.
-    pub fn rejection(&self) -> Option<Rejection> {
+    pub(crate) fn rejection(&self) -> Option<Rejection> {
         let Refusal { code, message, .. } = self.explained()?;
         (code != CLUSTER_RECOVERED).then(|| Rejection::new(code, message))
     }
 
     /// Cause and remedy, as a whole sentence.
-    pub fn message(&self) -> Option<String> {
+    pub(crate) fn message(&self) -> Option<String> {
         Some(self.explained()?.message)
     }
 
     /// Final response to a proposal.
-    pub fn refusal(&self) -> Option<ProposeResponse> {
+    pub(crate) fn refusal(&self) -> Option<ProposeResponse> {
         self.explained().map(ProposeResponse::Refused)
     }
 
     /// Response to a proposal of a caller with `role`. After it, a client looks for a recovered node.
-    pub fn response_to(&self, role: Option<Role>) -> Option<ProposeResponse> {
+    pub(crate) fn response_to(&self, role: Option<Role>) -> Option<ProposeResponse> {
         match role {
             Some(Role::Node) => self.refusal(),
             _ => self.message().map(|cause| ProposeResponse::Stopped { cause }),
@@ -74,21 +73,8 @@ impl Abandonment {
     ///
     /// # Errors
     /// The node refuses requests.
-    pub fn check_read(&self) -> Result<(), ReadError> {
+    pub(crate) fn check_read(&self) -> Result<(), ReadError> {
         self.explained()
             .map_or(Ok(()), |refusal| Err(read_error(refusal)))
-    }
-}
-
-/// Error of a read that is refused because of the history of a node.
-pub fn read_error(
-    Refusal {
-        code, message: cause, ..
-    }: Refusal,
-) -> ReadError {
-    match code.as_str() {
-        CLUSTER_RECOVERED => ReadError::Abandoned { cause },
-        OTHER_FOUNDING => ReadError::OtherFounding { cause },
-        _ => ReadError::Stopped { cause },
     }
 }

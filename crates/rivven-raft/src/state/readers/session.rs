@@ -1,4 +1,4 @@
-//! Sessions of [`PollWatches`](super::wire::PollWatches) on a node: the watches of each, and their results.
+//! Sessions of [`PollWatches`](rivven_raft_proto::watch::wire::PollWatches) on a node: the watches of each, and their results.
 
 use std::{
     collections::BTreeMap,
@@ -7,13 +7,13 @@ use std::{
 };
 
 use rivven_kv::{ChangePosition, KvAnswer, KvQuery, KvStore, Refusal};
+use rivven_raft_proto::watch::wire::{MAX_WAIT, Wanted, WatchResults, fits};
+use rivven_transport_rpc::internal::lock;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    event_bytes,
     feed::{Feed, Signal, Subscription, Taken},
-    lock,
-    wire::{MAX_WAIT, Wanted, WatchResults, fits},
+    size::event_bytes,
 };
 
 /// Time after its last call at which a session ends.
@@ -27,7 +27,7 @@ const MAX_HISTORY_READS: usize = 16;
 
 /// Sessions of a node.
 #[derive(Debug, Default)]
-pub struct Sessions(Mutex<Table>);
+pub(crate) struct Sessions(Mutex<Table>);
 
 #[derive(Debug, Default)]
 struct Table {
@@ -46,13 +46,13 @@ struct Usage {
 
 /// Watches of one client process.
 #[derive(Debug)]
-pub struct Session {
+pub(crate) struct Session {
     id: u64,
     usage: Arc<Usage>,
     /// Raised when there may be results.
-    pub signal: Arc<Signal>,
+    pub(crate) signal: Arc<Signal>,
     /// Number of the latest call.
-    pub turn: watch::Sender<u64>,
+    pub(crate) turn: watch::Sender<u64>,
     watches: Mutex<BTreeMap<u64, Watch>>,
 }
 
@@ -65,7 +65,7 @@ struct Watch {
 }
 
 /// Refusal of a watch beyond the quota `most` of `client`.
-pub fn over_quota(client: &str, most: usize) -> Refusal {
+pub(crate) fn over_quota(client: &str, most: usize) -> Refusal {
     let message = format!(
         "{client} has {most} watches on this node, which is its quota; end some, or ask an operator to raise \
          `client-watches`"
@@ -78,7 +78,13 @@ impl Sessions {
     ///
     /// # Errors
     /// The client has `most` sessions, each of which has or has just had a watch.
-    pub fn open(&self, id: u64, client: &str, most: usize, now: Instant) -> Result<Arc<Session>, Refusal> {
+    pub(crate) fn open(
+        &self,
+        id: u64,
+        client: &str,
+        most: usize,
+        now: Instant,
+    ) -> Result<Arc<Session>, Refusal> {
         let mut table = lock(&self.0);
         let known = table.clients.get(client);
         if known.map_or(0, Weak::strong_count) >= most {
@@ -101,7 +107,7 @@ impl Sessions {
     }
 
     /// Returns a session of `client` for its next call.
-    pub fn resume(&self, id: u64, client: &str, now: Instant) -> Option<Arc<Session>> {
+    pub(crate) fn resume(&self, id: u64, client: &str, now: Instant) -> Option<Arc<Session>> {
         let mut table = lock(&self.0);
         let (session, called) = table.sessions.get_mut(&id)?;
         (session.usage.client == client).then(|| {
@@ -111,12 +117,12 @@ impl Sessions {
     }
 
     /// Ends a session.
-    pub fn close(&self, session: &Session) {
+    pub(crate) fn close(&self, session: &Session) {
         lock(&self.0).sessions.remove(&session.id);
     }
 
     /// Ends a session that `client` has given up, and its watches at once.
-    pub fn abandon(&self, id: u64, client: &str, now: Instant) {
+    pub(crate) fn abandon(&self, id: u64, client: &str, now: Instant) {
         if let Some(session) = self.resume(id, client, now) {
             self.close(&session);
             lock(&session.watches).clear();
@@ -124,7 +130,7 @@ impl Sessions {
     }
 
     /// Ends the sessions whose clients have gone.
-    pub fn expire(&self, now: Instant) {
+    pub(crate) fn expire(&self, now: Instant) {
         let mut table = lock(&self.0);
         table
             .sessions
@@ -133,14 +139,14 @@ impl Sessions {
     }
 
     /// Number of sessions.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         lock(&self.0).sessions.len()
     }
 }
 
 impl Session {
     /// Makes the call `number` the latest one, and ends watches.
-    pub fn advance(&self, number: u64, ended: &[u64]) {
+    pub(crate) fn advance(&self, number: u64, ended: &[u64]) {
         let mut watches = lock(&self.watches);
         self.turn.send_replace(number);
         for id in ended {
@@ -152,7 +158,7 @@ impl Session {
     ///
     /// # Errors
     /// The client may not read the range, or has `most` watches.
-    pub fn want(
+    pub(crate) fn want(
         &self,
         (feed, store): (&Arc<Feed>, &KvStore),
         Wanted { id, range, from }: Wanted,
@@ -190,13 +196,13 @@ impl Session {
     }
 
     /// Whether the session has no watches.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         lock(&self.watches).is_empty()
     }
 
     /// Results for the call `number`, and their size in bytes. Only the latest call gets any, so that they reach the
     /// client in order. The signal is raised again if work is left. Commands must not be applied to `store` meanwhile.
-    pub fn collect(&self, number: u64, store: &KvStore) -> (WatchResults, usize) {
+    pub(crate) fn collect(&self, number: u64, store: &KvStore) -> (WatchResults, usize) {
         let mut watches = lock(&self.watches);
         let (mut answer, mut bytes, mut reads) = (WatchResults::default(), 0, 0);
         answer.session = self.id;

@@ -1,6 +1,6 @@
 //! Type-erased state machine, so that the node's code is compiled once for all state machines.
 
-pub mod decoded;
+pub(crate) mod decoded;
 
 use std::{
     any::Any,
@@ -10,17 +10,15 @@ use std::{
 
 use bytes::Bytes;
 use rivven_kv::{KvStore, Refusal};
-use rivven_transport_rpc::identity::{KeyGrants, Role};
-use serde::de::DeserializeOwned;
-
-use crate::{
+use rivven_raft_proto::{
     ApplyCtx, ClientLimits, RIVVEN_FEATURE, RefoundingCause, StateMachine,
-    command::client::OWN_LEASES_LEVEL,
+    command::{OWN_LEASES_LEVEL, decode_exact},
     machine::{key_not_granted, not_allowed},
-    system::{Features, Reply, SystemCommand, encode_response},
+    system::{Features, Needs, Reply, encode_response},
 };
+use rivven_transport_rpc::identity::{KeyGrants, Role};
 
-/// Target of the log lines, which the log filters of operators may name.
+/// Target of the log lines, also of those in `decoded`.
 const LOG_TARGET: &str = "rivven_raft::state::erased";
 
 /// Validation of an encoded command by the role and the grants of its caller.
@@ -28,16 +26,16 @@ type Check = fn(Option<Role>, Option<&KeyGrants>, &[u8]) -> Result<Needs, Refusa
 
 /// Functions of a state machine's type that need no state.
 #[derive(Clone, Copy, Debug)]
-pub struct MachineType {
+pub(crate) struct MachineType {
     /// Validates an encoded command of a caller with this role and these grants, and returns its requirements.
-    pub check: Check,
+    pub(crate) check: Check,
     /// Decodes the output of [`ErasedSnapshot::encode`].
-    pub decode_snapshot: fn(&mut dyn io::Read) -> io::Result<Box<dyn ErasedSnapshot>>,
+    pub(crate) decode_snapshot: fn(&mut dyn io::Read) -> io::Result<Box<dyn ErasedSnapshot>>,
 }
 
 impl MachineType {
     /// Functions of the state machine `S`.
-    pub const fn of<S: StateMachine>() -> Self {
+    pub(crate) const fn of<S: StateMachine>() -> Self {
         Self {
             check: check::<S>,
             decode_snapshot: |input| Ok(Box::new(TypedSnapshot::<S>(S::decode_snapshot(input)?))),
@@ -45,34 +43,8 @@ impl MachineType {
     }
 }
 
-/// Condition under which the leader may write a command to the log, so that every member understands it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Needs {
-    /// Every release understands the command.
-    Nothing,
-    /// This level of a feature must be finalised.
-    Finalized(&'static str, u32),
-    /// Every member must support this level of a feature, which the command finalises.
-    Supported(String, u32),
-}
-
-impl Needs {
-    /// Condition for a command of the application.
-    pub fn of<S: StateMachine>(command: &S::Command) -> Self {
-        S::requires(command).map_or(Self::Nothing, |(feature, level)| Self::Finalized(feature, level))
-    }
-
-    /// Condition for a command to the system state.
-    pub fn of_system(command: &SystemCommand) -> Self {
-        if let SystemCommand::Finalize { feature, level, .. } = command {
-            return Self::Supported(feature.clone(), *level);
-        }
-        Self::Nothing
-    }
-}
-
 /// Type-erased [`StateMachine`], which takes encoded commands.
-pub trait ErasedMachine: Any + Send + Sync {
+pub(crate) trait ErasedMachine: Any + Send + Sync {
     /// Applies a command, of a client if one is named, unless it requires a feature level that is not finalised.
     ///
     /// # Errors
@@ -123,7 +95,7 @@ pub trait ErasedMachine: Any + Send + Sync {
 }
 
 /// Type-erased snapshot of a state machine.
-pub trait ErasedSnapshot: Any + Send {
+pub(crate) trait ErasedSnapshot: Any + Send {
     /// See [`StateMachine::encode_snapshot`].
     ///
     /// # Errors
@@ -132,7 +104,7 @@ pub trait ErasedSnapshot: Any + Send {
 }
 
 /// Erases the type of `machine`; [`typed`] restores it.
-pub fn erase<S: StateMachine>(machine: S) -> Box<dyn ErasedMachine> {
+pub(crate) fn erase<S: StateMachine>(machine: S) -> Box<dyn ErasedMachine> {
     Box::new(Typed(machine))
 }
 
@@ -141,7 +113,7 @@ pub fn erase<S: StateMachine>(machine: S) -> Box<dyn ErasedMachine> {
     clippy::expect_used,
     reason = "a node hands out its state machine as the type that it was given"
 )]
-pub fn typed<S: StateMachine>(machine: &dyn ErasedMachine) -> &S {
+pub(crate) fn typed<S: StateMachine>(machine: &dyn ErasedMachine) -> &S {
     let machine: &dyn Any = machine;
     let machine = machine.downcast_ref::<Typed<S>>();
     &machine.expect("the state machine of this node").0
@@ -275,11 +247,11 @@ fn check<S: StateMachine>(
 
 /// Response to a log entry.
 #[derive(Debug)]
-pub struct Answer {
+pub(crate) struct Answer {
     /// Encoded reply for the proposer.
-    pub reply: Bytes,
+    pub(crate) reply: Bytes,
     /// Value for the digest, if it differs from the reply.
-    pub digested: Option<Bytes>,
+    pub(crate) digested: Option<Bytes>,
 }
 
 impl Answer {
@@ -287,7 +259,7 @@ impl Answer {
     ///
     /// # Errors
     /// The response cannot be encoded.
-    pub fn of(index: u64, reply: &Reply) -> Result<Self, String> {
+    pub(crate) fn of(index: u64, reply: &Reply) -> Result<Self, String> {
         let encode = |reply: &Reply| reply.encode().map_err(|error| not_encoded(index, &error));
         let digested = match reply {
             Reply::Refused(refusal) => Some(encode(&Reply::Refused(refusal.without_text()))?),
@@ -312,32 +284,20 @@ fn decode_committed<S: StateMachine>(index: u64, body: &[u8]) -> Result<S::Comma
     }
 }
 
-/// Decodes a value that must fill `bytes`. postcard ignores what follows a value, such as a field that another release
-/// has appended.
-///
-/// # Errors
-/// The bytes are not exactly one value of this type.
-pub fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    match postcard::take_from_bytes(bytes).map_err(|error| error.to_string())? {
-        (value, []) => Ok(value),
-        (_, rest) => Err(format!("{} bytes follow its last known field", rest.len())),
-    }
-}
-
 /// Message about the command at `index`, which cannot be decoded.
-pub fn not_decoded(index: u64, error: &postcard::Error) -> String {
+pub(crate) fn not_decoded(index: u64, error: &postcard::Error) -> String {
     format!(
         "log entry {index} cannot be decoded ({error}); another release has written it: upgrade this node, or return to that release if it is an earlier one"
     )
 }
 
 /// Message about a failure while the entry at `index` was applied.
-pub fn at(index: u64, cause: &str) -> String {
+pub(crate) fn at(index: u64, cause: &str) -> String {
     format!("{cause} at log entry {index}")
 }
 
 /// Message about the response to the entry at `index`, which cannot be encoded.
-pub fn not_encoded(index: u64, error: &postcard::Error) -> String {
+pub(crate) fn not_encoded(index: u64, error: &postcard::Error) -> String {
     format!("the response to log entry {index} cannot be encoded: {error}")
 }
 
@@ -345,7 +305,7 @@ pub fn not_encoded(index: u64, error: &postcard::Error) -> String {
 ///
 /// # Errors
 /// The call has panicked; the text is its message.
-pub fn contain<T>(call: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn contain<T>(call: impl FnOnce() -> T) -> Result<T, String> {
     // After a panic the state is not used again: the caller returns an error, which ends the core.
     catch_unwind(AssertUnwindSafe(call)).map_err(|panic| {
         let text = panic

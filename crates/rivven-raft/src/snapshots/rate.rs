@@ -59,7 +59,7 @@ impl Bucket {
 
 /// Limit for all snapshots that a node sends, to all peers together.
 #[derive(Debug)]
-pub struct SnapshotRate {
+pub(crate) struct SnapshotRate {
     /// `None` without a limit. The sender that waits for the bucket holds the lock; the others queue in order.
     bucket: Option<Mutex<Bucket>>,
     piece_bytes: usize,
@@ -67,7 +67,7 @@ pub struct SnapshotRate {
 
 impl SnapshotRate {
     /// Creates a limit of `limit` bytes per second, or no limit.
-    pub fn new(limit: Option<NonZeroU64>) -> Self {
+    pub(crate) fn new(limit: Option<NonZeroU64>) -> Self {
         let limit = limit.map(|rate| rate.max(MIN_SNAPSHOT_RATE));
         let piece = limit.map_or(u64::MAX, |rate| rate.get() / PIECES_PER_SECOND);
         Self {
@@ -77,14 +77,14 @@ impl SnapshotRate {
     }
 
     /// Chunk size under this limit, for chunks of otherwise `most` bytes.
-    pub fn piece_bytes(&self, most: usize) -> usize {
+    pub(crate) fn piece_bytes(&self, most: usize) -> usize {
         most.min(self.piece_bytes)
     }
 
     /// Waits until `bytes` may be sent.
     ///
     /// Cancel safety: a dropped call takes no bytes, and loses its place in the queue.
-    pub async fn admit(&self, bytes: usize) {
+    pub(crate) async fn admit(&self, bytes: usize) {
         let Some(bucket) = &self.bucket else { return };
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let mut bucket = bucket.lock().await;

@@ -22,7 +22,7 @@ struct Cached {
 
 /// Replies by ticket, oldest first.
 #[derive(Debug, Default)]
-pub struct ReplyCache {
+pub(crate) struct ReplyCache {
     last: u32,
     replies: BTreeMap<u64, Cached>,
     bytes: usize,
@@ -31,7 +31,7 @@ pub struct ReplyCache {
 impl ReplyCache {
     /// Stores the reply to a command of `client`, or of a member, and returns its ticket, which contains bits of
     /// `secret` so that it cannot be guessed.
-    pub fn put(&mut self, client: Option<String>, reply: Bytes, secret: u64, now: Instant) -> u64 {
+    pub(crate) fn put(&mut self, client: Option<String>, reply: Bytes, secret: u64, now: Instant) -> u64 {
         self.bytes += reply.len();
         self.last = self.last.wrapping_add(1);
         let ticket = u64::from(self.last) << 32 | secret >> 32;
@@ -43,7 +43,7 @@ impl ReplyCache {
     }
 
     /// Removes and returns the reply of `ticket`.
-    pub fn take(&mut self, ticket: u64, now: Instant) -> Option<Bytes> {
+    pub(crate) fn take(&mut self, ticket: u64, now: Instant) -> Option<Bytes> {
         self.sweep(now);
         self.remove(ticket)
     }

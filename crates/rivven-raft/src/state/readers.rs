@@ -1,5 +1,11 @@
 //! Watches and listings of the key-value store in a node's state.
 
+pub(crate) mod feed;
+mod listings;
+mod range_index;
+pub(crate) mod session;
+mod size;
+
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -9,28 +15,28 @@ use rivven_kv::KvStore;
 use rivven_transport_rpc::TaskGroup;
 use tokio::time::{Instant, sleep};
 
-use super::{feed::Feed, listings::Listings, session::Sessions};
-use crate::erased::ErasedMachine;
+use self::{feed::Feed, listings::Listings, session::Sessions};
+use crate::state::erased::ErasedMachine;
 
 /// Interval at which sessions and listings expire.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Readers that must learn of each change of the store.
 #[derive(Debug, Default)]
-pub struct Readers {
+pub(crate) struct Readers {
     /// Changes for all watches.
-    pub feed: Arc<Feed>,
+    pub(crate) feed: Arc<Feed>,
     /// Stores of long listings.
-    pub listings: Listings,
+    pub(crate) listings: Listings,
     /// Watches of clients.
-    pub sessions: Sessions,
+    pub(crate) sessions: Sessions,
     /// Finds the store of a state machine that offers none to clients. Set by its first local watch.
-    pub local_store: OnceLock<fn(&dyn ErasedMachine) -> &KvStore>,
+    pub(crate) local_store: OnceLock<fn(&dyn ErasedMachine) -> &KvStore>,
 }
 
 impl Readers {
     /// Must be called after each change of `machine`, before it can be read.
-    pub fn observe(&self, machine: &dyn ErasedMachine) {
+    pub(crate) fn observe(&self, machine: &dyn ErasedMachine) {
         let local = || Some(self.local_store.get()?(machine));
         if let Some(store) = machine.queried_store().or_else(local) {
             self.feed.observe(store);
@@ -39,13 +45,13 @@ impl Readers {
     }
 
     /// Store that answers `query`, if it continues a listing whose revision `machine` has dropped.
-    pub fn kept_store(&self, machine: &dyn ErasedMachine, query: &[u8]) -> Option<KvStore> {
+    pub(crate) fn kept_store(&self, machine: &dyn ErasedMachine, query: &[u8]) -> Option<KvStore> {
         self.listings
             .source(machine.queried_store()?, query, Instant::now())
     }
 
     /// Frees what readers that have gone have left behind. Never returns.
-    pub async fn expire(&self, group: &TaskGroup) {
+    pub(crate) async fn expire(&self, group: &TaskGroup) {
         loop {
             sleep(EXPIRY_INTERVAL).await;
             self.sessions.expire(Instant::now());

@@ -3,9 +3,10 @@
 use std::{sync::Mutex, time::Duration};
 
 use rivven_kv::{KeyRange, KvQuery, KvStore};
+use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
 
-use super::{event_bytes, lock};
+use super::size::event_bytes;
 
 /// Maximum number of kept stores. One serves the listings of every revision in its history.
 const MAX_KEPT: usize = 16;
@@ -18,7 +19,7 @@ const MAX_CHANGED_BYTES: usize = 256 << 20;
 
 /// Clones of the store for the listings in progress.
 #[derive(Debug, Default)]
-pub struct Listings(Mutex<State>);
+pub(crate) struct Listings(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -40,7 +41,7 @@ fn has(store: &KvStore, revision: u64) -> bool {
 
 impl Listings {
     /// Returns the store that answers `query`, if it continues a listing whose revision `store` has dropped.
-    pub fn source(&self, store: &KvStore, query: &[u8], now: Instant) -> Option<KvStore> {
+    pub(crate) fn source(&self, store: &KvStore, query: &[u8], now: Instant) -> Option<KvStore> {
         let KvQuery::Range { revision, .. } = postcard::from_bytes(query).ok()? else {
             return None;
         };
@@ -48,7 +49,7 @@ impl Listings {
     }
 
     /// Like [`Self::source`], for a page at `revision`.
-    pub fn source_at(&self, store: &KvStore, revision: u64, now: Instant) -> Option<KvStore> {
+    pub(crate) fn source_at(&self, store: &KvStore, revision: u64, now: Instant) -> Option<KvStore> {
         let kept = &mut lock(&self.0).kept;
         if let Some(kept) = kept.iter_mut().rev().find(|kept| has(&kept.store, revision)) {
             kept.used = now;
@@ -65,7 +66,7 @@ impl Listings {
     }
 
     /// Counts the changes since the last call. Must be called after each command.
-    pub fn observe(&self, store: &KvStore) {
+    pub(crate) fn observe(&self, store: &KvStore) {
         let state = &mut *lock(&self.0);
         let now = (store.oldest_revision(), store.revision());
         let (oldest, revision) = std::mem::replace(&mut state.revisions, now);
@@ -88,7 +89,7 @@ impl Listings {
     }
 
     /// Removes the stores that are unused or too expensive, and returns them. Dropping one may take long.
-    pub fn expire(&self, now: Instant) -> Vec<KvStore> {
+    pub(crate) fn expire(&self, now: Instant) -> Vec<KvStore> {
         let is_over = |kept: &mut Kept| now > kept.used + KEPT_FOR || kept.changed_bytes > MAX_CHANGED_BYTES;
         let mut state = lock(&self.0);
         state

@@ -16,50 +16,50 @@ const REQUEST_TIME: Duration = Duration::from_secs(10);
 
 /// State of a node's snapshots.
 #[derive(Clone, Debug, Default)]
-pub struct SnapshotState {
+pub(crate) struct SnapshotState {
     /// Number of snapshots stored since the start of the node.
-    pub kept: u64,
+    pub(crate) kept: u64,
     /// Failures since the last one that was stored.
-    pub failure: Option<Failure>,
+    pub(crate) failure: Option<Failure>,
     /// Time at which a backup last requested one.
-    pub requested_at: Option<Instant>,
+    pub(crate) requested_at: Option<Instant>,
     /// Number of requested ones that failed for another reason than a full disk.
-    pub failed_requests: u64,
+    pub(crate) failed_requests: u64,
 }
 
 /// Consecutive snapshots that failed for lack of disk space.
 #[derive(Clone, Debug)]
-pub struct Failure {
+pub(crate) struct Failure {
     cause: String,
     /// Time of the next attempt.
-    pub retry_at: Instant,
+    pub(crate) retry_at: Instant,
     backoff: Backoff,
 }
 
 impl SnapshotState {
     /// Reason why the newest snapshot failed.
-    pub fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         self.failure.as_ref().map(|failure| failure.cause.clone())
     }
 
     /// Reason why no snapshot is written at present; `None` if one may be written.
-    pub fn refusal(&self, now: Instant) -> Option<String> {
+    pub(crate) fn refusal(&self, now: Instant) -> Option<String> {
         self.failure().filter(|_| !self.may_write(now))
     }
 
     /// Whether a snapshot that begins `now` serves a backup, so that its failure must not stop the node.
-    pub fn is_requested(&self, now: Instant) -> bool {
+    pub(crate) fn is_requested(&self, now: Instant) -> bool {
         self.requested_at.is_some_and(|at| now < at + REQUEST_TIME)
     }
 
     /// Records a snapshot that was stored.
-    pub fn was_kept(&mut self) {
+    pub(crate) fn was_kept(&mut self) {
         self.kept = self.kept.saturating_add(1);
         self.failure = None;
     }
 
     /// Records a snapshot that failed, and delays the next one.
-    pub fn failed(&mut self, cause: String, now: Instant) {
+    pub(crate) fn failed(&mut self, cause: String, now: Instant) {
         let before = self.failure.as_ref().map(|failure| failure.backoff);
         let mut backoff = before.unwrap_or(Backoff::new(FIRST_RETRY, MAX_RETRY));
         self.failure = Some(Failure {
@@ -70,7 +70,7 @@ impl SnapshotState {
     }
 
     /// Returns whether the delay after a failure is over.
-    pub fn may_write(&self, now: Instant) -> bool {
+    pub(crate) fn may_write(&self, now: Instant) -> bool {
         self.failure
             .as_ref()
             .is_none_or(|failure| failure.retry_at <= now)

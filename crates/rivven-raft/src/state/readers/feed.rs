@@ -10,9 +10,10 @@ use std::{
 };
 
 use rivven_kv::{KeyRange, KvEvent, KvStore};
+use rivven_transport_rpc::internal::lock;
 use tokio::sync::Notify;
 
-use super::{event_bytes, lock, range_index::RangeIndex};
+use super::{range_index::RangeIndex, size::event_bytes};
 
 /// Size limit in bytes of the queue of one watch.
 const MAX_QUEUE_BYTES: usize = 256 << 10;
@@ -22,7 +23,7 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 
 /// Watches of one store.
 #[derive(Debug, Default)]
-pub struct Feed(Mutex<Watches>);
+pub(crate) struct Feed(Mutex<Watches>);
 
 #[derive(Debug, Default)]
 struct Watches {
@@ -47,10 +48,10 @@ struct Queue {
 
 /// Tags of the watches of one reader that may have something to take.
 #[derive(Debug, Default)]
-pub struct Signal {
+pub(crate) struct Signal {
     tags: Mutex<BTreeSet<u64>>,
     /// Notified when a tag is added.
-    pub raised: Notify,
+    pub(crate) raised: Notify,
 }
 
 impl Signal {
@@ -67,7 +68,7 @@ impl Signal {
 
 /// Result of [`Subscription::take`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum Taken {
+pub(crate) enum Taken {
     /// All changes before the revision `next`; possibly none.
     Changes {
         /// Changes of whole revisions.
@@ -81,7 +82,7 @@ pub enum Taken {
 
 impl Feed {
     /// Adds a watch of `range` that raises `signal` with `tag`. Commands must not be applied to `store` meanwhile.
-    pub fn subscribe(
+    pub(crate) fn subscribe(
         self: &Arc<Self>,
         store: &KvStore,
         range: KeyRange,
@@ -107,7 +108,7 @@ impl Feed {
     }
 
     /// Distributes the changes since the last call. Must be called after each command.
-    pub fn observe(&self, store: &KvStore) {
+    pub(crate) fn observe(&self, store: &KvStore) {
         let watches = &mut *lock(&self.0);
         let from = mem::replace(&mut watches.revision, store.revision()) + 1;
         if watches.queues.is_empty() || from > watches.revision {
@@ -153,7 +154,7 @@ impl Watches {
 
 /// Watch of a [`Feed`], until it is dropped.
 #[derive(Debug)]
-pub struct Subscription {
+pub(crate) struct Subscription {
     feed: Arc<Feed>,
     id: u64,
     range: KeyRange,
@@ -161,12 +162,12 @@ pub struct Subscription {
 
 impl Subscription {
     /// Range that is watched.
-    pub const fn range(&self) -> &KeyRange {
+    pub(crate) const fn range(&self) -> &KeyRange {
         &self.range
     }
 
     /// Takes the changes from revision `from` on. The signal is raised by the first change after that.
-    pub fn take(&self, from: u64) -> Taken {
+    pub(crate) fn take(&self, from: u64) -> Taken {
         let watches = &mut *lock(&self.feed.0);
         let Some(queue) = watches
             .queues
@@ -188,7 +189,7 @@ impl Subscription {
     }
 
     /// First revision from `from` on in which the range may have changed.
-    pub fn quiet_until(&self, from: u64) -> u64 {
+    pub(crate) fn quiet_until(&self, from: u64) -> u64 {
         let watches = lock(&self.feed.0);
         let queue = watches.queues.get(&self.id).filter(|queue| queue.since <= from);
         let changed = |queue: &Queue| {

@@ -6,17 +6,16 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use rivven_raft_proto::consistency::Freshness;
 use rivven_types::NodeId;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
 
-use super::Freshness;
-
 /// Reason why the leader returned no read index.
 #[derive(Clone, Debug)]
-pub enum ReadIndexFailure {
+pub(crate) enum ReadIndexFailure {
     /// The node does not lead, and names the leader if it knows one.
     NotLeader(Option<NodeId>),
     /// No quorum confirmed the leader in time.
@@ -30,24 +29,24 @@ type IndexResult = Result<u64, ReadIndexFailure>;
 
 /// Batches of read index requests that wait for this node or for another leader.
 #[derive(Debug, Default)]
-pub struct ReadIndexBatchers {
+pub(crate) struct ReadIndexBatchers {
     /// Requests that this node answers as the leader, for its own reads and for reads of other nodes.
-    pub local: ByFreshness,
+    pub(crate) local: ByFreshness,
     /// Requests to another leader. Kept separate: otherwise two nodes that take each other for the leader would
     /// wait for each other.
-    pub remote: ByFreshness,
+    pub(crate) remote: ByFreshness,
 }
 
 /// One batcher for each kind of read index.
 #[derive(Debug, Default)]
-pub struct ByFreshness {
+pub(crate) struct ByFreshness {
     round: ReadIndexBatcher,
     lease: ReadIndexBatcher,
 }
 
 impl ByFreshness {
     /// Batcher of the reads that need `how`.
-    pub const fn of(&self, how: Freshness) -> &ReadIndexBatcher {
+    pub(crate) const fn of(&self, how: Freshness) -> &ReadIndexBatcher {
         match how {
             Freshness::Round => &self.round,
             Freshness::Lease => &self.lease,
@@ -57,7 +56,7 @@ impl ByFreshness {
 
 /// Queue of reads that wait for the same kind of read index.
 #[derive(Debug, Default)]
-pub struct ReadIndexBatcher(Mutex<State>);
+pub(crate) struct ReadIndexBatcher(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -118,7 +117,7 @@ impl ReadIndexBatcher {
     ///
     /// # Errors
     /// That of the request, or the deadline has passed.
-    pub async fn join<F: Future<Output = IndexResult>>(
+    pub(crate) async fn join<F: Future<Output = IndexResult>>(
         &self,
         deadline: Instant,
         ask: impl FnOnce(Instant) -> F,

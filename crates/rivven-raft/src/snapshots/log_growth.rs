@@ -11,7 +11,7 @@ use tokio::{
 const MIN_GROWTH_BYTES: u64 = 8 << 20;
 
 /// Largest growth of the log between two snapshots, in bytes, unless configured otherwise.
-pub const DEFAULT_MAX_GROWTH_BYTES: u64 = 256 << 20;
+pub(crate) const DEFAULT_MAX_GROWTH_BYTES: u64 = 256 << 20;
 
 /// Bytes counted per entry in addition to its command, for its id and storage overhead.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
@@ -31,7 +31,7 @@ const RECLAIM_SNAPSHOTS: u8 = 2;
 
 /// Rule for taking snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SnapshotRule {
+pub(crate) enum SnapshotRule {
     /// After this many entries.
     Entries(u64),
     /// When the log has grown by the size of the last snapshot, or by `most` bytes if that is less. So writing
@@ -46,7 +46,7 @@ pub enum SnapshotRule {
 ///
 /// Outlives the cores, so a snapshot stays due until one is stored, even if several cores end before.
 #[derive(Debug)]
-pub struct LogGrowth {
+pub(crate) struct LogGrowth {
     rule: SnapshotRule,
     /// Receivers are notified when a snapshot becomes due.
     counts: watch::Sender<Counts>,
@@ -55,7 +55,7 @@ pub struct LogGrowth {
 
 /// Bytes of log applied so far. A snapshot remembers the value up to which it covers the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AppliedBytes(u64);
+pub(crate) struct AppliedBytes(u64);
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -131,7 +131,7 @@ impl Counts {
 
 impl LogGrowth {
     /// Creates the counter for a node that follows `rule`.
-    pub fn new(rule: SnapshotRule) -> Self {
+    pub(crate) fn new(rule: SnapshotRule) -> Self {
         Self {
             rule,
             counts: watch::Sender::default(),
@@ -140,7 +140,7 @@ impl LogGrowth {
     }
 
     /// Counts applied entries and the bytes of their commands.
-    pub fn add(&self, entries: usize, bytes: usize) {
+    pub(crate) fn add(&self, entries: usize, bytes: usize) {
         let entries = u64::try_from(entries).unwrap_or(u64::MAX);
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let added = bytes.saturating_add(entries.saturating_mul(ENTRY_OVERHEAD_BYTES));
@@ -152,7 +152,7 @@ impl LogGrowth {
     }
 
     /// Records the size of the state. The caller must keep snapshots from being taken meanwhile.
-    pub fn resized(&self, size: u64) {
+    pub(crate) fn resized(&self, size: u64) {
         if matches!(self.rule, SnapshotRule::Growth { .. })
             && self.counts.send_if_modified(|counts| counts.resized(size))
         {
@@ -161,13 +161,13 @@ impl LogGrowth {
     }
 
     /// Completes when the state has shrunk, or a snapshot has replaced a large one, since the last completion.
-    pub async fn memory_freed(&self) {
+    pub(crate) async fn memory_freed(&self) {
         self.freed.notified().await;
     }
 
     /// Records the sizes of the files at a start: of the log, and of the snapshots, newest first. Replaces them if they
     /// are of a much larger state, because the node may have stopped before it did.
-    pub fn opened(&self, log: u64, snapshots: &[u64]) {
+    pub(crate) fn opened(&self, log: u64, snapshots: &[u64]) {
         let [newest, older] = match *snapshots {
             [] => return,
             [only] => [only, only],
@@ -182,17 +182,17 @@ impl LogGrowth {
 
     /// Whether a stored snapshot may be of a much larger state, so that the next one must displace the oldest even if
     /// no entry was applied since the newest.
-    pub fn is_reclaiming(&self) -> bool {
+    pub(crate) fn is_reclaiming(&self) -> bool {
         self.counts.borrow().reclaim.is_some()
     }
 
     /// Part of the log that a snapshot taken at this moment covers.
-    pub fn reach(&self) -> AppliedBytes {
+    pub(crate) fn reach(&self) -> AppliedBytes {
         self.counts.borrow().applied
     }
 
     /// Records that a snapshot of `bytes` was stored, which covers the log up to `upto`.
-    pub fn kept(&self, upto: AppliedBytes, bytes: u64) {
+    pub(crate) fn kept(&self, upto: AppliedBytes, bytes: u64) {
         // No receiver waits for a snapshot to be no longer due.
         self.counts.send_if_modified(|counts| {
             counts.kept(upto, bytes);
@@ -201,7 +201,7 @@ impl LogGrowth {
     }
 
     /// Records that the state was restored from a snapshot of `bytes`.
-    pub fn restored(&self, bytes: u64) {
+    pub(crate) fn restored(&self, bytes: u64) {
         self.kept(self.reach(), bytes);
         if self.counts.borrow().peak >= MIN_SHRINK_BYTES {
             self.freed.notify_one();
@@ -211,7 +211,7 @@ impl LogGrowth {
     /// Completes when a snapshot is due.
     ///
     /// Cancel safe.
-    pub async fn due(&self) {
+    pub(crate) async fn due(&self) {
         let mut counts = self.counts.subscribe();
         loop {
             let (is_due, reclaim) = {

@@ -1,0 +1,12 @@
+//! Memory that a change holds while a reader has not taken it.
+
+use rivven_kv::{KvEntry, KvEvent};
+
+/// Bytes counted for a change in addition to its key and values.
+const EVENT_OVERHEAD_BYTES: usize = 160;
+
+/// Memory that a change holds, in bytes.
+pub(super) fn event_bytes(event: &KvEvent) -> usize {
+    let value = |entry: &Option<KvEntry>| entry.as_ref().map_or(0, |entry| entry.value.len());
+    event.key.len() + value(&event.entry) + value(&event.previous) + EVENT_OVERHEAD_BYTES
+}
