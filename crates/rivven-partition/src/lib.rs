@@ -44,7 +44,8 @@ pub use reconcile::{Reconciler, reconcile};
 pub use settings::policy::{InSyncRule, Liveness, Policy};
 pub use settings::quotas::Quotas;
 pub use settings::{
-    Effective, KEYS, Key, LEVEL_2_KEYS, LEVEL_4_KEYS, Scope, SettingError, Settings, ZoneRule,
+    Effective, SettingError, Settings, ZoneRule,
+    keys::{KEYS, Key, LEVEL_2_KEYS, LEVEL_4_KEYS, Scope},
 };
 pub use state::PartitionState;
 pub use topic::Topic;

@@ -23,6 +23,7 @@ use crate::{
         history::{Changed, History},
         leader_history::LeaderHistory,
     },
+    settings::Known,
 };
 
 /// Nodes, topics and partitions, identical on every member at the same log index.
@@ -79,8 +80,12 @@ impl PartitionState {
     /// # Errors
     /// Reason for refusing the command. The state is then unchanged.
     pub fn apply(&mut self, log_index: u64, command: PartitionCommand) -> PartitionResponse {
+        self.apply_command(0, log_index, command)
+    }
+
+    fn apply_command(&mut self, level: u32, log_index: u64, command: PartitionCommand) -> PartitionResponse {
         let generation = self.generation_at(log_index);
-        let effect = self.run(generation, command)?;
+        let effect = self.run(generation, level, command)?;
         Ok(self.record(generation, effect))
     }
 
@@ -156,7 +161,17 @@ impl PartitionState {
         self.map.generation.max(log_index.saturating_add(self.offset))
     }
 
-    fn run(&mut self, generation: u64, command: PartitionCommand) -> Result<Effect, PartitionError> {
+    fn run(
+        &mut self,
+        generation: u64,
+        level: u32,
+        command: PartitionCommand,
+    ) -> Result<Effect, PartitionError> {
+        let known = Known {
+            level2: self.map.level2.is_some(),
+            level4: matches!(command, PartitionCommand::ConfigureQuotas { .. }),
+            finalized: level,
+        };
         match command {
             PartitionCommand::RegisterNode(registration) => self.register(registration),
             PartitionCommand::SetNodeStatus {
@@ -178,7 +193,7 @@ impl PartitionState {
                     generation,
                     &name,
                     (replication_factor, fewer),
-                    settings,
+                    (settings, known),
                     &assignment,
                 )
             }
@@ -193,9 +208,11 @@ impl PartitionState {
                 replication_factor,
             } => self.set_replication_factor(topic, replication_factor),
             PartitionCommand::Configure { topic, changes } => {
-                self.configure(generation, topic, &changes, false)
+                self.configure(generation, topic, &changes, known)
             }
-            PartitionCommand::ConfigureQuotas { changes } => self.configure(generation, None, &changes, true),
+            PartitionCommand::ConfigureQuotas { changes } => {
+                self.configure(generation, None, &changes, known)
+            }
             PartitionCommand::ChangePartitions { starts, changes } => {
                 self.change_partitions(&starts, &changes)
             }

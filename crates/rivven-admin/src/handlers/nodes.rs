@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use rivven_cluster::{
-    Cluster, NodeId, PartitionMap, SETTING_KEYS,
-    partition::{LEVEL_2_KEYS, LEVEL_4_KEYS},
-};
+use rivven_cluster::{Cluster, NodeId, PartitionMap, SettingKey, partition::LEVEL_2_KEYS};
 
 use super::{
     Params, Prepared, Raw, answer, answer_to, listing::listing, paging::PageQuery, partitions::changed,
@@ -102,9 +99,9 @@ pub(crate) fn settings(cluster: &Cluster) -> SettingsBody {
         .map(|(key, value)| (key.to_owned(), setting(value, false, None)))
         .collect();
     // Known keys override the entry without valid values.
-    let later = LEVEL_2_KEYS.iter().filter(|_| map.leader_lease().is_some());
-    let quotas = LEVEL_4_KEYS.iter().filter(|_| cluster.limits_clients());
-    settings.extend(SETTING_KEYS.iter().chain(later).chain(quotas).map(|key| {
+    let ([lease], level) = (LEVEL_2_KEYS, if cluster.limits_clients() { u32::MAX } else { 2 });
+    let known = SettingKey::up_to(level).filter(|key| key.name != lease.name || map.leader_lease().is_some());
+    settings.extend(known.map(|key| {
         let own = map.settings().get(key.name);
         let values = Some(key.values.to_owned());
         let setting = setting(own.unwrap_or(key.default), own.is_none(), values);

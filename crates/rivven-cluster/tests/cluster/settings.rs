@@ -1,14 +1,11 @@
 //! The table of settings in the documentation equals the settings.
 
-use rivven_cluster::{
-    SETTING_KEYS,
-    partition::{LEVEL_2_KEYS, LEVEL_4_KEYS, Scope},
-};
+use rivven_cluster::{SettingKey, partition::Scope};
 
 #[test]
 fn every_setting_is_documented() {
     let mut table = String::from("| Key | Of | Default | Values |\n|---|---|---|---|\n");
-    for key in SETTING_KEYS.iter().chain(&LEVEL_2_KEYS).chain(&LEVEL_4_KEYS) {
+    for key in SettingKey::up_to(u32::MAX) {
         let of = match key.scope {
             Scope::Cluster => "the cluster",
             Scope::Topic => "the cluster, or a topic",

@@ -1,8 +1,11 @@
 //! Quotas: what clients may use of the cluster.
 
 use super::{
-    CLIENT_BYTES, CLIENT_KEYS, CLIENT_LEASES, CLIENT_REQUESTS, CLIENT_SESSIONS, CLIENT_WATCHES, Effective,
-    TOTAL_BYTES, TOTAL_KEYS,
+    Effective,
+    keys::{
+        CLIENT_BYTES, CLIENT_KEYS, CLIENT_LEASES, CLIENT_REQUESTS, CLIENT_SESSIONS, CLIENT_WATCHES,
+        TOTAL_BYTES, TOTAL_KEYS,
+    },
 };
 
 /// Quotas of clients, from the settings of the cluster.

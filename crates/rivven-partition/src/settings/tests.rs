@@ -1,6 +1,7 @@
 //! Tests of settings.
 
 use super::*;
+use crate::{KEYS, LEVEL_2_KEYS, LEVEL_4_KEYS};
 
 fn set(scope: Scope, key: &str, value: &str) -> Result<Settings, SettingError> {
     Settings::default().with(scope, &BTreeMap::from([(key.into(), Some(value.into()))]))
@@ -13,7 +14,7 @@ fn every_default_is_a_value_and_the_one_that_holds() {
         topic: None,
         cluster: &none,
     };
-    for key in KEYS {
+    for key in Key::up_to(u32::MAX) {
         set(key.scope, key.name, key.default).unwrap();
         assert_eq!(defaults.get(key.name), Some(key.default));
     }
@@ -56,6 +57,20 @@ fn what_a_key_of_level_2_takes_is_worded_as_in_every_release() {
         assert_eq!(set(Scope::Cluster, lease.name, value).is_ok(), sound, "{value}");
     }
     assert!(set(Scope::Topic, lease.name, "auto").is_err());
+}
+
+#[test]
+fn the_released_lists_are_the_rows_of_their_levels() {
+    for (level, list) in [(0, &KEYS[..]), (2, &LEVEL_2_KEYS), (4, &LEVEL_4_KEYS)] {
+        let rows = Key::up_to(level).filter(|key| key.level == level);
+        assert!(rows.map(|key| key.name).eq(list.iter().map(|key| key.name)));
+    }
+}
+
+#[test]
+fn a_key_of_a_later_level_is_unknown_until_that_is_finalised() {
+    let later = Key { level: 7, ..KEYS[0] };
+    assert_eq!([6, 7].map(|level| Known::at(level).has(&later)), [false, true]);
 }
 
 #[test]

@@ -27,7 +27,7 @@ impl PartitionState {
             PartitionCommand::AddPartitions { topic, first, .. } => Some((*topic, *first)),
             _ => None,
         };
-        let applied = self.apply(log_index, command)?;
+        let applied = self.apply_command(level, log_index, command)?;
         let added = match applied {
             Applied::TopicCreated { topic, .. } => Some((topic, 0)),
             _ => extended,

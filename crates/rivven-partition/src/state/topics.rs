@@ -13,7 +13,10 @@ use crate::{
     cell::{Cell, Replica},
     ids::MAX_TOPIC_ID,
     map::history::Changed,
-    settings::{IN_SYNC, Later, MIN_IN_SYNC},
+    settings::{
+        Known,
+        keys::{IN_SYNC, MIN_IN_SYNC},
+    },
     topic::{Cells, check_counts, name::TopicName},
 };
 
@@ -24,7 +27,7 @@ impl PartitionState {
         generation: u64,
         name: &str,
         (replication_factor, allow_fewer_replicas): (u16, bool),
-        settings: BTreeMap<String, String>,
+        (settings, known): (BTreeMap<String, String>, Known),
         assignment: &[Vec<NodeId>],
     ) -> Result<Effect, PartitionError> {
         let name = TopicName::new(name)?;
@@ -42,7 +45,7 @@ impl PartitionState {
             return Err(PartitionError::TopicNumbersUsedUp);
         }
         let settings = settings.into_iter().map(|(key, value)| (key, Some(value)));
-        let settings = Settings::default().with(Scope::Topic, &settings.collect())?;
+        let settings = Settings::default().with_keys(Scope::Topic, &settings.collect(), known)?;
         let cells = self.cells(assignment, (replication_factor, allow_fewer_replicas))?;
 
         let id = TopicId(self.next_topic);
@@ -131,11 +134,11 @@ impl PartitionState {
         generation: u64,
         topic: Option<TopicId>,
         changes: &BTreeMap<String, Option<String>>,
-        level4: bool,
+        known: Known,
     ) -> Result<Effect, PartitionError> {
         let mut effect = match topic {
-            Some(id) => self.configure_topic(id, changes)?,
-            None => self.configure_cluster(generation, changes, level4)?,
+            Some(id) => self.configure_topic(id, changes, known)?,
+            None => self.configure_cluster(generation, changes, known)?,
         };
         if !effect.changed.is_empty()
             && [IN_SYNC, MIN_IN_SYNC]
@@ -151,11 +154,9 @@ impl PartitionState {
         &mut self,
         generation: u64,
         changes: &BTreeMap<String, Option<String>>,
-        level4: bool,
+        known: Known,
     ) -> Result<Effect, PartitionError> {
-        let level2 = self.map.level2.is_some();
-        let later = Later { level2, level4 };
-        let next = self.map.settings.with_keys(Scope::Cluster, changes, later)?;
+        let next = self.map.settings.with_keys(Scope::Cluster, changes, known)?;
         if next == self.map.settings {
             return Ok(Effect::none());
         }
@@ -169,9 +170,10 @@ impl PartitionState {
         &mut self,
         id: TopicId,
         changes: &BTreeMap<String, Option<String>>,
+        known: Known,
     ) -> Result<Effect, PartitionError> {
         let topic = self.map.topics.get(id).ok_or(PartitionError::UnknownTopic)?;
-        let next = topic.settings.with(Scope::Topic, changes)?;
+        let next = topic.settings.with_keys(Scope::Topic, changes, known)?;
         if next == topic.settings {
             return Ok(Effect::none());
         }

@@ -4,10 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Subcommand;
 use rivven_admin::{SettingBody, SettingsBody};
-use rivven_cluster::{
-    SETTING_KEYS,
-    partition::{LEVEL_2_KEYS, LEVEL_4_KEYS},
-};
+use rivven_cluster::SettingKey;
 
 use crate::cli::{
     args::{AskArgs, ChangeArgs},
@@ -113,6 +110,6 @@ fn default<'a>(name: &str, setting: &'a SettingBody) -> &'a str {
 }
 
 fn known_default(name: &str) -> Option<&'static str> {
-    let mut keys = SETTING_KEYS.iter().chain(&LEVEL_2_KEYS).chain(&LEVEL_4_KEYS);
+    let mut keys = SettingKey::up_to(u32::MAX);
     keys.find(|key| key.name == name).map(|key| key.default)
 }

@@ -1,0 +1,236 @@
+//! [`Key`]: the table of all known settings.
+
+use serde::{Deserialize, Serialize};
+
+use crate::MAX_REPLICATION_FACTOR;
+
+/// Levels at which a key can be set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Scope {
+    /// Only for the cluster.
+    Cluster,
+    /// For the cluster or a topic.
+    Topic,
+}
+
+/// Known setting.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Key {
+    /// Name of the key.
+    pub name: &'static str,
+    /// Levels at which it can be set.
+    pub scope: Scope,
+    /// Description of the valid values.
+    pub values: &'static str,
+    /// Default value.
+    pub default: &'static str,
+    /// Level of the feature `rivven` from which on the key exists. Before, it is refused as unknown.
+    pub(super) level: u32,
+    pub(super) check: fn(&str) -> bool,
+}
+
+impl Key {
+    /// Settings that exist at `level` of the feature `rivven`; all for [`u32::MAX`].
+    pub fn up_to(level: u32) -> impl Iterator<Item = &'static Self> {
+        TABLE.iter().filter(move |key| key.level <= level)
+    }
+}
+
+/// Settings that exist at every feature level. [`Key::up_to`] also has the later ones.
+pub const KEYS: [Key; 9] = rows(0);
+
+/// Settings that exist from level 2 of the feature `rivven` on. Before, they are refused as unknown.
+pub const LEVEL_2_KEYS: [Key; 1] = rows(KEYS.len());
+
+/// Settings that exist from level 4 of the feature `rivven` on. Before, they are refused as unknown.
+pub const LEVEL_4_KEYS: [Key; 8] = rows(KEYS.len() + LEVEL_2_KEYS.len());
+
+pub(crate) const IN_SYNC: &str = "in-sync";
+pub(crate) const MIN_IN_SYNC: &str = "min-in-sync-replicas";
+pub(super) const ZONES: &str = "zones";
+pub(super) const REBUILD: &str = "rebuild";
+pub(super) const REBUILD_HOLD: &str = "rebuild-hold-ms";
+pub(super) const IN_FLIGHT: &str = "moves-in-flight";
+pub(super) const IN_FLIGHT_PER_NODE: &str = "moves-in-flight-per-node";
+pub(super) const IMBALANCE: &str = "leader-imbalance-percent";
+pub(super) const RETURN_HOLD: &str = "leader-return-hold-ms";
+pub(super) const LEADER_LEASE: &str = "leader-lease-ms";
+pub(super) const CLIENT_SESSIONS: &str = "client-sessions";
+pub(super) const CLIENT_LEASES: &str = "client-leases";
+pub(super) const CLIENT_KEYS: &str = "client-keys";
+pub(super) const CLIENT_BYTES: &str = "client-bytes";
+pub(super) const CLIENT_REQUESTS: &str = "client-requests-per-second";
+pub(super) const CLIENT_WATCHES: &str = "client-watches";
+pub(super) const TOTAL_KEYS: &str = "total-keys";
+pub(super) const TOTAL_BYTES: &str = "total-bytes";
+
+/// Largest quota of keys.
+const MAX_KEYS: u64 = 1_000_000_000;
+
+/// Largest quota of bytes.
+const MAX_BYTES: u64 = 1_000_000_000_000;
+
+/// All settings. Append a new one, with a feature level that is not released yet.
+///
+/// Replicas compare their responses, and the refusal of a setting contains [`Key::values`]. So a released row must not
+/// change.
+const TABLE: &[Key] = &[
+    Key {
+        name: IN_SYNC,
+        level: 0,
+        scope: Scope::Cluster,
+        values: "live: replicas hold only metadata, and those that live are in sync; reported: leaders say which are",
+        default: "live",
+        check: |text| matches!(text, "live" | "reported"),
+    },
+    Key {
+        name: MIN_IN_SYNC,
+        level: 0,
+        scope: Scope::Topic,
+        values: "1 to 15: moves never leave a partition with fewer in-sync replicas",
+        default: "1",
+        check: |text| within(text, 1, MAX_REPLICATION_FACTOR.into()),
+    },
+    Key {
+        name: ZONES,
+        level: 0,
+        scope: Scope::Topic,
+        values: "preferred: replicas as far apart as zones allow; hard: never two in one zone",
+        default: "preferred",
+        check: |text| matches!(text, "preferred" | "hard"),
+    },
+    Key {
+        name: REBUILD,
+        level: 0,
+        scope: Scope::Cluster,
+        values: "on: replicas of lost and emptied nodes are rebuilt elsewhere; off: they wait",
+        default: "on",
+        check: |text| matches!(text, "on" | "off"),
+    },
+    Key {
+        name: REBUILD_HOLD,
+        level: 0,
+        scope: Scope::Cluster,
+        values: "0 to 604800000: how long a node must be down before its replicas are rebuilt",
+        default: "600000",
+        check: |text| within(text, 0, 7 * 24 * 3_600_000),
+    },
+    Key {
+        name: IN_FLIGHT,
+        level: 0,
+        scope: Scope::Cluster,
+        values: "1 to 65536: most partitions that move at a time",
+        default: "256",
+        check: |text| within(text, 1, 65_536),
+    },
+    Key {
+        name: IN_FLIGHT_PER_NODE,
+        level: 0,
+        scope: Scope::Cluster,
+        values: "1 to 65536: most partitions that move to one node at a time",
+        default: "64",
+        check: |text| within(text, 1, 65_536),
+    },
+    Key {
+        name: IMBALANCE,
+        level: 0,
+        scope: Scope::Cluster,
+        values: "0 to 1000: leaders are balanced once a gap exceeds this share of the mean",
+        default: "10",
+        check: |text| within(text, 0, 1_000),
+    },
+    Key {
+        name: RETURN_HOLD,
+        level: 0,
+        scope: Scope::Cluster,
+        values: "0 to 86400000: how long a node must be back before it is given leaders",
+        default: "5000",
+        check: |text| within(text, 0, 24 * 3_600_000),
+    },
+    Key {
+        name: LEADER_LEASE,
+        level: 2,
+        scope: Scope::Cluster,
+        values: "auto: a quarter more than the longest election timeout; 1 to 60000: if that is longer, how long a \
+             leader acts after a quorum last confirmed it",
+        default: "auto",
+        check: |text| text == "auto" || within(text, 1, 60_000),
+    },
+    Key {
+        name: CLIENT_SESSIONS,
+        level: 4,
+        scope: Scope::Cluster,
+        values: "0 to 9000: sessions that one client may have open",
+        default: "2000",
+        check: |text| within(text, 0, 9_000),
+    },
+    Key {
+        name: CLIENT_LEASES,
+        level: 4,
+        scope: Scope::Cluster,
+        values: "0 to 90000: leases that one client may have",
+        default: "20000",
+        check: |text| within(text, 0, 90_000),
+    },
+    Key {
+        name: CLIENT_KEYS,
+        level: 4,
+        scope: Scope::Cluster,
+        values: "0 to 1000000000: keys that one client may have",
+        default: "1000000",
+        check: |text| within(text, 0, MAX_KEYS),
+    },
+    Key {
+        name: CLIENT_BYTES,
+        level: 4,
+        scope: Scope::Cluster,
+        values: "0 to 1000000000000: bytes that the keys of one client may have, with their values and 160 for each",
+        default: "536870912",
+        check: |text| within(text, 0, MAX_BYTES),
+    },
+    Key {
+        name: CLIENT_REQUESTS,
+        level: 4,
+        scope: Scope::Cluster,
+        values: "100 to 10000000: requests per second that one client may send to one node, where 4 KiB count as one",
+        default: "100000",
+        check: |text| within(text, 100, 10_000_000),
+    },
+    Key {
+        name: CLIENT_WATCHES,
+        level: 4,
+        scope: Scope::Cluster,
+        values: "0 to 100000: watches that one client may have on one node",
+        default: "1000",
+        check: |text| within(text, 0, 100_000),
+    },
+    Key {
+        name: TOTAL_KEYS,
+        level: 4,
+        scope: Scope::Cluster,
+        values: "0 to 1000000000: number of keys from which on clients can add none",
+        default: "10000000",
+        check: |text| within(text, 0, MAX_KEYS),
+    },
+    Key {
+        name: TOTAL_BYTES,
+        level: 4,
+        scope: Scope::Cluster,
+        values: "0 to 1000000000000: bytes of all keys, counted likewise, from which on clients can add none",
+        default: "4294967296",
+        check: |text| within(text, 0, MAX_BYTES),
+    },
+];
+
+/// `N` rows of the table, from `first` on.
+#[expect(clippy::expect_used, reason = "evaluated while compiling")]
+const fn rows<const N: usize>(first: usize) -> [Key; N] {
+    *TABLE.split_at(first).1.first_chunk().expect("rows of the table")
+}
+
+fn within(text: &str, least: u64, most: u64) -> bool {
+    // Only the canonical notation is valid, so that equal settings have equal texts.
+    let plain = text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
+    plain && text.parse().is_ok_and(|number| (least..=most).contains(&number))
+}
