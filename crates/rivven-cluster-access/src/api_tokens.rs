@@ -4,16 +4,17 @@ mod watch;
 
 use std::{future::Future, time::Duration};
 
-use rivven_cluster_client::{
-    API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, WriteError,
-    clock::now_s,
-    state::{ApiTokenCommand, DAY_S},
-};
+use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_state::{
+    API_TOKEN_LIFE, ApiToken, ApiTokenRefusal,
+    api_tokens::{ApiTokenCommand, DAY_S},
+};
 use rivven_transport::{
     EntropyError,
     identity::{Access, ApiSecret},
 };
+use rivven_transport_rpc::internal::now_s;
 use tokio::time::sleep;
 
 use self::watch::propose;

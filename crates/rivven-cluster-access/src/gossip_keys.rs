@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
-use rivven_cluster_client::clock;
 use rivven_cluster_runtime::{
     ProblemKind, RotateError, StartError, catalogue::Problems, context::Context, error::discard_damaged,
     local_raft::LocalRaft,
@@ -19,6 +18,7 @@ use rivven_transport::{
     identity::GOSSIP_KEY_FILE,
     methods,
 };
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 use tokio::{
     sync::watch,
@@ -259,7 +259,7 @@ impl ControllerTerm {
         });
         RotationInput {
             term: self.term,
-            now_ms: clock::unix_ms(),
+            now_ms: unix_ms(),
             members,
             demand: KeyDemand { by_hand, removals },
             policy: RotationPolicy {

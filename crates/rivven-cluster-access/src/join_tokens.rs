@@ -11,8 +11,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_client::{WriteError, clock, mutex::lock, state::TokenCommand};
+use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::{ProblemKind, certificates, local_raft::LocalRaft};
+use rivven_cluster_state::join_tokens::TokenCommand;
 use rivven_transport::{
     CallCtx, Rejection, Router, TaskGroup,
     datagram::GossipKey,
@@ -21,6 +22,7 @@ use rivven_transport::{
     join::{JoinToken, MAX_ADDRESSES, MakeTokenError, TOKEN_LIFE, TokenRefusal, TokenSpec},
     methods,
 };
+use rivven_transport_rpc::internal::{lock, unix_ms};
 use rivven_types::{NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -258,7 +260,7 @@ impl JoinTokens {
         let first = views.first().ok_or(JoinTokenError::NoIssuer)?;
         let authority = first.authority;
         let same = views.iter().filter(|view| view.authority == authority);
-        let now_s = clock::unix_ms() / 1_000;
+        let now_s = unix_ms() / 1_000;
         let token = JoinToken::generate(TokenSpec {
             cluster: local.cluster,
             authority,

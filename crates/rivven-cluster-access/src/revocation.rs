@@ -4,18 +4,16 @@ mod watch;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_cluster_client::{
-    Revocation, Revoke, RevokeRefusal, WriteError,
-    clock::now_s,
-    state::{
-        CERTIFICATES_LEVEL, CertificateCommand, MAX_REVOCATIONS,
-        certificates::{CertificateRegistry, LEARNING_LEVEL},
-        checked,
-    },
-};
+use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_state::{
+    Revocation, Revoke, RevokeRefusal,
+    certificates::{CertificateCommand, CertificateRegistry, LEARNING_LEVEL, MAX_REVOCATIONS, checked},
+    machine::CERTIFICATES_LEVEL,
+};
 use rivven_raft::{RIVVEN_FEATURE, Refusal};
 use rivven_transport::identity::{CertificateRecord, Holder, KeyHash, NodeIdentity, Subject};
+use rivven_transport_rpc::internal::now_s;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep};
 

@@ -14,6 +14,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::TopicId;
 use rivven_raft_client::ConnectError;
 use rivven_transport::{
@@ -26,7 +27,7 @@ use rivven_types::{BootEpoch, InstanceId, NodeId, PeerAddr};
 use tokio::runtime::Handle;
 
 use self::{dev::addresses, topics::Topics};
-use crate::{Election, Kv, LeaderError, Lock, PartitionLeader, kv::Guards, state::ClusterState};
+use crate::{Election, Kv, LeaderError, Lock, PartitionLeader, kv::Guards};
 
 pub use dev::PORTS_FILE;
 pub use topics::{LeaderWatch, TopicLeaders, serve};

@@ -22,15 +22,16 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use rivven_cluster_state::{
+    machine::{ClusterState, OpResponse},
+    op::Op,
+};
 use rivven_kv::{KeyRange, KvCommand, KvEntry, KvLease, KvOpResult, KvResponse, KvTxn, LeaseId, Lifetime};
 use rivven_raft_client::{Client, ProposalId, ProposeOptions};
 use rivven_raft_proto::{Consistency, Read, SessionId, WatchFrom};
 use rivven_transport::identity::Principal;
 
-use crate::{
-    ReadError, WriteError,
-    state::{ClusterState, Op, OpResponse},
-};
+use crate::{ReadError, WriteError};
 
 #[doc(hidden)]
 pub use rivven_raft_client::session::Submitter;
@@ -462,7 +463,10 @@ impl Kv {
         let op = Op::Kv(command);
         let response = match &self.backend {
             Backend::Node(raft) => for_write(raft)?.propose(op, options).await?,
-            Backend::Client(client) => client.propose_with(op.into(), options).boxed().await?.only()?,
+            Backend::Client(client) => {
+                let response = client.propose_with(op.into(), options).boxed().await?;
+                response.only().map_err(|other| WriteError::unexpected(&other))?
+            }
         };
         match response {
             OpResponse::Kv(KvResponse::Refused(refusal)) => Err(WriteError::Refused(refusal)),

@@ -6,12 +6,9 @@
 #![doc = include_str!("../README.md")]
 
 pub mod client;
-pub mod clock;
 mod error;
 pub mod kv;
 mod leader;
-pub mod mutex;
-pub mod state;
 
 pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
 pub use error::{ReadError, WriteError};
@@ -20,9 +17,8 @@ pub use kv::{
     Lock, LockError, LockGuard, LockLost, MAX_LOCK_NAME_BYTES, Swap,
 };
 pub use leader::{Lapsed, LeaderError, PartitionLeader};
-pub use state::{
-    api_tokens::{API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS},
-    certificates::{Revocation, Revoke, RevokeRefusal},
+pub use rivven_cluster_state::{
+    API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS, Revocation, Revoke, RevokeRefusal,
 };
 
 // Types of the signatures above.

@@ -10,11 +10,11 @@ mod pace;
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
-use rivven_cluster_client::clock;
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
 use rivven_partition::{Liveness, NodeStatus, PartitionCommand, PartitionState, Policy, Reconciler};
 use rivven_raft::{Consistency, RIVVEN_FEATURE, RaftNode, Role};
 use rivven_swim::{MemberState, MemberView};
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
 
@@ -206,7 +206,7 @@ impl Controller<'_> {
         if reconciler.policy() != policy {
             *reconciler = Reconciler::new(policy);
         }
-        let (liveness, now_ms) = (self.liveness(state), clock::unix_ms());
+        let (liveness, now_ms) = (self.liveness(state), unix_ms());
         let (mut moved, state) = (mem::take(reconciler), state.clone());
         let work = move || (moved.reconcile(&state, &liveness, now_ms), moved);
         let (decided, moved) = self.raft.scan(work).await;
@@ -253,7 +253,7 @@ impl Controller<'_> {
             node: node.registration.node,
             boot_epoch: node.registration.boot_epoch,
             status: NodeStatus::Removed,
-            at_ms: clock::unix_ms(),
+            at_ms: unix_ms(),
         });
         commands.collect()
     }

@@ -9,10 +9,12 @@ mod status;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rivven_cluster_client::{WriteError, clock, state::ClusterState};
+use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::{TransferError, local_raft::LocalRaft, members::membership};
+use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::{NodeStatus, PartitionCommand, PartitionError, PartitionMap};
 use rivven_raft::{MemberInfo, MemberStanding};
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
@@ -117,7 +119,7 @@ async fn set_draining(partitions: &PartitionManager, node: NodeId, drain: bool) 
         node,
         boot_epoch: known.registration.boot_epoch,
         status,
-        at_ms: clock::unix_ms(),
+        at_ms: unix_ms(),
     };
     partitions.propose(command).await.map(drop)
 }

@@ -8,8 +8,9 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_cluster_client::{LeaderError, PartitionLeader, WriteError, state::published::Published};
+use rivven_cluster_client::{LeaderError, PartitionLeader, WriteError};
 use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_state::published::Published;
 use rivven_partition::{
     Applied, Changes, Compacted, NodeStatus, PartitionCommand, PartitionError, PartitionMap, PartitionState,
     Topic, TopicId, TopicSpec, place_with,

@@ -29,7 +29,7 @@ pub use rivven_cluster_runtime::HealthState;
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt as _;
-use rivven_cluster_client::clock;
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 
 use crate::monitor::Monitor;
@@ -39,14 +39,14 @@ pub use self::report::Reporter;
 /// Health of the whole cluster.
 pub async fn health(monitor: &Monitor, reporter: &Reporter) -> ClusterHealth {
     let survey = survey::ask(monitor, reporter).boxed().await;
-    judge::judge(&survey, clock::unix_ms() / 1_000)
+    judge::judge(&survey, unix_ms() / 1_000)
 }
 
 /// Nodes that cannot stand in for one that stops. [`FailureTolerance`] counts them as failed already.
 pub async fn impaired(monitor: &Monitor, reporter: &Reporter) -> BTreeSet<NodeId> {
     let survey = survey::ask(monitor, reporter).boxed().await;
     let mut group = group::Group::of(&survey);
-    findings::of(&survey, group.as_mut(), clock::unix_ms() / 1_000);
+    findings::of(&survey, group.as_mut(), unix_ms() / 1_000);
     // A node that the others refuse judges none of them, and none answers it.
     let absent = survey.answers.keys().filter(|node| !survey.takes_part(**node));
     let impaired = group.into_iter().flat_map(|group| group.impaired);

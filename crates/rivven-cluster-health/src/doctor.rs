@@ -9,9 +9,9 @@ mod tests;
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{FutureExt as _, future::join_all};
-use rivven_cluster_client::clock;
 use rivven_cluster_runtime::HealthState;
 use rivven_transport::CallCtx;
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,7 @@ pub async fn doctor(monitor: &Monitor, reporter: &Reporter, instruments: &Instru
         health(monitor, reporter)
     );
     let asked = monitor.raft.context.local.node;
-    let mut checks = checks::of(&answers, &Users::of(monitor), clock::unix_ms() / 1_000);
+    let mut checks = checks::of(&answers, &Users::of(monitor), unix_ms() / 1_000);
     checks.extend(checks::founding(&health));
     checks.extend(checks::gossip(health));
     // Checks of the same state keep their order.

@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::{mutex::lock, state::ClusterState};
 use rivven_cluster_runtime::{
     ClusterStatus, Phase, Problem, ProblemKind,
     catalogue::root_causes,
@@ -21,9 +20,11 @@ use rivven_cluster_runtime::{
     quotas::{self, memory},
     status::Stage,
 };
+use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
 use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{CallError, PeerStatus, gossip_keys::KeyRingStore};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::{NodeId, PeerAddr};
 
 use self::{

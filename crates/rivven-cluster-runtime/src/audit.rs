@@ -20,12 +20,12 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::{clock, mutex::lock};
 use rivven_cluster_config::{
     settings::{AuditConfig, AuditOutput},
     validate::CheckedConfig,
 };
 use rivven_transport::{Refused, Router};
+use rivven_transport_rpc::internal::{lock, unix_ms};
 use rivven_types::NodeId;
 use tokio::{
     sync::oneshot,
@@ -106,7 +106,7 @@ impl AuditLog {
             entry.who = Some(format!("node/{}", self.0.node));
         }
         let recorded = Recorded {
-            at_ms: clock::unix_ms(),
+            at_ms: unix_ms(),
             node: self.0.node,
             entry,
             omitted: 0,
@@ -189,7 +189,7 @@ impl AuditLog {
         let mut entry = AuditEntry::new(action, object, AuditOutcome::Done);
         entry.who = Some(local_user());
         let recorded = Recorded {
-            at_ms: clock::unix_ms(),
+            at_ms: unix_ms(),
             node: self.0.node,
             entry,
             omitted: 0,

@@ -5,9 +5,10 @@ mod joining;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster_client::{clock, state::ClusterState};
+use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{FinalizeError, InitializeError, RIVVEN_FEATURE, RIVVEN_LEVEL, RaftNode};
 use rivven_transport::{CallCtx, CallError, Transport, random_bytes};
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{Backoff, NodeId};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -197,7 +198,7 @@ async fn round(context: &Context, began: Instant) -> Option<Arc<Founding>> {
 
 fn may_have_run(context: &Context) -> bool {
     let valid_from = Duration::from_secs(context.identity.current().validity().not_before.as_secs());
-    Duration::from_millis(clock::unix_ms()) > valid_from + NEW_CERTIFICATE
+    Duration::from_millis(unix_ms()) > valid_from + NEW_CERTIFICATE
 }
 
 /// Queries the view and report of every node that was discovered or has called.
@@ -248,7 +249,7 @@ async fn found(context: &Context, others: BTreeMap<NodeId, Founder>) -> Option<A
             return None;
         }
     };
-    let founding = Founding::new(FoundingId::at(clock::unix_ms(), random), all);
+    let founding = Founding::new(FoundingId::at(unix_ms(), random), all);
     // This node accepts first, so that it proposes the same founding again after a restart.
     if let Err(rejection) = Arc::clone(founders).proposed(local.node, founding).await {
         tracing::error!(

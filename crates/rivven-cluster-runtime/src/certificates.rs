@@ -2,12 +2,12 @@
 
 use std::{path::Path, time::Duration};
 
-use rivven_cluster_client::clock;
 use rivven_cluster_config::{Renewal, validate::CheckedConfig};
 use rivven_transport::{
     identity::{IdentityError, IdentityWatch, NodeIdentity, clock_says, create_own},
     issuer::Issuer,
 };
+use rivven_transport_rpc::internal::unix_ms;
 
 use crate::{Problem, ProblemKind, StartError};
 
@@ -57,7 +57,7 @@ fn load_identity(config: &CheckedConfig) -> Result<NodeIdentity, IdentityError> 
         Renewal::Automatic => {
             let identity =
                 NodeIdentity::load_for_renewal(&config.tls_dir, &config.name_template, &config.provider)?;
-            let ended = Duration::from_millis(clock::unix_ms()).saturating_sub(identity.validity().not_after);
+            let ended = Duration::from_millis(unix_ms()).saturating_sub(identity.validity().not_after);
             // Issuers refuse to renew certificates expired for longer, so the start fails at once. An issuer renews its
             // own.
             if ended > config.renewable_for && config.issuer.is_none() {

@@ -11,10 +11,10 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::mutex::lock;
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_swim::SwimNode;
 use rivven_transport::{LocalIdentity, Transport, identity::IdentityWatch};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Sleep};
 

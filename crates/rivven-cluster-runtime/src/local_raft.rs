@@ -16,15 +16,17 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_cluster_client::{
-    ReadError, WriteError,
-    kv::Guards,
-    mutex::lock,
-    state::{ClusterState, Op, OpResponse, TokenCommand, published::Published},
+use rivven_cluster_client::{ReadError, WriteError, kv::Guards};
+use rivven_cluster_state::{
+    join_tokens::TokenCommand,
+    machine::{ClusterState, OpResponse},
+    op::Op,
+    published::Published,
 };
 use rivven_partition::{Applied, PartitionCommand, ReplicaCommand};
 use rivven_raft::{Consistency, NodeDir, ProposeOptions, RaftConfig, RaftNode, Read};
 use rivven_transport::{Router, join::TokenRefusal};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::{SetOnce, watch};
 
@@ -222,7 +224,8 @@ impl LocalRaft {
         let _running = self.writes.begin().ok_or_else(|| WriteError::NotReady {
             cause: self.context.waiting_for(),
         })?;
-        raft.propose_with(op.into(), options).await?.only()
+        let response = raft.propose_with(op.into(), options).await?;
+        response.only().map_err(|other| WriteError::unexpected(&other))
     }
 
     /// Proposes one partition command and waits until it is applied.

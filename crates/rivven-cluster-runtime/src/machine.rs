@@ -6,9 +6,9 @@ use std::{
     sync::Mutex,
 };
 
-use rivven_cluster_client::{clock, mutex::lock};
 use rivven_raft::SimulatedDisk;
 use rivven_transport::{MemoryNetwork, TaskGroup};
+use rivven_transport_rpc::internal::{lock, simulate_clock};
 
 /// Simulated machine of a node: its network, disk, tasks and clock.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ static MACHINES: Mutex<BTreeMap<PathBuf, Machine>> = Mutex::new(BTreeMap::new())
 /// Lets nodes with the data directory `data_dir`, which is on a simulated disk, run on `machine`.
 pub fn set_machine(data_dir: &Path, machine: Machine) {
     if rivven_disk::is_simulated(data_dir) {
-        clock::simulate();
+        simulate_clock();
         lock(&MACHINES).insert(data_dir.to_path_buf(), machine);
     }
 }

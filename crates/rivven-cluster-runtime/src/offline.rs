@@ -6,12 +6,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster_client::{clock, state::ClusterState};
 use rivven_cluster_config::{ClusterConfig, settings::AuditConfig, validate::CheckedConfig};
+use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{
     BackupReport, BackupSignature, DirCheck, NodeDir, PartialDir, RecoveryPlan, Refounding, verify_backup,
 };
 use rivven_transport::{LocalIdentity, Provider, identity::Authorities, random_bytes};
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 
 use crate::{
@@ -175,7 +176,7 @@ async fn restore_checked(
     if verified
         .signature
         .as_ref()
-        .is_some_and(|signature| signature.at_s > clock::unix_ms() / 1_000)
+        .is_some_and(|signature| signature.at_s > unix_ms() / 1_000)
     {
         tracing::warn!(
             target: LOG_TARGET,
@@ -206,7 +207,7 @@ async fn restore_into(
     let founder = rivven_raft::RestoreAs {
         addr: addr.clone(),
         features: BTreeMap::new(),
-        at_ms: clock::unix_ms(),
+        at_ms: unix_ms(),
     };
     let refounding = match authorities {
         Some(authorities) => {
@@ -284,7 +285,7 @@ async fn recover_audited(data_dir: &Path, audit: AuditConfig) -> Result<Recovere
     // A recovered node must not keep the founding of the members that it gave up, and a node that is not recovered must
     // not change its founding. So the new founding is written before the log is changed, and takes effect after.
     let founding = found(&dir, NEXT_FILE, addr, before.as_ref())?;
-    let refounding = rivven_raft::recover(&dir, clock::unix_ms()).await?;
+    let refounding = rivven_raft::recover(&dir, unix_ms()).await?;
     finish_recovery(&dir)?;
     tracing::warn!(
         target: LOG_TARGET,
@@ -343,7 +344,7 @@ fn found(
     addr: PeerAddr,
     before: Option<&Founding>,
 ) -> Result<FoundingId, StartError> {
-    let id = FoundingId::at(clock::unix_ms(), random_bytes()?);
+    let id = FoundingId::at(unix_ms(), random_bytes()?);
     let founder = Founder {
         instance: dir.instance(),
         addr,

@@ -3,7 +3,7 @@
 pub(super) mod client_use;
 pub mod memory;
 
-use rivven_cluster_client::state::{kv_quotas, memory::needed};
+use rivven_cluster_state::{machine::kv_quotas, memory::needed};
 use rivven_partition::Quotas;
 use rivven_raft::{KvUse, MAX_SESSIONS, RESERVED_SESSIONS, RaftNode};
 

@@ -167,7 +167,6 @@ pub mod lifecycle {
 
 /// Findings of [`Cluster::health`], checks, measurements and traces.
 pub mod monitoring {
-    pub use rivven_cluster_client::clock::unix_ms;
     pub use rivven_cluster_health::{
         ClusterWatch, Diagnosis, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, Measurements,
         NodeHealth, PartitionCounts, PartitionHealth,
@@ -177,6 +176,7 @@ pub mod monitoring {
     };
     pub use rivven_raft::{RaftStatus, Role};
     pub use rivven_transport::TraceContext;
+    pub use rivven_transport_rpc::internal::unix_ms;
 }
 
 /// Tokens, certificates, revocations and the audit log.
@@ -185,8 +185,8 @@ pub mod access {
         ApiTokenError, CertificateState, Certificates, IssuerKey, JoinTokenError, MemberTrust,
         PresentedToken, RevokeError, TrustChange,
     };
-    pub use rivven_cluster_client::{
+    pub use rivven_cluster_runtime::{AuditEntry, AuditLog, AuditOutcome, RotateError};
+    pub use rivven_cluster_state::{
         API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS, Revocation, Revoke, RevokeRefusal,
     };
-    pub use rivven_cluster_runtime::{AuditEntry, AuditLog, AuditOutcome, RotateError};
 }

@@ -14,7 +14,7 @@ use rivven_cluster_access::{
     join_tokens::JoinTokens,
     revocation,
 };
-use rivven_cluster_client::{client, mutex::lock};
+use rivven_cluster_client::client;
 use rivven_cluster_config::{ClusterConfig, Renewal, validate::CheckedConfig};
 use rivven_cluster_controller::{
     ShutdownReport, controller,
@@ -47,6 +47,7 @@ use rivven_transport::{
     LocalIdentity, QuicKeys, QuicKeysError, QuicTransport, Router, TaskGroup, Transport,
     gossip_keys::KeyRingStore, identity::IdentityWatch, random_bytes,
 };
+use rivven_transport_rpc::internal::lock;
 use tokio::{sync::watch, time::timeout};
 
 /// Timeout for the gossip goodbye to spread.

@@ -8,9 +8,10 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::{Client, ClientError, client::DEFAULT_TIMEOUT, mutex::lock};
+use rivven_cluster_client::{Client, ClientError, client::DEFAULT_TIMEOUT};
 use rivven_cluster_controller::Lead;
 use rivven_transport::Transport;
+use rivven_transport_rpc::internal::lock;
 use rivven_types::PeerAddr;
 
 use crate::{Cluster, WeakCluster};

@@ -22,5 +22,8 @@ pub use crate::{
         pipe::{Broken, FrameReader, FrameWriter},
         serve::TransferCheck,
     },
-    task::ticks::Ticks,
+    task::{
+        clock::{now_s, simulate as simulate_clock, unix_ms},
+        ticks::Ticks,
+    },
 };

@@ -1,5 +1,6 @@
 //! Task groups: tasks that end together with their owner.
 
+pub(crate) mod clock;
 mod process;
 pub(crate) mod ticks;
 

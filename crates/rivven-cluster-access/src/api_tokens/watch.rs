@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use rivven_cluster_client::{
-    ApiTokenRefusal, WriteError,
-    clock::now_s,
-    state::{ApiTokenCommand, DAY_S, Op, OpResponse},
-};
+use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_state::{
+    ApiTokenRefusal,
+    api_tokens::{ApiTokenCommand, DAY_S},
+    machine::OpResponse,
+    op::Op,
+};
 use rivven_raft::ProposeOptions;
+use rivven_transport_rpc::internal::now_s;
 use tokio::time::sleep;
 
 /// Target of the log lines, which the log filters of operators may name.

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use rivven_cluster_client::{ReadError, clock, state::TokenCommand};
+use rivven_cluster_client::ReadError;
 use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_state::join_tokens::TokenCommand;
 use rivven_raft::Consistency;
 use rivven_transport::join::{IssuedToken, TokenRefusal};
+use rivven_transport_rpc::internal::unix_ms;
 
 use crate::JoinTokenError;
 
@@ -17,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// # Errors
 /// The node does not run, or cannot read with the required consistency in time.
 pub async fn join_tokens(raft: &LocalRaft) -> Result<Vec<IssuedToken>, ReadError> {
-    let now_s = clock::unix_ms() / 1_000;
+    let now_s = unix_ms() / 1_000;
     let read = raft.read(Consistency::Linearizable, TIMEOUT, |state| {
         let issued = state.tokens.issued();
         issued.filter(|token| token.expires_s > now_s).collect()

@@ -3,10 +3,11 @@
 use std::{sync::Weak, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_cluster_client::{clock, state::TokenCommand};
 use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_state::join_tokens::TokenCommand;
 use rivven_raft::Consistency;
 use rivven_transport::join::{KeyHash, MemoryLedger, TokenId, TokenLedger, TokenRefusal};
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 
 /// Timeout of a read and of a command. A joining node waits 10 s for its answer.
@@ -57,7 +58,7 @@ async fn replicated(
     node: NodeId,
     key: KeyHash,
 ) -> Result<(), TokenRefusal> {
-    let now_s = clock::unix_ms() / 1_000;
+    let now_s = unix_ms() / 1_000;
     // Checked before proposing, so that invalid tokens add nothing to the log.
     let check = async |consistency| {
         let seen = raft.read(consistency, TIMEOUT, |state| {

@@ -5,18 +5,17 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::{
-    RevokeRefusal, WriteError,
-    clock::now_s,
-    mutex::lock,
-    state::{
-        BEFORE_REVOCATION, CERTIFICATES_LEVEL, CertificateCommand, Op, OpResponse,
-        certificates::LEARNING_LEVEL,
-    },
-};
+use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_state::{
+    RevokeRefusal,
+    certificates::{BEFORE_REVOCATION, CertificateCommand, LEARNING_LEVEL},
+    machine::{CERTIFICATES_LEVEL, OpResponse},
+    op::Op,
+};
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE};
 use rivven_transport::identity::{CLOCK_TOLERANCE_S, CertificateRecord, PresentedCertificate, Revocations};
+use rivven_transport_rpc::internal::{lock, now_s};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep_until},

@@ -14,11 +14,10 @@ use rivven_transport::{
     CallCtx, CallError, Method as _, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,
     identity::Roles, methods,
 };
+use rivven_transport_rpc::internal::lock;
 use rivven_types::{InstanceId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-
-use crate::mutex::lock;
 
 methods! {
     /// Founding of a node, if it has one. Nodes of earlier releases do not know the call.

@@ -20,12 +20,14 @@ use std::{
     time::Duration,
 };
 
+use rivven_cluster_state::machine::ClusterState;
 use rivven_raft_client::Client;
 use rivven_transport::TaskGroup;
+use rivven_transport_rpc::internal::lock;
 use tokio::sync::watch;
 
 use self::follower::Follower;
-use crate::{LeaderError, PartitionLeader, mutex::lock, state::ClusterState};
+use crate::{LeaderError, PartitionLeader};
 
 pub use leaders::TopicLeaders;
 pub use server::serve;

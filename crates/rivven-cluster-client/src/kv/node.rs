@@ -3,15 +3,16 @@
 use std::{fmt, time::Duration};
 
 use futures_util::future::BoxFuture;
+use rivven_cluster_state::{
+    machine::{ClusterState, OpResponse},
+    op::Op,
+};
 use rivven_kv::{KeyRange, KvStore};
 use rivven_raft_client::{ProposeOptions, session::Submitter};
 use rivven_raft_proto::{Consistency, WatchFrom};
 
 use super::watch::Updates;
-use crate::{
-    ReadError, WriteError,
-    state::{ClusterState, Op, OpResponse},
-};
+use crate::{ReadError, WriteError};
 
 /// Node in this process that writes and reads for a [`Kv`](super::Kv), whose methods describe the errors.
 pub trait KvNode: fmt::Debug + Send + Sync {

@@ -86,6 +86,10 @@ mod tests {
     };
 
     use futures_util::future::BoxFuture;
+    use rivven_cluster_state::{
+        machine::{ClusterState, OpResponse},
+        op::Op,
+    };
     use rivven_kv::{KeyRange, KvStore, Refusal};
     use rivven_raft_client::ProposeOptions;
     use rivven_raft_proto::{Consistency, WatchFrom};
@@ -94,7 +98,6 @@ mod tests {
     use crate::{
         ReadError,
         kv::{Guards, KvNode, Submitter, Updates},
-        state::{ClusterState, Op, OpResponse},
     };
 
     /// Node that fails its writes with these errors, and then with an unknown outcome.

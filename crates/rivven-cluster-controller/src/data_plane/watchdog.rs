@@ -7,9 +7,9 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::mutex::lock;
 use rivven_cluster_runtime::local_raft::LocalRaft;
 use rivven_partition::Partition;
+use rivven_transport_rpc::internal::lock;
 use tokio::{
     sync::{Semaphore, watch},
     time::sleep,

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rivven_cluster_client::state::ClusterState;
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
+use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::{Node, NodeStatus};
 use rivven_raft::{RaftNode, Role};
 

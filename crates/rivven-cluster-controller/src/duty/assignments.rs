@@ -5,8 +5,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use rivven_cluster_client::state::published::Published;
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
+use rivven_cluster_state::published::Published;
 use rivven_partition::{PartitionMap, Start};
 use rivven_transport::TaskGroup;
 use tokio::sync::{mpsc, watch};

@@ -10,9 +10,10 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::{Lapsed, mutex::lock};
+use rivven_cluster_client::Lapsed;
 use rivven_cluster_runtime::status::Stage;
 use rivven_partition::{LeaderEpoch, NodeStatus, PartitionState, Start};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::{
     sync::oneshot,

@@ -3,10 +3,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_client::clock;
 use rivven_cluster_runtime::{ProblemKind, local_raft::LocalRaft};
 use rivven_partition::{PartitionMap, ReplicaCommand};
 use rivven_raft::RIVVEN_FEATURE;
+use rivven_transport_rpc::internal::unix_ms;
 use tokio::time::sleep;
 
 use super::{assignments::Assignments, conditions::Conditions};
@@ -32,7 +32,7 @@ pub(super) async fn run(raft: Arc<LocalRaft>, assignments: Arc<Assignments>) {
         let mut commands = Vec::new();
         assignments.conditions.send_if_modified(|conditions| {
             let ended;
-            (commands, ended) = conditions.reconcile(&map, (assignments.me, can_record), clock::unix_ms());
+            (commands, ended) = conditions.reconcile(&map, (assignments.me, can_record), unix_ms());
             ended
         });
         let problem = problem(&given_up.borrow(), &map, can_record);

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rivven_cluster_client::state::ClusterState;
 use rivven_cluster_runtime::local_raft::{Limits, LocalRaft};
+use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::RaftNode;
 use tokio::time::{Instant, sleep_until};
 

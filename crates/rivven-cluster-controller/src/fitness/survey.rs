@@ -7,11 +7,11 @@ use futures_util::{
     future::{Fuse, FusedFuture as _},
     stream::FuturesUnordered,
 };
-use rivven_cluster_client::state::ClusterState;
 use rivven_cluster_runtime::{
     ProblemKind,
     local_raft::{Limits, LocalRaft, fitness::Fitness},
 };
+use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};
 use rivven_types::NodeId;

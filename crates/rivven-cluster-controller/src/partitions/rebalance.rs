@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use rivven_cluster_client::{WriteError, clock};
+use rivven_cluster_client::WriteError;
 use rivven_partition::{
     LEVEL_4_KEYS, PartitionCommand, PartitionError, PartitionState, Plan, PlanOptions, Rebalance,
     RebalanceCommand, Scope, Settings, UncleanElection, grow_with, plan,
 };
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 
 use crate::PartitionManager;
@@ -140,7 +141,7 @@ impl PartitionManager {
         };
         let begin = RebalanceCommand::Begin {
             against: plan.against(),
-            at_ms: clock::unix_ms(),
+            at_ms: unix_ms(),
             moves,
             more: batches.peek().is_some(),
         };
@@ -205,7 +206,7 @@ impl PartitionManager {
             partition,
             partition_epoch: found.map_err(WriteError::Partition)?.partition_epoch(),
             leader: leader.map_err(WriteError::Partition)?.registration.start(),
-            at_ms: clock::unix_ms(),
+            at_ms: unix_ms(),
             reason: reason.to_owned(),
         };
         let elected = self.propose(PartitionCommand::ElectUnclean(election)).await?;

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::mutex::lock;
 use rivven_cluster_config::{
     Renewal,
     settings::{AuditOutput, Rule},
@@ -16,6 +15,7 @@ use rivven_cluster_runtime::{Members, context::Context, founding::Sides};
 use rivven_partition::PartitionState;
 use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{Rejection, Router, identity::AuthorityRecord, methods};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::timeout};

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_cluster_client::{clock, state::certificates::CertificateRegistry};
+use rivven_cluster_state::certificates::CertificateRegistry;
 use rivven_transport::identity::CertificateRecord;
+use rivven_transport_rpc::internal::now_s;
 
 use crate::monitor::Monitor;
 
@@ -15,11 +16,7 @@ impl Users {
     pub(crate) fn of(monitor: &Monitor) -> Self {
         let identity = monitor.raft.context.identity.current();
         let registry = monitor.raft.published.certificates();
-        Self::in_registry(
-            &registry,
-            |issuer| identity.may_trust_issuer(issuer),
-            clock::now_s(),
-        )
+        Self::in_registry(&registry, |issuer| identity.may_trust_issuer(issuer), now_s())
     }
 
     /// Leaves out revoked certificates, and those of replaced authorities.

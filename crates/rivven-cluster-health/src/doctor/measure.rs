@@ -10,13 +10,13 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_client::clock;
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_cluster_runtime::links::Clock;
 use rivven_transport::{
     CallCtx, CallError, Rejection, Router, TaskGroup, Transport, UdpBuffers, identity::AuthorityRecord,
     methods,
 };
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -249,7 +249,7 @@ async fn path(transport: &Transport, node: NodeId) -> PeerPath {
     let (mut times, mut unanswered, mut ahead_ms) = (Vec::new(), 0, None);
     let begun = Instant::now();
     for _ in 0..CALLS {
-        let (start, asked) = (Instant::now(), clock::unix_ms());
+        let (start, asked) = (Instant::now(), unix_ms());
         let answer = transport
             .call::<Clock>(
                 node,
@@ -262,7 +262,7 @@ async fn path(transport: &Transport, node: NodeId) -> PeerPath {
             Ok(theirs) => {
                 // The quickest answer has the most exact clock.
                 if times.iter().all(|time| elapsed < *time) {
-                    let ours = asked.midpoint(clock::unix_ms());
+                    let ours = asked.midpoint(unix_ms());
                     ahead_ms = Some(ours.cast_signed().saturating_sub(theirs.cast_signed()));
                 }
                 times.push(elapsed);

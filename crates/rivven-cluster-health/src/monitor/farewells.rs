@@ -7,9 +7,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_client::mutex::lock;
 use rivven_cluster_runtime::local_raft::LocalRaft;
 use rivven_transport::{CallCtx, PeerIdentity, Router, methods};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 
 /// Longest reason, in characters.

@@ -6,11 +6,11 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::mutex::lock;
 use rivven_cluster_runtime::TotalUse;
 use rivven_partition::PartitionMap;
 use rivven_raft::DiskUsage;
 use rivven_transport::TaskGroup;
+use rivven_transport_rpc::internal::lock;
 use tokio::time::{Instant, sleep};
 
 /// Interval of the measurements of the disk.

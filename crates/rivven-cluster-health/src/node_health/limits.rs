@@ -1,10 +1,11 @@
 //! Limits of the whole cluster that are nearly or wholly reached.
 
-use rivven_cluster_client::{MAX_API_TOKENS, clock::now_s, state::MAX_REVOCATIONS};
 use rivven_cluster_runtime::{Problem, ProblemKind, TotalUse, local_raft::LocalRaft, quotas};
+use rivven_cluster_state::{MAX_API_TOKENS, certificates::MAX_REVOCATIONS};
 use rivven_partition::{MAX_PARTITIONS, MAX_TOPICS};
 use rivven_raft::{MAX_MEMBERS, RaftNode};
 use rivven_transport::join::MAX_TOKENS;
+use rivven_transport_rpc::internal::now_s;
 
 /// Problems that report limits, each with the use in percent from which on it does.
 const REPORTS: [(ProblemKind, u64); 3] = [

@@ -1,6 +1,9 @@
 //! Entries for the commands that clients and operators propose over QUIC.
 
-use rivven_cluster_client::state::{ClusterCommand, ClusterResponse, Op, OpResponse};
+use rivven_cluster_state::{
+    machine::{ClusterCommand, ClusterResponse, OpResponse},
+    op::Op,
+};
 use rivven_raft::{
     CommandObserver, KeyRange, KvCommand, KvOp, KvQuery, KvResponse, ObservedCommand, ObservedResult,
     OwnChange,

@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::{clock, mutex::lock};
 use rivven_cluster_config::settings::AuditOutput;
+use rivven_transport_rpc::internal::{lock, unix_ms};
 use rivven_types::NodeId;
 use tokio::{sync::oneshot, time::Instant};
 
@@ -122,7 +122,7 @@ impl Writer {
         if gap > 0 {
             let outcome = AuditOutcome::Failed("audit-failed".into());
             let lost = Recorded {
-                at_ms: clock::unix_ms(),
+                at_ms: unix_ms(),
                 node: self.node,
                 entry: AuditEntry::new("audit.lost", format!("{gap} entries"), outcome),
                 omitted: 0,

@@ -7,11 +7,12 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::{clock, state::ClusterState};
 use rivven_cluster_config::validate::BackupConfig;
+use rivven_cluster_state::machine::ClusterState;
 use rivven_disk::{File, remove, rename};
 use rivven_raft::{RaftNode, verify_backup};
 use rivven_transport::{TaskGroup, identity::IdentityWatch};
+use rivven_transport_rpc::internal::unix_ms;
 use tokio::time::{Instant, sleep};
 
 use super::names::{BackupName, prefix, surplus};
@@ -116,7 +117,7 @@ struct Next {
 
 impl Next {
     fn after(last: Option<&SavedBackup>, interval: Duration) -> Self {
-        let now_s = clock::unix_ms() / 1_000;
+        let now_s = unix_ms() / 1_000;
         // A backup from the future tells nothing about its age.
         let last_s = last.map(|last| last.taken_s).filter(|last_s| *last_s <= now_s);
         let wait = last_s.map_or(Duration::ZERO, |_| interval);
@@ -134,7 +135,7 @@ impl Next {
     }
 
     fn is_due(&self, interval: Duration) -> bool {
-        let now_s = clock::unix_ms() / 1_000;
+        let now_s = unix_ms() / 1_000;
         let is_old = |last_s: u64| now_s.saturating_sub(last_s) >= interval.as_secs();
         Instant::now() >= self.due || self.last_s.is_some_and(is_old)
     }
@@ -218,7 +219,7 @@ impl Directory {
         let name = BackupName {
             term: backup.last_term(),
             index: backup.last_index(),
-            taken_s: clock::unix_ms() / 1_000,
+            taken_s: unix_ms() / 1_000,
         };
         let (from, to) = (
             partial.to_path_buf(),

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_client::state::ClusterState;
+use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{JoinAs, JoinRequest, MemberError, MemberRefusal, RaftNode, ask_to_join};
 use rivven_types::{Backoff, NodeId};
 use tokio::time::sleep;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use rivven_cluster_client::mutex::lock;
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 
 use crate::{Problem, ProblemKind};

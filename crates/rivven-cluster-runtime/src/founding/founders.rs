@@ -10,8 +10,8 @@ use std::{
     },
 };
 
-use rivven_cluster_client::{clock, mutex::lock};
 use rivven_transport::{LocalIdentity, Rejection, Router, TaskGroup};
+use rivven_transport_rpc::internal::{lock, unix_ms};
 use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
@@ -155,7 +155,7 @@ impl Founders {
         rivals.compare(
             (self.local.node, mine),
             (peer, theirs),
-            (Instant::now(), clock::unix_ms()),
+            (Instant::now(), unix_ms()),
         );
         self.compared.notify_one();
         rivals.outranked()

@@ -7,8 +7,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_client::mutex::lock;
 use rivven_transport::{CallCtx, CallError, PeerIdentity, Transport};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::{Backoff, NodeId, PeerAddr};
 use tokio::{
     sync::SetOnce,

@@ -10,8 +10,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use rivven_cluster_client::mutex::lock;
 use rivven_transport::{LocalIdentity, Sha256, TaskGroup};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::{BootEpoch, InstanceId, NodeId};
 
 use crate::{Problem, ProblemKind};

@@ -6,9 +6,9 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Mutex, time::Duration};
 
 use futures_util::future::{join_all, select_all};
-use rivven_cluster_client::{clock, mutex::lock};
 use rivven_raft::RaftStatus;
 use rivven_transport::{CallCtx, CallError, Method, Router, Transport, methods};
+use rivven_transport_rpc::internal::{lock, unix_ms};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until};
 
@@ -59,7 +59,7 @@ pub fn learner_pause(members: usize) -> Duration {
 
 /// Answers the calls of other members for the time.
 pub fn serve(router: &Router) {
-    router.register::<Clock, _, _>(|_caller, ()| async { Ok(clock::unix_ms()) });
+    router.register::<Clock, _, _>(|_caller, ()| async { Ok(unix_ms()) });
 }
 
 /// Latest state of a member.
@@ -280,12 +280,12 @@ pub async fn call_repeatedly<M: Method>(
 }
 
 fn now() -> Now {
-    (Instant::now(), clock::unix_ms())
+    (Instant::now(), unix_ms())
 }
 
 /// Difference of the local clock to that of `member`, or the reason why it does not answer.
 async fn ask(transport: &Transport, member: NodeId, clocks: &Mutex<Clocks>) -> Result<Option<i64>, String> {
-    let asked = clock::unix_ms();
+    let asked = unix_ms();
     match call_repeatedly::<Clock>(transport, member, &(), transport.patience(member, ASK_TIMEOUT))
         .await
         .0
@@ -293,7 +293,7 @@ async fn ask(transport: &Transport, member: NodeId, clocks: &Mutex<Clocks>) -> R
         Ok(theirs) => {
             lock(clocks).note(member, theirs, now());
             // The member read its clock between the two local readings.
-            let ours = asked.midpoint(clock::unix_ms());
+            let ours = asked.midpoint(unix_ms());
             Ok(Some(ours.cast_signed().saturating_sub(theirs.cast_signed())))
         }
         // A refusal proves that the member is alive: earlier releases do not know the call.

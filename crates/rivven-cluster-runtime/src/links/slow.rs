@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use rivven_cluster_client::state::ClusterState;
+use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, PeerStatus, methods};
 use rivven_types::NodeId;

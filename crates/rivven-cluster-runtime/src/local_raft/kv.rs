@@ -6,7 +6,10 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{
     Kv, ReadError, WriteError,
     kv::{KvNode, Submitter, Updates},
-    state::{ClusterState, Op, OpResponse},
+};
+use rivven_cluster_state::{
+    machine::{ClusterState, OpResponse},
+    op::Op,
 };
 use rivven_raft::{
     Consistency, KeyRange, KvStore, KvUpdate, KvWatch, KvWatchError, ProposeOptions, WatchFrom,

@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rivven_cluster_client::{WriteError, clock};
+use rivven_cluster_client::WriteError;
 use rivven_partition::{Node, NodeStatus, PartitionCommand, PartitionMap, ReplicaCommand};
 use rivven_raft::RIVVEN_FEATURE;
+use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 
 use super::LocalRaft;
@@ -35,7 +36,7 @@ impl LocalRaft {
             node: self.context.local.node,
             boot_epoch: self.context.local.boot_epoch,
             status: NodeStatus::Draining,
-            at_ms: clock::unix_ms(),
+            at_ms: unix_ms(),
         };
         self.propose_partitions(mark, timeout).await.map(drop)
     }

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Mutex};
 
-use rivven_cluster_client::mutex::lock;
 use rivven_transport::identity::ApiSecretHash;
+use rivven_transport_rpc::internal::lock;
 use tokio::sync::Notify;
 
 /// Tokens that were used on this node, and whose use the cluster has not recorded today. There are no more of them than

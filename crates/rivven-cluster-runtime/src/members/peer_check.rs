@@ -10,15 +10,13 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::join_all};
-use rivven_cluster_client::{
-    client::founding::{FoundingAnswer, not_sent, serve_founding},
-    mutex::lock,
-};
+use rivven_cluster_client::client::founding::{FoundingAnswer, not_sent, serve_founding};
 use rivven_raft::Consistency;
 use rivven_transport::{
     CallCtx, CallError, Caller, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,
     identity::Role, methods,
 };
+use rivven_transport_rpc::internal::lock;
 use rivven_types::{BootEpoch, InstanceId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_cluster_client::{ReadError, state::kv_quotas};
+use rivven_cluster_client::ReadError;
+use rivven_cluster_state::machine::kv_quotas;
 use rivven_raft::{Consistency, RaftNode};
 
 use super::{quotas, total};

@@ -4,14 +4,13 @@ mod release;
 
 use std::{path::Path, time::Duration};
 
-use rivven_cluster_client::{
-    mutex::lock,
-    state::{
-        ClusterState, Op,
-        memory::{MEMORY_LEVEL, MemoryCommand, MemoryLimit, MemoryLimits, needed},
-    },
+use rivven_cluster_state::{
+    machine::ClusterState,
+    memory::{MEMORY_LEVEL, MemoryCommand, MemoryLimit, MemoryLimits, needed},
+    op::Op,
 };
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode, RaftStatus};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::time::sleep;
 

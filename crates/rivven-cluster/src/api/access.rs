@@ -6,8 +6,9 @@ use rivven_cluster_access::{
     ApiTokenError, Certificates, JoinTokenError, MemberTrust, PresentedToken, RevokeError, TrustChange,
     api_tokens, authorities, join_tokens, revocation,
 };
-use rivven_cluster_client::{ApiToken, ReadError, Revoke};
+use rivven_cluster_client::ReadError;
 use rivven_cluster_runtime::{ClientUse, quotas};
+use rivven_cluster_state::{ApiToken, Revoke};
 use rivven_transport::{
     CallError,
     identity::{Access, ApiSecret},

@@ -7,8 +7,10 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::select_all};
+use rivven_cluster_state::machine::ClusterState;
 use rivven_raft_client::Client;
 use rivven_transport::CallError;
+use rivven_transport_rpc::internal::lock;
 use tokio::{
     sync::Notify,
     time::{sleep, timeout},
@@ -19,7 +21,6 @@ use super::{
     leaders::TopicLeaders,
     wire::{ASK_WAIT, AskLeaders, FOLLOW_WAIT, FollowLeaders},
 };
-use crate::{mutex::lock, state::ClusterState};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::client::topics";

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rivven_cluster_state::published::Published;
 use rivven_partition::{LeaderChanges, PartitionMap};
 use rivven_transport::{Rejection, Router};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -11,7 +12,6 @@ use super::{
     leaders::TopicLeaders,
     wire::{ASK_WAIT, AskLeaders, Delta, FOLLOW_WAIT, FollowLeaders, Request},
 };
-use crate::state::published::Published;
 
 /// Answers clients that ask for leaders.
 pub fn serve(router: &Router, published: Arc<Published>) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rivven_cluster_state::published::Published;
 use rivven_partition::{
     HISTORY_COMMANDS, LeaderEpoch, NodeAddrs, PartitionChange, PartitionCommand, PartitionState,
     Registration, Step, TopicId,
@@ -16,7 +17,6 @@ use super::{
     wire::{Change, Delta, FOLLOW_WAIT, FollowLeaders, MAX_TOPICS, Request},
     *,
 };
-use crate::state::published::Published;
 
 /// Map of three nodes.
 #[derive(Clone)]

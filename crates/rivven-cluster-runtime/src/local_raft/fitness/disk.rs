@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::mutex::lock;
 use rivven_raft::{LogActivity, SimulatedDisk};
+use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
 
 /// Number of samples that are kept. They span twice the limit for one write, so that a disk on which every write is too

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_client::mutex::lock;
+use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
 
 /// Renewals of this node's lease.

@@ -2,10 +2,11 @@
 
 use std::{io, path::Path, time::Duration};
 
-use rivven_cluster_client::{mutex::lock, state::ClusterState};
+use rivven_cluster_state::machine::ClusterState;
 use rivven_disk::File;
 use rivven_raft::RaftNode;
 use rivven_transport::TaskGroup;
+use rivven_transport_rpc::internal::lock;
 use tokio::time::{Instant, sleep};
 
 use super::DiskWatch;

@@ -9,10 +9,14 @@ use arc_swap::ArcSwap;
 use rivven_kv::KvUse;
 use rivven_partition::PartitionState;
 use rivven_transport::{identity::ApiSecretHash, join::TokenBook};
+use rivven_transport_rpc::internal::lock;
 use tokio::sync::watch;
 
-use super::{api_tokens::ApiTokenRegistry, certificates::CertificateRegistry, memory::MemoryLimits};
-use crate::{MAX_API_TOKENS, mutex::lock};
+use crate::{
+    api_tokens::{ApiTokenRegistry, MAX_API_TOKENS},
+    certificates::CertificateRegistry,
+    memory::MemoryLimits,
+};
 
 /// Partition state with one writer, the state machine, and any number of wait-free readers.
 #[derive(Debug)]
@@ -51,7 +55,7 @@ impl Published {
     }
 
     /// Publishes `state` if its generation has changed.
-    pub(crate) fn publish(&self, state: &PartitionState) {
+    pub fn publish(&self, state: &PartitionState) {
         let generation = state.generation();
         if self.state.load().generation() != generation {
             self.state.store(Arc::new(state.clone()));

@@ -5,8 +5,12 @@ use rivven_raft_proto::REFOUNDING_GAP;
 use rivven_transport::join::TokenId;
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 
-use super::{api_tokens::ApiTokenCommand, certificates::CertificateCommand, join_tokens::TokenCommand, *};
-use crate::Revoke;
+use super::*;
+use crate::{
+    api_tokens::ApiTokenCommand,
+    certificates::{CertificateCommand, Revoke},
+    join_tokens::TokenCommand,
+};
 
 pub(super) fn state() -> ClusterState {
     ClusterState::new(Arc::new(Published::new()))

@@ -1,12 +1,13 @@
-//! Wall-clock time. No other module of a cluster node reads it.
+//! Wall-clock time for the crates of a cluster, which a simulation can replace.
 
 use std::{
     sync::OnceLock,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use rivven_transport::TaskGroup;
 use tokio::time::Instant;
+
+use super::TaskGroup;
 
 /// Wall-clock time at the start of a simulation, since the Unix epoch.
 const SIMULATED_START: Duration = Duration::from_secs(1_750_000_000);

@@ -9,7 +9,7 @@ use serde::{
     de::{Error as _, SeqAccess, Visitor},
 };
 
-use super::{
+use crate::{
     api_tokens::ApiTokenCommand, certificates::CertificateCommand, join_tokens::TokenCommand,
     memory::MemoryCommand,
 };
@@ -27,13 +27,13 @@ const TOKENS: u16 = 3;
 const CERTIFICATES: u16 = 4;
 
 /// Namespace of tokens for the HTTP API.
-pub(super) const API_TOKENS: u16 = 5;
+pub(crate) const API_TOKENS: u16 = 5;
 
 /// Namespace of the reports of nodes about their own replicas.
 const REPLICAS: u16 = 6;
 
 /// Namespace of the memory limits of voters.
-pub(super) const MEMORY: u16 = 7;
+pub(crate) const MEMORY: u16 = 7;
 
 /// Operation on one module of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,7 +54,7 @@ pub enum Op {
     Memory(MemoryCommand),
 }
 
-pub(super) fn unknown_namespace(namespace: u16) -> String {
+pub(crate) fn unknown_namespace(namespace: u16) -> String {
     format!("namespace {namespace} is not known to this release; upgrade this node")
 }
 

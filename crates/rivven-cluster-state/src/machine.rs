@@ -4,14 +4,8 @@
 #[cfg(test)]
 #[path = "../../rivven-raft/src/state/applied/altered.rs"]
 mod altered;
-pub(super) mod api_tokens;
-pub mod certificates;
-mod join_tokens;
-pub mod memory;
-mod op;
 #[cfg(test)]
 mod property_tests;
-pub mod published;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -30,18 +24,14 @@ use rivven_transport::{
 };
 use serde::{Deserialize, Serialize};
 
-use self::{
-    api_tokens::ApiTokenRegistry,
-    certificates::{CertificateRegistry, LEARNING_LEVEL},
-    memory::{MEMORY_LEVEL, MemoryLimits},
+use crate::{
+    api_tokens::{ApiTokenRefusal, ApiTokenRegistry},
+    certificates::{CertificateRegistry, LEARNING_LEVEL, RevokeRefusal},
+    join_tokens,
+    memory::{self, MEMORY_LEVEL, MemoryLimits},
+    op::Op,
     published::Published,
 };
-use crate::{ApiTokenRefusal, RevokeRefusal, WriteError};
-
-pub use api_tokens::{ApiTokenCommand, DAY_S};
-pub use certificates::{BEFORE_REVOCATION, CertificateCommand, MAX_REVOCATIONS, checked};
-pub use join_tokens::TokenCommand;
-pub use op::Op;
 
 /// Level of the feature `rivven` that commands about API tokens need.
 const API_TOKENS_LEVEL: u32 = 4;
@@ -223,12 +213,10 @@ impl ClusterResponse {
     /// Response to a command with a single operation.
     ///
     /// # Errors
-    /// The response has no result.
-    pub fn only(mut self) -> Result<OpResponse, WriteError> {
-        match (self.results.pop(), self.results.is_empty()) {
-            (Some(result), true) => Ok(result),
-            (result, _) => Err(WriteError::unexpected(&result)),
-        }
+    /// The response has no result, or several. It is returned.
+    pub fn only(self) -> Result<OpResponse, Self> {
+        let results = <[OpResponse; 1]>::try_from(self.results);
+        results.map(|[result]| result).map_err(|results| Self { results })
     }
 }
 

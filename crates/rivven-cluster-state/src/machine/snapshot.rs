@@ -11,7 +11,7 @@ use rivven_raft_proto::StateMachine;
 use rivven_transport::join::TokenBook;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{
+use crate::{
     api_tokens::ApiTokenRegistry,
     certificates::CertificateRegistry,
     memory::MemoryLimits,

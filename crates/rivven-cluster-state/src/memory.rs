@@ -66,7 +66,7 @@ pub enum MemoryCommand {
 pub struct MemoryLimits(BTreeMap<NodeId, MemoryLimit>);
 
 impl MemoryLimits {
-    pub(super) fn apply(&mut self, command: MemoryCommand) {
+    pub(crate) fn apply(&mut self, command: MemoryCommand) {
         match command {
             MemoryCommand::Record { node, limit } => self.0.insert(node, limit),
             MemoryCommand::Remove { node } => self.0.remove(&node),
@@ -84,12 +84,12 @@ impl MemoryLimits {
         limits.min_by_key(|(_, limit)| limit.capacity)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Runs `command` through `execute`, and undoes it if it adds more than a voter can hold.
-    pub(super) fn execute(
+    pub(crate) fn execute(
         &self,
         (kv, map): (&mut KvStore, &PartitionMap),
         client: Option<&str>,

@@ -6,10 +6,9 @@ use std::{
 };
 
 use rivven_transport::identity::{Access, ApiSecretHash, Label};
+use rivven_transport_rpc::internal::now_s;
 use rivven_types::ClusterId;
 use serde::{Deserialize, Serialize};
-
-use crate::clock::now_s;
 
 /// Maximum number of API tokens, expired ones not counted.
 pub const MAX_API_TOKENS: usize = 1_000;

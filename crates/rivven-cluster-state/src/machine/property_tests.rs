@@ -12,10 +12,10 @@ use rivven_types::{BootEpoch, NodeId};
 
 use super::{
     altered::altered,
-    join_tokens::TokenCommand,
     tests::{TOKEN, create_api_token, limit_memory, registration, revoke, state},
     *,
 };
+use crate::join_tokens::TokenCommand;
 
 /// Initial state: three nodes, and a topic with two partitions.
 fn beginning() -> Vec<PartitionCommand> {
