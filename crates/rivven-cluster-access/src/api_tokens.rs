@@ -1,5 +1,6 @@
 //! Named tokens for the HTTP API: created, listed, revoked and checked on any node.
 
+mod uses;
 mod watch;
 
 use std::{future::Future, time::Duration};
@@ -19,6 +20,7 @@ use tokio::time::sleep;
 
 use self::watch::propose;
 
+pub use self::uses::TokenUses;
 pub use self::watch::run;
 
 /// Longest pause between two comparisons of a token's expiry with the wall clock.
@@ -123,7 +125,7 @@ pub fn api_tokens(raft: &LocalRaft) -> Vec<ApiToken> {
 
 /// Finds the holder of a presented token in the state that this node has applied, and records the day of its use.
 #[must_use]
-pub fn check_api_token(raft: &LocalRaft, presented: &ApiSecret) -> PresentedToken {
+pub fn check_api_token(raft: &LocalRaft, uses: &TokenUses, presented: &ApiSecret) -> PresentedToken {
     let cluster = raft.context.local.cluster;
     let hash = presented.hash(cluster);
     let book = raft.published.api_tokens();
@@ -138,7 +140,7 @@ pub fn check_api_token(raft: &LocalRaft, presented: &ApiSecret) -> PresentedToke
         .last_used_s
         .is_none_or(|used_s| used_s.saturating_add(DAY_S) <= now_s())
     {
-        raft.token_uses.add(hash);
+        uses.add(hash);
     }
     PresentedToken::Valid(token)
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
+use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
     ProblemKind, RotateError, StartError, catalogue::Problems, context::Context, error::discard_damaged,
     local_raft::LocalRaft,
@@ -155,7 +156,7 @@ fn staying(state: &PartitionState) -> impl Iterator<Item = NodeId> {
 }
 
 /// Rotates the keys whenever this node is the Raft leader. Never returns.
-pub async fn lead(keys: &GossipKeys, raft: &LocalRaft) {
+pub async fn lead(keys: &GossipKeys, raft: &LocalRaft, peers: &Peers) {
     let Context { local, problems, .. } = &raft.context;
     let node = raft.started().await;
     let mut tick = interval(TICK);
@@ -182,7 +183,7 @@ pub async fn lead(keys: &GossipKeys, raft: &LocalRaft) {
         // A request that arrives during a rotation is fulfilled only by the next one, since it has already seen the key
         // of the current one.
         let asked = *requests.borrow();
-        let input = current.input(asked != served, raft);
+        let input = current.input(asked != served, raft, peers);
         // Without this node among the members, the replicated state is not complete yet, and others may be missing too.
         if input.members.contains_key(&local.node) {
             if current.round(&input, &keys.keyring, raft).await {
@@ -239,12 +240,12 @@ impl ControllerTerm {
         done.iter().any(|step| matches!(step, KeyStep::Stage { .. }))
     }
 
-    fn input(&self, by_hand: bool, raft: &LocalRaft) -> RotationInput {
+    fn input(&self, by_hand: bool, raft: &LocalRaft, peers: &Peers) -> RotationInput {
         let context = &raft.context;
         // After this time, a member that gossip has never seen counts as dead, not as late.
         let grace_over = self.since.elapsed() >= 2 * context.config.suspect_timeout;
         let alive = |node: NodeId| {
-            let lives = match context.liveness_of(node) {
+            let lives = match peers.liveness_of(node) {
                 Liveness::Alive | Liveness::Suspect => true,
                 Liveness::Unknown => !grace_over,
                 Liveness::Dead | Liveness::Left => false,

@@ -1,28 +1,23 @@
 //! Controller: the Raft leader, which adapts the partition assignments to the live nodes.
 //!
 //! It keeps no state of its own except an index of the partitions. Every decision follows from the replicated state and
-//! from the current liveness reported by gossip and by the checks of `node_watch` (`rivven_partition::Reconciler`), so
-//! a new controller continues where the previous one stopped.
+//! from the current reports about the nodes (`rivven_partition::Reconciler`), so a new
+//! controller continues where the previous one stopped.
 
 pub(crate) mod lease;
-mod node_watch;
 mod pace;
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
+use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
 use rivven_partition::{Liveness, NodeStatus, PartitionCommand, PartitionState, Policy, Reconciler};
 use rivven_raft::{Consistency, RIVVEN_FEATURE, RaftNode, Role};
-use rivven_swim::{MemberState, MemberView};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
-use self::{lease::LeaseKeeper, node_watch::Judgements, pace::Pace};
-use crate::{
-    failure_detector::Judgement,
-    fitness::{Verdict, Verdicts},
-};
+use self::{lease::LeaseKeeper, pace::Pace};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::controller";
@@ -43,31 +38,15 @@ const MAX_ROUNDS: usize = 16;
 /// Liveness entry for this process if the map holds another data directory under its node id. No node has id 0.
 const THIS_PROCESS: NodeId = 0;
 
-/// Liveness of a member according to gossip.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Evidence {
-    /// The member is alive, or its state is not certain.
-    Here(Liveness),
-    /// The member is believed dead or gone. Counts only if it does not answer the controller either.
-    Gone(Liveness),
-}
-
 /// Runs the controller whenever this node is the Raft leader. Never returns.
 ///
 /// A member that gossip has not seen since the election counts as dead after twice the suspect timeout.
-pub async fn run(raft: &LocalRaft) {
-    let (judged, verdicts) = (watch::Sender::default(), watch::Sender::default());
-    tokio::join!(
-        node_watch::run(raft, &judged, &verdicts),
-        decide(raft, judged.subscribe(), verdicts.subscribe())
-    );
+pub async fn run(raft: &LocalRaft, peers: &Peers) {
+    tokio::join!(observe::as_controller(peers), decide(raft, peers));
 }
 
-async fn decide(
-    raft: &LocalRaft,
-    mut judged: watch::Receiver<Judgements>,
-    mut verdicts: watch::Receiver<Verdicts>,
-) {
+async fn decide(raft: &LocalRaft, peers: &Peers) {
+    let mut concluded = peers.subscribe();
     let node = raft.started().await;
     let status = node.watch();
     let mut changes = raft.published.subscribe();
@@ -75,8 +54,7 @@ async fn decide(
     let mut leading: Option<(u64, Instant)> = None;
     let (mut reconciler, mut leases) = (Reconciler::default(), LeaseKeeper::default());
     loop {
-        judged.mark_unchanged();
-        verdicts.mark_unchanged();
+        concluded.mark_unchanged();
         let now = status.leadership();
         if now.role == Role::Leader {
             let since = match leading {
@@ -95,10 +73,9 @@ async fn decide(
             };
             let controller = Controller {
                 raft,
+                peers,
                 term: now.term,
                 grace_end: since + 2 * raft.context.config.suspect_timeout,
-                judged: judged.clone(),
-                verdicts: verdicts.clone(),
             };
             let mut pace = Pace::new();
             for _ in 0..MAX_ROUNDS {
@@ -115,8 +92,7 @@ async fn decide(
         tokio::select! {
             biased;
             _ = status.leadership_changed(now) => {}
-            _ = judged.changed() => {}
-            _ = verdicts.changed() => {}
+            _ = concluded.changed() => {}
             _ = changes.changed() => {}
             Some(_) = events.next() => {}
             () = raft.context.pause(TICK) => {}
@@ -127,11 +103,10 @@ async fn decide(
 /// Handles of the controller during one term.
 struct Controller<'a> {
     raft: &'a LocalRaft,
+    peers: &'a Peers,
     term: u64,
     /// Time from which a member that gossip has never seen counts as dead, not as late.
     grace_end: Instant,
-    judged: watch::Receiver<Judgements>,
-    verdicts: watch::Receiver<Verdicts>,
 }
 
 impl Controller<'_> {
@@ -260,31 +235,22 @@ impl Controller<'_> {
 
     /// Liveness of the registered nodes, from gossip and from the controller's own checks.
     fn liveness(&self, state: &PartitionState) -> BTreeMap<NodeId, Liveness> {
-        let context = &self.raft.context;
-        let local = context.local.node;
-        let grace_over = Instant::now() >= self.grace_end;
-        let (judged, verdicts) = (self.judged.borrow(), self.verdicts.borrow());
+        let (local, grace_over) = (self.raft.context.local.node, Instant::now() >= self.grace_end);
         let nodes = state
             .map()
             .nodes()
             .filter(|node| node.status != NodeStatus::Removed);
         let seen = nodes.map(|node| {
-            let id = node.registration.node;
-            let (instance, epoch) = (node.registration.instance, node.registration.boot_epoch);
+            let (id, start) = (node.id(), node.registration.start());
             // A removed member must lead nothing, whether it is alive or not.
-            if self.raft.is_shut_out(id, instance) {
+            if self.raft.is_shut_out(id, start.instance) {
                 return (id, Liveness::Dead);
             }
             if id == local {
                 return (id, Liveness::Alive);
             }
-            let view = context.swim.member(id);
-            let view = view.filter(|view| view.instance == instance && view.boot_epoch >= epoch);
-            let judgement = judged.get(&id).copied().unwrap_or(unchecked(node.status));
-            let seen = liveness(evidence(view.as_ref(), grace_over), judgement);
-            let verdict = verdicts.get(&node.registration.start()).copied();
             let duty = (node.status, state.map().leaders_of(id) > 0);
-            (id, serving(seen, verdict.unwrap_or(Verdict::Unknown), duty))
+            (id, self.peers.report(id).service(start, duty, grace_over))
         });
         let mut seen: BTreeMap<NodeId, Liveness> = seen.collect();
         // After a recovery the map may know only data directories that were given up.
@@ -292,62 +258,6 @@ impl Controller<'_> {
             seen.insert(THIS_PROCESS, Liveness::Alive);
         }
         seen
-    }
-}
-
-/// Judgement of a node that was not checked: gossip decides, except that it gets time to learn of a new node.
-const fn unchecked(status: NodeStatus) -> Judgement {
-    match status {
-        NodeStatus::Joining => Judgement::Answers,
-        NodeStatus::Active | NodeStatus::Draining | NodeStatus::Down | NodeStatus::Removed => {
-            Judgement::Unreachable
-        }
-    }
-}
-
-/// Liveness of a node that gossip and the controller's own checks describe. A node that answers is never dead, and one
-/// that is being checked keeps its partitions until the result.
-const fn liveness(gossip: Evidence, judgement: Judgement) -> Liveness {
-    match (judgement, gossip) {
-        (Judgement::Answers | Judgement::Unreachable, Evidence::Here(seen))
-        | (Judgement::Unreachable | Judgement::Lost, Evidence::Gone(seen)) => seen,
-        (Judgement::Answers, Evidence::Gone(_)) | (Judgement::Unsure, _) => Liveness::Suspect,
-        (Judgement::Lost, Evidence::Here(_)) => Liveness::Dead,
-    }
-}
-
-/// Liveness of a node that was `seen` so, if only a node that can serve counts as alive.
-///
-/// A node that is down must prove that it can. So it stays down under the next controller too.
-const fn serving(seen: Liveness, verdict: Verdict, (status, leads): (NodeStatus, bool)) -> Liveness {
-    match (seen, verdict, status) {
-        (Liveness::Dead | Liveness::Left, ..) | (_, Verdict::Fit, _) => seen,
-        // A drained node renews nothing while it restarts.
-        (_, Verdict::LeaseLapsed, NodeStatus::Draining) if !leads => Liveness::Suspect,
-        (_, Verdict::LeaseLapsed | Verdict::DiskHung, _) | (_, Verdict::Doubtful, NodeStatus::Down) => {
-            Liveness::Dead
-        }
-        // A node that has just returned gets no leaders yet, but stays in sync where a leader has admitted it.
-        (_, Verdict::Doubtful, _) | (_, Verdict::Unknown, NodeStatus::Down) => Liveness::Suspect,
-        (_, Verdict::Unknown, _) => seen,
-    }
-}
-
-/// Evidence from the gossip view of a member; `view` excludes news about its earlier starts.
-fn evidence(view: Option<&MemberView>, grace_over: bool) -> Evidence {
-    let Some(view) = view else {
-        return if grace_over {
-            Evidence::Gone(Liveness::Dead)
-        } else {
-            Evidence::Here(Liveness::Unknown)
-        };
-    };
-    match view.state {
-        MemberState::Alive => Evidence::Here(Liveness::Alive),
-        MemberState::Suspect if view.confirmed => Evidence::Gone(Liveness::Dead),
-        MemberState::Suspect => Evidence::Here(Liveness::Suspect),
-        MemberState::Dead => Evidence::Gone(Liveness::Dead),
-        MemberState::Left => Evidence::Gone(Liveness::Left),
     }
 }
 

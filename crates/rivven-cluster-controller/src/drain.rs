@@ -10,6 +10,7 @@ mod status;
 use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_client::WriteError;
+use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
 use rivven_cluster_runtime::{TransferError, local_raft::LocalRaft, members::membership};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::{NodeStatus, PartitionCommand, PartitionError, PartitionMap};
@@ -19,10 +20,7 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use self::led_partitions::Led;
-use crate::{
-    PartitionManager, singleton,
-    successors::{as_well_connected, best_first},
-};
+use crate::{PartitionManager, singleton};
 
 pub use self::local::run;
 pub use self::status::{DrainBlocker, DrainStatus};
@@ -45,7 +43,7 @@ const MAX_LAG: u64 = 256;
 /// # Errors
 /// The node is unknown or removed, or no quorum has answered.
 pub async fn drain<F: Future<Output = BTreeSet<NodeId>>>(
-    raft: &LocalRaft,
+    (raft, peers): (&LocalRaft, &Peers),
     partitions: &PartitionManager,
     node: NodeId,
     wait: Duration,
@@ -55,42 +53,34 @@ pub async fn drain<F: Future<Output = BTreeSet<NodeId>>>(
     let started = Instant::now();
     let mut transferred = false;
     loop {
-        let mut status = drain_status(raft, partitions, node, &BTreeSet::new()).await?;
+        let mut status = drain_status((raft, peers), partitions, node, &BTreeSet::new()).await?;
         let mut pause = CHECK_INTERVAL;
         if status.is_safe_to_stop() {
             // The leader and the map notice a fault only after a while, and some faults never.
-            status = drain_status(raft, partitions, node, &survey().await).await?;
+            status = drain_status((raft, peers), partitions, node, &survey().await).await?;
             pause = SURVEY_INTERVAL.min(wait.saturating_sub(started.elapsed()));
         }
         let only_raft = status.blockers == [DrainBlocker::RaftLeader { replaceable: true }];
-        let mut successors = Vec::new();
+        let mut hand_over = None;
         if only_raft && !transferred && started.elapsed() >= TRANSFER_AFTER {
-            match harmless_successors(raft, node).await {
-                Some(found) => successors = found,
-                None => status.blockers = vec![DrainBlocker::LinksCut],
-            }
+            hand_over = Some(peers.hand_over(node, Reason::Drained).await);
+        }
+        if hand_over
+            .as_ref()
+            .is_some_and(|planned| planned.is_blocked_by_links)
+        {
+            status.blockers = vec![DrainBlocker::LinksCut];
         }
         if status.is_safe_to_stop() || started.elapsed() >= wait {
             return Ok(status);
         }
-        if !successors.is_empty() {
+        if let Some(hand_over) = hand_over.filter(|planned| !planned.successors.is_empty()) {
             transferred = true;
             // The next check shows whether it has worked.
-            let _ = transfer_to_any(raft, successors).await;
+            hand_over.run().await;
         }
         tokio::time::sleep(pause).await;
     }
-}
-
-/// Voters that can take over from `leader` without cutting off a node. `None` if only their links are in the way.
-async fn harmless_successors(raft: &LocalRaft, leader: NodeId) -> Option<Vec<NodeId>> {
-    let voters = raft
-        .get()
-        .map(|node| raft.successors(leader, &node.status().voters));
-    let Some(voters) = voters.filter(|voters| !voters.is_empty()) else {
-        return Some(Vec::new());
-    };
-    Some(as_well_connected(raft, leader, voters).await).filter(|found| !found.is_empty())
 }
 
 /// Lets a drained node lead again.
@@ -126,7 +116,7 @@ async fn set_draining(partitions: &PartitionManager, node: NodeId, drain: bool) 
 
 /// The read is linearizable and follows the mark, so of two nodes that are drained at once, one sees the other.
 async fn drain_status(
-    raft: &LocalRaft,
+    (raft, peers): (&LocalRaft, &Peers),
     partitions: &PartitionManager,
     node: NodeId,
     impaired: &BTreeSet<NodeId>,
@@ -146,7 +136,7 @@ async fn drain_status(
     let unknown = WriteError::Partition(PartitionError::UnknownNode { node });
     let status = map.node(node).ok_or(unknown)?.status;
     let unreliable = unreliable(&map, impaired);
-    let led = led_by(raft, map.clone(), node, unreliable.clone()).await;
+    let led = led_by((raft, peers), map.clone(), node, unreliable.clone()).await;
     let (mut blockers, mut missed) = led.blockers();
     match status {
         // Everything that it had is elsewhere, or is missing already.
@@ -202,31 +192,20 @@ fn unreliable(map: &PartitionMap, impaired: &BTreeSet<NodeId>) -> BTreeSet<NodeI
 ///
 /// # Errors
 /// No leader is known, or no other voter has taken over.
-pub async fn replace_leader(raft: &LocalRaft) -> Result<NodeId, TransferError> {
+pub async fn replace_leader(raft: &LocalRaft, peers: &Peers) -> Result<NodeId, TransferError> {
     let status = raft.running().map_err(not_ready)?.status();
     let leader = status
         .leader
         .ok_or_else(|| not_ready("no leader is known; repeat it in a moment"))?;
-    let voters = best_first(raft, raft.successors(leader, &status.voters)).await;
-    transfer_to_any(raft, voters).await
+    let mut handed = peers.hand_over(leader, Reason::Requested).await.run().await;
+    handed.to.ok_or_else(|| match handed.failures.pop() {
+        Some((_, error)) => error,
+        None => not_ready("no other voter can lead; start another one, or resume a drained one"),
+    })
 }
 
 fn not_ready(cause: impl Into<String>) -> TransferError {
     TransferError::NotReady { cause: cause.into() }
-}
-
-async fn transfer_to_any(raft: &LocalRaft, voters: Vec<NodeId>) -> Result<NodeId, TransferError> {
-    let node = raft.running().map_err(not_ready)?;
-    let mut result = Err(not_ready(
-        "no other voter can lead; start another one, or resume a drained one",
-    ));
-    for to in voters {
-        result = node.transfer_leader(to).await.map(|()| to).map_err(Into::into);
-        if result.is_ok() {
-            break;
-        }
-    }
-    result
 }
 
 /// Reasons why stopping `node` would interrupt Raft, and the `unreliable` voters that the quorum would miss. `able` tells
@@ -265,9 +244,14 @@ fn raft_blockers(
 }
 
 /// Partitions of `map` that depend on `node`, if replicas on `unreliable` nodes do not count as in sync.
-async fn led_by(raft: &LocalRaft, map: PartitionMap, node: NodeId, unreliable: BTreeSet<NodeId>) -> Led {
+async fn led_by(
+    (raft, peers): (&LocalRaft, &Peers),
+    map: PartitionMap,
+    node: NodeId,
+    unreliable: BTreeSet<NodeId>,
+) -> Led {
     let nodes = map.nodes().map(|other| other.registration.node);
-    let able: BTreeSet<NodeId> = nodes.filter(|other| raft.may_lead(&map, *other)).collect();
+    let able: BTreeSet<NodeId> = nodes.filter(|other| peers.may_lead(&map, *other)).collect();
     let work = move || Led::of(&map, node, |other| able.contains(&other), &unreliable);
     raft.scan(work).await
 }

@@ -16,6 +16,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
 use rivven_partition::{LeaderEpoch, Start, TopicName};
 use rivven_transport::TaskGroup;
@@ -223,15 +224,17 @@ impl Lead {
 #[derive(Debug)]
 pub struct DutySource {
     pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) peers: Arc<Peers>,
     tasks: TaskGroup,
     assignments: OnceLock<Arc<Assignments>>,
 }
 
 impl DutySource {
     /// Creates the source of this node's duties. It holds no lease until somebody asks for duties.
-    pub const fn new(raft: Arc<LocalRaft>, tasks: TaskGroup) -> Self {
+    pub const fn new(raft: Arc<LocalRaft>, peers: Arc<Peers>, tasks: TaskGroup) -> Self {
         Self {
             raft,
+            peers,
             tasks,
             assignments: OnceLock::new(),
         }
@@ -239,7 +242,7 @@ impl DutySource {
 
     pub(crate) fn assignments(&self) -> &Arc<Assignments> {
         self.assignments.get_or_init(|| {
-            let assignments = Assignments::open(&self.raft, &self.tasks);
+            let assignments = Assignments::open(&self.raft, &self.peers, &self.tasks);
             let recorder = recorder::run(Arc::clone(&self.raft), Arc::clone(&assignments));
             self.tasks.spawn(recorder);
             assignments

@@ -8,13 +8,10 @@ pub mod controller;
 pub mod data_plane;
 pub mod drain;
 pub mod duty;
-pub mod failure_detector;
-pub mod fitness;
 mod partitions;
 pub mod registration;
 pub mod shutdown;
 pub mod singleton;
-mod successors;
 
 pub use data_plane::Extent;
 pub use drain::{DrainBlocker, DrainStatus};

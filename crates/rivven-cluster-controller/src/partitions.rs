@@ -9,6 +9,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{LeaderError, PartitionLeader, WriteError};
+use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::local_raft::LocalRaft;
 use rivven_cluster_state::published::Published;
 use rivven_partition::{
@@ -120,13 +121,13 @@ impl AssignmentWatch {
 }
 
 /// Whether there are at least `wanted` voters, and one of them has not yet registered, become active, or met gossip.
-fn voters_are_starting(raft: &LocalRaft, map: &PartitionMap, wanted: usize) -> bool {
+fn voters_are_starting(raft: &LocalRaft, peers: &Peers, map: &PartitionMap, wanted: usize) -> bool {
     let voters = raft.get().map(|node| node.status().voters).unwrap_or_default();
     let is_starting = |id: &NodeId| match map.node(*id).map(|node| node.status) {
         None | Some(NodeStatus::Joining) => true,
         Some(NodeStatus::Active) => {
             let (context, is_other) = (&raft.context, *id != raft.context.local.node);
-            is_other && (context.swim.member(*id).is_none() || !context.may_be_alive(*id))
+            is_other && (context.swim.member(*id).is_none() || !peers.may_be_alive(*id))
         }
         Some(NodeStatus::Draining | NodeStatus::Down | NodeStatus::Removed) => false,
     };
@@ -158,7 +159,7 @@ impl PartitionManager {
     /// [`WriteError`]: the topic exists, there are too few nodes, or no quorum answered.
     pub async fn create_topic(&self, name: &str, spec: TopicSpec) -> Result<TopicId, WriteError> {
         let raft = self.running()?;
-        let context = &raft.context;
+        let (context, peers) = (&raft.context, self.peers()?);
         let mut spec = spec;
         spec.replication_factor
             .get_or_insert(context.config.replication_factor);
@@ -171,7 +172,7 @@ impl PartitionManager {
             place_with(
                 context.config.virtual_nodes,
                 state,
-                &context.liveness(state),
+                &peers.liveness(state),
                 name,
                 &spec,
             )
@@ -225,7 +226,9 @@ impl PartitionManager {
                 Err(
                     PartitionError::NotEnoughNodes { wanted, .. }
                     | PartitionError::NotEnoughZones { wanted, .. },
-                ) if Instant::now() < deadline && voters_are_starting(raft, state.map(), wanted.into()) => {
+                ) if Instant::now() < deadline
+                    && voters_are_starting(raft, &*self.peers()?, state.map(), wanted.into()) =>
+                {
                     sleep(STARTING_INTERVAL).await;
                 }
                 placed => return placed.map_err(WriteError::Partition),
@@ -236,6 +239,11 @@ impl PartitionManager {
     pub(crate) fn running(&self) -> Result<Arc<LocalRaft>, WriteError> {
         let duties = self.duties.upgrade().ok_or_else(WriteError::dropped)?;
         Ok(Arc::clone(&duties.raft))
+    }
+
+    fn peers(&self) -> Result<Arc<Peers>, WriteError> {
+        let duties = self.duties.upgrade().ok_or_else(WriteError::dropped)?;
+        Ok(Arc::clone(&duties.peers))
     }
 
     /// Latest committed state, including recent changes through other nodes.

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_cluster_client::WriteError;
+use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
-    AuditEntry, AuditOutcome, ProblemKind, context::Context, links::Contacts, local_raft::LocalRaft,
-    members::may_register,
+    AuditEntry, AuditOutcome, ProblemKind, context::Context, local_raft::LocalRaft, members::may_register,
 };
 use rivven_partition::{
     Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration, Start,
@@ -40,7 +40,7 @@ pub struct DataPlaneKind {
 const MISMATCH: &str = "instance-mismatch";
 
 /// Registers this node whenever the partition map lacks its current registration. Never returns.
-pub async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneKind) {
+pub async fn run(raft: &LocalRaft, peers: &Peers, plane: DataPlaneKind) {
     let node = raft.started().await;
     let mut changes = raft.published.subscribe();
     let mut failures = 0;
@@ -48,7 +48,7 @@ pub async fn run(raft: &LocalRaft, contacts: &Contacts, plane: DataPlaneKind) {
         let status = node.status();
         if status.leader.is_some() && raft.context.abandonment().is_none() {
             // Must precede readiness, so that a ready node names the leader through an election.
-            contacts.steady_leader(&status);
+            peers.steady_leader(&status);
             if may_register(raft).await {
                 register(raft, &plane, &mut failures).await;
             }

@@ -1,15 +1,16 @@
 //! Moves leaderships away from a node that shuts down.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
-use rivven_cluster_runtime::local_raft::{JOB_GRACE, LocalRaft};
+use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
+use rivven_cluster_runtime::{local_raft::LocalRaft, running::Running};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{RaftNode, Role};
 use rivven_types::NodeId;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::{data_plane::host::PlaneHost, drain::local::movable, successors::best_first};
+use crate::{data_plane::host::PlaneHost, drain::local::movable, singleton::JOB_GRACE};
 
 /// Timeout for moving partition leaderships.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,11 +40,16 @@ pub struct ShutdownReport {
 
 /// Moves leaderships to other nodes before this one stops: those of partitions and the jobs of singletons, then that
 /// of Raft. Then accepts no more writes, and waits for the results of the others.
-pub async fn hand_over(local: &LocalRaft, plane: Option<&PlaneHost>) -> ShutdownReport {
+pub async fn hand_over(
+    local: &LocalRaft,
+    peers: &Peers,
+    jobs: &Running,
+    plane: Option<&PlaneHost>,
+) -> ShutdownReport {
     let mut report = ShutdownReport::default();
     if let Some(raft) = local.get() {
-        let jobs = timeout(JOBS_TIMEOUT, local.jobs.ended());
-        let ((), ended) = tokio::join!(drain(local, raft, &mut report), jobs);
+        let jobs = timeout(JOBS_TIMEOUT, jobs.ended());
+        let ((), ended) = tokio::join!(drain(local, peers, raft, &mut report), jobs);
         if ended.is_err() {
             let warning =
                 "the job of a singleton has not ended in time; another node starts it after this one has";
@@ -56,7 +62,7 @@ pub async fn hand_over(local: &LocalRaft, plane: Option<&PlaneHost>) -> Shutdown
             let warning = "a lock or an election was not released in time; it is free after its time to live";
             report.warnings.push(warning.into());
         }
-        transfer(local, raft, &mut report).await;
+        transfer(peers, raft, &mut report).await;
         if timeout(WRITES_TIMEOUT, local.writes.close()).await.is_err() {
             report
                 .warnings
@@ -73,22 +79,12 @@ fn led(local: &LocalRaft) -> u64 {
     led.into()
 }
 
-/// Other voters that gossip does not consider dead.
-fn live_voters(local: &LocalRaft, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
-    let others = voters
-        .iter()
-        .copied()
-        .filter(|voter| *voter != local.context.local.node);
-    others
-        .filter(|voter| local.context.may_be_alive(*voter))
-        .collect()
-}
-
 /// Waits until the live voters are too few for a quorum.
-async fn quorum_lost(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
+async fn quorum_lost(peers: &Peers, raft: &RaftNode<ClusterState>) {
     loop {
-        let voters = raft.status().voters;
-        if live_voters(local, &voters).len() < voters.len() / 2 {
+        let status = raft.status();
+        let is_live_other = |voter: &&NodeId| **voter != status.node_id && peers.may_be_alive(**voter);
+        if status.voters.iter().filter(is_live_other).count() < status.voters.len() / 2 {
             return;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -98,26 +94,26 @@ async fn quorum_lost(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
 /// Marks this node as draining and waits until it leads no partition that another node could lead.
 ///
 /// The mark applies only to this boot epoch, so it ends with the process in any case.
-async fn drain(local: &LocalRaft, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
+async fn drain(local: &LocalRaft, peers: &Peers, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
     report.led = led(local);
     if raft.status().voters.len() > 1 {
         let drained = tokio::select! {
             biased;
-            drained = timeout(DRAIN_TIMEOUT, drained(local)) => {
+            drained = timeout(DRAIN_TIMEOUT, drained(local, peers)) => {
                 drained.unwrap_or_else(|_| Err("some partitions did not get another leader in time".into()))
             }
-            () = quorum_lost(local, raft) => Err("no quorum is left to move partition leaderships".into()),
+            () = quorum_lost(peers, raft) => Err("no quorum is left to move partition leaderships".into()),
         };
         report.warnings.extend(drained.err());
     }
     report.still_led = led(local);
 }
 
-async fn drained(local: &LocalRaft) -> Result<(), String> {
+async fn drained(local: &LocalRaft, peers: &Peers) -> Result<(), String> {
     let mut changes = local.published.subscribe();
     let marked = local.mark_draining(DRAIN_TIMEOUT).await;
     marked.map_err(|error| format!("cannot mark this node as draining: {error}"))?;
-    while movable(local).await > 0 {
+    while movable(local, peers).await > 0 {
         // Gossip may declare the other replicas dead, which changes no partition.
         if let Ok(changed) = timeout(CHECK_INTERVAL, changes.changed()).await {
             // The sender lives as long as this node.
@@ -128,28 +124,18 @@ async fn drained(local: &LocalRaft) -> Result<(), String> {
 }
 
 /// Transfers Raft leadership to the live voter with most links that accepts it. Drained voters come last.
-async fn transfer(local: &LocalRaft, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
+async fn transfer(peers: &Peers, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
     let status = raft.status();
     if status.role != Role::Leader {
         return;
     }
-    let voters = local.successors(local.context.local.node, &status.voters);
-    let mut voters = best_first(local, voters).await;
-    let drained = live_voters(local, &status.voters).into_iter();
-    voters.extend(
-        drained
-            .filter(|voter| !voters.contains(voter))
-            .collect::<Vec<_>>(),
-    );
-    for voter in voters {
-        match raft.transfer_leader(voter).await {
-            Ok(()) => {
-                report.leadership_to = Some(voter);
-                return;
-            }
-            Err(error) => report
-                .warnings
-                .push(format!("node {voter} did not take over: {error}")),
-        }
-    }
+    let handed = peers
+        .hand_over(status.node_id, Reason::Stopping)
+        .await
+        .run()
+        .await;
+    report.leadership_to = handed.to;
+    let failures = handed.failures.iter();
+    let warnings = failures.map(|(voter, error)| format!("node {voter} did not take over: {error}"));
+    report.warnings.extend(warnings);
 }

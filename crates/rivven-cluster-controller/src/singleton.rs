@@ -24,10 +24,7 @@ use rivven_cluster_client::{
     Kv, LockError, LockLost, ReadError, Swap,
     kv::{Held, Holder, check_name, validity},
 };
-use rivven_cluster_runtime::{
-    local_raft::{JOB_GRACE, LocalRaft},
-    status::Stage,
-};
+use rivven_cluster_runtime::{local_raft::LocalRaft, running::Running, status::Stage};
 use rivven_partition::{PartitionMap, Start};
 use rivven_raft::{Consistency, KeyRange, KvEntry, KvStore, KvUpdate, WatchFrom};
 use rivven_transport::TaskGroup;
@@ -39,6 +36,9 @@ use tokio::{
 };
 
 use self::record::{Candidate, Record, may_run, may_take};
+
+/// Time that a job gets to end after its cancellation, before it is dropped.
+pub(crate) const JOB_GRACE: Duration = Duration::from_secs(5);
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::singleton";
@@ -127,12 +127,13 @@ impl SingletonRun {
     }
 }
 
-/// Offers this node for the job `name`.
+/// Offers this node for the job `name`. `jobs` counts it while it runs, or is about to run or to be released.
 ///
 /// # Errors
 /// The name is not valid.
 pub fn offer(
     raft: &Arc<LocalRaft>,
+    jobs: &Arc<Running>,
     tasks: &TaskGroup,
     name: String,
     job: Job,
@@ -158,6 +159,7 @@ pub fn offer(
         tasks: tasks.clone(),
         stop: Arc::clone(&stop),
         raft,
+        jobs: Arc::clone(jobs),
         job,
     };
     let task = tasks.spawn(runner.run());
@@ -178,6 +180,7 @@ struct JobRunner {
     lease: Duration,
     kv: Kv,
     raft: Arc<LocalRaft>,
+    jobs: Arc<Running>,
     tasks: TaskGroup,
     stop: Arc<watch::Sender<bool>>,
     job: Job,
@@ -239,7 +242,7 @@ impl JobRunner {
     /// Takes the job if its record is still at revision `expected`, waits until no other run can act, runs the job, and
     /// releases it.
     async fn take(&self, expected: Option<u64>, wait: Duration) {
-        let _running = self.raft.jobs.begin();
+        let _running = self.jobs.begin();
         // A node that shuts down waits only for jobs that have begun before.
         if self.has_to_stop() {
             return;

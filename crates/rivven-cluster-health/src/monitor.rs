@@ -11,21 +11,22 @@ use std::{
     time::Duration,
 };
 
+use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
-    ClusterStatus, Phase, Problem, ProblemKind,
+    BackupStatus, ClusterStatus, Phase, Problem, ProblemKind,
     catalogue::root_causes,
     context::Context,
-    links::{self, Contacts},
     local_raft::LocalRaft,
-    quotas::{self, memory},
+    quotas::{self, memory::MemoryWatch},
     status::Stage,
 };
 use rivven_cluster_state::machine::ClusterState;
-use rivven_partition::{Liveness, NodeStatus, PartitionState};
+use rivven_partition::{NodeStatus, PartitionState};
 use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{CallError, PeerStatus, gossip_keys::KeyRingStore};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::{NodeId, PeerAddr};
+use tokio::sync::watch::Sender;
 
 use self::{
     measurements::{DiskMonitor, failures_tolerated},
@@ -33,7 +34,7 @@ use self::{
 };
 use crate::{
     Measurements, PartitionCounts,
-    node_health::{self, Facts, GOSSIP_GRACE},
+    node_health::{self, Facts},
 };
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -53,8 +54,12 @@ const STARTING: Duration = Duration::from_secs(30);
 pub struct Monitor {
     /// The observed node.
     pub raft: Arc<LocalRaft>,
-    /// Reachability of the other members.
-    pub contacts: Contacts,
+    /// View of all nodes.
+    pub(crate) peers: Arc<Peers>,
+    /// Observer of the memory.
+    pub memory: MemoryWatch,
+    /// Result of the scheduled backups, if there are any.
+    pub backups: Sender<Option<BackupStatus>>,
     pub(crate) farewells: farewells::Farewells,
     pub(crate) stalls: Mutex<Stalls>,
     pub(crate) keyring: Arc<KeyRingStore>,
@@ -66,10 +71,12 @@ pub struct Monitor {
 
 impl Monitor {
     /// Creates the monitor of a node that starts now.
-    pub fn new(raft: &Arc<LocalRaft>, keyring: &Arc<KeyRingStore>) -> Self {
+    pub fn new(raft: &Arc<LocalRaft>, peers: &Arc<Peers>, keyring: &Arc<KeyRingStore>) -> Self {
         Self {
             raft: Arc::clone(raft),
-            contacts: Contacts::new(),
+            peers: Arc::clone(peers),
+            memory: MemoryWatch::default(),
+            backups: Sender::default(),
             farewells: farewells::Farewells::default(),
             stalls: Mutex::default(),
             keyring: Arc::clone(keyring),
@@ -91,19 +98,18 @@ impl Monitor {
                 self.raft.context.pause(OBSERVE_INTERVAL).await;
             }
         };
-        let slow_links = links::watch(&self.raft.context, raft);
+        let slow_links = observe::distance(&self.peers);
         tokio::join!(self.call_members(raft), slow_links, observe_stalls);
     }
 
     /// Calls the other members periodically, and logs problems when they appear and disappear. Never returns.
     async fn call_members(&self, raft: &RaftNode<ClusterState>) {
-        let transport = &self.raft.context.transport;
         let mut reported = BTreeSet::new();
         loop {
             let status = raft.status();
             // Records the leader, for status requests during the next election.
-            self.contacts.steady_leader(&status);
-            let all = self.contacts.ask(transport, &status).await;
+            self.peers.steady_leader(&status);
+            let all = self.peers.call_members(&status).await;
             log_changes(&self.facts(), &mut reported);
             let pause = if all { ASK_INTERVAL } else { RETRY_INTERVAL };
             self.raft.context.pause(pause).await;
@@ -119,13 +125,13 @@ impl Monitor {
         context
             .problems
             .note(ProblemKind::DiskHung, facts.hung_disk.clone());
-        memory::review(&self.raft);
+        self.memory.review(&self.raft);
         let mut problems = context.problems();
         problems.extend(node_health::problems(&facts));
         let mut status = ClusterStatus::new(&context.local, self.phase(), problems);
         status.founding_id = founding.map(|founding| founding.id.to_string());
         status.generation = self.raft.published.read(PartitionState::generation);
-        status.backup = self.raft.backups.borrow().clone();
+        status.backup = self.backups.borrow().clone();
         status.gossip_key_epoch = self.keyring.keys().ring().map(|ring| ring.current().epoch());
         if let Some(raft) = self.raft_status() {
             status = status.with_raft(raft, self.raft.get().is_some_and(RaftNode::is_fenced));
@@ -137,7 +143,7 @@ impl Monitor {
     /// Raft status. During an election it names the previous leader.
     fn raft_status(&self) -> Option<RaftStatus> {
         let mut status = self.raft.get()?.status();
-        status.leader = self.contacts.steady_leader(&status);
+        status.leader = self.peers.steady_leader(&status);
         Some(status)
     }
 
@@ -179,7 +185,7 @@ impl Monitor {
         let is_unknown_to_gossip =
             |node: &NodeId| swim.member(*node).is_none() && transport.status(*node) == PeerStatus::Up;
         let members = swim.members();
-        let mut silent = self.contacts.silent();
+        let mut silent = self.peers.collect(|report| report.answers?.silence);
         silent.retain(|node, _| raft.as_ref().is_some_and(|raft| raft.voters.contains(node)));
         Facts {
             stage: context.stage(),
@@ -199,13 +205,13 @@ impl Monitor {
             unanswered: self.unanswered(),
             datagrams_blocked: swim.datagrams_blocked(),
             silent,
-            ahead_ms: self.contacts.ahead_ms(),
-            age: self.contacts.age(),
+            ahead_ms: self.peers.collect(|report| report.answers?.ahead_ms),
+            age: self.peers.age(),
             limits: node_health::limits::LimitUse::all(&self.raft),
             node: local.node,
             data_dir: context.config.data_dir.clone(),
-            hung_disk: self.raft.hung_disk(),
-            lapsed_lease: self.raft.lapsed_lease(),
+            hung_disk: self.peers.hung_disk(),
+            lapsed_lease: self.peers.lapsed_lease(),
         }
     }
 
@@ -227,7 +233,7 @@ impl Monitor {
             .get()
             .map(|raft| raft.status().voters)
             .unwrap_or_default();
-        let is_live = |voter: &NodeId| *voter == context.local.node || !self.is_gone(*voter);
+        let is_live = |voter: &NodeId| !self.peers.is_gone(*voter);
         let (voters, live_voters) = (voters.len(), voters.iter().filter(|voter| is_live(voter)).count());
         Measurements {
             voters,
@@ -244,7 +250,7 @@ impl Monitor {
     pub fn partition_counts(&self) -> PartitionCounts {
         let map = self.raft.published.read(|state| state.map().clone());
         let leaders = map.leaders_per_node().into_iter();
-        let orphaned = leaders.filter(|(node, _)| self.is_gone(*node));
+        let orphaned = leaders.filter(|(node, _)| self.peers.is_gone(*node));
         let orphaned: u64 = orphaned.map(|(_, led)| led).sum();
         let (generation, mut counts) = *lock(&self.counted);
         if generation != map.generation() {
@@ -254,16 +260,6 @@ impl Monitor {
         PartitionCounts {
             leaderless: counts.leaderless.saturating_add(orphaned),
             ..counts
-        }
-    }
-
-    /// Whether neither gossip nor calls reach `node`.
-    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
-        match self.raft.context.liveness_of(node) {
-            Liveness::Dead | Liveness::Left => true,
-            // After a restart of the whole cluster, gossip never discovers nodes that did not return.
-            Liveness::Unknown => self.contacts.age() >= GOSSIP_GRACE,
-            Liveness::Alive | Liveness::Suspect => self.contacts.silent().contains_key(&node),
         }
     }
 }

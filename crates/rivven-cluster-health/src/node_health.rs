@@ -11,7 +11,7 @@ use rivven_cluster_runtime::{Check, status::Stage};
 use rivven_raft::RaftStatus;
 
 pub(crate) use self::{
-    facts::{Facts, GOSSIP_GRACE},
+    facts::Facts,
     problems::{absolute, of as problems, shell_quoted},
 };
 

@@ -1,12 +1,12 @@
 //! [`Context`]: configuration, identity and connections of this node, and its progress in founding or joining.
 
-mod liveness;
 mod own_address;
 
 use std::{
     collections::BTreeSet,
     fmt,
     net::SocketAddr,
+    path::Path,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -17,6 +17,8 @@ use rivven_transport::{LocalIdentity, Transport, identity::IdentityWatch};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Sleep};
+
+use crate::machine::Machine;
 
 pub(crate) use self::own_address::OBSERVE_INTERVAL;
 use crate::{
@@ -56,12 +58,26 @@ pub struct Context {
     pub stage: watch::Receiver<Stage>,
     /// While this node asks to join a running cluster: a message with the contact and its latest answer.
     pub joins: Mutex<Option<String>>,
+    /// Simulated machine that this node runs on.
+    pub machine: Option<Machine>,
 }
 
 impl Context {
     /// Pause of a periodic check: about `time`, so that it ends together with those of this node's other checks.
     pub fn pause(&self, time: Duration) -> Sleep {
         self.transport.ticks().sleep(time)
+    }
+
+    /// Round trip of the connection to `node`; zero without one.
+    pub fn round_trip(&self, node: NodeId) -> Duration {
+        self.transport
+            .link(node)
+            .map_or(Duration::ZERO, |link| link.round_trip)
+    }
+
+    /// Directory with the files of the Raft log.
+    pub fn log_dir(&self) -> &Path {
+        (self.machine.as_ref()).map_or(&self.config.data_dir, |machine| machine.log.path())
     }
 
     /// Whether the node runs or stops at present.

@@ -12,12 +12,12 @@ pub mod certificates;
 pub mod context;
 pub mod error;
 pub mod founding;
-pub mod links;
 pub mod local_raft;
 pub mod machine;
 pub mod members;
 pub mod offline;
 pub mod quotas;
+pub mod running;
 pub mod status;
 
 pub use audit::{AuditEntry, AuditLog, AuditOutcome};

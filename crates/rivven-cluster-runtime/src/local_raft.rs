@@ -1,13 +1,8 @@
 //! [`LocalRaft`]: reads and changes of the replicated state through the Raft node of this process.
 
-pub mod fitness;
-mod jobs;
 pub(crate) mod kv;
-pub(crate) mod memory_probe;
 mod placement;
 mod scan;
-mod token_uses;
-mod unfit;
 mod writes;
 
 use std::{
@@ -30,15 +25,9 @@ use rivven_transport_rpc::internal::lock;
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::{SetOnce, watch};
 
-use self::{
-    fitness::Fitness, jobs::RunningJobs, memory_probe::Memory, token_uses::TokenUses, writes::RunningWrites,
-};
-use crate::{
-    BackupStatus, StartError, context::Context, founding::Founding, machine::Machine, status::Stage,
-};
+use self::writes::RunningWrites;
+use crate::{StartError, context::Context, founding::Founding, status::Stage};
 
-pub use self::fitness::limits::Limits;
-pub use self::jobs::JOB_GRACE;
 pub use self::kv::DEFAULT_TIMEOUT;
 
 /// Maximum number of founders passed to Raft, besides this node. They matter only until the membership is known. A node
@@ -54,45 +43,26 @@ pub struct LocalRaft {
     pub published: Arc<Published>,
     /// Parts of the node that exist before Raft starts.
     pub context: Context,
-    /// Observations of this node about itself.
-    pub fitness: Fitness,
-    /// Jobs of singletons that run on this node.
-    pub jobs: RunningJobs,
     /// Writes that await their result.
     pub writes: RunningWrites,
     /// Locks and elections that a shutdown releases.
     pub guards: Guards,
-    /// API tokens whose use is not recorded yet.
-    pub token_uses: TokenUses,
-    /// Result of the scheduled backups, if there are any.
-    pub backups: watch::Sender<Option<BackupStatus>>,
-    /// Memory limit and use of the process, as last read.
-    pub(crate) memory: Mutex<Option<Memory>>,
     router: Router,
     /// Data directory, until Raft takes it over.
     dir: Mutex<Option<NodeDir>>,
-    /// Simulated machine that this node runs on.
-    pub(crate) machine: Option<Machine>,
 }
 
 impl LocalRaft {
     /// Creates a node whose Raft is not started yet.
-    pub fn new(context: Context, router: Router, dir: NodeDir, machine: Option<Machine>) -> Self {
-        let simulated = machine.as_ref().map(|machine| machine.log.clone());
+    pub fn new(context: Context, router: Router, dir: NodeDir) -> Self {
         Self {
-            fitness: Fitness::new(&context.config.data_dir, simulated),
             node: SetOnce::new(),
             published: Arc::new(Published::new()),
             context,
-            jobs: RunningJobs::default(),
             writes: RunningWrites::default(),
             guards: Guards::default(),
-            token_uses: TokenUses::default(),
-            backups: watch::Sender::default(),
-            memory: Mutex::default(),
             router,
             dir: Mutex::new(Some(dir)),
-            machine,
         }
     }
 
@@ -135,7 +105,7 @@ impl LocalRaft {
         if let Some(rate) = config.max_snapshot_rate {
             builder = builder.max_snapshot_rate(rate);
         }
-        if let Some(machine) = &self.machine {
+        if let Some(machine) = &self.context.machine {
             builder = builder
                 .simulated_disk(&machine.log)
                 .tasks(machine.tasks.child())
@@ -147,11 +117,6 @@ impl LocalRaft {
         // Called once: by the start of the node, or without an accepted founding by the bootstrap task.
         let _ = self.node.set(node.clone());
         Ok(node)
-    }
-
-    /// Directory with the files of the Raft log.
-    pub fn log_dir(&self) -> &std::path::Path {
-        (self.machine.as_ref()).map_or(&self.context.config.data_dir, |machine| machine.log.path())
     }
 
     /// Takes the data directory, unless Raft has it. Dropping it releases the directory.

@@ -16,6 +16,9 @@ pub use watch::{compare_foundings, run, watch_gossip};
 
 pub use rivven_swim::{MemberEvent, MemberEvents};
 
+/// Largest cluster in which all members call each other. In a larger one only the voters do.
+pub const MAX_CALLING_MEMBERS: usize = 9;
+
 /// Members of the cluster as seen by this node. From `Cluster::members`.
 ///
 /// Gossip is only a hint: other nodes may see other states for a while. Do not base decisions on it that must not be

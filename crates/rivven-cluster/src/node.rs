@@ -9,7 +9,8 @@ use std::{
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use rivven_cluster_access::{
-    api_tokens, authorities,
+    api_tokens::{self, TokenUses},
+    authorities,
     gossip_keys::{self, GossipKeys},
     join_tokens::JoinTokens,
     revocation,
@@ -21,11 +22,11 @@ use rivven_cluster_controller::{
     data_plane::{AnyPlane, PlaneHost},
     drain,
     duty::DutySource,
-    failure_detector, fitness,
     registration::{self, DataPlaneKind},
     shutdown::hand_over,
 };
 use rivven_cluster_health::{cluster_health::Reporter, doctor::Instruments, monitor::Monitor};
+use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
     AuditLog, StartError, backup, bootstrap,
     catalogue::Problems,
@@ -33,12 +34,11 @@ use rivven_cluster_runtime::{
     context::Context,
     error::discard_damaged,
     founding::{Founders, Resolver, Starts},
-    links,
     local_raft::LocalRaft,
     machine::{self, Machine},
     members::{self, PeerCheck, RingMeta, compare_foundings, watch_gossip},
     offline::{self, FOUNDING_FILE},
-    quotas::memory,
+    running::Running,
     status::Stage,
 };
 use rivven_raft::NodeDir;
@@ -66,6 +66,10 @@ pub(crate) struct LocalNode {
     pub(crate) router: Router,
     stage: watch::Sender<Stage>,
     pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) peers: Arc<Peers>,
+    /// Jobs of singletons that run on this node.
+    pub(crate) jobs: Arc<Running>,
+    pub(crate) token_uses: Arc<TokenUses>,
     pub(crate) keys: Arc<GossipKeys>,
     pub(crate) tokens: Arc<JoinTokens>,
     pub(crate) duties: Arc<DutySource>,
@@ -79,71 +83,14 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    /// Opens the data directory and the ports, and starts the tasks.
+    /// Opens the node, and starts its tasks.
     pub(crate) fn start(
         config: ClusterConfig,
         kind: DataPlaneKind,
         plane: Option<Arc<dyn AnyPlane>>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         async move {
-            let config = config.check()?;
-            let (identity, issuer) = certificates::load(&config, FOUNDING_FILE)?;
-            let (cluster, node) = (identity.cluster(), identity.node());
-            let dir = NodeDir::open(&config.data_dir, cluster, node, random_bytes()?)?;
-            let local = offline::local(&dir);
-            offline::prepare_founding(&dir)?;
-            let machine = machine::machine(&config.data_dir);
-            let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
-            let starts = Starts::open(dir.path(), local.clone(), tasks.clone());
-            let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await?;
-            let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
-            let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
-            let founding = dir.path().join(FOUNDING_FILE);
-            let founders = Arc::new(Founders::open(local.clone(), founding, tasks.clone())?);
-            let router = Router::new();
-            let check = serve_founding(&router, &founders, &starts);
-            let identity = IdentityWatch::from(identity);
-            let (endpoints, served) = ((&local, &identity), (&router, &check));
-            let connected = match &machine {
-                Some(machine) => connect_simulated(machine, &config, &local, served, &keys.keyring).await,
-                None => connect(&config, endpoints, served, &keys.keyring, dir.path()).await,
-            };
-            let (transport, swim) = connected?;
-            failure_detector::serve_others(&router, &transport, &founders);
-            let stage = watch::Sender::new(Stage::Up);
-            let context = Context {
-                audit: AuditLog::of_node(&config, &router, machine.is_some()),
-                resolver: Resolver::new(transport.clone(), config.peers.clone()),
-                bound: transport.local_addr().unwrap_or(config.bind_address),
-                config,
-                local,
-                identity,
-                transport,
-                swim,
-                founders,
-                starts,
-                problems: Problems::new(node),
-                stage: stage.subscribe(),
-                joins: Mutex::default(),
-            };
-            let raft = Arc::new(LocalRaft::new(context, router.clone(), dir, machine));
-            check.describe(&raft);
-            client::serve(&router, Arc::clone(&raft.published));
-            let monitor = Arc::new(Monitor::new(&raft, &keys.keyring));
-            let node = Self {
-                tokens: JoinTokens::serve(&router, (issuer, first_key), &raft),
-                duties: Arc::new(DutySource::new(Arc::clone(&raft), tasks.clone())),
-                reporter: Reporter::serve(&router, &monitor),
-                instruments: Instruments::serve(&router, &monitor, &tasks),
-                monitor,
-                tasks,
-                router,
-                stage,
-                raft,
-                keys,
-                plane: Mutex::new(plane),
-                report: tokio::sync::Mutex::default(),
-            };
+            let (node, check) = Self::open(config, plane).await?;
             if let Err(error) = node.launch(kind, check).await {
                 node.kill().await;
                 return Err(error);
@@ -151,6 +98,81 @@ impl LocalNode {
             Ok(node)
         }
         .boxed()
+    }
+
+    /// Opens the data directory and the ports, and connects the parts.
+    async fn open(
+        config: ClusterConfig,
+        plane: Option<Arc<dyn AnyPlane>>,
+    ) -> Result<(Self, Arc<PeerCheck>), StartError> {
+        let config = config.check()?;
+        let (identity, issuer) = certificates::load(&config, FOUNDING_FILE)?;
+        let (cluster, node) = (identity.cluster(), identity.node());
+        let dir = NodeDir::open(&config.data_dir, cluster, node, random_bytes()?)?;
+        let local = offline::local(&dir);
+        offline::prepare_founding(&dir)?;
+        let machine = machine::machine(&config.data_dir);
+        let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
+        let starts = Starts::open(dir.path(), local.clone(), tasks.clone());
+        let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await?;
+        let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
+        let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
+        let founding = dir.path().join(FOUNDING_FILE);
+        let founders = Arc::new(Founders::open(local.clone(), founding, tasks.clone())?);
+        let router = Router::new();
+        let check = serve_founding(&router, &founders, &starts);
+        let identity = IdentityWatch::from(identity);
+        let (endpoints, served) = ((&local, &identity), (&router, &check));
+        let connected = match &machine {
+            Some(machine) => connect_simulated(machine, &config, &local, served, &keys.keyring).await,
+            None => connect(&config, endpoints, served, &keys.keyring, dir.path()).await,
+        };
+        let (transport, swim) = connected?;
+        observe::serve_probes(&router, &transport, &founders);
+        let stage = watch::Sender::new(Stage::Up);
+        let context = Context {
+            audit: AuditLog::of_node(&config, &router, machine.is_some()),
+            resolver: Resolver::new(transport.clone(), config.peers.clone()),
+            bound: transport.local_addr().unwrap_or(config.bind_address),
+            config,
+            local,
+            identity,
+            transport,
+            swim,
+            founders,
+            starts,
+            problems: Problems::new(node),
+            stage: stage.subscribe(),
+            joins: Mutex::default(),
+            machine,
+        };
+        let raft = Arc::new(LocalRaft::new(context, router.clone(), dir));
+        check.describe(&raft);
+        client::serve(&router, Arc::clone(&raft.published));
+        let peers = Arc::new(Peers::new(&raft));
+        let monitor = Arc::new(Monitor::new(&raft, &peers, &keys.keyring));
+        let node = Self {
+            tokens: JoinTokens::serve(&router, (issuer, first_key), &raft),
+            duties: Arc::new(DutySource::new(
+                Arc::clone(&raft),
+                Arc::clone(&peers),
+                tasks.clone(),
+            )),
+            reporter: Reporter::serve(&router, &monitor),
+            instruments: Instruments::serve(&router, &monitor, &tasks),
+            monitor,
+            tasks,
+            router,
+            stage,
+            raft,
+            peers,
+            jobs: Arc::default(),
+            token_uses: Arc::default(),
+            keys,
+            plane: Mutex::new(plane),
+            report: tokio::sync::Mutex::default(),
+        };
+        Ok((node, check))
     }
 
     /// Starts the background tasks, and Raft at once if this disk holds an accepted founding; otherwise
@@ -169,7 +191,7 @@ impl LocalNode {
         tasks.spawn(watch_gossip(Arc::clone(raft)));
         gossip_keys::serve(&self.router, keys, raft);
         authorities::serve(&self.router, &self.tokens, tasks);
-        fitness::serve(&self.router, raft);
+        observe::serve(&self.router, &self.peers);
         self.plane().inspect(|host| host.serve(&self.router));
         tasks.spawn(gossip_keys::follow(Arc::clone(&keys.keyring), Arc::clone(raft)));
         if let Some(founding) = context.founders.accepted() {
@@ -177,14 +199,39 @@ impl LocalNode {
         }
         tasks.spawn(check.follow_rivals(context.transport.clone()));
         tasks.spawn(bootstrap::run(Arc::clone(raft)));
-        tasks.spawn(fitness::run(Arc::clone(raft), tasks.clone()));
+        tasks.spawn(observe::own_node(Arc::clone(&self.peers), tasks.clone()));
         tasks.spawn(Arc::clone(&self.monitor.disk).run(tasks.clone()));
-        let (monitor, keys) = (Arc::clone(&self.monitor), Arc::clone(keys));
-        tasks.spawn(take_part(monitor, keys, plane));
+        tasks.spawn(self.take_part(plane));
         if let Some(config) = context.config.backup.clone() {
-            tasks.spawn(backup::run(Arc::clone(raft), config, tasks.clone()));
+            let status = self.monitor.backups.clone();
+            tasks.spawn(backup::run(Arc::clone(raft), config, status, tasks.clone()));
         }
         Ok(())
+    }
+
+    /// Runs the tasks of a node that takes part in Raft. Never returns.
+    fn take_part(&self, plane: DataPlaneKind) -> impl Future<Output = ()> + use<> {
+        let (monitor, peers) = (Arc::clone(&self.monitor), Arc::clone(&self.peers));
+        let (keys, token_uses) = (Arc::clone(&self.keys), Arc::clone(&self.token_uses));
+        async move {
+            let raft = &*monitor.raft;
+            let node = raft.started().await;
+            let tasks = [
+                controller::run(raft, &peers).boxed(),
+                gossip_keys::lead(&keys, raft, &peers).boxed(),
+                bootstrap::announce(raft, &node).boxed(),
+                drain::run(raft, &peers, &node).boxed(),
+                monitor.watch(&node).boxed(),
+                registration::run(raft, &peers, plane).boxed(),
+                members::run(raft).boxed(),
+                monitor.memory.run(raft, &node).boxed(),
+                revocation::run(raft).boxed(),
+                api_tokens::run(raft, &token_uses).boxed(),
+                compare_foundings(raft).boxed(),
+            ];
+            // Unlike `join!`, polls only those that were woken.
+            FuturesUnordered::from_iter(tasks).count().await;
+        }
     }
 
     /// Stops the node gracefully. Later callers get the report of the first call.
@@ -200,7 +247,7 @@ impl LocalNode {
             tracing::info!(node_id, "shutting down");
             self.monitor.say_farewell().await;
             let plane = self.plane();
-            let mut report = hand_over(&self.raft, plane.as_deref()).await;
+            let mut report = hand_over(&self.raft, &self.peers, &self.jobs, plane.as_deref()).await;
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();
             // An unheard goodbye is harmless: the other nodes then detect a crash.
@@ -280,32 +327,10 @@ impl Drop for LocalNode {
     }
 }
 
-/// Runs the tasks of a node that takes part in Raft. Never returns.
-async fn take_part(monitor: Arc<Monitor>, keys: Arc<GossipKeys>, plane: DataPlaneKind) {
-    let raft = &*monitor.raft;
-    let node = raft.started().await;
-    let tasks = [
-        controller::run(raft).boxed(),
-        gossip_keys::lead(&keys, raft).boxed(),
-        bootstrap::announce(raft, &node).boxed(),
-        drain::run(raft, &node).boxed(),
-        monitor.watch(&node).boxed(),
-        registration::run(raft, &monitor.contacts, plane).boxed(),
-        members::run(raft).boxed(),
-        memory::run(raft, &node).boxed(),
-        revocation::run(raft).boxed(),
-        api_tokens::run(raft).boxed(),
-        compare_foundings(raft).boxed(),
-    ];
-    // Unlike `join!`, polls only those that were woken.
-    FuturesUnordered::from_iter(tasks).count().await;
-}
-
 /// Registers the handlers that answer from the first packet on.
 fn serve_founding(router: &Router, founders: &Arc<Founders>, starts: &Arc<Starts>) -> Arc<PeerCheck> {
     founders.serve(router);
-    failure_detector::serve(router, founders);
-    links::serve(router);
+    observe::serve_pings(router, founders);
     PeerCheck::serve(router, founders, starts)
 }
 

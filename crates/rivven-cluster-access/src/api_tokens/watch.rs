@@ -14,6 +14,8 @@ use rivven_raft::ProposeOptions;
 use rivven_transport_rpc::internal::now_s;
 use tokio::time::sleep;
 
+use super::uses::TokenUses;
+
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::api_token_watch";
 
@@ -37,11 +39,11 @@ pub(crate) async fn propose(
 
 /// Records the days on which tokens are used: one log entry per token and day, or a few if it is used on several nodes
 /// at once. Never returns.
-pub async fn run(raft: &LocalRaft) {
+pub async fn run(raft: &LocalRaft, uses: &TokenUses) {
     loop {
-        raft.token_uses.added().await;
+        uses.added().await;
         sleep(COLLECT).await;
-        let (hashes, day_s) = (raft.token_uses.take(), now_s() / DAY_S * DAY_S);
+        let (hashes, day_s) = (uses.take(), now_s() / DAY_S * DAY_S);
         // A use that is not recorded is added again by the next one.
         if let Err(error) = propose(raft, ApiTokenCommand::Used { hashes, day_s }).await {
             tracing::debug!(target: LOG_TARGET, %error, "the use of API tokens was not recorded");

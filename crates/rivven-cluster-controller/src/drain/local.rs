@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::{Node, NodeStatus};
 use rivven_raft::{RaftNode, Role};
 
 use super::led_by;
-use crate::successors::as_well_connected;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::drain::local";
@@ -20,7 +20,7 @@ const TICK: Duration = Duration::from_millis(250);
 const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Follows the mark of this process. Never returns.
-pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
+pub async fn run(raft: &LocalRaft, peers: &Peers, node: &RaftNode<ClusterState>) {
     let mut mark = Mark::default();
     let mut changes = raft.published.subscribe();
     loop {
@@ -32,7 +32,7 @@ pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
                 let marked = raft.mark_draining(MARK_TIMEOUT).await;
                 tracing::info!(target: LOG_TARGET, node_id = seen.id(), error = ?marked.err(), "drained again after an interruption");
             } else if seen.status == NodeStatus::Draining && node.status().role == Role::Leader {
-                hand_over(raft, node).await;
+                hand_over(raft, peers).await;
             }
         }
         tokio::select! {
@@ -45,27 +45,12 @@ pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
 
 /// Transfers Raft leadership to a voter that is not drained, once the partition leaders have moved. Keeps it if
 /// every successor would cut off a node.
-async fn hand_over(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
-    let local = raft.context.local.node;
-    if movable(raft).await > 0 {
-        return;
-    }
-    let voters = raft.successors(local, &node.status().voters);
-    for to in as_well_connected(raft, local, voters).await {
-        match node.transfer_leader(to).await {
-            Ok(()) => {
-                tracing::info!(
-                    target: LOG_TARGET,
-                    node_id = local,
-                    to,
-                    "this node is drained: handed over Raft leadership"
-                );
-                return;
-            }
-            Err(error) => {
-                tracing::info!(target: LOG_TARGET, node_id = local, to, %error, "Raft leadership was not handed over")
-            }
-        }
+async fn hand_over(raft: &LocalRaft, peers: &Peers) {
+    let node_id = raft.context.local.node;
+    if movable(raft, peers).await == 0
+        && let Some(to) = peers.hand_over(node_id, Reason::Drained).await.run().await.to
+    {
+        tracing::info!(target: LOG_TARGET, node_id, to, "this node is drained: handed over Raft leadership");
     }
 }
 
@@ -96,8 +81,8 @@ impl Mark {
 }
 
 /// Number of partitions that this node leads and another node could take over.
-pub(crate) async fn movable(raft: &LocalRaft) -> u64 {
+pub(crate) async fn movable(raft: &LocalRaft, peers: &Peers) -> u64 {
     let map = raft.published.read(|state| state.map().clone());
-    let led = led_by(raft, map, raft.context.local.node, BTreeSet::new()).await;
+    let led = led_by((raft, peers), map, raft.context.local.node, BTreeSet::new()).await;
     led.movable
 }

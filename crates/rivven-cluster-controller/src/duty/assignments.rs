@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{PartitionMap, Start};
@@ -38,7 +39,7 @@ pub(crate) struct Assignments {
 
 impl Assignments {
     /// Creates the shared state and spawns the tasks that renew the lease and send reports.
-    pub(super) fn open(raft: &Arc<LocalRaft>, tasks: &TaskGroup) -> Arc<Self> {
+    pub(super) fn open(raft: &Arc<LocalRaft>, peers: &Arc<Peers>, tasks: &TaskGroup) -> Arc<Self> {
         let local = &raft.context.local;
         let me = Start {
             node: local.node,
@@ -47,7 +48,11 @@ impl Assignments {
         };
         let (reports, asked) = mpsc::channel(report::MAX_WAITING);
         let lease = Arc::new(Lease::new());
-        tasks.spawn(lease::renew(Arc::clone(raft), Arc::clone(&lease), me.node));
+        tasks.spawn(lease::renew(
+            Arc::clone(raft),
+            Arc::clone(peers),
+            Arc::clone(&lease),
+        ));
         tasks.spawn(report::run(Arc::clone(raft), me, asked));
         Arc::new(Self {
             me,

@@ -11,10 +11,10 @@ use std::{
 use arc_swap::ArcSwapOption;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_client::Lapsed;
+use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::local_raft::LocalRaft;
 use rivven_partition::{LeaderEpoch, PartitionMap, Start};
 use rivven_raft::{Consistency, ReadError};
-use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep_until},
@@ -131,10 +131,10 @@ impl Lease {
 
 /// Renews the lease until the node stops. Renewals overlap, so that neither a long round trip nor a lost message leaves
 /// a gap; their time limit bounds their number.
-pub(super) async fn renew(raft: Arc<LocalRaft>, lease: Arc<Lease>, node_id: NodeId) {
-    let (raft, lease) = (&*raft, &*lease);
+pub(super) async fn renew(raft: Arc<LocalRaft>, peers: Arc<Peers>, lease: Arc<Lease>) {
+    let (peers, lease, node_id) = (&*peers, &*lease, raft.context.local.node);
     let node = &raft.started().await;
-    raft.fitness.renewals.begin_lease();
+    peers.begin_lease();
     let (mut running, mut next) = (FuturesUnordered::new(), Instant::now());
     loop {
         // Read every time: a slow quorum gets longer leases.
@@ -161,7 +161,7 @@ pub(super) async fn renew(raft: Arc<LocalRaft>, lease: Arc<Lease>, node_id: Node
             node.read_barrier(known).await?;
             let map = node.read(Consistency::Stale, |state| state.partitions.map().clone());
             lease.grant(asked, map.await?.value);
-            raft.fitness.renewals.record(asked);
+            peers.renewed(asked);
             Ok::<(), ReadError>(())
         });
     }

@@ -50,12 +50,12 @@ impl PartitionManager {
         check_settings(Scope::Topic, &change.settings)?;
         let mut commands = Vec::new();
         if let Some(partitions) = change.partitions {
-            let context = &raft.context;
+            let (context, peers) = (&raft.context, self.peers()?);
             let grow = |state: &PartitionState| {
                 grow_with(
                     context.config.virtual_nodes,
                     state,
-                    &context.liveness(state),
+                    &peers.liveness(state),
                     name,
                     partitions,
                 )
@@ -120,7 +120,7 @@ impl PartitionManager {
     pub async fn plan(&self, options: &PlanOptions) -> Result<Plan, WriteError> {
         let raft = self.running()?;
         let state = self.newest(&raft).await?;
-        let (liveness, options) = (raft.context.liveness(&state), options.clone());
+        let (liveness, options) = (self.peers()?.liveness(&state), options.clone());
         let planned = raft.scan(move || plan(&state, &liveness, &options)).await;
         planned.map_err(WriteError::Partition)
     }

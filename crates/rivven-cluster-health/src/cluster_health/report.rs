@@ -250,7 +250,7 @@ impl Reporter {
             },
             backup_s: status.backup.and_then(|backup| Some(backup.last?.taken_s)),
             waits: (!is_member).then(|| context.waiting_for()),
-            age_s: monitor.contacts.age().as_secs(),
+            age_s: monitor.peers.age().as_secs(),
             address: context.known_quic_address().map(|addr| addr.to_string()),
             data_dir: absolute(&context.config.data_dir),
             paths: PathReport::of(&context.config),
@@ -261,8 +261,10 @@ impl Reporter {
                 .map(|member| (member.node_id, member.state.to_owned()))
                 .collect(),
             datagrams_blocked: context.swim.datagrams_blocked(),
-            silent: monitor.contacts.silent(),
-            unheard_ms: monitor.contacts.unheard_ms(),
+            silent: monitor.peers.collect(|report| report.answers?.silence),
+            unheard_ms: monitor
+                .peers
+                .collect(|report| report.answers?.unheard.as_millis().try_into().ok()),
             stalls: lock(&monitor.stalls).report(),
             partitions: PartitionReport::default(),
             certificate: CertificateReport::of(context),
@@ -285,7 +287,7 @@ impl Reporter {
             // A process with another data directory serves none of the replicas.
             let peer = monitor.raft.context.transport.peer(start.node);
             peer.is_some_and(|peer| peer.instance != start.instance)
-                || (monitor.is_gone(start.node) && !alive.contains(&start.node))
+                || (monitor.peers.is_gone(start.node) && !alive.contains(&start.node))
         });
         let gone: BTreeSet<NodeId> = gone.map(|start| start.node).collect();
         if (last.generation, &last.gone) == (generation, &gone) {

@@ -7,8 +7,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_runtime::links::{Clock, call_repeatedly};
-use rivven_cluster_runtime::{ProblemKind, links::learner_pause};
+use rivven_cluster_peers::contacts::{Clock, call_repeatedly, learner_pause};
+use rivven_cluster_runtime::ProblemKind;
 use rivven_partition::NodeStatus;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallError, Transport};
@@ -101,14 +101,14 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
     let local = &context.local;
     let others = known(monitor).into_iter().filter(|node| *node != local.node);
     let asked = others.map(|node| async move {
-        let limit = if monitor.is_gone(node) {
+        let limit = if monitor.peers.is_gone(node) {
             context.transport.patience(node, GONE_TIMEOUT).min(ASK_TIMEOUT)
         } else {
             ASK_TIMEOUT
         };
         loop {
             let answer = ask_one(&context.transport, node, limit).await;
-            if !matches!(answer.report, Err(NoReport::Silent(_))) || monitor.contacts.age() >= START_GRACE {
+            if !matches!(answer.report, Err(NoReport::Silent(_))) || monitor.peers.age() >= START_GRACE {
                 return (node, answer);
             }
             sleep(START_RETRY).await;

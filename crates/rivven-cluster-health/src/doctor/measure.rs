@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster_config::validate::CheckedConfig;
-use rivven_cluster_runtime::links::Clock;
+use rivven_cluster_peers::contacts::Clock;
 use rivven_transport::{
     CallCtx, CallError, Rejection, Router, TaskGroup, Transport, UdpBuffers, identity::AuthorityRecord,
     methods,
@@ -186,7 +186,7 @@ impl Instruments {
     async fn sync_times(&self, monitor: &Monitor) -> io::Result<Vec<Duration>> {
         let dir = monitor.raft.context.config.data_dir.clone();
         let hangs = format!("a write to {} does not return", dir.display());
-        if monitor.raft.hung_disk().is_none()
+        if monitor.peers.hung_disk().is_none()
             && let Ok(times) = timeout(SYNC_TIMEOUT, self.tasks.blocking(move || sync_times(&dir))).await
         {
             return times.map_err(io::Error::other)?;

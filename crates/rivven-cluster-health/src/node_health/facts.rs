@@ -2,16 +2,12 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
+use rivven_cluster_peers::report::GOSSIP_GRACE;
 use rivven_cluster_runtime::status::Stage;
 use rivven_raft::RaftStatus;
 use rivven_types::{NodeId, PeerAddr};
 
 use super::limits::LimitUse;
-
-/// Time for gossip to discover the nodes that this one is connected to. The node is not ready earlier, so that a
-/// program that waits for readiness finds the members. After this time gossip counts as blocked, which does not affect
-/// readiness.
-pub(crate) const GOSSIP_GRACE: Duration = Duration::from_secs(3);
 
 /// Observations at one moment.
 #[derive(Clone, Debug)]

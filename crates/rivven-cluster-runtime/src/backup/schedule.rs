@@ -13,7 +13,10 @@ use rivven_disk::{File, remove, rename};
 use rivven_raft::{RaftNode, verify_backup};
 use rivven_transport::{TaskGroup, identity::IdentityWatch};
 use rivven_transport_rpc::internal::unix_ms;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::names::{BackupName, prefix, surplus};
 use crate::{
@@ -33,7 +36,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Makes the backups of this node. Never returns.
-pub async fn run(raft: Arc<LocalRaft>, config: BackupConfig, tasks: TaskGroup) {
+pub async fn run(
+    raft: Arc<LocalRaft>,
+    config: BackupConfig,
+    published: watch::Sender<Option<BackupStatus>>,
+    tasks: TaskGroup,
+) {
     let node = raft.started().await;
     let local = &raft.context.local;
     let interval = config.interval;
@@ -50,7 +58,7 @@ pub async fn run(raft: Arc<LocalRaft>, config: BackupConfig, tasks: TaskGroup) {
         failure: None,
     };
     let mut next = Next::after(status.last.as_ref(), interval);
-    raft.backups.send_replace(Some(status.clone()));
+    published.send_replace(Some(status.clone()));
     let is_serving = || raft.context.stage() == Stage::Up && node.status().leader.is_some();
     while !is_serving() {
         sleep(CHECK_INTERVAL).await;
@@ -66,7 +74,7 @@ pub async fn run(raft: Arc<LocalRaft>, config: BackupConfig, tasks: TaskGroup) {
         next = Next::after(None, interval);
     }
     loop {
-        raft.backups.send_replace(Some(status.clone()));
+        published.send_replace(Some(status.clone()));
         while !is_serving() || !next.is_due(interval) {
             sleep(CHECK_INTERVAL).await;
         }

@@ -1,12 +1,11 @@
-//! Part of this node in the partition map, and the nodes that may take over from it.
+//! Part of this node in the partition map, and the feature level that its changes need.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use rivven_cluster_client::WriteError;
-use rivven_partition::{Node, NodeStatus, PartitionCommand, PartitionMap, ReplicaCommand};
+use rivven_partition::{Node, NodeStatus, PartitionCommand, ReplicaCommand};
 use rivven_raft::RIVVEN_FEATURE;
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::NodeId;
 
 use super::LocalRaft;
 
@@ -41,30 +40,6 @@ impl LocalRaft {
         self.propose_partitions(mark, timeout).await.map(drop)
     }
 
-    /// Whether `node` can become the leader of partitions, as far as this node knows.
-    pub fn may_lead(&self, map: &PartitionMap, node: NodeId) -> bool {
-        let active = map
-            .node(node)
-            .is_some_and(|node| node.status == NodeStatus::Active && node.weight() > 0);
-        active && self.context.may_be_alive(node)
-    }
-
-    /// Live voters other than `leader` that keep leadership, because they are neither drained nor unfit.
-    pub fn successors(&self, leader: NodeId, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
-        let gives_way = |voter: NodeId| {
-            self.published.read(|state| {
-                let node = state.map().node(voter);
-                node.is_some_and(|node| matches!(node.status, NodeStatus::Draining | NodeStatus::Down))
-            })
-        };
-        let others = voters.iter().copied().filter(|voter| *voter != leader);
-        others
-            .filter(|voter| self.context.may_be_alive(*voter) && !gives_way(*voter))
-            .collect()
-    }
-}
-
-impl LocalRaft {
     /// Whether this node knows that the feature level of [`ReplicaCommand`] is finalised.
     pub async fn records_replicas(&self) -> bool {
         self.has_level(ReplicaCommand::LEVEL).await

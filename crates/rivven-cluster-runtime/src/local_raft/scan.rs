@@ -16,7 +16,7 @@ impl LocalRaft {
     /// Cancel safety: `work` runs to its end. A shutdown does not wait for it, so it must only compute.
     pub async fn scan<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let partitions = self.published.read(|state| state.map().partition_count());
-        if partitions <= MAX_INLINE_PARTITIONS || self.machine.is_some() {
+        if partitions <= MAX_INLINE_PARTITIONS || self.context.machine.is_some() {
             return work();
         }
         let result = TaskGroup::current().blocking(work).await;

@@ -2,18 +2,18 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::jobs::{RunningJob, RunningJobs};
+use crate::running::{Operation, Running};
 
 /// Writes through this node that have no result yet.
 #[derive(Debug, Default)]
 pub struct RunningWrites {
-    running: RunningJobs,
+    running: Running,
     closed: AtomicBool,
 }
 
 impl RunningWrites {
     /// Registers a write until the result is dropped. `None` once no more are accepted.
-    pub(crate) fn begin(&self) -> Option<RunningJob<'_>> {
+    pub(crate) fn begin(&self) -> Option<Operation<'_>> {
         // Registered first, so that `close` waits for every write that finds it open.
         let write = self.running.begin();
         (!self.closed.load(Ordering::SeqCst)).then_some(write)

@@ -14,10 +14,9 @@ use rivven_transport::{LocalIdentity, PeerStatus};
 use rivven_types::{Backoff, InstanceId, NodeId, PeerAddr};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 
-use super::ring_meta::RingMeta;
+use super::{MAX_CALLING_MEMBERS, ring_meta::RingMeta};
 use crate::{
-    ProblemKind, bootstrap::introduce_to, context::Context, founding::Starts,
-    links::contacts::MAX_CALLING_MEMBERS, local_raft::LocalRaft,
+    ProblemKind, bootstrap::introduce_to, context::Context, founding::Starts, local_raft::LocalRaft,
 };
 
 /// Interval at which lost connections trigger gossip probes.

@@ -1,8 +1,9 @@
 //! Memory limit of this node: records it in the replicated state, and warns before it is reached.
 
+mod probe;
 mod release;
 
-use std::{path::Path, time::Duration};
+use std::{path::Path, sync::Mutex, time::Duration};
 
 use rivven_cluster_state::{
     machine::ClusterState,
@@ -14,14 +15,9 @@ use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
+use self::probe::{Memory, Source};
 use super::NEARLY_FULL_PERCENT;
-use crate::{
-    ProblemKind,
-    local_raft::{
-        LocalRaft,
-        memory_probe::{self, Memory, Source},
-    },
-};
+use crate::{ProblemKind, local_raft::LocalRaft};
 
 pub use self::release::release;
 
@@ -35,32 +31,38 @@ const FIRST_RETRY: Duration = Duration::from_millis(50);
 /// Share of the limit, in percent, from which on the use of the process is a problem.
 const PROCESS_PERCENT: u64 = 90;
 
-/// Records the limit whenever the replicated one differs, and raises `memory-nearly-full`. Never returns.
-pub async fn run(raft: &LocalRaft, node: &RaftNode<ClusterState>) {
-    let mut retry = FIRST_RETRY;
-    loop {
-        let memory = match &raft.machine {
-            Some(machine) => machine.memory.map(|bytes| Memory::new(bytes, Source::Machine)),
-            None => memory_probe::read(Path::new("/")),
-        };
-        *lock(&raft.memory) = memory;
-        review(raft);
-        if record(raft, node, memory.map(Memory::limit)).await {
-            sleep(INTERVAL).await;
-        } else {
-            sleep(retry).await;
-            retry = INTERVAL.min(retry * 2);
+/// Memory limit and use of the process, as last read.
+#[derive(Debug, Default)]
+pub struct MemoryWatch(Mutex<Option<Memory>>);
+
+impl MemoryWatch {
+    /// Records the limit whenever the replicated one differs, and raises `memory-nearly-full`. Never returns.
+    pub async fn run(&self, raft: &LocalRaft, node: &RaftNode<ClusterState>) {
+        let mut retry = FIRST_RETRY;
+        loop {
+            let memory = match &raft.context.machine {
+                Some(machine) => machine.memory.map(|bytes| Memory::new(bytes, Source::Machine)),
+                None => probe::read(Path::new("/")),
+            };
+            *lock(&self.0) = memory;
+            self.review(raft);
+            if record(raft, node, memory.map(Memory::limit)).await {
+                sleep(INTERVAL).await;
+            } else {
+                sleep(retry).await;
+                retry = INTERVAL.min(retry * 2);
+            }
         }
     }
-}
 
-/// Raises or clears `memory-nearly-full` for the current state. Reads no file.
-pub fn review(raft: &LocalRaft) {
-    let state = raft
-        .published
-        .read(|state| needed(&raft.published.kv_use(), state.map()));
-    let problem = lock(&raft.memory).and_then(|memory| problem(raft.context.local.node, &memory, state));
-    raft.context.problems.note(ProblemKind::MemoryNearlyFull, problem);
+    /// Raises or clears `memory-nearly-full` for the current state. Reads no file.
+    pub fn review(&self, raft: &LocalRaft) {
+        let state = raft
+            .published
+            .read(|state| needed(&raft.published.kv_use(), state.map()));
+        let problem = lock(&self.0).and_then(|memory| problem(raft.context.local.node, &memory, state));
+        raft.context.problems.note(ProblemKind::MemoryNearlyFull, problem);
+    }
 }
 
 /// Proposes the changes that this node is responsible for. Returns `false` if some may be left.

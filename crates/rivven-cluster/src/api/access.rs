@@ -111,7 +111,7 @@ impl Cluster {
     /// Finds the holder of a presented token in the state that this node has applied, and records the day of its use.
     #[must_use]
     pub fn check_api_token(&self, presented: &ApiSecret) -> PresentedToken {
-        api_tokens::check_api_token(self.raft(), presented)
+        api_tokens::check_api_token(self.raft(), &self.0.token_uses, presented)
     }
 
     /// Waits until this node refuses a token: it is revoked or has expired.

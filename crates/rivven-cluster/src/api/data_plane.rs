@@ -68,8 +68,7 @@ impl WeakCluster {
     /// Uses readings of the last minute, and makes calls only if it has none of a majority of the voters. `None` if that
     /// fails, or the node does not run.
     pub async fn agreed_time_ms(&self) -> Option<RangeInclusive<u64>> {
-        let monitor = Arc::clone(&self.upgrade()?.0.monitor);
-        let (transport, status) = (&monitor.raft.context.transport, monitor.raft.get()?.status());
-        Box::pin(monitor.contacts.agreed_ms(transport, &status)).await
+        let peers = Arc::clone(&self.upgrade()?.0.peers);
+        Box::pin(peers.agreed_ms()).await
     }
 }

@@ -66,7 +66,14 @@ impl Cluster {
     /// [`WriteError`]: the node does not exist, or no quorum answered.
     pub async fn drain(&self, node: NodeId, wait: Duration) -> Result<DrainStatus, WriteError> {
         let survey = || cluster_health::impaired(&self.0.monitor, &self.0.reporter);
-        drain::drain(self.raft(), &self.partitions(), node, wait, survey).await
+        drain::drain(
+            (self.raft(), &self.0.peers),
+            &self.partitions(),
+            node,
+            wait,
+            survey,
+        )
+        .await
     }
 
     /// Lets a drained node lead again. The controller moves leaders back over time. Works on any node; does nothing if
@@ -84,6 +91,6 @@ impl Cluster {
     /// [`TransferError`]: no other voter can lead, or none took over. The group keeps its leader or elects one in any
     /// case.
     pub async fn replace_leader(&self) -> Result<NodeId, TransferError> {
-        drain::replace_leader(self.raft()).await
+        drain::replace_leader(self.raft(), &self.0.peers).await
     }
 }

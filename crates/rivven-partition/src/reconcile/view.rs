@@ -33,7 +33,7 @@ pub(super) struct NodeView {
     pub(super) lost: bool,
     /// Whether its lease has certainly expired.
     pub(super) expired: bool,
-    /// Its last crash, which changes the verdicts of its partitions.
+    /// Its last crash, which changes the needs of its partitions.
     crash: Option<Crash>,
 }
 

@@ -5,7 +5,8 @@ use std::{path::Path, sync::Arc, time::Duration};
 use rivven_transport::TaskGroup;
 use tokio::time::{Instant, timeout};
 
-use crate::local_raft::{LocalRaft, memory_probe};
+use super::probe;
+use crate::local_raft::LocalRaft;
 
 /// Time after which a delete in several commands counts as ended. Also the interval of the trims.
 const PAUSE: Duration = Duration::from_secs(8);
@@ -23,7 +24,7 @@ pub async fn release(raft: Arc<LocalRaft>, tasks: TaskGroup, trim: fn()) {
     node.memory_freed().await;
     'freed: loop {
         while frees_more().await {}
-        let (began, memory) = (Instant::now(), memory_probe::read(root));
+        let (began, memory) = (Instant::now(), probe::read(root));
         let has_room = move || memory.is_none_or(|memory| !memory.measured(root).uses(MAX_USED_PERCENT));
         node.defragment(has_room).await;
         tracing::debug!(node_id = raft.context.local.node, took = ?began.elapsed(), "defragmented the keys");

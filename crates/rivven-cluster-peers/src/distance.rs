@@ -1,0 +1,222 @@
+//! Detects round trips that are too long for the election timeout.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use rivven_cluster_runtime::{ProblemKind, context::Context};
+use rivven_cluster_state::machine::ClusterState;
+use rivven_raft::RaftNode;
+use rivven_transport::{CallCtx, PeerStatus, methods};
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep_until};
+
+use crate::contacts::Clock;
+
+/// Interval of the checks.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Time for which all checks must agree to raise the problem. A stall or a burst of traffic lasts for less.
+const RAISED_AFTER: Duration = Duration::from_millis(1_500);
+
+/// Time for which all checks must agree to clear the problem.
+const CLEARED_AFTER: Duration = Duration::from_millis(2_500);
+
+/// Interval of the calls that measure a link whose round trip has grown.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Duration of these calls after the last growth.
+const SAMPLE_FOR: Duration = Duration::from_secs(1);
+
+/// Time limit of each of them, which bounds their number.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Round trip to a quorum that every profile allows. A nearer voter does not ask for the limits of the others.
+const NEAR_MS: u64 = 30;
+
+/// Interval of these questions.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+methods! {
+    /// Request for the distance of the receiver from a quorum.
+    pub(crate) AskDistance = 0x0222, "cluster.quorum-round-trip", Control, 0 => 32, () => Option<Distance>;
+}
+
+/// Distance of a voter from its nearest quorum.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Distance {
+    /// Round trip to that quorum, in milliseconds.
+    pub(crate) round_trip_ms: u64,
+    /// Longest round trip with which the voter can lead, in milliseconds.
+    pub(crate) limit_ms: u64,
+}
+
+/// Notes [`ProblemKind::LinkTooSlow`] while this node is a voter that is too far from a quorum. Never returns.
+pub(crate) async fn watch(context: &Context, raft: &RaftNode<ClusterState>) {
+    let limit_ms = AtomicU64::new(context.config.max_round_trip_ms());
+    tokio::join!(
+        learn_limit(context, raft, &limit_ms),
+        measure(context, raft, &limit_ms)
+    );
+}
+
+/// Keeps `limit_ms` at the lowest limit of this node and of the voters that are near enough to lead. A voter with shorter
+/// timeouts wins the elections, and cannot use this node beyond its own limit.
+async fn learn_limit(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &AtomicU64) {
+    let (local, own_ms) = (context.local.node, context.config.max_round_trip_ms());
+    loop {
+        context.pause(ASK_INTERVAL).await;
+        let voters = raft.status().voters;
+        let Some(own) = to_quorum(context, raft).filter(|_| voters.contains(&local)) else {
+            continue;
+        };
+        if own.round_trip_ms <= NEAR_MS {
+            limit_ms.store(own_ms, Ordering::Relaxed);
+            continue;
+        }
+        let ask = |voter: &NodeId| {
+            let ctx = CallCtx::timeout(SAMPLE_TIMEOUT);
+            context.transport.call::<AskDistance>(*voter, &(), ctx)
+        };
+        let answers = join_all(voters.iter().filter(|voter| **voter != local).map(ask)).await;
+        let answers: Vec<Distance> = answers.into_iter().flatten().flatten().collect();
+        // Without an answer, nothing new is known.
+        if !answers.is_empty() {
+            let near = answers
+                .iter()
+                .filter(|other| other.round_trip_ms <= other.limit_ms);
+            let lowest_ms = near.fold(own_ms, |lowest_ms, other| lowest_ms.min(other.limit_ms));
+            limit_ms.store(lowest_ms, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Compares the round trip to a quorum with `limit_ms`.
+///
+/// The estimate of a round trip moves by an eighth with each sample, and followers exchange few packets. So a link
+/// whose estimate grows gets more calls, until the estimate is right.
+async fn measure(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &AtomicU64) {
+    let (mut growth, mut samples) = (Growth::default(), FuturesUnordered::new());
+    let (mut noted, mut agreed) = (false, Instant::now());
+    loop {
+        let (now, voters) = (Instant::now(), raft.status().voters);
+        let limit = Duration::from_millis(limit_ms.load(Ordering::Relaxed));
+        // A learner needs no quorum. Under load, the calls of many learners would only slow the voters down further.
+        let is_voter = voters.contains(&context.local.node);
+        let measured = round_trips(context, voters.iter().copied().filter(|_| is_voter));
+        let grown = growth.observe(now, &measured, limit / 8);
+        let farthest = farthest_of_quorum(measured, voters.len());
+        let slow = farthest.filter(|(time, _)| *time > limit);
+        if slow.is_some() == noted {
+            agreed = now;
+        } else if now - agreed > if noted { CLEARED_AFTER } else { RAISED_AFTER } {
+            (noted, agreed) = (!noted, now);
+            let message = slow.map(|slow| message(context.local.node, slow, limit));
+            context.problems.note(ProblemKind::LinkTooSlow, message);
+        }
+        let sample = |voter: &NodeId| {
+            context
+                .transport
+                .call::<Clock>(*voter, &(), CallCtx::timeout(SAMPLE_TIMEOUT))
+        };
+        samples.extend(grown.iter().map(sample));
+        let pause = if grown.is_empty() {
+            INTERVAL
+        } else {
+            SAMPLE_INTERVAL
+        };
+        let next = context.transport.ticks().after(pause);
+        while tokio::select! {
+            biased;
+            Some(_) = samples.next() => true,
+            () = sleep_until(next) => false,
+        } {}
+    }
+}
+
+fn message(local: NodeId, (time, voter): (Duration, NodeId), limit: Duration) -> String {
+    format!(
+        "a round trip from node {local} to node {voter}, which it needs for a quorum, takes {} ms, and the election \
+         timeout allows {} ms; {}",
+        time.as_millis(),
+        limit.as_millis(),
+        ProblemKind::LinkTooSlow.remedy(),
+    )
+}
+
+/// Distance of this node from its nearest quorum; `None` if too few voters are connected.
+pub(crate) fn to_quorum(context: &Context, raft: &RaftNode<ClusterState>) -> Option<Distance> {
+    let voters = raft.status().voters;
+    let measured = round_trips(context, voters.iter().copied());
+    let (time, _) = farthest_of_quorum(measured, voters.len())?;
+    Some(Distance {
+        round_trip_ms: time.as_millis().try_into().ok()?,
+        limit_ms: context.config.max_round_trip_ms(),
+    })
+}
+
+/// Estimated round trips to the connected ones among `voters`.
+fn round_trips(context: &Context, voters: impl Iterator<Item = NodeId>) -> Vec<(Duration, NodeId)> {
+    let transport = &context.transport;
+    let round_trip = |voter: NodeId| match transport.status(voter) {
+        _ if voter == context.local.node => Some((Duration::ZERO, voter)),
+        PeerStatus::Up => Some((transport.link(voter)?.round_trip, voter)),
+        PeerStatus::Unknown | PeerStatus::Down => None,
+    };
+    voters.filter_map(round_trip).collect()
+}
+
+/// For each voter, the lowest round trip since its last growth, and the end of the calls that measure it.
+#[derive(Debug, Default)]
+struct Growth(BTreeMap<NodeId, (Duration, Instant)>);
+
+impl Growth {
+    /// Returns the voters whose round trip has grown by more than `step` within [`SAMPLE_FOR`].
+    fn observe(&mut self, now: Instant, measured: &[(Duration, NodeId)], step: Duration) -> Vec<NodeId> {
+        let observed = measured.iter().map(|&(time, voter)| match self.0.get(&voter) {
+            Some(&(lowest, _)) if time > lowest + step => (voter, (time, now + SAMPLE_FOR)),
+            Some(&(lowest, until)) => (voter, (lowest.min(time), until)),
+            None => (voter, (time, now)),
+        });
+        self.0 = observed.collect();
+        let grown = self.0.iter().filter(|(_, (_, until))| *until > now);
+        grown.map(|(voter, _)| *voter).collect()
+    }
+}
+
+/// Round trip and id of the voter that completes the nearest majority of `voters`; `None` if too few are connected.
+fn farthest_of_quorum(mut measured: Vec<(Duration, NodeId)>, voters: usize) -> Option<(Duration, NodeId)> {
+    measured.sort_unstable();
+    measured.get(voters / 2).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_link_whose_round_trip_grows_is_measured_and_not_for_long() {
+        let (mut growth, began, ms) = (Growth::default(), Instant::now(), Duration::from_millis);
+        // Node 3 is far from the start. The estimate for node 2 rises in small steps, and then stays.
+        for (at_ms, to_2_ms, measured) in [
+            (0, 1, vec![]),
+            (250, 30, vec![]),
+            (500, 60, vec![2]),
+            (1_450, 60, vec![2]),
+            (1_500, 60, vec![]),
+            (1_750, 1, vec![]),
+            (2_000, 45, vec![2]),
+        ] {
+            let round_trips = [(ms(to_2_ms), 2), (ms(200), 3)];
+            assert_eq!(
+                growth.observe(began + ms(at_ms), &round_trips, ms(40)),
+                measured,
+                "{at_ms}"
+            );
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! [`DiskWatch`]: notices a disk that does not answer, by the age of the write in progress.
+//!
+//! The writes are those of the log. While the log is idle, a probe writes instead.
+
+mod probe;
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Mutex,
+    time::Duration,
+};
+
+use rivven_raft::{LogActivity, SimulatedDisk};
+use rivven_transport_rpc::internal::lock;
+use tokio::time::Instant;
+
+/// Number of samples that are kept. They span twice the limit for one write, so that a disk on which every write is too
+/// slow does not count as recovered between two of them.
+const SAMPLES: usize = 16;
+
+/// Observations of the disk of the data directory.
+#[derive(Debug)]
+pub(crate) struct DiskWatch {
+    dir: PathBuf,
+    simulated: Option<SimulatedDisk>,
+    /// Start of the probe in progress.
+    probing: Mutex<Option<Instant>>,
+    /// Age of the write in progress at the latest samples.
+    samples: Mutex<[Duration; SAMPLES]>,
+}
+
+impl DiskWatch {
+    pub(crate) fn new(dir: &Path, simulated: Option<SimulatedDisk>) -> Self {
+        Self {
+            dir: dir.to_path_buf(),
+            simulated,
+            probing: Mutex::default(),
+            samples: Mutex::default(),
+        }
+    }
+
+    /// Age of the oldest write in progress, and the highest such age in the recent past.
+    pub(crate) fn latency(&self, log: &LogActivity) -> (Duration, Duration) {
+        let probing = lock(&self.probing).map(|since| since.elapsed());
+        let writing = probing.max(log.writing_for()).unwrap_or_default();
+        let samples = *lock(&self.samples);
+        (writing, samples.into_iter().fold(writing, Duration::max))
+    }
+
+    /// Replaces the oldest sample.
+    pub(crate) fn sample(&self, log: &LogActivity) {
+        let (writing, _) = self.latency(log);
+        let mut samples = lock(&self.samples);
+        samples.rotate_right(1);
+        let [latest, ..] = &mut *samples;
+        *latest = writing;
+    }
+}

@@ -1,0 +1,247 @@
+//! [`Judge`]: finds the nodes that cannot serve, by comparing them with the others. Pure: the time and the reports are
+//! arguments.
+//!
+//! A fault that most voters share makes no node unfit, since there is no better place for its partitions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use rivven_partition::Start;
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::fitness::limits::Limits;
+
+/// Factor by which most voters' disks must be faster than a disk that counts against its node.
+const FASTER: u32 = 4;
+
+/// Observations of a node about itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SelfReport {
+    /// Age of the oldest write to the disk in progress.
+    pub(crate) writing: Duration,
+    /// Highest such age in the last seconds.
+    pub(crate) slowest: Duration,
+    /// Time since the start of the latest successful renewal of the lease; `None` if the process has had none.
+    pub(crate) renewed: Option<Duration>,
+}
+
+impl SelfReport {
+    /// Report of a node without any fault.
+    pub(crate) const FIT: Self = Self {
+        writing: Duration::ZERO,
+        slowest: Duration::ZERO,
+        renewed: Some(Duration::ZERO),
+    };
+}
+
+/// Conclusion about a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fitness {
+    /// The node has recently renewed its lease, and its disk answers.
+    Fit,
+    /// Nothing speaks for or against the node, for example just after an election.
+    Unknown,
+    /// The node may be about to become unfit, or has only just recovered.
+    Doubtful,
+    /// The node has not renewed its lease, while the controller has.
+    LeaseLapsed,
+    /// A write to its disk does not return, while those of most voters do.
+    DiskHung,
+}
+
+/// Conclusions about the registered processes, including the controller. Empty on other nodes.
+pub(crate) type Fitnesses = BTreeMap<Start, Fitness>;
+
+/// Observations of one process.
+#[derive(Clone, Copy, Debug)]
+struct Observed {
+    start: Start,
+    /// Time at which the judge learned of the process.
+    since: Instant,
+    /// Start of its latest renewal.
+    renewed: Option<Instant>,
+    /// Latest report, and the time at which it was asked for.
+    report: Option<(Instant, SelfReport)>,
+}
+
+/// Judge of the controller. Starts empty with each term.
+#[derive(Debug)]
+pub(crate) struct Judge {
+    local: NodeId,
+    limits: Limits,
+    now: Instant,
+    voters: BTreeSet<NodeId>,
+    /// Time since which the controller has held its own lease. Only this time counts against other nodes.
+    steady_since: Instant,
+    nodes: BTreeMap<NodeId, Observed>,
+}
+
+impl Judge {
+    pub(crate) const fn new(local: NodeId, limits: Limits, now: Instant) -> Self {
+        Self {
+            local,
+            limits,
+            now,
+            voters: BTreeSet::new(),
+            steady_since: now,
+            nodes: BTreeMap::new(),
+        }
+    }
+
+    /// Advances to `now`, and takes over the registered processes, the voters, and the controller's `own` report.
+    pub(crate) fn observe(
+        &mut self,
+        (now, limits): (Instant, Limits),
+        (starts, voters): (&[Start], BTreeSet<NodeId>),
+        own: SelfReport,
+    ) {
+        let was_suspended = now.saturating_duration_since(self.now) > limits.renewal / 2;
+        if was_suspended || own.renewed.is_none_or(|age| age > limits.recent()) {
+            self.steady_since = now;
+        }
+        (self.now, self.limits, self.voters) = (now, limits, voters);
+        let observed = starts.iter().map(|start| {
+            let known = self.nodes.get(&start.node).filter(|known| known.start == *start);
+            let new = Observed {
+                start: *start,
+                since: now,
+                renewed: None,
+                report: None,
+            };
+            (start.node, known.copied().unwrap_or(new))
+        });
+        self.nodes = observed.collect();
+        self.handle_report(self.local, (now, now), own);
+    }
+
+    /// Handles the report of `node`, which was `asked` for and `received` at these times.
+    pub(crate) fn handle_report(
+        &mut self,
+        node: NodeId,
+        (asked, received): (Instant, Instant),
+        report: SelfReport,
+    ) {
+        let Some(observed) = self.nodes.get_mut(&node) else {
+            return;
+        };
+        let renewed = report.renewed.and_then(|age| received.checked_sub(age));
+        observed.renewed = observed.renewed.max(renewed);
+        if observed.report.is_none_or(|(latest, _)| latest <= asked) {
+            observed.report = Some((asked, report));
+        }
+    }
+
+    /// Whether a request to `node` can be left out: it has answered the last one, and had nothing to report.
+    pub(crate) fn can_wait(&self, node: NodeId) -> bool {
+        let (age, interval) = (
+            |at| self.now.saturating_duration_since(at),
+            self.limits.interval(),
+        );
+        self.nodes.get(&node).is_some_and(|observed| {
+            let is_calm = |(asked, report): (Instant, SelfReport)| {
+                age(asked) < interval * 3 / 2 && report.slowest < interval
+            };
+            observed.report.is_some_and(is_calm)
+                && observed
+                    .renewed
+                    .is_some_and(|at| age(at) <= self.limits.recent() / 2)
+        })
+    }
+
+    /// Conclusions about all processes.
+    pub(crate) fn verdicts(&self) -> Fitnesses {
+        let (usual, is_widespread) = (self.usual_latency(), self.is_lapse_widespread());
+        let verdict = |observed: &Observed| {
+            let report = self.recent_report(observed);
+            let stands_out =
+                |latency, limit| latency >= limit && usual.is_some_and(|usual| latency / FASTER >= usual);
+            let lapse = self.lapse(observed);
+            if report.is_some_and(|report| stands_out(report.writing, self.limits.disk)) {
+                Fitness::DiskHung
+            } else if lapse >= self.limits.renewal && !is_widespread {
+                Fitness::LeaseLapsed
+            } else if lapse > self.limits.recent()
+                || report.is_some_and(|report| stands_out(report.slowest, self.limits.disk / 2))
+            {
+                Fitness::Doubtful
+            } else if report.is_some() && observed.renewed.is_some_and(|at| self.is_recent(at)) {
+                Fitness::Fit
+            } else {
+                Fitness::Unknown
+            }
+        };
+        let nodes = self.nodes.values();
+        nodes
+            .map(|observed| (observed.start, verdict(observed)))
+            .collect()
+    }
+
+    /// Nodes that might renew their leases with another controller. A single node gets time to recover first.
+    ///
+    /// A node that answers and `is_behind` on the log is left out: it needs time, and a new leader would send it the
+    /// entries in flight again.
+    pub(crate) fn cut_off(&self, is_behind: impl Fn(NodeId) -> bool) -> impl Iterator<Item = NodeId> {
+        let limit = self.limits.renewal * if self.is_lapse_widespread() { 1 } else { 2 };
+        let lapsed = self
+            .nodes
+            .iter()
+            .filter(move |(_, observed)| self.lapse(observed) >= limit);
+        lapsed
+            .filter(move |(node, observed)| !is_behind(**node) || self.recent_report(observed).is_none())
+            .map(|(node, _)| *node)
+    }
+
+    /// Other voters that answer and whose disks are fast, those with the latest renewal first.
+    pub(crate) fn successors(&self) -> Vec<NodeId> {
+        let able = self.voter_reports().filter(|(observed, report)| {
+            observed.start.node != self.local && report.slowest < self.limits.disk / 2
+        });
+        let mut able: Vec<&Observed> = able.map(|(observed, _)| observed).collect();
+        able.sort_by_key(|observed| std::cmp::Reverse(observed.renewed));
+        able.iter().map(|observed| observed.start.node).collect()
+    }
+
+    /// Time for which a node has failed to renew its lease while the controller did not.
+    fn lapse(&self, observed: &Observed) -> Duration {
+        let since = self.steady_since.max(observed.since);
+        self.now
+            .saturating_duration_since(observed.renewed.map_or(since, |at| at.max(since)))
+    }
+
+    /// Whether most voters answer, but cannot renew their leases. The fault is then probably that of the controller.
+    fn is_lapse_widespread(&self) -> bool {
+        let lapsed = self
+            .voter_reports()
+            .filter(|(observed, _)| self.lapse(observed) > self.limits.recent());
+        lapsed.count() > self.voters.len() / 2
+    }
+
+    /// Latency that the disks of most voters keep; `None` if too few of them answer.
+    fn usual_latency(&self) -> Option<Duration> {
+        let mut latencies: Vec<Duration> = self.voter_reports().map(|(_, report)| report.slowest).collect();
+        latencies.sort_unstable();
+        latencies.get(self.voters.len() / 2).copied()
+    }
+
+    fn voter_reports(&self) -> impl Iterator<Item = (&Observed, SelfReport)> {
+        let voters = self.voters.iter().filter_map(|voter| self.nodes.get(voter));
+        voters.filter_map(|observed| Some((observed, self.recent_report(observed)?)))
+    }
+
+    /// Latest report, unless it is so old that a fault of all nodes may have begun since.
+    fn recent_report(&self, observed: &Observed) -> Option<SelfReport> {
+        let (asked, report) = observed.report?;
+        self.is_recent(asked).then_some(report)
+    }
+
+    fn is_recent(&self, at: Instant) -> bool {
+        self.now.saturating_duration_since(at) <= self.limits.recent()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,128 @@
+//! [`HandOver`]: moves Raft leadership to the voter that suits a [`Reason`] best.
+
+use rivven_cluster_runtime::TransferError;
+use rivven_partition::NodeStatus;
+use rivven_types::NodeId;
+
+use crate::{
+    links::{as_well_connected, best_first, better_connected, near_a_quorum},
+    peers::Peers,
+};
+
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::fitness::give_way";
+
+/// Reason to look for another Raft leader, the most urgent last. A successor is neither drained nor unfit, unless the
+/// reason says so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    /// An operator asks for it. The voter with most links takes over.
+    Requested,
+    /// The leader is drained. Only a voter with as many links takes over, so that no node is cut off.
+    Drained,
+    /// The leader stops. The voter with most links takes over; a drained one if no other does.
+    Stopping,
+    /// Nodes that run cannot renew their leases with the leader. Only a voter with more links takes over.
+    LinksCut,
+    /// Round trips from the leader to a quorum are too long for the election timeout. Only a near voter takes over.
+    TooFar,
+    /// The disk of the leader hangs. Even a drained voter is better.
+    DiskHung,
+}
+
+/// Planned transfer of Raft leadership.
+#[derive(Debug)]
+#[must_use = "`run` transfers the leadership"]
+pub struct HandOver<'a> {
+    peers: &'a Peers,
+    reason: Reason,
+    /// Voters that are asked to take over, the best first.
+    pub successors: Vec<NodeId>,
+    /// Whether voters are willing, and only their links are in the way.
+    pub is_blocked_by_links: bool,
+}
+
+/// Result of a [`HandOver`].
+#[derive(Debug, Default)]
+pub struct HandedOver {
+    /// New leader.
+    pub to: Option<NodeId>,
+    /// Successors that did not take over, with the causes.
+    pub failures: Vec<(NodeId, TransferError)>,
+}
+
+impl Peers {
+    /// Chooses the successors of `leader` among the other voters that may be alive.
+    pub async fn hand_over(&self, leader: NodeId, reason: Reason) -> HandOver<'_> {
+        let voters = self
+            .raft
+            .get()
+            .map(|node| node.status().voters)
+            .unwrap_or_default();
+        let others = voters
+            .into_iter()
+            .filter(|voter| *voter != leader && self.may_be_alive(*voter));
+        self.hand_over_among(others.collect(), leader, reason).await
+    }
+
+    /// Chooses the successors of `leader` among `voters`.
+    pub(crate) async fn hand_over_among(
+        &self,
+        voters: Vec<NodeId>,
+        leader: NodeId,
+        reason: Reason,
+    ) -> HandOver<'_> {
+        let raft = &*self.raft;
+        let (willing, unwilling): (Vec<_>, Vec<_>) = voters
+            .into_iter()
+            .partition(|voter| self.keeps_leadership(*voter));
+        let has_willing = !willing.is_empty();
+        let successors = match reason {
+            Reason::Requested => best_first(raft, willing).await,
+            Reason::Drained => as_well_connected(raft, leader, willing).await,
+            Reason::Stopping => [best_first(raft, willing).await, unwilling].concat(),
+            Reason::LinksCut => better_connected(raft, willing).await,
+            Reason::TooFar => near_a_quorum(raft, willing).await,
+            Reason::DiskHung => [willing, unwilling].concat(),
+        };
+        HandOver {
+            peers: self,
+            reason,
+            is_blocked_by_links: has_willing && successors.is_empty(),
+            successors,
+        }
+    }
+
+    /// Whether `voter` would stay the leader: it lives, and is neither drained nor unfit.
+    fn keeps_leadership(&self, voter: NodeId) -> bool {
+        let status = self
+            .raft
+            .published
+            .read(|state| Some(state.map().node(voter)?.status));
+        self.may_be_alive(voter) && !matches!(status, Some(NodeStatus::Draining | NodeStatus::Down))
+    }
+}
+
+impl HandOver<'_> {
+    /// Asks one successor after the other, until one has taken over.
+    pub async fn run(self) -> HandedOver {
+        let (raft, reason, mut result) = (&self.peers.raft, self.reason, HandedOver::default());
+        let node_id = raft.context.local.node;
+        for to in self.successors {
+            if reason >= Reason::LinksCut {
+                tracing::warn!(target: LOG_TARGET, node_id, to, ?reason, "handing over Raft leadership to a node that can serve better");
+            }
+            let transferred = match raft.running() {
+                Ok(node) => node.transfer_leader(to).await.map_err(TransferError::from),
+                Err(cause) => Err(TransferError::NotReady { cause }),
+            };
+            let Err(error) = transferred else {
+                result.to = Some(to);
+                break;
+            };
+            tracing::info!(target: LOG_TARGET, node_id, to, ?reason, %error, "Raft leadership was not handed over");
+            result.failures.push((to, error));
+        }
+        result
+    }
+}

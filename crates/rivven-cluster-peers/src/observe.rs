@@ -1,0 +1,69 @@
+//! Tasks and handlers that keep [`Peers`] current.
+
+mod controller;
+mod files;
+mod rehearsal;
+mod survey;
+
+use std::sync::Arc;
+
+use rivven_cluster_runtime::{ProblemKind, founding::Founders};
+use rivven_transport::{Router, TaskGroup, Transport};
+
+pub use self::controller::as_controller;
+use crate::{contacts, distance, fitness::limits::Limits, links, peers::Peers, reach::probe};
+
+/// Observations of a lapsed lease in a row that are no problem: after an outage, the quorum returns before the lease.
+const LAPSES: u32 = 2;
+
+/// Answers the calls that check whether this node lives. They must be answered from the first packet on.
+pub fn serve_pings(router: &Router, founders: &Arc<Founders>) {
+    probe::serve(router, founders);
+    contacts::serve(router);
+}
+
+/// Probes nodes for the controller, which cannot reach them.
+pub fn serve_probes(router: &Router, transport: &Transport, founders: &Arc<Founders>) {
+    probe::serve_others(router, transport, founders);
+}
+
+/// Answers the calls for this node's observations.
+pub fn serve(router: &Router, peers: &Arc<Peers>) {
+    survey::serve(router, peers);
+    links::serve(router, &peers.raft);
+}
+
+/// Notes the problem `link-too-slow` while this node is a voter that is too far from a quorum. Never returns.
+pub async fn distance(peers: &Peers) {
+    distance::watch(&peers.raft.context, &peers.raft.started().await).await;
+}
+
+/// Observes the disk, the files and the lease of this node, and records its problems. Never returns.
+pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
+    let Peers { raft, disk, .. } = &*peers;
+    let node = raft.started().await;
+    let observe = async {
+        let mut lapsed = 0_u32;
+        loop {
+            disk.sample(&node.log_activity());
+            let problems = &raft.context.problems;
+            problems.note(ProblemKind::DiskHung, peers.hung_disk());
+            let lapse = peers.lapsed_lease();
+            lapsed = lapse.as_ref().map_or(0, |_| lapsed.saturating_add(1));
+            problems.note(ProblemKind::LeaseNotRenewed, lapse.filter(|_| lapsed > LAPSES));
+            raft.context
+                .pause(Limits::current(&raft.published).interval())
+                .await;
+        }
+    };
+    let is_open = || {
+        let status = node.status();
+        status.stopped.is_none() && status.suspended.is_none()
+    };
+    tokio::join!(
+        observe,
+        files::watch(&raft.context, &tasks, is_open),
+        disk.probe(|| Limits::current(&raft.published).disk, &node, &tasks),
+        rehearsal::rehearse(&peers, &node)
+    );
+}

@@ -1,0 +1,129 @@
+//! Observes the nodes while this one is the controller: runs the failure detector, and the survey of their fitness.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_partition::NodeStatus;
+use rivven_raft::{Leadership, RaftWatch, Role, skipped_heartbeats};
+use rivven_types::NodeId;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::survey::survey;
+use crate::{
+    peers::{Conclusions, Peers},
+    reach::{FailureDetector, Timing, probe},
+};
+
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::node_watch";
+
+/// Keeps the controller's conclusions in the reports current while this node is the Raft leader. Never returns.
+pub async fn as_controller(peers: &Peers) {
+    let raft = &*peers.raft;
+    let node = raft.started().await;
+    let config = &raft.context.config;
+    let heartbeat = Duration::from_millis(config.heartbeat_interval_ms);
+    let timing = Timing::new(heartbeat, &config.election_timeout_ms);
+    let status = node.watch();
+    let mut now = status.leadership();
+    let mut predecessor = None;
+    loop {
+        if now.role == Role::Leader {
+            now = tokio::select! {
+                biased;
+                changed = end_of_lead(&status, now, config.suspect_timeout / 2) => changed,
+                () = detect(peers, FailureDetector::new(timing, predecessor.take()), &timing) => now,
+                () = survey(peers) => now,
+            };
+            peers.conclusions.send_replace(Conclusions::default());
+        } else {
+            predecessor = now.leader.or(predecessor);
+            now = status.leadership_changed(now).await;
+        }
+    }
+}
+
+/// Waits until this node no longer leads as in `led`, unless its quorum returns within `grace`.
+///
+/// A quorum that needs a slow disk is lost and regained with every sync. Checks that began anew each time would never
+/// end.
+async fn end_of_lead(status: &RaftWatch, led: Leadership, grace: Duration) -> Leadership {
+    loop {
+        let now = status.leadership_changed(led).await;
+        if now.term != led.term || now.role != Role::Follower {
+            return now;
+        }
+        let next = timeout(grace, status.leadership_changed(now))
+            .await
+            .unwrap_or(now);
+        if next != led {
+            return next;
+        }
+    }
+}
+
+/// Checks the other nodes during one term. Never returns.
+async fn detect(peers: &Peers, mut detector: FailureDetector, timing: &Timing) {
+    let raft = &*peers.raft;
+    let node = raft.started().await;
+    let mut checks = FuturesUnordered::new();
+    loop {
+        let (now, status, mut ages) = (Instant::now(), node.status(), node.heartbeat_ages());
+        let voters = status.voters;
+        let heartbeat = Duration::from_millis(raft.context.config.heartbeat_interval_ms);
+        let skipped = heartbeat * skipped_heartbeats(voters.len() + status.learners.len());
+        for (_, age) in ages.iter_mut().filter(|(member, _)| !voters.contains(member)) {
+            *age = age.saturating_sub(skipped);
+        }
+        detector.observe(now, &heard(raft, &ages, now));
+        while let Some(check) = detector.poll_check(now) {
+            let voters = voters.clone();
+            checks.push(async move {
+                let finding = probe::check(&raft.context, check, &voters, timing).await;
+                (check.node, finding)
+            });
+        }
+        let reach = detector.reaches(now);
+        peers.conclusions.send_if_modified(|known| {
+            let changed = known.reach != reach;
+            known.reach = reach;
+            changed
+        });
+        tokio::select! {
+            biased;
+            Some((checked, finding)) = checks.next() => {
+                tracing::debug!(
+                    target: LOG_TARGET,
+                    node_id = raft.context.local.node,
+                    peer = checked,
+                    ?finding,
+                    "checked a node that answers no heartbeats"
+                );
+                detector.handle_finding(Instant::now(), checked, finding);
+            }
+            () = sleep_until(detector.poll_timeout(now)) => {}
+        }
+    }
+}
+
+/// Last answered heartbeat of every other registered node.
+fn heard(
+    raft: &LocalRaft,
+    ages: &BTreeMap<NodeId, Duration>,
+    now: Instant,
+) -> BTreeMap<NodeId, Option<Instant>> {
+    let heard = |id| {
+        // An age counts from the sending of the heartbeat, so on a long link it is never below the round trip.
+        let age = ages.get(&id)?.saturating_sub(raft.context.round_trip(id) * 3 / 2);
+        now.checked_sub(age)
+    };
+    raft.published.read(|state| {
+        let nodes = state.map().nodes();
+        let nodes = nodes.filter(|node| node.status != NodeStatus::Removed);
+        let ids = nodes.map(|node| node.registration.node);
+        ids.filter(|id| *id != raft.context.local.node)
+            .map(|id| (id, heard(id)))
+            .collect()
+    })
+}

@@ -1,0 +1,71 @@
+//! Notices files of the data directory that are deleted or replaced while the node runs. Writes to an open file still
+//! succeed then.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use rivven_cluster_runtime::{ProblemKind, context::Context};
+use rivven_disk::File;
+use rivven_transport::TaskGroup;
+
+/// Files that hold what the node has promised to others.
+const FILES: [&str; 3] = ["identity.json", "log.redb", "log.journal"];
+
+/// File that the node never replaces, so that another one shows another directory.
+const LOCK: &str = "lock";
+
+/// Interval of the checks.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Notes [`ProblemKind::FilesMissing`] while a file that has existed is absent at two checks in a row: a log that is
+/// opened again lacks its journal for a moment. `is_open` tells whether Raft has its log open. Never returns.
+pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn() -> bool) {
+    let dir = &context.config.data_dir;
+    let path = dir.join(LOCK);
+    let lock = Arc::new(
+        tasks
+            .blocking(move || File::open(&path).ok())
+            .await
+            .unwrap_or_default(),
+    );
+    let (mut seen, mut absent): (Vec<&str>, Vec<&str>) = Default::default();
+    loop {
+        let (data_dir, log_dir, lock) = (dir.clone(), context.log_dir().to_owned(), Arc::clone(&lock));
+        let found = tasks
+            .blocking(move || existing((&data_dir, &log_dir), Option::as_ref(&lock)))
+            .await;
+        let found = found.unwrap_or_else(|_| seen.clone());
+        let before = std::mem::take(&mut absent);
+        absent.extend(seen.iter().filter(|file| is_open() && !found.contains(file)));
+        seen = FILES
+            .into_iter()
+            .filter(|file| seen.contains(file) || found.contains(file))
+            .collect();
+        let missing: Vec<&str> = absent
+            .iter()
+            .copied()
+            .filter(|file| before.contains(file))
+            .collect();
+        let message = (!missing.is_empty()).then(|| {
+            let (dir, files, remedy) = (
+                dir.display(),
+                missing.join(", "),
+                ProblemKind::FilesMissing.remedy(),
+            );
+            format!("{dir} no longer has {files} as the node wrote them, so the next start lacks what the node writes now; {remedy}")
+        });
+        context.problems.note(ProblemKind::FilesMissing, message);
+        context.pause(INTERVAL).await;
+    }
+}
+
+/// Those of [`FILES`] that exist, or may: a failing disk is reported by the log. Blocks.
+fn existing((dir, log_dir): (&Path, &Path), lock: Option<&File>) -> Vec<&'static str> {
+    if lock.is_some_and(|lock| lock.is_replaced_at(&dir.join(LOCK))) {
+        return Vec::new();
+    }
+    let exists = |file: &&str| {
+        let dir = if file.starts_with("log.") { log_dir } else { dir };
+        rivven_disk::exists(&dir.join(file)).unwrap_or(true)
+    };
+    FILES.into_iter().filter(exists).collect()
+}

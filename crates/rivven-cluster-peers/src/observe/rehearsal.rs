@@ -1,0 +1,37 @@
+//! Rehearsal of renewals.
+
+use std::sync::atomic::Ordering;
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster_state::machine::ClusterState;
+use rivven_raft::RaftNode;
+use tokio::time::{Instant, sleep_until};
+
+use crate::{
+    fitness::{limits::Limits, renewals::REHEARSALS},
+    peers::Peers,
+};
+
+/// Rehearses renewals until the node has a lease. They overlap, so that a slow one delays no other.
+pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
+    let Peers { raft, renewals, .. } = peers;
+    let (mut running, mut next) = (FuturesUnordered::new(), Instant::now());
+    while !renewals.is_leased.load(Ordering::Relaxed) {
+        tokio::select! {
+            biased;
+            Some(()) = running.next() => {}
+            () = sleep_until(next) => {
+                let (asked, within) = (Instant::now(), Limits::current(&raft.published).renewal);
+                next = raft.context.transport.ticks().after(within / REHEARSALS);
+                if renewals.age().is_some_and(|age| age < within / REHEARSALS * 3 / 2) {
+                    continue;
+                }
+                running.push(async move {
+                    if node.catch_up(within).await.is_ok() {
+                        renewals.record(asked);
+                    }
+                });
+            }
+        }
+    }
+}

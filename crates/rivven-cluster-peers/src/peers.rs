@@ -1,0 +1,140 @@
+//! [`Peers`]: this node's view of every node. The controller acts on it, and the health of the cluster explains it.
+
+mod own;
+
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
+
+use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_partition::{Liveness, NodeStatus, PartitionMap, PartitionState};
+use rivven_raft::RaftStatus;
+use rivven_transport::PeerStatus;
+use rivven_types::NodeId;
+use tokio::sync::watch;
+
+use crate::{
+    contacts::Contacts,
+    fitness::{disk::DiskWatch, judge::Fitnesses, renewals::Renewals},
+    reach::Reach,
+    report::PeerReport,
+};
+
+/// Observations of this node about the others and about itself. The tasks in `observe` keep them current.
+#[derive(Debug)]
+pub struct Peers {
+    pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) contacts: Contacts,
+    /// Duration of this node's writes to its disk.
+    pub(crate) disk: DiskWatch,
+    /// Latest renewal of this node's lease.
+    pub(crate) renewals: Renewals,
+    pub(crate) conclusions: watch::Sender<Conclusions>,
+}
+
+/// Conclusions of the controller about the registered nodes. Empty on other nodes.
+#[derive(Debug, Default)]
+pub struct Conclusions {
+    pub(crate) reach: BTreeMap<NodeId, Reach>,
+    pub(crate) fitness: Fitnesses,
+}
+
+impl Peers {
+    /// Creates the view of a node that starts now.
+    pub fn new(raft: &Arc<LocalRaft>) -> Self {
+        let simulated = raft.context.machine.as_ref().map(|machine| machine.log.clone());
+        Self {
+            raft: Arc::clone(raft),
+            contacts: Contacts::new(),
+            disk: DiskWatch::new(&raft.context.config.data_dir, simulated),
+            renewals: Renewals::default(),
+            conclusions: watch::Sender::default(),
+        }
+    }
+
+    /// All that this node knows about `node`.
+    pub fn report(&self, node: NodeId) -> PeerReport {
+        let (reach, fitness) = {
+            let conclusions = self.conclusions.borrow();
+            let fitness = conclusions.fitness.iter().find(|(start, _)| start.node == node);
+            let fitness = fitness.map(|(start, fitness)| (*start, *fitness));
+            (conclusions.reach.get(&node).copied(), fitness)
+        };
+        let context = &self.raft.context;
+        PeerReport {
+            gossip: context.swim.member(node),
+            is_connected: context.transport.status(node) == PeerStatus::Up,
+            answers: self.contacts.answers(node),
+            reach,
+            fitness,
+        }
+    }
+
+    /// One field of the reports about the members that this node calls, where it has a value.
+    pub fn collect<T>(&self, field: impl Fn(PeerReport) -> Option<T>) -> BTreeMap<NodeId, T> {
+        let called = self.contacts.called().into_iter();
+        called
+            .filter_map(|node| Some((node, field(self.report(node))?)))
+            .collect()
+    }
+
+    /// Receiver that changes with the controller's conclusions in the reports.
+    pub fn subscribe(&self) -> watch::Receiver<Conclusions> {
+        self.conclusions.subscribe()
+    }
+
+    /// Liveness of all nodes in `state`, for placing replicas.
+    pub fn liveness(&self, state: &PartitionState) -> BTreeMap<NodeId, Liveness> {
+        let nodes = state.map().nodes().map(|node| node.registration.node);
+        nodes.map(|node| (node, self.liveness_of(node))).collect()
+    }
+
+    /// Liveness according to gossip, or according to the connection if gossip does not know the node.
+    pub fn liveness_of(&self, node: NodeId) -> Liveness {
+        if node == self.raft.context.local.node {
+            return Liveness::Alive;
+        }
+        self.report(node).liveness()
+    }
+
+    /// Whether the node is alive, or only suspected: most suspicions are refuted within a second.
+    pub fn may_be_alive(&self, node: NodeId) -> bool {
+        matches!(self.liveness_of(node), Liveness::Alive | Liveness::Suspect)
+    }
+
+    /// Whether `node` can become the leader of partitions.
+    pub fn may_lead(&self, map: &PartitionMap, node: NodeId) -> bool {
+        let active = map
+            .node(node)
+            .is_some_and(|node| node.status == NodeStatus::Active && node.weight() > 0);
+        active && self.may_be_alive(node)
+    }
+
+    /// Whether neither gossip nor calls reach `node`.
+    pub fn is_gone(&self, node: NodeId) -> bool {
+        node != self.raft.context.local.node && self.report(node).is_gone(self.age())
+    }
+
+    /// Time since the start of this node.
+    pub fn age(&self) -> Duration {
+        self.contacts.age()
+    }
+
+    /// Current Raft leader; during an election the previous one. `None` without a quorum, or while this node does not
+    /// take part in Raft.
+    pub fn steady_leader(&self, raft: &RaftStatus) -> Option<NodeId> {
+        self.contacts.steady_leader(raft)
+    }
+
+    /// Calls each of the other members that is due. Returns `true` if all have answered.
+    pub async fn call_members(&self, raft: &RaftStatus) -> bool {
+        self.contacts.ask(&self.raft.context.transport, raft).await
+    }
+
+    /// Median of the members' clocks, or the range between the two in the middle. `None` unless a majority of the
+    /// voters takes part.
+    pub async fn agreed_ms(&self) -> Option<RangeInclusive<u64>> {
+        let status = self.raft.get()?.status();
+        self.contacts
+            .agreed_ms(&self.raft.context.transport, &status)
+            .await
+    }
+}

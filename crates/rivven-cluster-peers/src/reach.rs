@@ -1,0 +1,290 @@
+//! `FailureDetector`: finds nodes that no longer answer. Pure: the time and the answers are arguments.
+//!
+//! The Raft leader sends a heartbeat to every member. If a node answers none for a while, the leader checks it with a
+//! call of its own, and asks the other voters to check it too. Only if most voters cannot reach the node, and none can,
+//! it counts as lost. Gossip comes to the same result later, and on its own for nodes that this check cannot decide.
+
+pub(crate) mod probe;
+#[cfg(test)]
+mod simulation;
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// Maximum number of concurrent checks; further nodes wait for their turn.
+const MAX_CHECKS: usize = 64;
+
+/// Number of calls within the patience for a silent host. So many lost packets in a row are unlikely, even on a bad
+/// line.
+pub(crate) const PINGS: u32 = 6;
+
+/// Interval of further checks of a lost node, which may return.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// Shortest time between a refused packet and the conclusion that the process has ended. Meanwhile a live process
+/// answers the call, whatever others say about its port.
+const MIN_REFUSED_PATIENCE: Duration = Duration::from_millis(50);
+
+/// Shortest time for a node to answer if its host is silent too: enough for lost packets to be repeated, however short
+/// the election timeout is.
+const MIN_SILENT_PATIENCE: Duration = Duration::from_millis(150);
+
+/// Times of a check, derived from the Raft timing: a node that is silent for so long that it would lose the lead of
+/// Raft also loses its partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Timing {
+    /// Time without an answered heartbeat after which a node is checked.
+    pub(crate) silence: Duration,
+    /// Time for a node to answer before other voters are asked to check it.
+    pub(crate) head_start: Duration,
+    /// Time for a node to answer after its host has refused a packet.
+    pub(crate) refused_patience: Duration,
+    /// Time for a node to answer if its host is silent too.
+    pub(crate) silent_patience: Duration,
+    /// The same for the previous Raft leader, whose silence has already caused an election.
+    pub(crate) predecessor_patience: Duration,
+}
+
+impl Timing {
+    /// Derives the times from the heartbeat interval and the election timeout.
+    pub(crate) fn new(heartbeat: Duration, election_timeout_ms: &Range<u64>) -> Self {
+        let patience = |ms| Duration::from_millis(ms).max(MIN_SILENT_PATIENCE);
+        Self {
+            silence: heartbeat * 2,
+            head_start: heartbeat / 2,
+            refused_patience: heartbeat.max(MIN_REFUSED_PATIENCE),
+            silent_patience: patience(election_timeout_ms.end),
+            predecessor_patience: patience(election_timeout_ms.start),
+        }
+    }
+}
+
+/// Result of contacting a node from one other node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ProbeResult {
+    /// The node answers.
+    Answered,
+    /// The node does not answer, and its host refuses packets: the process has ended.
+    Refused,
+    /// Neither the node nor its host answers.
+    Silent,
+}
+
+/// Result of a check by this node and the other voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Finding {
+    /// The node answers this node.
+    Answers,
+    /// The node does not answer this node, but another voter reaches it, or too few voters have checked it.
+    Unreachable,
+    /// Most voters cannot reach the node, and none can.
+    Lost,
+}
+
+/// Results of one check, until it is decided.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tally {
+    /// Number of voters, including this node, that must fail to reach the node.
+    needed: usize,
+    /// Number of other voters that failed to reach it.
+    failed: usize,
+    /// Result of this node's own call.
+    own: Option<ProbeResult>,
+    is_reached: bool,
+    is_refused: bool,
+}
+
+impl Tally {
+    /// Starts a check by this node, one of `voters`.
+    ///
+    /// At least two nodes must agree, since a single one may have a bad connection.
+    pub(crate) fn new(voters: usize) -> Self {
+        Self {
+            needed: (voters / 2 + 1).max(2),
+            failed: 0,
+            own: None,
+            is_reached: false,
+            is_refused: false,
+        }
+    }
+
+    /// Adds the result of this node's own call.
+    pub(crate) fn add_own(&mut self, result: ProbeResult) -> Option<Finding> {
+        self.own = Some(result);
+        self.is_refused |= result == ProbeResult::Refused;
+        self.decide()
+    }
+
+    /// Adds the result of another voter.
+    pub(crate) fn add(&mut self, result: ProbeResult) -> Option<Finding> {
+        self.failed += usize::from(result != ProbeResult::Answered);
+        self.is_reached |= result == ProbeResult::Answered;
+        self.is_refused |= result == ProbeResult::Refused;
+        self.decide()
+    }
+
+    /// Finding, once further results cannot change it.
+    ///
+    /// If the host refuses packets of any voter, the process has ended, and this node does not wait longer for an
+    /// answer to its own call: hosts limit the number of refusals, and have spent it on heartbeats.
+    fn decide(&self) -> Option<Finding> {
+        let has_failed = self.own.is_some() || self.is_refused;
+        match self.own {
+            Some(ProbeResult::Answered) => Some(Finding::Answers),
+            Some(_) if self.is_reached => Some(Finding::Unreachable),
+            _ if self.is_reached => None,
+            _ => (has_failed && self.failed + 1 >= self.needed).then_some(Finding::Lost),
+        }
+    }
+}
+
+/// Check to carry out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Check {
+    pub(crate) node: NodeId,
+    /// Time for the node to answer if its host is silent too.
+    pub(crate) silent_patience: Duration,
+}
+
+/// Conclusion about a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// The node answers heartbeats or calls.
+    Answers,
+    /// The node answers no heartbeats, and the check has not ended yet.
+    Unsure,
+    /// This node cannot reach it. Gossip must tell whether others can.
+    Unreachable,
+    /// Most voters cannot reach the node, and none can.
+    Lost,
+}
+
+/// Observations of one node.
+#[derive(Clone, Copy, Debug, Default)]
+struct Observed {
+    /// Time of the last answered heartbeat or call.
+    heard: Option<Instant>,
+    /// Result of the last check since then.
+    finding: Option<Finding>,
+    /// Start of the next check.
+    next_check: Option<Instant>,
+    is_checking: bool,
+}
+
+/// Failure detector of the controller. Starts empty with each term.
+#[derive(Debug)]
+pub(crate) struct FailureDetector {
+    timing: Timing,
+    /// Previous Raft leader.
+    predecessor: Option<NodeId>,
+    nodes: BTreeMap<NodeId, Observed>,
+}
+
+impl FailureDetector {
+    pub(crate) const fn new(timing: Timing, predecessor: Option<NodeId>) -> Self {
+        Self {
+            timing,
+            predecessor,
+            nodes: BTreeMap::new(),
+        }
+    }
+
+    /// Takes over the last answered heartbeat of every other node; `None` for a node that has answered none in this
+    /// term, which is checked at once. Forgets all other nodes.
+    pub(crate) fn observe(&mut self, now: Instant, heard: &BTreeMap<NodeId, Option<Instant>>) {
+        self.nodes.retain(|node, _| heard.contains_key(node));
+        for (node, heard) in heard {
+            let observed = self.nodes.entry(*node).or_default();
+            observed.heard = observed.heard.max(*heard);
+            if observed.is_heard(now, self.timing) {
+                observed.finding = None;
+                observed.next_check = None;
+            }
+        }
+    }
+
+    /// Next node to check. Report the result with [`Self::handle_finding`].
+    pub(crate) fn poll_check(&mut self, now: Instant) -> Option<Check> {
+        let running = self
+            .nodes
+            .values()
+            .filter(|observed| observed.is_checking)
+            .count();
+        if running >= MAX_CHECKS {
+            return None;
+        }
+        let timing = self.timing;
+        let due = self.nodes.iter_mut().filter(|(_, observed)| {
+            !observed.is_checking
+                && !observed.is_heard(now, timing)
+                && observed.next_check.is_none_or(|next| next <= now)
+        });
+        // First checks come first, so that many lost nodes cannot hide the loss of another one.
+        let (node, observed) = due.min_by_key(|(_, observed)| observed.next_check)?;
+        observed.is_checking = true;
+        let has_lost_the_lead = observed.heard.is_none() && self.predecessor == Some(*node);
+        Some(Check {
+            node: *node,
+            silent_patience: match has_lost_the_lead {
+                true => timing.predecessor_patience,
+                false => timing.silent_patience,
+            },
+        })
+    }
+
+    /// Handles the result of a check.
+    pub(crate) fn handle_finding(&mut self, now: Instant, node: NodeId, finding: Finding) {
+        let Some(observed) = self.nodes.get_mut(&node) else {
+            return;
+        };
+        observed.is_checking = false;
+        match finding {
+            // A node can answer calls without answering heartbeats, for example while its disk is full.
+            Finding::Answers => observed.heard = Some(now),
+            // The node may have failed since another voter reached it.
+            Finding::Unreachable => observed.next_check = Some(now + self.timing.silent_patience),
+            Finding::Lost => observed.next_check = Some(now + RECHECK),
+        }
+        observed.finding = Some(finding);
+    }
+
+    /// Conclusions about all nodes.
+    pub(crate) fn reaches(&self, now: Instant) -> BTreeMap<NodeId, Reach> {
+        let judged = self.nodes.iter();
+        judged
+            .map(|(node, observed)| (*node, observed.judge(now, self.timing)))
+            .collect()
+    }
+
+    /// Time of the next call of [`Self::observe`] and [`Self::poll_check`].
+    pub(crate) fn poll_timeout(&self, now: Instant) -> Instant {
+        let idle = self.nodes.values().filter(|observed| !observed.is_checking);
+        let due = idle.filter_map(|observed| {
+            let silent = observed.heard.map(|heard| heard + self.timing.silence);
+            observed.next_check.or(silent)
+        });
+        // Heartbeats are answered between two calls, so that most of these times are never reached.
+        let (soonest, latest) = (now + self.timing.head_start, now + self.timing.silence);
+        due.min().map_or(latest, |due| due.clamp(soonest, latest))
+    }
+}
+
+impl Observed {
+    fn is_heard(&self, now: Instant, timing: Timing) -> bool {
+        self.heard
+            .is_some_and(|heard| now.saturating_duration_since(heard) < timing.silence)
+    }
+
+    fn judge(&self, now: Instant, timing: Timing) -> Reach {
+        match self.finding {
+            _ if self.is_heard(now, timing) => Reach::Answers,
+            None => Reach::Unsure,
+            Some(Finding::Answers) => Reach::Answers,
+            Some(Finding::Unreachable) => Reach::Unreachable,
+            Some(Finding::Lost) => Reach::Lost,
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Liveness probes of a node over its authenticated connection, from this node and from the other voters.
+
+use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, StreamExt as _, future::FusedFuture as _, stream::FuturesUnordered};
+use rivven_cluster_runtime::{
+    context::Context,
+    founding::{Founders, FoundingId},
+};
+use rivven_transport::{CallCtx, CallError, Rejection, Router, Transport, methods};
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, interval, sleep, sleep_until, timeout_at};
+
+use crate::reach::{Check, Finding, PINGS, ProbeResult, Tally, Timing};
+
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::probe";
+
+/// Longest time that a host gets to refuse a packet, before the next one is sent.
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// Shortest pause between two calls or two packets to the port.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+/// Longest time for which another voter may ask this node to wait for an answer.
+const MAX_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Round trips that a node gets to answer in any case: enough for a new connection and a call.
+const ROUND_TRIPS: u32 = 4;
+
+/// Additional time for the answer of another voter to arrive, besides the round trip.
+const ANSWER_TIME: Duration = Duration::from_millis(100);
+
+methods! {
+    /// Probe call. Also checks that both nodes belong to the same founding.
+    Ping = 0x0203, "cluster.ping", Control, 64 => 64, Option<FoundingId> => Option<FoundingId>;
+    /// Request to another voter to probe a node.
+    ProbeFor = 0x0207, "cluster.probe-for", Control, 64 => 16, ProbeRequest => ProbeResult;
+}
+
+/// Node to probe, and how long to wait for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct ProbeRequest {
+    node: NodeId,
+    refused_patience_ms: u32,
+    silent_patience_ms: u32,
+}
+
+impl ProbeRequest {
+    fn new(node: NodeId, refused_patience: Duration, silent_patience: Duration) -> Self {
+        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        Self {
+            node,
+            refused_patience_ms: millis(refused_patience),
+            silent_patience_ms: millis(silent_patience),
+        }
+    }
+
+    fn refused_patience(self) -> Duration {
+        Duration::from_millis(self.refused_patience_ms.into()).min(MAX_PATIENCE)
+    }
+
+    fn silent_patience(self) -> Duration {
+        Duration::from_millis(self.silent_patience_ms.into()).min(MAX_PATIENCE)
+    }
+}
+
+/// Answers the probes of other nodes.
+pub(crate) fn serve(router: &Router, founders: &Arc<Founders>) {
+    let founders = Arc::clone(founders);
+    router.register::<Ping, _, _>(move |_caller, theirs: Option<FoundingId>| {
+        let mine = founders.accepted().map(|founding| founding.id);
+        async move {
+            match (mine, theirs) {
+                (Some(mine), Some(theirs)) if mine != theirs => Err(Rejection::new(
+                    "other-founding",
+                    format!("this node belongs to founding {mine}, the caller to {theirs}"),
+                )),
+                _ => Ok(mine),
+            }
+        }
+    });
+}
+
+/// Probes nodes for the controller, which cannot reach them.
+pub(crate) fn serve_others(router: &Router, transport: &Transport, founders: &Arc<Founders>) {
+    let (transport, founders) = (transport.clone(), Arc::clone(founders));
+    router.register::<ProbeFor, _, _>(move |_caller, request: ProbeRequest| {
+        let (transport, founders) = (transport.clone(), Arc::clone(&founders));
+        async move {
+            let result = probe(&transport, &founders, request).await;
+            tracing::debug!(
+                target: LOG_TARGET,
+                node_id = transport.local().node,
+                peer = request.node,
+                ?result,
+                "probed a node for the controller"
+            );
+            Ok::<_, Rejection>(result)
+        }
+    });
+}
+
+/// Checks a node from this node, and with the help of the other `voters` if it does not answer soon.
+pub(crate) async fn check(
+    context: &Context,
+    check: Check,
+    voters: &BTreeSet<NodeId>,
+    timing: &Timing,
+) -> Finding {
+    let involved = voters.iter().chain([&check.node]);
+    let round_trip = involved
+        .map(|node| context.round_trip(*node))
+        .max()
+        .unwrap_or_default();
+    let [refused, silent] = [timing.refused_patience, check.silent_patience]
+        .map(|patience| patience.max(round_trip * ROUND_TRIPS));
+    let request = ProbeRequest::new(check.node, refused, silent);
+    let others = voters.iter().copied();
+    let others = others.filter(|voter| ![context.local.node, check.node].contains(voter));
+    let ask = |voter| async move {
+        sleep(timing.head_start).await;
+        let ctx = CallCtx::timeout(silent + round_trip * 2 + ANSWER_TIME);
+        // Earlier releases refuse the request, so gossip must confirm the failure.
+        context
+            .transport
+            .call::<ProbeFor>(voter, &request, ctx)
+            .await
+            .ok()
+    };
+    let mut answers: FuturesUnordered<_> = others.map(ask).collect();
+    let mut own = pin!(probe(&context.transport, &context.founders, request).fuse());
+    let mut tally = Tally::new(voters.len());
+    loop {
+        let finding = tokio::select! {
+            biased;
+            result = &mut own, if !own.is_terminated() => tally.add_own(result),
+            Some(answer) = answers.next() => answer.and_then(|result| tally.add(result)),
+            else => return Finding::Unreachable,
+        };
+        if let Some(finding) = finding {
+            return finding;
+        }
+    }
+}
+
+/// Whether this node can call `node`, and `node` can call this one, in time.
+pub(crate) async fn is_linked(context: &Context, node: NodeId, within: Duration) -> bool {
+    let request = ProbeRequest::new(context.local.node, within, within);
+    let deadline = Instant::now() + within;
+    let call = || async {
+        let result = context
+            .transport
+            .call::<ProbeFor>(node, &request, CallCtx::until(deadline));
+        matches!(result.await, Ok(ProbeResult::Answered))
+    };
+    timeout_at(deadline, repeat(within, call)).await.is_ok()
+}
+
+/// Starts `call` [`PINGS`] times within `patience`, and further on at that pace, until one returns `true`.
+async fn repeat<F: Future<Output = bool>>(patience: Duration, call: impl Fn() -> F) {
+    let mut calls = FuturesUnordered::new();
+    // `interval` panics if the period is zero.
+    let mut next = interval((patience / PINGS).max(RETRY_PAUSE));
+    loop {
+        tokio::select! {
+            biased;
+            Some(answered) = calls.next() => if answered { return },
+            _ = next.tick() => calls.push(call()),
+        }
+    }
+}
+
+/// Calls a node repeatedly until it answers, and probes its port in the meantime. A rejected call is an answer too.
+async fn probe(transport: &Transport, founders: &Founders, request: ProbeRequest) -> ProbeResult {
+    let founding = founders.accepted().map(|founding| founding.id);
+    let deadline = Instant::now() + request.silent_patience();
+    let ping = || async {
+        let ctx = CallCtx::until(deadline);
+        let reply = transport.call::<Ping>(request.node, &founding, ctx).await;
+        matches!(reply, Ok(_) | Err(CallError::Rejected(_)))
+    };
+    let answered = repeat(request.silent_patience(), ping);
+    let refused = async {
+        while !transport.refused(request.node, REFUSAL_TIMEOUT).await {
+            sleep(RETRY_PAUSE).await;
+        }
+        sleep(request.refused_patience()).await;
+    };
+    tokio::select! {
+        biased;
+        () = answered => ProbeResult::Answered,
+        () = refused => ProbeResult::Refused,
+        () = sleep_until(deadline) => ProbeResult::Silent,
+    }
+}

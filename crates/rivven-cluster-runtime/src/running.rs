@@ -1,0 +1,31 @@
+//! [`Running`]: counts work that a node waits for before it stops.
+
+use tokio::sync::watch;
+
+/// Number of operations that have begun and not ended.
+#[derive(Debug, Default)]
+pub struct Running(watch::Sender<usize>);
+
+impl Running {
+    /// Counts an operation until the result is dropped.
+    pub fn begin(&self) -> Operation<'_> {
+        self.0.send_modify(|count| *count += 1);
+        Operation(self)
+    }
+
+    /// Waits until there are none.
+    pub async fn ended(&self) {
+        // The sender lives as long as this borrow.
+        let _ = self.0.subscribe().wait_for(|count| *count == 0).await;
+    }
+}
+
+/// One counted operation.
+#[derive(Debug)]
+pub struct Operation<'a>(&'a Running);
+
+impl Drop for Operation<'_> {
+    fn drop(&mut self) {
+        self.0.0.send_modify(|count| *count -= 1);
+    }
+}
