@@ -17,7 +17,7 @@ use rivven_cluster::TopicId;
 use rivven_types::SplitMix64;
 
 use self::{
-    model::{Model, Verdict, require},
+    model::{Checked, Model, require},
     operation::Operation,
 };
 use crate::{LogStore, StoredLog};
@@ -77,7 +77,7 @@ struct Run {
 }
 
 impl Run {
-    fn round(&mut self, store: &dyn LogStore, round: usize) -> Verdict {
+    fn round(&mut self, store: &dyn LogStore, round: usize) -> Checked {
         let listed = store.list().map_err(model::failed)?;
         let mut logs = Vec::new();
         for (replica, model) in REPLICAS.into_iter().zip(&mut self.models) {
@@ -126,7 +126,7 @@ fn step(
     log: &mut Option<Box<dyn StoredLog>>,
     model: &mut Model,
     operation: &Operation,
-) -> Verdict {
+) -> Checked {
     let size = log.as_ref().map_or(0, |log| log.size());
     operation.run(store, replica, log).map_err(model::failed)?;
     log.as_ref()

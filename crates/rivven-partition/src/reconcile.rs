@@ -1,25 +1,25 @@
 //! Reconciliation: the controller's reaction to live and failed nodes, as a function of the state, with an index for
 //! speed.
 //!
-//! After the death of a node: `index` lists the partitions to examine, `verdict` decides for each of them whether it
+//! After the death of a node: `index` lists the partitions to examine, `need` decides for each of them whether it
 //! needs another leader, and `batch` combines the changes into commands. `repair` moves the replicas of a node that
 //! stays away, and `balance` evens out the leaders.
 
 mod balance;
 mod batch;
 mod index;
+mod need;
 mod repair;
 #[cfg(test)]
 mod tests;
 mod unverified;
-mod verdict;
 mod view;
 
 use std::collections::BTreeMap;
 
 use rivven_types::NodeId;
 
-use self::{batch::Change, index::Index, verdict::Verdict, view::View};
+use self::{batch::Change, index::Index, need::Need, view::View};
 use crate::{
     MAX_CHANGES_PER_RECONCILE, MAX_STATUS_CHANGES_PER_RECONCILE, NodeStatus, PartitionCommand,
     PartitionState, RebalanceCommand, RebalanceStatus,
@@ -192,18 +192,18 @@ impl Examined {
         tests::EXAMINED.set(tests::EXAMINED.get() + 1);
         index.forget(key);
         let Some(cell) = cell else { return };
-        match view.verdict(cell) {
-            Verdict::Settled => index.settle(key, cell, view),
-            Verdict::Wait => {
+        match view.need(cell) {
+            Need::Settled => index.settle(key, cell, view),
+            Need::Wait => {
                 index.wait(&[key]);
                 self.waits = true;
             }
-            Verdict::Elect { in_sync } => {
+            Need::Elect { in_sync } => {
                 index.wait(&[key]);
                 view.remove_leader(cell);
                 self.elections.push((key, in_sync));
             }
-            Verdict::Change {
+            Need::Change {
                 in_sync,
                 leader,
                 step,

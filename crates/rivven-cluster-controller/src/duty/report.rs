@@ -196,14 +196,14 @@ fn commands(
             continue;
         }
         match examine(map, me, &report) {
-            Ok(Verdict::Settled) => answer(vec![report], &Ok(None)),
-            Ok(Verdict::InSync(described, named)) => {
+            Ok(Examined::Settled) => answer(vec![report], &Ok(None)),
+            Ok(Examined::InSync(described, named)) => {
                 taken = Some(report.key);
                 starts.extend(named);
                 in_sync.push(described);
                 reporting.push(report);
             }
-            Ok(Verdict::Released) => {
+            Ok(Examined::Released) => {
                 taken = Some(report.key);
                 released.push((report.key.0, report.key.1, report.epoch));
                 releasing.push(report);
@@ -229,14 +229,14 @@ fn commands(
 
 /// Result of examining a report.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum Examined {
     Settled,
     /// The report, and the starts that it names.
     InSync(InSyncReport, Vec<Start>),
     Released,
 }
 
-fn examine(map: &PartitionMap, me: Start, report: &Report) -> Result<Verdict, ReportError> {
+fn examine(map: &PartitionMap, me: Start, report: &Report) -> Result<Examined, ReportError> {
     let (topic, number) = report.key;
     let partition = map.partition_of(topic, number).ok_or(ReportError::Superseded)?;
     if partition.leader_epoch() != report.epoch || partition.leader_start() != Some(me) {
@@ -244,8 +244,8 @@ fn examine(map: &PartitionMap, me: Start, report: &Report) -> Result<Verdict, Re
     }
     let named = match &report.content {
         ReportContent::Released if partition.hand_over_to().is_none() => return Err(ReportError::Superseded),
-        ReportContent::Released if partition.is_released() => return Ok(Verdict::Settled),
-        ReportContent::Released => return Ok(Verdict::Released),
+        ReportContent::Released if partition.is_released() => return Ok(Examined::Settled),
+        ReportContent::Released => return Ok(Examined::Released),
         ReportContent::InSync(named) => named,
     };
     let is_current =
@@ -271,7 +271,7 @@ fn examine(map: &PartitionMap, me: Start, report: &Report) -> Result<Verdict, Re
     let same = partition.in_sync_starts().all(|start| started(&start))
         && partition.in_sync_starts().count() == in_sync.len();
     if same {
-        return Ok(Verdict::Settled);
+        return Ok(Examined::Settled);
     }
     let described = InSyncReport {
         topic,
@@ -280,5 +280,5 @@ fn examine(map: &PartitionMap, me: Start, report: &Report) -> Result<Verdict, Re
         partition_epoch: partition.partition_epoch(),
         in_sync,
     };
-    Ok(Verdict::InSync(described, named))
+    Ok(Examined::InSync(described, named))
 }

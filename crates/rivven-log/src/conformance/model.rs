@@ -8,7 +8,7 @@ use super::operation::{Operation, below};
 use crate::{Batch, Retention, StoredLog};
 
 /// The error is the broken rule.
-pub(crate) type Verdict<T = ()> = Result<T, String>;
+pub(crate) type Checked<T = ()> = Result<T, String>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Model {
@@ -22,7 +22,7 @@ pub(crate) struct Model {
 
 impl Model {
     /// Follows an operation that has succeeded. `size` is that of `log` before.
-    pub(crate) fn apply(&mut self, operation: &Operation, log: &dyn StoredLog, size: u64) -> Verdict {
+    pub(crate) fn apply(&mut self, operation: &Operation, log: &dyn StoredLog, size: u64) -> Checked {
         match operation {
             Operation::Append(batches) => self.append(batches),
             Operation::Sync => self.synced = self.offsets.end,
@@ -44,7 +44,7 @@ impl Model {
     }
 
     /// Checks a replica that was just opened, perhaps after a crash during an operation, and adopts its content.
-    pub(crate) fn reopened(&mut self, log: &dyn StoredLog, interrupted: Option<&Operation>) -> Verdict {
+    pub(crate) fn reopened(&mut self, log: &dyn StoredLog, interrupted: Option<&Operation>) -> Checked {
         let found = Self::read(log)?;
         match interrupted {
             Some(Operation::Append(batches)) => self.append(batches),
@@ -83,7 +83,7 @@ impl Model {
     }
 
     /// Compares the offsets, the checkpoint and some reads.
-    pub(crate) fn check(&self, log: &dyn StoredLog, random: &mut SplitMix64) -> Verdict {
+    pub(crate) fn check(&self, log: &dyn StoredLog, random: &mut SplitMix64) -> Checked {
         let Range { start, end } = self.offsets;
         let offsets = log.offsets();
         require(
@@ -134,7 +134,7 @@ impl Model {
     }
 
     /// Whole content of a replica.
-    fn read(log: &dyn StoredLog) -> Verdict<Self> {
+    fn read(log: &dyn StoredLog) -> Checked<Self> {
         let mut found = Self::empty(log.offsets().start);
         while found.offsets.end < log.offsets().end {
             let batches = log.read(found.offsets.end, 1 << 20).map_err(failed)?;
@@ -160,7 +160,7 @@ impl Model {
     }
 
     /// Moves the start. The replica's `size` may exceed that of its batches, and then counts.
-    fn trim(&mut self, start: u64, retention: Retention, size: u64) -> Verdict {
+    fn trim(&mut self, start: u64, retention: Retention, size: u64) -> Checked {
         let mut left = size.max(bytes(self.batches()) as u64);
         let mut reached = self.offsets.start;
         for batch in self.batches().iter().take_while(|batch| batch.end() <= start) {
@@ -177,7 +177,7 @@ impl Model {
         Ok(())
     }
 
-    fn check_read(&self, offset: u64, max_bytes: usize, batches: &[Batch]) -> Verdict {
+    fn check_read(&self, offset: u64, max_bytes: usize, batches: &[Batch]) -> Checked {
         if !self.offsets.contains(&offset) {
             return require(batches.is_empty(), "must return nothing outside the offsets");
         }
@@ -208,7 +208,7 @@ fn bytes(batches: &[Batch]) -> usize {
     batches.iter().map(|batch| batch.bytes().len()).sum()
 }
 
-pub(super) fn require(holds: bool, rule: impl Into<String>) -> Verdict {
+pub(super) fn require(holds: bool, rule: impl Into<String>) -> Checked {
     holds.then_some(()).ok_or_else(|| rule.into())
 }
 

@@ -33,7 +33,7 @@ struct Stored {
 
 /// Relation of a batch to the earlier ones of its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum BatchOrder {
     Next,
     Repeated { offset: u64 },
     OutOfSequence { expected: u64 },
@@ -80,14 +80,14 @@ impl Producers {
         }
     }
 
-    pub(crate) fn judge(&self, sequence: Sequence, count: u32) -> Verdict {
+    pub(crate) fn judge(&self, sequence: Sequence, count: u32) -> BatchOrder {
         let producer = self.0.get(&sequence.producer);
         let expected = producer.map_or(0, |producer| producer.next);
         let mut recent = producer.into_iter().flat_map(|producer| &producer.recent);
         match recent.find(|batch| (batch.number, batch.count) == (sequence.number, count)) {
-            Some(&Stored { offset, .. }) => Verdict::Repeated { offset },
-            None if sequence.number == expected => Verdict::Next,
-            None => Verdict::OutOfSequence { expected },
+            Some(&Stored { offset, .. }) => BatchOrder::Repeated { offset },
+            None if sequence.number == expected => BatchOrder::Next,
+            None => BatchOrder::OutOfSequence { expected },
         }
     }
 

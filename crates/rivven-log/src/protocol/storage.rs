@@ -10,7 +10,7 @@ use super::{
     epochs::Epochs,
     is_planted,
     piece::{Answer, Content, Index, Piece},
-    producers::Verdict,
+    producers::BatchOrder,
 };
 use crate::{Batch, Retention, Sequence, StoredLog, batch::Header};
 
@@ -153,9 +153,9 @@ impl Storage {
         let (end, mut batches) = (self.index.epochs.end(), Vec::new());
         let mut accept =
             |proposal: &Proposal| match self.index.producers.judge(proposal.sequence, proposal.count) {
-                Verdict::Repeated { offset } => Accepted::At(offset),
-                Verdict::OutOfSequence { expected } => Accepted::OutOfSequence { expected },
-                Verdict::Next => {
+                BatchOrder::Repeated { offset } => Accepted::At(offset),
+                BatchOrder::OutOfSequence { expected } => Accepted::OutOfSequence { expected },
+                BatchOrder::Next => {
                     let header = Header {
                         offset: self.index.epochs.end(),
                         epoch: self.fence.0,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{
     batch::Change,
     index::Index,
-    verdict::Verdict,
+    need::Need,
     view::{Availability, View},
 };
 use crate::{
@@ -191,7 +191,7 @@ impl View<'_> {
     /// Starts moving a partition to suitable replicas, if there are any.
     fn replace(&mut self, key: PartitionKey, cell: &Cell, budget: &mut Budget) -> Option<Change> {
         // Running moves and leader changes come first.
-        if cell.active_move().is_some() || !matches!(self.verdict(cell), Verdict::Settled) {
+        if cell.active_move().is_some() || !matches!(self.need(cell), Need::Settled) {
             return None;
         }
         let queued = cell.moving().filter(|moving| moving.phase == MovePhase::Queued);

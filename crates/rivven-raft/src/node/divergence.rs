@@ -25,7 +25,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Result of comparing a replica with the others at one index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum Agreement {
     /// No answer differs.
     Agreed,
     /// Some answers differ, but a majority of the voters agrees with this replica.
@@ -37,7 +37,7 @@ enum Verdict {
 }
 
 /// Decides by the majority of all voters. Voters that do not answer count for neither side.
-fn judge(own: u128, others: &[Option<u128>], own_votes: bool) -> Verdict {
+fn judge(own: u128, others: &[Option<u128>], own_votes: bool) -> Agreement {
     let voters = others.len() + usize::from(own_votes);
     let agree = others.iter().flatten().filter(|other| **other == own).count();
     let mut against: Vec<u128> = others
@@ -49,10 +49,10 @@ fn judge(own: u128, others: &[Option<u128>], own_votes: bool) -> Verdict {
     against.sort_unstable();
     let most = against.chunk_by(|one, next| one == next).map(<[u128]>::len).max();
     match most {
-        None => Verdict::Agreed,
-        Some(most) if most > voters / 2 => Verdict::Outvoted,
-        Some(_) if agree + usize::from(own_votes) > voters / 2 => Verdict::Confirmed,
-        Some(_) => Verdict::Unclear,
+        None => Agreement::Agreed,
+        Some(most) if most > voters / 2 => Agreement::Outvoted,
+        Some(_) if agree + usize::from(own_votes) > voters / 2 => Agreement::Confirmed,
+        Some(_) => Agreement::Unclear,
     }
 }
 
@@ -74,14 +74,14 @@ pub(crate) async fn compare_replicas(
             continue;
         }
         let voters = source.status().voters;
-        let (verdict, text) = comparer.compare(&voters).await;
-        match verdict {
-            Verdict::Agreed => source.set_divergence(None),
-            Verdict::Confirmed | Verdict::Unclear => {
+        let (agreement, text) = comparer.compare(&voters).await;
+        match agreement {
+            Agreement::Agreed => source.set_divergence(None),
+            Agreement::Confirmed | Agreement::Unclear => {
                 tracing::error!(node_id, text, "replicas differ");
                 source.set_divergence(Some(text));
             }
-            Verdict::Outvoted => {
+            Agreement::Outvoted => {
                 tracing::error!(node_id, text, "this replica differs from a majority and stops");
                 source.set_divergence(Some(text.clone()));
                 source.stop(text);
@@ -98,14 +98,14 @@ struct Comparer {
 
 impl Comparer {
     /// Compares with each voter at the newest common index. If one differs, compares with all voters at that index.
-    async fn compare(&self, voters: &BTreeSet<NodeId>) -> (Verdict, String) {
+    async fn compare(&self, voters: &BTreeSet<NodeId>) -> (Agreement, String) {
         let others: Vec<NodeId> = voters
             .iter()
             .copied()
             .filter(|voter| *voter != self.node_id)
             .collect();
         let Some(newest) = self.own(u64::MAX).await else {
-            return (Verdict::Agreed, String::new());
+            return (Agreement::Agreed, String::new());
         };
         let mut differs: Option<u64> = None;
         for theirs in self.ask(&others, newest.index).await.into_iter().flatten() {
@@ -118,10 +118,10 @@ impl Comparer {
             }
         }
         let Some(index) = differs else {
-            return (Verdict::Agreed, String::new());
+            return (Agreement::Agreed, String::new());
         };
         let Some(own) = self.own(index).await.filter(|own| own.index == index) else {
-            return (Verdict::Agreed, String::new());
+            return (Agreement::Agreed, String::new());
         };
         let answers = self.ask(&others, index).await;
         let values: Vec<Option<u128>> = answers
@@ -132,8 +132,8 @@ impl Comparer {
                     .map(|theirs| theirs.value)
             })
             .collect();
-        let verdict = judge(own.value, &values, voters.contains(&self.node_id));
-        (verdict, describe(own, &others, &answers, verdict))
+        let agreement = judge(own.value, &values, voters.contains(&self.node_id));
+        (agreement, describe(own, &others, &answers, agreement))
     }
 
     /// Newest kept digest of this node, up to an index.
@@ -153,7 +153,7 @@ impl Comparer {
     }
 }
 
-fn describe(own: Digest, others: &[NodeId], answers: &[Option<Digest>], verdict: Verdict) -> String {
+fn describe(own: Digest, others: &[NodeId], answers: &[Option<Digest>], agreement: Agreement) -> String {
     let mut text = format!("the digest of this replica is {own}");
     for (other, answer) in others.iter().zip(answers) {
         let answer = answer.filter(|answer| answer.index == own.index);
@@ -163,17 +163,17 @@ fn describe(own: Digest, others: &[NodeId], answers: &[Option<Digest>], verdict:
             None => text.push_str(&format!(", node {other} did not answer")),
         }
     }
-    match verdict {
-        Verdict::Agreed => {}
-        Verdict::Confirmed => text.push_str(&format!(
+    match agreement {
+        Agreement::Agreed => {}
+        Agreement::Confirmed => text.push_str(&format!(
             "; the majority has the same digest. Rebuild the replica that differs with `rivven-node member replace`: {}",
             names(own, others, answers)
         )),
-        Verdict::Outvoted => text.push_str(
+        Agreement::Outvoted => text.push_str(
             "; the majority has another digest: move the data directory away and rebuild this node with \
              `rivven-node member replace`",
         ),
-        Verdict::Unclear => text.push_str(
+        Agreement::Unclear => text.push_str(
             "; no majority says which replica is wrong: take a backup of each, and look for a fault of memory or \
              a state machine that is not deterministic",
         ),

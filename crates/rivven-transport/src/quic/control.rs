@@ -18,7 +18,7 @@ use super::{
     frame::FrameError,
     limits::{DRAIN_TIME, PING_INTERVAL},
     outbound::{Leave, Outbound},
-    ping_check::{Counts, PingCheck, Verdict, tolerated_pings},
+    ping_check::{Counts, PingAction, PingCheck, tolerated_pings},
     route::{Link, Route},
     shared::Shared,
 };
@@ -116,20 +116,20 @@ async fn send_pings(
             waiting: outbound.waiting() + usize::from(done),
         };
         match check.tick(Instant::now(), counts, tolerated) {
-            Verdict::Wait => {}
-            Verdict::Rest(time) => rest = Some(time),
-            Verdict::Ping => {
+            PingAction::Wait => {}
+            PingAction::Rest(time) => rest = Some(time),
+            PingAction::Ping => {
                 number += 1;
                 send.write_all(&Message::Ping(number).encode()).await?;
                 if let Some(standby) = shared.standby.upgrade() {
                     standby.check_soon();
                 }
             }
-            Verdict::Unused => {
+            PingAction::Unused => {
                 route.vacate(outbound, Link::Idle);
                 outbound.leave(Leave::Replaced);
             }
-            Verdict::Dead => {
+            PingAction::Dead => {
                 warn!(
                     peer,
                     missed = tolerated,

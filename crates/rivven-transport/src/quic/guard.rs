@@ -46,7 +46,7 @@ pub(super) struct Certified {
 
 /// Result of a connection check.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum ConnectionAction {
     /// The connection stays. Check it again after this time at the latest.
     Keep(Duration),
     /// The connection is closed after [`HANDOVER_TIME`], which lets its calls move to a new connection.
@@ -56,24 +56,24 @@ pub(super) enum Verdict {
 }
 
 /// Decides whether an existing connection may stay.
-pub(super) fn verdict(
+pub(super) fn action(
     subject: &Subject,
     expires: UnixTime,
     (denied, revoked): (&BTreeSet<NodeId>, Option<RevokedBy>),
     trusted: bool,
     now: UnixTime,
-) -> Verdict {
+) -> ConnectionAction {
     let left = Duration::from_secs(expires.as_secs().saturating_sub(now.as_secs()));
     if denied.contains(&subject.node()) {
-        Verdict::Close(Refusal::Removed(subject.clone()))
+        ConnectionAction::Close(Refusal::Removed(subject.clone()))
     } else if let Some(by) = revoked {
-        Verdict::Close(Refusal::Revoked(subject.clone(), by))
+        ConnectionAction::Close(Refusal::Revoked(subject.clone(), by))
     } else if left.is_zero() {
-        Verdict::Close(Refusal::Expired(subject.clone()))
+        ConnectionAction::Close(Refusal::Expired(subject.clone()))
     } else if !trusted {
-        Verdict::HandOver(Refusal::Untrusted(subject.clone()))
+        ConnectionAction::HandOver(Refusal::Untrusted(subject.clone()))
     } else {
-        Verdict::Keep(left.min(RECHECK))
+        ConnectionAction::Keep(left.min(RECHECK))
     }
 }
 
@@ -123,13 +123,13 @@ impl Certified {
         self.name.subject.is_member() && !self.expired
     }
 
-    fn verdict(&self, trust: &Trust, denied: &BTreeSet<NodeId>, revoked: &Revocations) -> Verdict {
+    fn action(&self, trust: &Trust, denied: &BTreeSet<NodeId>, revoked: &Revocations) -> ConnectionAction {
         let now = WallClock::now();
         // An authority of the chain may have expired since the connection was made.
         let has_ended = self.side == Side::Dialled && !self.expired && trust.has_ended(&self.chain, now);
         let trusted = !has_ended && trust.verify(self.side, &self.chain, now).is_ok();
         let revoked = revoked.find(&self.record, now.as_secs());
-        verdict(&self.name.subject, self.expires, (denied, revoked), trusted, now)
+        action(&self.name.subject, self.expires, (denied, revoked), trusted, now)
     }
 }
 
@@ -178,14 +178,14 @@ pub(super) async fn end_of_authorisation(
     let mut identity = trust.watch().subscribe();
     let mut handover = None;
     loop {
-        let verdict = {
+        let action = {
             let denied = denied.borrow_and_update().clone();
             let renewed = !identity.borrow_and_update().is_expired();
             if certified.own_expired && renewed {
                 return Some(End::Renewed);
             }
             let revoked = revoked.borrow_and_update().clone();
-            certified.verdict(trust, &denied, &revoked)
+            certified.action(trust, &denied, &revoked)
         };
         // A member whose certificate is from a trusted authority gets a new connection in the meantime.
         let allowed = if certified.is_member() {
@@ -193,13 +193,19 @@ pub(super) async fn end_of_authorisation(
         } else {
             Duration::ZERO
         };
-        let pause = match verdict {
-            Verdict::Keep(pause) => {
+        let pause = match action {
+            ConnectionAction::Keep(pause) => {
                 handover = None;
                 pause
             }
-            Verdict::HandOver(_) if handover.get_or_insert_with(Instant::now).elapsed() < allowed => allowed,
-            Verdict::HandOver(refusal) | Verdict::Close(refusal) => return Some(End::Refused(refusal)),
+            ConnectionAction::HandOver(_)
+                if handover.get_or_insert_with(Instant::now).elapsed() < allowed =>
+            {
+                allowed
+            }
+            ConnectionAction::HandOver(refusal) | ConnectionAction::Close(refusal) => {
+                return Some(End::Refused(refusal));
+            }
         };
         tokio::select! {
             biased;
@@ -228,45 +234,45 @@ mod tests {
         let none = BTreeSet::new();
         let seven = BTreeSet::from([7]);
         let check = |denied, trusted, now, expected| {
-            let verdict = verdict(&subject, at(1000), (denied, None), trusted, at(now));
-            assert_eq!(verdict, expected);
+            let action = action(&subject, at(1000), (denied, None), trusted, at(now));
+            assert_eq!(action, expected);
         };
-        check(&none, true, 0, Verdict::Keep(RECHECK));
-        check(&none, true, 999, Verdict::Keep(Duration::from_secs(1)));
+        check(&none, true, 0, ConnectionAction::Keep(RECHECK));
+        check(&none, true, 999, ConnectionAction::Keep(Duration::from_secs(1)));
         check(
             &none,
             true,
             1000,
-            Verdict::Close(Refusal::Expired(Subject::Node(7))),
+            ConnectionAction::Close(Refusal::Expired(Subject::Node(7))),
         );
         check(
             &seven,
             true,
             0,
-            Verdict::Close(Refusal::Removed(Subject::Node(7))),
+            ConnectionAction::Close(Refusal::Removed(Subject::Node(7))),
         );
         check(
             &none,
             false,
             0,
-            Verdict::HandOver(Refusal::Untrusted(Subject::Node(7))),
+            ConnectionAction::HandOver(Refusal::Untrusted(Subject::Node(7))),
         );
         assert_eq!(
-            verdict(&subject, at(1000), (&none, Some(RevokedBy::Key)), true, at(0)),
-            Verdict::Close(Refusal::Revoked(Subject::Node(7), RevokedBy::Key))
+            action(&subject, at(1000), (&none, Some(RevokedBy::Key)), true, at(0)),
+            ConnectionAction::Close(Refusal::Revoked(Subject::Node(7), RevokedBy::Key))
         );
         // The most informative reason takes precedence.
         check(
             &seven,
             false,
             2000,
-            Verdict::Close(Refusal::Removed(Subject::Node(7))),
+            ConnectionAction::Close(Refusal::Removed(Subject::Node(7))),
         );
         check(
             &none,
             false,
             2000,
-            Verdict::Close(Refusal::Expired(Subject::Node(7))),
+            ConnectionAction::Close(Refusal::Expired(Subject::Node(7))),
         );
     }
 }

@@ -49,7 +49,7 @@ pub(super) struct PingCheck {
 
 /// Result of a tick.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum PingAction {
     /// Nothing to do until the next tick.
     Wait,
     /// No tick is needed for this long, unless a call starts.
@@ -80,7 +80,7 @@ impl PingCheck {
     }
 
     /// `tolerated` comes from [`tolerated_pings`].
-    pub(super) fn tick(&mut self, now: Instant, counts: Counts, tolerated: u32) -> Verdict {
+    pub(super) fn tick(&mut self, now: Instant, counts: Counts, tolerated: u32) -> PingAction {
         let before = std::mem::replace(&mut self.counts, counts);
         let (is_alive, has_started) = (
             counts.received != before.received,
@@ -95,7 +95,7 @@ impl PingCheck {
         if is_alive {
             (self.heard, self.pings) = (now, 0);
         } else if self.pings >= tolerated {
-            return Verdict::Dead;
+            return PingAction::Dead;
         }
         let allowed = match counts.waiting {
             0 => self.pace.max_silence,
@@ -107,13 +107,13 @@ impl PingCheck {
         let left = (self.heard + allowed).saturating_duration_since(now);
         if !is_alive && (self.pings > 0 || has_started || left.is_zero()) {
             self.pings += 1;
-            Verdict::Ping
+            PingAction::Ping
         } else if now - self.used >= self.pace.max_unused {
-            Verdict::Unused
+            PingAction::Unused
         } else if left <= PING_INTERVAL || has_started {
-            Verdict::Wait
+            PingAction::Wait
         } else {
-            Verdict::Rest(left.min(self.pace.max_rest))
+            PingAction::Rest(left.min(self.pace.max_rest))
         }
     }
 }
@@ -124,8 +124,8 @@ mod tests {
     use crate::quic::limits::{CLIENT_PACE, MEMBER_PACE};
 
     /// Runs a check for a minute, with a peer that answers calls and pings at once until it dies. `calls` gives the
-    /// calls started and waiting by each millisecond. Returns the number of pings, and the last verdict with its time.
-    fn run(pace: Pace, dies_ms: u64, calls: impl Fn(u64) -> (u64, usize)) -> (u64, Verdict, u64) {
+    /// calls started and waiting by each millisecond. Returns the number of pings, and the last action with its time.
+    fn run(pace: Pace, dies_ms: u64, calls: impl Fn(u64) -> (u64, usize)) -> (u64, PingAction, u64) {
         let (began, mut pings, mut received, mut ms) = (Instant::now(), 0, 1, 0);
         let mut check = PingCheck::new(pace, began);
         loop {
@@ -137,9 +137,9 @@ mod tests {
                 waiting,
             };
             match check.tick(began + Duration::from_millis(ms), counts, MAX_MISSED_PINGS) {
-                Verdict::Ping => (pings, received) = (pings + 1, received + u64::from(ms < dies_ms)),
-                Verdict::Wait | Verdict::Rest(_) if ms < 60_000 => {}
-                verdict => return (pings, verdict, ms),
+                PingAction::Ping => (pings, received) = (pings + 1, received + u64::from(ms < dies_ms)),
+                PingAction::Wait | PingAction::Rest(_) if ms < 60_000 => {}
+                action => return (pings, action, ms),
             }
         }
     }
@@ -165,8 +165,14 @@ mod tests {
     #[test]
     fn a_peer_that_answers_calls_is_not_pinged_and_a_dead_one_is_found_in_600_ms() {
         for pace in [MEMBER_PACE, CLIENT_PACE] {
-            assert_eq!(run(pace, 10_001, |ms| (ms / 250, 0)), (4, Verdict::Dead, 10_700));
-            assert_eq!(run(pace, 10_001, |ms| (ms / 50, 0)), (4, Verdict::Dead, 10_500));
+            assert_eq!(
+                run(pace, 10_001, |ms| (ms / 250, 0)),
+                (4, PingAction::Dead, 10_700)
+            );
+            assert_eq!(
+                run(pace, 10_001, |ms| (ms / 50, 0)),
+                (4, PingAction::Dead, 10_500)
+            );
         }
         assert_eq!(run(MEMBER_PACE, 10_001, |_| (1, 1)).2, 10_600);
     }
@@ -185,7 +191,7 @@ mod tests {
     fn only_a_member_closes_an_unused_connection() {
         assert!(matches!(
             run(MEMBER_PACE, u64::MAX, |_| (1, 0)),
-            (_, Verdict::Unused, 30_000..31_000)
+            (_, PingAction::Unused, 30_000..31_000)
         ));
         assert_eq!(run(CLIENT_PACE, u64::MAX, |_| (1, 0)).2, 60_000);
     }

@@ -13,21 +13,21 @@ fn a_majority_of_all_voters_decides() {
     let check = |others: &[Option<u128>], own_votes, expected| {
         assert_eq!(judge(1, others, own_votes), expected, "{others:?}");
     };
-    check(&[Some(1), Some(1)], true, Verdict::Agreed);
-    check(&[None, None], true, Verdict::Agreed);
-    check(&[Some(2), Some(2)], true, Verdict::Outvoted);
-    check(&[Some(2), None], true, Verdict::Unclear);
-    check(&[Some(2), Some(1)], true, Verdict::Confirmed);
-    check(&[Some(2), Some(1), None], true, Verdict::Unclear);
-    check(&[Some(2), Some(3)], true, Verdict::Unclear);
-    check(&[Some(2)], true, Verdict::Unclear);
-    check(&[Some(2), Some(2), Some(1), Some(1)], true, Verdict::Confirmed);
-    check(&[Some(2), Some(2), Some(1), None, None], true, Verdict::Unclear);
-    check(&[Some(2), Some(2), Some(2), Some(1)], true, Verdict::Outvoted);
+    check(&[Some(1), Some(1)], true, Agreement::Agreed);
+    check(&[None, None], true, Agreement::Agreed);
+    check(&[Some(2), Some(2)], true, Agreement::Outvoted);
+    check(&[Some(2), None], true, Agreement::Unclear);
+    check(&[Some(2), Some(1)], true, Agreement::Confirmed);
+    check(&[Some(2), Some(1), None], true, Agreement::Unclear);
+    check(&[Some(2), Some(3)], true, Agreement::Unclear);
+    check(&[Some(2)], true, Agreement::Unclear);
+    check(&[Some(2), Some(2), Some(1), Some(1)], true, Agreement::Confirmed);
+    check(&[Some(2), Some(2), Some(1), None, None], true, Agreement::Unclear);
+    check(&[Some(2), Some(2), Some(2), Some(1)], true, Agreement::Outvoted);
     // A learner does not count as a voter, but the voters can confirm it.
-    check(&[Some(1), Some(1), Some(2)], false, Verdict::Confirmed);
-    check(&[Some(2)], false, Verdict::Outvoted);
-    check(&[Some(2), None, None], false, Verdict::Unclear);
+    check(&[Some(1), Some(1), Some(2)], false, Agreement::Confirmed);
+    check(&[Some(2)], false, Agreement::Outvoted);
+    check(&[Some(2), None, None], false, Agreement::Unclear);
 }
 
 /// State machine that adds numbers, and on one node a bit more.

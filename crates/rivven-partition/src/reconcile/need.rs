@@ -1,4 +1,4 @@
-//! [`Verdict`]: the change that one partition needs, considered in isolation.
+//! [`Need`]: the change that one partition needs, considered in isolation.
 
 use super::view::{Availability, View};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Change that a partition needs.
-pub(super) enum Verdict {
+pub(super) enum Need {
     /// No change because of live or failed nodes.
     Settled,
     /// No change before some time has passed.
@@ -30,9 +30,9 @@ pub(super) enum Verdict {
 }
 
 impl View<'_> {
-    pub(super) fn verdict(&self, cell: &Cell) -> Verdict {
+    pub(super) fn need(&self, cell: &Cell) -> Need {
         if self.may_still_lead(cell) {
-            return Verdict::Wait;
+            return Need::Wait;
         }
         let in_sync = self.in_sync(cell);
         let same = in_sync == cell.in_sync && !self.needs_refresh(cell, in_sync);
@@ -41,7 +41,7 @@ impl View<'_> {
             let at = cell.index_of(kept.slot);
             if !same {
                 let step = Step::Stay;
-                return Verdict::Change {
+                return Need::Change {
                     in_sync,
                     leader: at,
                     step,
@@ -52,13 +52,13 @@ impl View<'_> {
         // Without a leader and without a candidate. Many partitions may remain in this state for a long time.
         let hopeless = leader.is_none() && self.candidate(cell, in_sync).is_none();
         match (hopeless, same) {
-            (true, true) => Verdict::Settled,
-            (true, false) => Verdict::Change {
+            (true, true) => Need::Settled,
+            (true, false) => Need::Change {
                 in_sync,
                 leader: None,
                 step: Step::Stay,
             },
-            (false, _) => Verdict::Elect { in_sync },
+            (false, _) => Need::Elect { in_sync },
         }
     }
 
@@ -130,26 +130,26 @@ impl View<'_> {
     }
 
     /// Next step of a handover, if one is running or required.
-    fn hand_over(&self, cell: &Cell, leader: Replica) -> Verdict {
+    fn hand_over(&self, cell: &Cell, leader: Replica) -> Need {
         let in_sync = cell.in_sync;
         let others = in_sync & !bit(cell.index_of(leader.slot));
         let next = || self.least(cell, others, Availability::Available);
         let Some(asked) = cell.hand_over() else {
             if self.of(leader.slot).availability != Availability::Leaving {
-                return Verdict::Settled;
+                return Need::Settled;
             }
             return match next().and_then(|at| cell.replicas().get(at)) {
-                Some(to) => Verdict::Change {
+                Some(to) => Need::Change {
                     in_sync,
                     leader: cell.index_of(leader.slot),
                     step: self.request_release(*to),
                 },
-                None => Verdict::Settled,
+                None => Need::Settled,
             };
         };
         let due = asked.since_ms.saturating_add(self.policy.release_ms);
         if !asked.released && self.now_ms < due {
-            return Verdict::Wait;
+            return Need::Wait;
         }
         // After a resignation the state names any replica, whatever its load.
         let is_chosen = !cell.has_resigned(leader.slot, &self.map.nodes);
@@ -158,7 +158,7 @@ impl View<'_> {
         // Without a successor the leader continues, under a new epoch.
         let leader = to.or_else(next).or_else(|| cell.index_of(leader.slot));
         let step = Step::Stay;
-        Verdict::Change {
+        Need::Change {
             in_sync,
             leader,
             step,
