@@ -186,7 +186,7 @@ impl Instruments {
     async fn sync_times(&self, monitor: &Monitor) -> io::Result<Vec<Duration>> {
         let dir = monitor.raft.context.config.data_dir.clone();
         let hangs = format!("a write to {} does not return", dir.display());
-        if monitor.peers.hung_disk().is_none()
+        if (monitor.peers.hung_disk().is_none() || monitor.peers.disk_refuses_writes())
             && let Ok(times) = timeout(SYNC_TIMEOUT, self.tasks.blocking(move || sync_times(&dir))).await
         {
             return times.map_err(io::Error::other)?;

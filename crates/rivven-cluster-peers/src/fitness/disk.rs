@@ -1,6 +1,7 @@
 //! [`DiskWatch`]: notices a disk that does not answer, by the age of the write in progress.
 //!
-//! The writes are those of the log. While the log is idle, a probe writes instead.
+//! The writes are those of the log. While the log is idle, a probe writes instead. A probe that the disk refuses counts
+//! as in progress until one succeeds, so a file system that has turned read-only is treated like one that hangs.
 
 mod probe;
 
@@ -25,6 +26,8 @@ pub(crate) struct DiskWatch {
     simulated: Option<SimulatedDisk>,
     /// Start of the probe in progress.
     probing: Mutex<Option<Instant>>,
+    /// Error of the last probe, if the disk has refused it.
+    refusal: Mutex<Option<String>>,
     /// Age of the write in progress at the latest samples.
     samples: Mutex<[Duration; SAMPLES]>,
 }
@@ -35,6 +38,7 @@ impl DiskWatch {
             dir: dir.to_path_buf(),
             simulated,
             probing: Mutex::default(),
+            refusal: Mutex::default(),
             samples: Mutex::default(),
         }
     }
@@ -45,6 +49,11 @@ impl DiskWatch {
         let writing = probing.max(log.writing_for()).unwrap_or_default();
         let samples = *lock(&self.samples);
         (writing, samples.into_iter().fold(writing, Duration::max))
+    }
+
+    /// Error of the last probe, if the disk has refused it.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        lock(&self.refusal).clone()
     }
 
     /// Replaces the oldest sample.

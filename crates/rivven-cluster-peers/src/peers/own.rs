@@ -33,17 +33,26 @@ impl Peers {
         }
     }
 
-    /// Message about the disk, if it hangs or did so in the last seconds.
+    /// Message about the disk, if it hangs or refuses writes, or did so in the last seconds.
     pub fn hung_disk(&self) -> Option<String> {
         let (disk, limit) = (&self.disk, Limits::current(&self.raft.published).disk);
         let (_, slowest) = disk.latency(&self.raft.get()?.log_activity());
-        (slowest >= limit).then(|| {
-            format!(
-                "a write to the disk of {} has not returned within {limit:.1?}; repair or replace the disk, or move other \
-                 load off it. The node resumes by itself",
-                self.raft.context.config.data_dir.display()
-            )
+        let dir = self.raft.context.config.data_dir.display();
+        (slowest >= limit).then(|| match disk.refusal() {
+            Some(error) => format!(
+                "the disk of {dir} refuses writes ({error}), so the next write of the log stops this node; repair or \
+                 replace the disk, and start the node again"
+            ),
+            None => format!(
+                "a write to the disk of {dir} has not returned within {limit:.1?}; repair or replace the disk, or move \
+                 other load off it. The node resumes by itself"
+            ),
         })
+    }
+
+    /// Whether the disk answers writes with an error.
+    pub fn disk_refuses_writes(&self) -> bool {
+        self.disk.refusal().is_some()
     }
 
     /// Message about a lease that is not renewed, unless another problem of this node explains it.

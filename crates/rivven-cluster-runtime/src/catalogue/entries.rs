@@ -257,9 +257,9 @@ catalogue! {
         impairs: Both,
         explains: &[SnapshotNotWritten],
     }
-    /// A write to the data directory has not returned for seconds.
+    /// A write to the data directory has not returned for seconds, or the disk refuses writes.
     DiskHung("disk-hung", Degraded, "its disk does not answer") {
-        remedy: "repair or replace the disk; the node resumes by itself",
+        remedy: "repair or replace the disk; the node resumes by itself, unless it has stopped",
         command: OnNode("dmesg --level err,warn"),
         impairs: Both,
         explains: &[LeaseNotRenewed, DutyHung],

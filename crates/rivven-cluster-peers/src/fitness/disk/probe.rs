@@ -17,6 +17,9 @@ const PROBE_FILE: &str = "probe.tmp";
 /// Content of the probe. Not zeroes, because some file systems store zeroes as a hole.
 const PROBE: [u8; 4 << 10] = [0xa5; 4 << 10];
 
+/// Number of the input/output error on Unix.
+const EIO: i32 = 5;
+
 /// Probes within the limit for one write.
 const PROBES: u32 = 3;
 
@@ -31,43 +34,98 @@ impl DiskWatch {
         let mut file = None;
         loop {
             let interval = limit() / PROBES;
-            if let Some(idle) = node.log_activity().idle_for().filter(|idle| *idle < interval) {
+            let idle = node.log_activity().idle_for().filter(|idle| *idle < interval);
+            if let Some(idle) = idle.filter(|_| self.refusal().is_none()) {
                 sleep(interval.saturating_sub(idle)).await;
                 continue;
             }
-            *lock(&self.probing) = Some(Instant::now());
+            self.begin_probe();
+            let mut error = None;
             if let Some(disk) = &self.simulated {
                 disk.responds().await;
             } else {
                 let (dir, open) = (self.dir.clone(), file.take());
-                // An error is an answer too. The log reports its own errors.
-                file = tasks
-                    .blocking(move || write(&dir, open).ok())
-                    .await
-                    .ok()
-                    .flatten();
+                match tasks.blocking(move || write(&dir, open)).await {
+                    Ok(Ok(written)) => file = Some(written),
+                    Ok(Err(failed)) => error = Some(failed),
+                    // The node stops.
+                    Err(_) => {}
+                }
             }
-            *lock(&self.probing) = None;
+            self.end_probe(error);
             sleep(interval).await;
         }
     }
+
+    fn begin_probe(&self) {
+        lock(&self.probing).get_or_insert_with(Instant::now);
+    }
+
+    /// Only an error that the next write of the log would get too counts. Its files are open and have space reserved,
+    /// so it needs no free block, no free file descriptor, and no access to the directory.
+    fn end_probe(&self, failed: Option<Failed>) {
+        let refusal = match failed {
+            Some(Failed::Open(error) | Failed::Write(error))
+                if error.kind() == io::ErrorKind::ReadOnlyFilesystem =>
+            {
+                Some(error.to_string())
+            }
+            Some(Failed::Write(error)) if cfg!(unix) && error.raw_os_error() == Some(EIO) => {
+                Some(error.to_string())
+            }
+            Some(Failed::Open(_)) => self.refusal(),
+            Some(Failed::Write(_)) | None => None,
+        };
+        if refusal.is_none() {
+            *lock(&self.probing) = None;
+        }
+        *lock(&self.refusal) = refusal;
+    }
+}
+
+/// Step of the probe that has failed.
+#[derive(Debug)]
+enum Failed {
+    Open(io::Error),
+    Write(io::Error),
 }
 
 /// Writes and syncs the probe, and returns its file for the next call. Blocks.
-fn write(dir: &Path, open: Option<File>) -> io::Result<File> {
+fn write(dir: &Path, open: Option<File>) -> Result<File, Failed> {
     let create = || {
         let path = dir.join(PROBE_FILE);
         let file = File::update(&path, 0o600)?;
         rivven_disk::remove(&path).map(|()| file)
     };
-    let file = open.map_or_else(create, Ok)?;
-    file.write_all_at(&PROBE, 0)?;
-    file.sync_data().map(|()| file)
+    let file = open.map_or_else(create, Ok).map_err(Failed::Open)?;
+    let written = file.write_all_at(&PROBE, 0).and_then(|()| file.sync_data());
+    written.map(|()| file).map_err(Failed::Write)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_probe_is_in_progress_until_one_succeeds() {
+        let disk = DiskWatch::new(Path::new(""), None);
+        let probe = |failed| {
+            disk.begin_probe();
+            disk.end_probe(failed);
+            (*lock(&disk.probing), disk.refusal())
+        };
+        let eio = || io::Error::from_raw_os_error(EIO);
+        let first = probe(Some(Failed::Write(io::ErrorKind::ReadOnlyFilesystem.into())));
+        assert!(first.0.is_some() && first.1.is_some());
+        assert_eq!(probe(Some(Failed::Open(eio()))), first);
+        assert_eq!(probe(None), (None, None));
+        for harmless in [
+            Failed::Open(eio()),
+            Failed::Write(io::ErrorKind::StorageFull.into()),
+        ] {
+            assert_eq!(probe(Some(harmless)), (None, None));
+        }
+    }
 
     #[test]
     fn the_probe_leaves_no_file_and_reuses_its_space() {
