@@ -47,25 +47,40 @@ fn compare(text: &str, files: &Files) -> Vec<Finding> {
     exceeded.map(Finding::fatal).collect()
 }
 
-/// Paths that a `use` takes from a module of a part, unless the part's parent re-exports that module or item.
+/// Paths that a `use` takes from a module of a part, unless the part's parent re-exports that module or item: at its
+/// root, in one of its public modules, or in a module of another part that it re-exports.
 fn unpromised(sources: &[Source<'_>]) -> BTreeSet<Vec<String>> {
     let name = |source: &Source<'_>| source.krate.replace('-', "_");
     let crates: BTreeSet<String> = sources.iter().map(name).collect();
-    let (mut imported, mut promised) = (BTreeSet::new(), BTreeSet::new());
+    let (mut imported, mut promised, mut reexported) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for source in sources {
         for import in scan(source.text).uses {
             let Some(part) = import.path.first().filter(|part| *part != NO_PART).cloned() else {
                 continue;
             };
-            let parent = part.rsplit_once('_').map(|(parent, _)| parent);
-            let Some(parent) = parent.filter(|parent| crates.contains(*parent)) else {
+            let Some(parent) = parent_of(&part).filter(|parent| crates.contains(*parent)) else {
                 continue;
             };
-            if source.module.is_empty() && parent == name(source) {
+            let (own, parent) = (name(source), parent.to_owned());
+            if source.module.is_empty() && parent == own {
                 promised.extend(import.path.last().map(|item| (part, item.clone())));
             } else if import.path.len() > 2 {
+                if import.is_public {
+                    reexported.push((source, parent, import.path.clone()));
+                }
                 imported.insert(import.path);
             }
+        }
+    }
+    for (source, parent, path) in reexported {
+        let own = name(source);
+        let is_promised = if own == parent {
+            is_documented(source, sources)
+        } else {
+            parent_of(&own) == Some(&parent) && promised.contains(&(own, source.module.clone()))
+        };
+        if is_promised {
+            imported.remove(&path);
         }
     }
     imported.retain(|path| {
@@ -77,6 +92,22 @@ fn unpromised(sources: &[Source<'_>]) -> BTreeSet<Vec<String>> {
             .any(|name| promised.contains(&(part.clone(), name.clone())))
     });
     imported
+}
+
+/// Name that the name of a crate extends.
+fn parent_of(krate: &str) -> Option<&str> {
+    krate.rsplit_once('_').map(|(parent, _)| parent)
+}
+
+/// Whether the root of its crate declares `module` public, and does not hide it.
+fn is_documented(module: &Source<'_>, sources: &[Source<'_>]) -> bool {
+    let declaration = format!("pub mod {};", module.module);
+    let is_root = |source: &&Source<'_>| source.krate == module.krate && source.module.is_empty();
+    let before = sources
+        .iter()
+        .find(is_root)
+        .and_then(|root| root.text.split_once(&declaration));
+    before.is_some_and(|(before, _)| !before.trim_end().ends_with("#[doc(hidden)]"))
 }
 
 #[cfg(test)]
@@ -107,5 +138,27 @@ mod tests {
             compare(&text, &files).len()
         };
         assert_eq!([findings(2, 1), findings(1, 1), findings(2, 0)], [0, 1, 1]);
+    }
+
+    #[test]
+    fn a_reexport_below_the_root_is_a_promise_only_where_users_see_it() {
+        let file = |path: &str, text: &str| (format!("crates/{path}").into(), text.to_owned());
+        let root = "pub mod open;\n#[doc(hidden)]\npub mod hidden;\nmod private;\npub use a_two::shown;\n";
+        let open = "pub use a_one::m::Open;\npub(crate) use a_one::m::Restricted;\nuse a_one::m::Used;\n";
+        let files = Files {
+            rust: vec![
+                file("a/src/lib.rs", root),
+                file("a/src/open.rs", open),
+                file("a/src/hidden.rs", "pub use a_one::m::Hidden;\n"),
+                file("a/src/private.rs", "pub use a_one::m::Private;\n"),
+                file("a-two/src/shown.rs", "pub use a_one::m::Shown;\n"),
+                file("a-two/src/inner.rs", "pub use a_one::m::Inner;\n"),
+                file("b/src/lib.rs", "use a_one::m::{Open, Shown};\n"),
+            ],
+            markdown: Vec::new(),
+        };
+        let paths = unpromised(&modules::sources(&files));
+        let items: Vec<_> = paths.iter().filter_map(|path| path.last()).collect();
+        assert_eq!(items, ["Hidden", "Inner", "Private", "Restricted", "Used"]);
     }
 }

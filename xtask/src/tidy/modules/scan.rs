@@ -35,6 +35,8 @@ pub(crate) struct Use {
     pub(super) name: String,
     /// Imported path.
     pub(crate) path: Vec<String>,
+    /// Whether it is a `pub use`.
+    pub(crate) is_public: bool,
     /// Whether the module itself uses the name, and does not only re-export it.
     used: bool,
 }
@@ -66,7 +68,11 @@ pub(crate) fn scan(text: &str) -> Module {
                 rest = after_item(item);
             }
             ("pub", ["use", import @ ..] | ["(", _, ")", "use", import @ ..]) => {
+                let known = module.uses.len();
                 rest = read_use(import, &[], false, &mut module.uses);
+                for import in module.uses.iter_mut().skip(known) {
+                    import.is_public = after.first() == Some(&"use");
+                }
             }
             // `use<'a>` lists what a type captures.
             ("use", [first, ..]) if *first != "<" => rest = read_use(after, &[], true, &mut module.uses),
@@ -120,7 +126,12 @@ fn read_use<'a>(
         if name == "*" {
             path.pop();
         }
-        uses.push(Use { name, path, used });
+        uses.push(Use {
+            name,
+            path,
+            is_public: false,
+            used,
+        });
     };
     loop {
         match rest {
