@@ -10,6 +10,7 @@ mod check;
 #[cfg(test)]
 #[cfg(unix)]
 mod company_tests;
+pub(crate) mod credentials;
 mod error;
 mod expiry;
 mod explain;
@@ -30,7 +31,7 @@ mod tests;
 mod trust_update;
 pub(crate) mod unchecked;
 pub(crate) mod validity;
-mod watch;
+pub(crate) mod watch;
 mod x509;
 
 use std::{
@@ -41,7 +42,7 @@ use std::{
 
 use rivven_crypto::{PrivateKey, Provider};
 use rivven_types::{ClusterId, NodeId};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::CertificateDer;
 
 use self::holder::record_of;
 use crate::clock::WallClock;
@@ -280,11 +281,6 @@ impl NodeIdentity {
         &self.0.provider
     }
 
-    #[doc(hidden)]
-    pub fn anchors(&self) -> &[CertificateDer<'static>] {
-        &self.0.anchors
-    }
-
     /// Whether this node trusts the authority with this fingerprint, the SHA-256 of its DER certificate.
     #[must_use]
     pub fn trusts(&self, authority: &[u8; 32]) -> bool {
@@ -305,11 +301,6 @@ impl NodeIdentity {
     #[must_use]
     pub fn authorities_pem(&self) -> &str {
         &self.0.anchors_pem
-    }
-
-    #[doc(hidden)]
-    pub fn chain(&self) -> Vec<CertificateDer<'static>> {
-        self.0.chain.clone()
     }
 
     /// Validity period of the certificate.
@@ -399,12 +390,6 @@ impl NodeIdentity {
         }))
     }
 
-    /// Whether both are clones of one value.
-    #[doc(hidden)]
-    pub fn is(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-
     /// Whether both use the same certificates. Equal certificates imply equal keys.
     fn same_certificates(&self, other: &Self) -> bool {
         self.0.anchors == other.0.anchors && self.0.chain == other.0.chain
@@ -418,10 +403,5 @@ impl NodeIdentity {
     /// Paths of the files that this identity was read from.
     fn files(&self) -> Option<Files> {
         self.0.dir.as_deref().map(Files::in_dir)
-    }
-
-    #[doc(hidden)]
-    pub fn key(&self) -> PrivateKeyDer<'static> {
-        self.0.key.to_der()
     }
 }

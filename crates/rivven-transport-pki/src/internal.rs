@@ -4,14 +4,16 @@ pub use crate::{
     clock::WallClock,
     identity::{
         authority::sections,
+        credentials::TlsCredentials,
         holder::{principal_of, record_of},
         request::make,
         unchecked::unchecked,
         validity::validity,
+        watch::ReloadFiles,
     },
     issuer::{
         due::{attempt_at, now, remind},
         issuance::JOINS_FROM,
     },
-    join::ledger::UNAVAILABLE,
+    join::{ledger::UNAVAILABLE, token::TokenContent},
 };

@@ -6,7 +6,7 @@
 //! the token, and answers with the certificate and the other files of a node's directory.
 
 pub(crate) mod ledger;
-mod token;
+pub(crate) mod token;
 
 use std::{fmt, sync::Arc};
 

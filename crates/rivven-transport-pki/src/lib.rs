@@ -6,7 +6,6 @@
 mod base32;
 mod clock;
 pub mod identity;
-#[doc(hidden)]
 pub mod internal;
 pub mod issuer;
 pub mod join;

@@ -4,7 +4,6 @@ pub use crate::{
     call::{
         deadline::after,
         limits::{CallLimits, Waiting},
-        trace::TRACE_LEN,
     },
     limits::{
         IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING, RESERVED_IN_FLIGHT, keyed::KeyedLimits,
@@ -16,10 +15,10 @@ pub use crate::{
     },
     mutex::lock,
     network::tls::AcceptTls,
-    router::NOT_ALLOWED,
+    router::{Dispatch, NOT_ALLOWED},
     stream::{
-        frame::{Frame, LEN_BYTES},
-        pipe::{Broken, FrameReader, FrameWriter},
+        frame::Frame,
+        pipe::{Broken, FrameReader, FrameWriter, transfer_pipe},
         serve::TransferCheck,
     },
     task::{

@@ -6,7 +6,6 @@
 mod call;
 mod fault;
 pub mod identity;
-#[doc(hidden)]
 pub mod internal;
 mod limits;
 mod memory;

@@ -283,7 +283,7 @@ impl OpenMetrics {
         self.bytes.increment(len as u64);
     }
 
-    /// Counts a dropped datagram. `code` is that of an [`OpenError`](crate::datagram::OpenError).
+    /// Counts a dropped datagram. `code` is that of an `OpenError`.
     pub fn dropped(&mut self, code: &'static str) {
         let counter = self.dropped.entry(code);
         counter

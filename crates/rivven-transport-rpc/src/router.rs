@@ -7,6 +7,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     future::{Future, ready},
+    net::SocketAddr,
     panic::AssertUnwindSafe,
     pin::Pin,
     sync::Arc,
@@ -165,24 +166,11 @@ impl Router {
         self.refusals.set(Box::new(observe));
     }
 
-    #[doc(hidden)]
-    pub fn report_refusal(&self, refused: Refused<'_>) {
-        self.refusals.report(refused);
-    }
-
     /// Removes all handlers and the check of callers, so that their captured state can be dropped.
     pub fn clear(&self) {
         self.table.store(Arc::default());
         self.transfers.clear();
         self.check.set(None);
-    }
-
-    /// Receives one transfer, from its announcement to the final frame of this end.
-    #[doc(hidden)]
-    pub async fn receive(&self, caller: Caller, check: TransferCheck, pipe: TransferPipe) {
-        self.transfers
-            .receive(&self.served, (caller, &self.check), check, pipe)
-            .await;
     }
 
     /// Constants of method `id`, if it is registered.
@@ -191,28 +179,61 @@ impl Router {
         self.table.load().get(&id).map(|(spec, _)| *spec)
     }
 
+    /// Runs the handler of method `id`. Cancel safety: that of the handler.
+    ///
+    /// # Errors
+    /// Rejection of the handler, `unknown-method`, or `malformed-request`.
+    pub async fn dispatch(&self, caller: Caller, id: u16, body: Bytes) -> Result<Bytes, Rejection> {
+        self.begin(caller, id, body).await
+    }
+}
+
+/// Side of a [`Router`] that a network uses: it checks what arrives, and runs the handlers.
+pub trait Dispatch {
     /// Whether any registered method accepts callers with an expired certificate.
-    #[doc(hidden)]
-    pub fn answers_expired(&self) -> bool {
+    fn answers_expired(&self) -> bool;
+
+    /// Whether any registered method accepts callers without a certificate.
+    fn answers_uncertified(&self) -> bool;
+
+    /// Reason to refuse a call of method `id` with `len` bytes before its body is read. `caller` is the caller's
+    /// role, and whether its certificate had expired when it connected.
+    fn refuse(&self, id: u16, class: Class, caller: (Role, bool), len: usize) -> Option<Rejection>;
+
+    /// Reports a refusal, with the fields of [`Refused`], to the function of [`Router::observe_refusals`].
+    fn report_refusal(&self, who: Option<&str>, from: Option<SocketAddr>, method: Option<&str>, code: &str);
+
+    /// Prepares the execution of a handler. It starts with the first poll of the result.
+    fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling;
+
+    /// Handles a call from this node to itself. As with a peer, a panic in the handler does not affect the
+    /// caller.
+    fn call_here(
+        &self,
+        caller: Caller,
+        method: MethodSpec,
+        body: Bytes,
+    ) -> impl Future<Output = Result<Bytes, CallError>> + Send;
+
+    /// Receives one transfer, from its announcement to the final frame of this end.
+    fn receive(
+        &self,
+        caller: Caller,
+        check: TransferCheck,
+        pipe: TransferPipe,
+    ) -> impl Future<Output = ()> + Send;
+}
+
+impl Dispatch for Router {
+    fn answers_expired(&self) -> bool {
         self.table.load().values().any(|(spec, _)| spec.after_expiry)
     }
 
-    /// Whether any registered method accepts callers without a certificate.
-    #[doc(hidden)]
-    pub fn answers_uncertified(&self) -> bool {
+    fn answers_uncertified(&self) -> bool {
         self.table.load().values().any(|(spec, _)| spec.strangers)
     }
 
-    /// Reason to refuse a call of method `id` with `len` bytes before its body is read. `expired` tells whether the
-    /// caller's certificate had expired when it connected.
-    #[doc(hidden)]
-    pub fn refuse(
-        &self,
-        id: u16,
-        class: Class,
-        (role, expired): (Role, bool),
-        len: usize,
-    ) -> Option<Rejection> {
+    fn refuse(&self, id: u16, class: Class, (role, expired): (Role, bool), len: usize) -> Option<Rejection> {
         let Some(spec) = self.spec(id) else {
             return Some(unknown_method(id));
         };
@@ -231,41 +252,16 @@ impl Router {
         spec.refuse_len(len)
     }
 
-    /// Runs the handler of method `id`. Cancel safety: that of the handler.
-    ///
-    /// # Errors
-    /// Rejection of the handler, `unknown-method`, or `malformed-request`.
-    pub async fn dispatch(&self, caller: Caller, id: u16, body: Bytes) -> Result<Bytes, Rejection> {
-        self.begin(caller, id, body).await
+    fn report_refusal(&self, who: Option<&str>, from: Option<SocketAddr>, method: Option<&str>, code: &str) {
+        self.refusals.report(Refused {
+            who,
+            from,
+            method,
+            code,
+        });
     }
 
-    /// Handles a call from this node to itself. As with a peer, a panic in the handler does not affect the
-    /// caller.
-    #[doc(hidden)]
-    pub async fn call_here(
-        &self,
-        caller: Caller,
-        method: MethodSpec,
-        body: Bytes,
-    ) -> Result<Bytes, CallError> {
-        let (node, deadline) = (caller.peer.node, caller.deadline);
-        let handling = AssertUnwindSafe(self.begin(caller, method.id, body)).catch_unwind();
-        match timeout_at(deadline, handling).await {
-            Ok(Ok(answer)) => answer.map_err(CallError::Rejected),
-            Ok(Err(_panic)) => {
-                error!(target: LOG_TARGET, method = method.name, "handler panicked");
-                Err(CallError::MaybeExecuted {
-                    node,
-                    cause: "the handler ended without an answer; see this node's log".into(),
-                })
-            }
-            Err(_) => Err(CallError::Deadline),
-        }
-    }
-
-    /// Prepares the execution of a handler. It starts with the first poll of the result.
-    #[doc(hidden)]
-    pub fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling {
+    fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling {
         let len = body.len();
         match self.table.load().get(&id) {
             Some((spec, handler)) => {
@@ -284,6 +280,28 @@ impl Router {
                 handler: Box::pin(ready(Err(unknown_method(id)))),
             },
         }
+    }
+
+    async fn call_here(&self, caller: Caller, method: MethodSpec, body: Bytes) -> Result<Bytes, CallError> {
+        let (node, deadline) = (caller.peer.node, caller.deadline);
+        let handling = AssertUnwindSafe(self.begin(caller, method.id, body)).catch_unwind();
+        match timeout_at(deadline, handling).await {
+            Ok(Ok(answer)) => answer.map_err(CallError::Rejected),
+            Ok(Err(_panic)) => {
+                error!(target: LOG_TARGET, method = method.name, "handler panicked");
+                Err(CallError::MaybeExecuted {
+                    node,
+                    cause: "the handler ended without an answer; see this node's log".into(),
+                })
+            }
+            Err(_) => Err(CallError::Deadline),
+        }
+    }
+
+    async fn receive(&self, caller: Caller, check: TransferCheck, pipe: TransferPipe) {
+        self.transfers
+            .receive(&self.served, (caller, &self.check), check, pipe)
+            .await;
     }
 }
 

@@ -5,6 +5,5 @@
 
 pub mod datagram;
 pub mod gossip_keys;
-#[doc(hidden)]
 pub mod internal;
 mod secret_file;

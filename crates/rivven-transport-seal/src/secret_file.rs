@@ -85,44 +85,39 @@ fn read(mut file: &File) -> Result<Zeroizing<String>, ReadError> {
     Ok(text)
 }
 
-/// Creates a file that only its owner can read. Never replaces an existing file.
-///
-/// # Errors
-/// The file exists, or cannot be written.
-pub fn create_secret(path: &Path, text: &str) -> io::Result<()> {
-    create(path, text, 0o600)
+/// Users who can read a file that is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileMode {
+    /// Only its owner.
+    Secret,
+    /// Everybody.
+    Public,
 }
 
-/// Creates a file that everybody can read. Never replaces an existing file.
-///
-/// # Errors
-/// The file exists, or cannot be written.
-pub fn create_text(path: &Path, text: &str) -> io::Result<()> {
-    create(path, text, 0o644)
-}
-
-/// Replaces a file that everybody can read. Atomic: after a crash, the file has the old or the new content.
-///
-/// # Errors
-/// The file cannot be written.
-pub fn replace_text(path: &Path, text: &str) -> io::Result<()> {
-    rivven_disk::replace(path, text.as_bytes(), 0o644)
-}
-
-/// [`replace_text`] for a file that only its owner can read.
-///
-/// # Errors
-/// The file cannot be written.
-pub fn replace_secret(path: &Path, text: &str) -> io::Result<()> {
-    rivven_disk::replace(path, text.as_bytes(), 0o600)
-}
-
-/// Creates a file atomically. Assumes that no other process creates the same file at the same time.
-fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    if rivven_disk::exists(path)? {
-        return Err(ErrorKind::AlreadyExists.into());
+impl FileMode {
+    /// Creates a file atomically. Never replaces an existing file, provided that no other process creates the same file
+    /// at the same time.
+    ///
+    /// # Errors
+    /// The file exists, or cannot be written.
+    pub fn create(self, path: &Path, text: &str) -> io::Result<()> {
+        if rivven_disk::exists(path)? {
+            return Err(ErrorKind::AlreadyExists.into());
+        }
+        self.replace(path, text)
     }
-    rivven_disk::replace(path, text.as_bytes(), mode)
+
+    /// Replaces a file. Atomic: after a crash, the file has the old or the new content.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn replace(self, path: &Path, text: &str) -> io::Result<()> {
+        let mode = match self {
+            Self::Secret => 0o600,
+            Self::Public => 0o644,
+        };
+        rivven_disk::replace(path, text.as_bytes(), mode)
+    }
 }
 
 /// Encodes a 32-byte secret as 64 hexadecimal digits.

@@ -2,7 +2,7 @@
 //! interface.
 
 use bytes::Bytes;
-use rivven_transport_rpc::internal::{Frame, LEN_BYTES};
+use rivven_transport_rpc::internal::Frame;
 
 use crate::quic;
 
@@ -31,7 +31,7 @@ pub fn words(bytes: &[u8]) -> usize {
 #[must_use]
 pub fn transfer(mut bytes: &[u8]) -> Vec<u8> {
     let mut again = Vec::new();
-    while let Some((prefix, rest)) = bytes.split_first_chunk::<LEN_BYTES>() {
+    while let Some((prefix, rest)) = bytes.split_first_chunk::<{ Frame::LEN_BYTES }>() {
         let Some((body, rest)) = Frame::len_of(*prefix)
             .ok()
             .and_then(|len| rest.split_at_checked(len))

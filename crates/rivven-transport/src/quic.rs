@@ -80,7 +80,7 @@ use std::{
 
 use quinn::Endpoint;
 use rivven_crypto::{EntropyError, Provider};
-use rivven_transport_pki::internal::remind;
+use rivven_transport_pki::internal::{ReloadFiles as _, remind};
 use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, Transport, bind_udp,
     internal::{Ticks, lock},

@@ -18,7 +18,7 @@ use std::{
 };
 
 use rivven_transport_rpc::{CallCtx, CallError, LocalIdentity, Rejection, Router, Transport, internal::lock};
-use rivven_transport_seal::internal::replace_secret;
+use rivven_transport_seal::internal::FileMode;
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 use tokio::time::{Instant, sleep};
 
@@ -184,7 +184,9 @@ pub(crate) fn client(label: &str) -> Subject {
 pub(crate) fn write_identity(dir: &Path, bundle: &str, issued: &IssuedIdentity) {
     fs::write(dir.join(CA_FILE), bundle).unwrap();
     fs::write(dir.join(CERT_FILE), issued.cert_pem()).unwrap();
-    replace_secret(&dir.join(KEY_FILE), issued.key_pem()).unwrap();
+    FileMode::Secret
+        .replace(&dir.join(KEY_FILE), issued.key_pem())
+        .unwrap();
 }
 
 pub(crate) fn local(identity: &NodeIdentity, boot_epoch: u64) -> LocalIdentity {

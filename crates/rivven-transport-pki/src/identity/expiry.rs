@@ -10,6 +10,7 @@ use super::{
     validity::validity,
     x509::{Certificate, hex},
 };
+use crate::identity::credentials::TlsCredentials as _;
 
 /// Certificate of an authority that a node trusts or presents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

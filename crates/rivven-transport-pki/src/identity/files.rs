@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_crypto::{PrivateKey, PrivateKeyError, Provider};
-use rivven_transport_seal::internal::{ReadError, read_secret, replace_secret, replace_text};
+use rivven_transport_seal::internal::{FileMode, ReadError, read_secret};
 use zeroize::Zeroizing;
 
 use super::IdentityError;
@@ -103,9 +103,9 @@ impl Files {
         let written = match earlier.as_ref().and_then(|text| key_section(text)) {
             Some(key) => {
                 let both = Zeroizing::new([certificate, key, "\n"].concat());
-                replace_secret(path, &both)
+                FileMode::Secret.replace(path, &both)
             }
-            None => replace_text(path, certificate),
+            None => FileMode::Public.replace(path, certificate),
         };
         written.map_err(|source| IdentityError::Unwritable {
             path: path.clone(),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rivven_transport_seal::internal::replace_text;
+use rivven_transport_seal::internal::FileMode;
 use tracing::{info, warn};
 
 use super::{
@@ -11,6 +11,7 @@ use super::{
     files::{CA_FILE, Files},
     trust_update::TrustUpdate,
 };
+use crate::identity::credentials::TlsCredentials as _;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_transport::identity::install";
@@ -80,7 +81,7 @@ impl IdentityWatch {
         update.check(current.cluster(), current.anchors())?;
         let changed = current.with_authorities(&update.authorities)?;
         if let Some(Files { ca, .. }) = current.files() {
-            let written = replace_text(&ca, &update.authorities);
+            let written = FileMode::Public.replace(&ca, &update.authorities);
             written.map_err(|source| IdentityError::Unwritable { path: ca, source })?;
         }
         self.replace(changed)?;

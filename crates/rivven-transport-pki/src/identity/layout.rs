@@ -1,12 +1,9 @@
 //! File layout of certificates and keys, and creation of all files of a cluster.
 
-use std::{collections::BTreeSet, fs, io, path::Path, time::Duration};
+use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use rivven_crypto::{KeyKind, PrivateKey, Provider, random_bytes};
-use rivven_transport_seal::{
-    datagram::GossipKey,
-    internal::{create_secret, create_text},
-};
+use rivven_transport_seal::{datagram::GossipKey, internal::FileMode};
 use rivven_types::{ClusterId, NodeId};
 use rustls_pki_types::CertificateDer;
 use zeroize::Zeroizing;
@@ -72,16 +69,16 @@ pub fn write_cluster_with(
     let authority = authority.with_template(template.clone());
     let gossip = GossipKey::generate()?.to_text();
     create_dir(out)?;
-    create(out, CA_KEY_FILE, &authority.key_pem(), create_secret)?;
-    create(out, CA_FILE, authority.cert_pem(), create_text)?;
+    create(out, CA_KEY_FILE, &authority.key_pem(), FileMode::Secret)?;
+    create(out, CA_FILE, authority.cert_pem(), FileMode::Public)?;
     for node in nodes {
         let dir = out.join(node_dir_name(*node));
         let issued = authority.issue(*node)?;
         create_dir(&dir)?;
-        create(&dir, CA_FILE, authority.cert_pem(), create_text)?;
-        create(&dir, CERT_FILE, issued.cert_pem(), create_text)?;
-        create(&dir, KEY_FILE, issued.key_pem(), create_secret)?;
-        create(&dir, GOSSIP_KEY_FILE, &gossip, create_secret)?;
+        create(&dir, CA_FILE, authority.cert_pem(), FileMode::Public)?;
+        create(&dir, CERT_FILE, issued.cert_pem(), FileMode::Public)?;
+        create(&dir, KEY_FILE, issued.key_pem(), FileMode::Secret)?;
+        create(&dir, GOSSIP_KEY_FILE, &gossip, FileMode::Secret)?;
     }
     Ok(authority.cluster())
 }
@@ -190,11 +187,11 @@ fn issue(
         .flatten();
     let issued = access.apply(authority, None).issue_to(subject)?;
     create_dir(&dir)?;
-    create(&dir, CA_FILE, &ca_pem, create_text)?;
-    create(&dir, CERT_FILE, issued.cert_pem(), create_text)?;
-    create(&dir, KEY_FILE, issued.key_pem(), create_secret)?;
+    create(&dir, CA_FILE, &ca_pem, FileMode::Public)?;
+    create(&dir, CERT_FILE, issued.cert_pem(), FileMode::Public)?;
+    create(&dir, KEY_FILE, issued.key_pem(), FileMode::Secret)?;
     if let Some(gossip) = gossip {
-        create(&dir, GOSSIP_KEY_FILE, &gossip, create_secret)?;
+        create(&dir, GOSSIP_KEY_FILE, &gossip, FileMode::Secret)?;
     }
     Ok(Issued::Added)
 }
@@ -293,15 +290,10 @@ fn check_nodes(nodes: &[NodeId]) -> Result<(), IdentityError> {
     Err(IdentityError::BadNodes { cause })
 }
 
-/// Creates a file with [`create_text`] or [`create_secret`].
-fn create(
-    dir: &Path,
-    name: &str,
-    text: &str,
-    write: fn(&Path, &str) -> io::Result<()>,
-) -> Result<(), IdentityError> {
+fn create(dir: &Path, name: &str, text: &str, mode: FileMode) -> Result<(), IdentityError> {
     let path = dir.join(name);
-    write(&path, text).map_err(|source| IdentityError::Unwritable { path, source })
+    mode.create(&path, text)
+        .map_err(|source| IdentityError::Unwritable { path, source })
 }
 
 fn create_dir(path: &Path) -> Result<(), IdentityError> {

@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use rivven_crypto::{Provider, SigningKey};
-use rivven_transport_seal::internal::{create_secret, create_text};
+use rivven_transport_seal::internal::FileMode;
 use rivven_types::NodeId;
 
 use super::{
@@ -43,7 +43,9 @@ pub fn create_own(
     let authority = CertificateAuthority::load(&authorities, given, ca_key)?.with_template(template.clone());
     if !files.key.exists() {
         let key = SigningKey::generate_of(authority.key_kind())?.to_pem();
-        create_secret(&files.key, &key).map_err(unwritable(&files.key))?;
+        FileMode::Secret
+            .create(&files.key, &key)
+            .map_err(unwritable(&files.key))?;
     }
     let key = private_key(&read_key(&files.key)?, &files.key, &Provider::default())?;
     let name = CertificateName {
@@ -54,10 +56,14 @@ pub fn create_own(
     // Not earlier, because a copy of an unusable authority would hide the corrected one.
     if !files.ca.exists() {
         let ca = tls_dir.join(CA_FILE);
-        create_text(&ca, &authorities).map_err(unwritable(&ca))?;
+        FileMode::Public
+            .create(&ca, &authorities)
+            .map_err(unwritable(&ca))?;
     }
     // Last, because its presence means that the directory is complete.
-    create_text(&files.certificate, &certificate).map_err(unwritable(&files.certificate))?;
+    FileMode::Public
+        .create(&files.certificate, &certificate)
+        .map_err(unwritable(&files.certificate))?;
     Ok(true)
 }
 
@@ -81,7 +87,7 @@ mod tests {
             ("tls.crt", include_str!("tests/cert_manager/authority/tls.crt")),
             ("tls.key", include_str!("tests/cert_manager/authority/tls.key")),
         ] {
-            create_secret(&secret.join(name), text).unwrap();
+            FileMode::Secret.create(&secret.join(name), text).unwrap();
         }
 
         let own = dir.path().join("tls");

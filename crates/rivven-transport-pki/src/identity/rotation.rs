@@ -17,7 +17,7 @@ mod known;
 use std::path::{Path, PathBuf};
 
 use rivven_crypto::{SigningKey, sha256};
-use rivven_transport_seal::internal::{create_secret, replace_secret, replace_text};
+use rivven_transport_seal::internal::FileMode;
 use rustls_pki_types::CertificateDer;
 use webpki::KeyUsage;
 
@@ -146,7 +146,9 @@ impl Rotation {
             let path = self.dir.join(NEW_CA_KEY_FILE);
             if !path.exists() {
                 let key = SigningKey::generate_of(old.key_kind())?;
-                create_secret(&path, &key.to_pem()).map_err(unwritable(&path))?;
+                FileMode::Secret
+                    .create(&path, &key.to_pem())
+                    .map_err(unwritable(&path))?;
             }
             let key = SigningKey::from_pem(&read_key(&path)?).map_err(|_| IdentityError::Malformed {
                 path: path.clone(),
@@ -233,7 +235,9 @@ impl Rotation {
             return Ok(());
         }
         let [key, new, old] = [CA_KEY_FILE, NEW_CA_KEY_FILE, OLD_CA_KEY_FILE].map(|name| self.dir.join(name));
-        replace_secret(&old, &read_key(&key)?).map_err(unwritable(&old))?;
+        FileMode::Secret
+            .replace(&old, &read_key(&key)?)
+            .map_err(unwritable(&old))?;
         rivven_disk::rename(&new, &key).map_err(unwritable(&key))?;
         self.stage = RotationStage::Issued;
         self.spread(&self.authorities)
@@ -271,7 +275,9 @@ impl Rotation {
             return Ok(());
         }
         let latest = all.split_off(all.len().saturating_sub(MAX_CERTIFICATES));
-        replace_text(&path, &(latest.join("\n") + "\n")).map_err(unwritable(&path))
+        FileMode::Public
+            .replace(&path, &(latest.join("\n") + "\n"))
+            .map_err(unwritable(&path))
     }
 
     /// Returns from the last stage to the one before, for members that were not reached and trust only the earlier
@@ -324,7 +330,9 @@ impl Rotation {
 
     fn write_authorities(&mut self, text: String) -> Result<(), IdentityError> {
         let path = self.dir.join(CA_FILE);
-        replace_text(&path, &text).map_err(unwritable(&path))?;
+        FileMode::Public
+            .replace(&path, &text)
+            .map_err(unwritable(&path))?;
         self.authorities = text;
         Ok(())
     }
@@ -339,7 +347,9 @@ impl Rotation {
         for HolderDir { subject, files, .. } in self.holders()? {
             let text = for_users.filter(|_| !subject.is_member()).unwrap_or(authorities);
             if !read_text(&files.ca).is_ok_and(|present| *present == text) {
-                replace_text(&files.ca, text).map_err(unwritable(&files.ca))?;
+                FileMode::Public
+                    .replace(&files.ca, text)
+                    .map_err(unwritable(&files.ca))?;
             }
         }
         Ok(())

@@ -135,12 +135,12 @@ impl IdentityWatch {
         }
         Ok(changed)
     }
+}
 
+/// Reloads of an [`IdentityWatch`] by the transport that uses it.
+pub trait ReloadFiles {
     /// Whether the identity came from files.
-    #[doc(hidden)]
-    pub fn has_files(&self) -> bool {
-        self.0.current.borrow().files().is_some()
-    }
+    fn has_files(&self) -> bool;
 
     /// Reloads the identity if its files have changed since they were last loaded.
     ///
@@ -148,8 +148,15 @@ impl IdentityWatch {
     /// next check finds both. Faulty files are read again at every check, because the remedy may not change a
     /// file: a new mode, a corrected clock, a free file descriptor. An error is logged once, until the files
     /// or the error change.
-    #[doc(hidden)]
-    pub fn reload_if_changed(&self) {
+    fn reload_if_changed(&self);
+}
+
+impl ReloadFiles for IdentityWatch {
+    fn has_files(&self) -> bool {
+        self.0.current.borrow().files().is_some()
+    }
+
+    fn reload_if_changed(&self) {
         let Some(files) = self.current().files() else {
             return;
         };

@@ -31,7 +31,7 @@ pub fn renew_at(validity: Validity) -> Duration {
 }
 
 /// Time at which a node with the random `share` asks for renewal: up to a twenty-fourth of the lifetime after
-/// [`renew_at`], which is still before [`remind_at`].
+/// `renew_at`, which is still before `remind_at`.
 pub fn attempt_at(validity: Validity, share: u16) -> Duration {
     let life = validity.not_after.saturating_sub(validity.not_before);
     renew_at(validity).saturating_add(life / 24 * u32::from(share) / u32::from(u16::MAX))

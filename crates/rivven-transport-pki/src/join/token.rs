@@ -197,14 +197,23 @@ impl JoinToken {
     pub fn addresses(&self) -> &[PeerAddr] {
         &self.addresses
     }
+}
 
-    #[doc(hidden)]
-    pub const fn authority(&self) -> &[u8; 32] {
+/// Parts of a [`JoinToken`] that only the joining node reads.
+pub trait TokenContent {
+    /// Fingerprint of the authority that must have certified the issuer.
+    fn authority(&self) -> &[u8; 32];
+
+    /// Secret that the issuer spends.
+    fn secret(&self) -> &JoinSecret;
+}
+
+impl TokenContent for JoinToken {
+    fn authority(&self) -> &[u8; 32] {
         &self.authority
     }
 
-    #[doc(hidden)]
-    pub const fn secret(&self) -> &JoinSecret {
+    fn secret(&self) -> &JoinSecret {
         &self.secret
     }
 }

@@ -12,7 +12,7 @@ pub fn after(duration: Duration) -> Instant {
     later(Instant::now(), duration)
 }
 
-/// Deadline `duration` after a past `moment`, capped at [`FAR`].
+/// Deadline `duration` after a past `moment`, capped at `FAR`.
 pub(crate) fn later(moment: Instant, duration: Duration) -> Instant {
     moment + duration.min(FAR)
 }

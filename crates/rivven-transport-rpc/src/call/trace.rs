@@ -18,9 +18,6 @@ tokio::task_local! {
 /// Trace flag: the trace is being recorded.
 const SAMPLED: u8 = 1;
 
-/// Size of an encoded trace context in bytes: trace id, span id, flags.
-pub const TRACE_LEN: usize = 16 + 8 + 1;
-
 /// Trace id and span id of a caller, as in the W3C recommendation "Trace Context", section 3.2.
 ///
 /// Calls made inside [`Self::scope`] carry the context to the peer if the trace is sampled; so do calls that
@@ -130,25 +127,6 @@ impl TraceContext {
         };
         Box::pin(work.instrument(span))
     }
-
-    #[doc(hidden)]
-    pub fn encode(&self) -> [u8; TRACE_LEN] {
-        let mut bytes = [0; TRACE_LEN];
-        let (ids, flags) = bytes.split_at_mut(TRACE_LEN - 1);
-        let (trace, span) = ids.split_at_mut(16);
-        trace.copy_from_slice(&self.trace_id);
-        span.copy_from_slice(&self.span_id);
-        flags.copy_from_slice(&[self.flags]);
-        bytes
-    }
-
-    /// Decodes a context. `None` for invalid ids: the recommendation requires that such a context is ignored.
-    #[doc(hidden)]
-    pub fn decode(bytes: &[u8; TRACE_LEN]) -> Option<Self> {
-        let (trace_id, rest) = bytes.split_first_chunk()?;
-        let (span_id, flags) = rest.split_first_chunk()?;
-        Self::new(*trace_id, *span_id, *flags.first()?)
-    }
 }
 
 /// Decodes `N` bytes from lower-case hexadecimal digits.
@@ -176,9 +154,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_context_is_decoded_as_encoded_and_printed_as_a_traceparent() {
+    fn a_context_is_printed_as_a_traceparent() {
         let trace = TraceContext::new([0xab; 16], [1, 2, 3, 4, 5, 6, 7, 8], 1).unwrap();
-        assert_eq!(TraceContext::decode(&trace.encode()), Some(trace));
         let text = "00-abababababababababababababababab-0102030405060708-01";
         assert_eq!(trace.to_string(), text);
         assert_eq!(TraceContext::from_traceparent(text), Some(trace));
@@ -231,6 +208,5 @@ mod tests {
     fn ids_of_zeros_are_refused() {
         assert_eq!(TraceContext::new([0; 16], [1; 8], 0), None);
         assert_eq!(TraceContext::new([1; 16], [0; 8], 0), None);
-        assert_eq!(TraceContext::decode(&[0; TRACE_LEN]), None);
     }
 }

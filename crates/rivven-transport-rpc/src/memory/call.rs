@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     CallCtx, CallError, Caller, Class, LinkEstimate, LocalIdentity, MethodSpec, Network, PeerIdentity,
-    PeerStatus, TransferPipe, TransferSpec, call::limits::CallLimits, mutex::lock,
+    PeerStatus, TransferPipe, TransferSpec, call::limits::CallLimits, mutex::lock, router::Dispatch as _,
 };
 
 /// Handle of a node to its endpoint. The node leaves the network when it is dropped.

@@ -12,7 +12,7 @@ use super::{
     hub::SharedHub,
     link::{Frame, Kind, SendResult},
 };
-use crate::{MethodSpec, Rejection, metrics::refused, mutex::lock};
+use crate::{MethodSpec, Rejection, metrics::refused, mutex::lock, router::Dispatch as _};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_transport::memory::serve";

@@ -23,6 +23,7 @@ use super::{
 use crate::{
     Caller, Class, TransferPipe, TransferSpec,
     mutex::lock,
+    router::Dispatch as _,
     stream::{Broken, Frame, FrameReader, FrameWriter, TransferCheck},
 };
 

@@ -20,24 +20,6 @@ pub struct Refused<'a> {
     pub code: &'a str,
 }
 
-impl<'a> Refused<'a> {
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn new(
-        who: Option<&'a str>,
-        from: Option<SocketAddr>,
-        method: Option<&'a str>,
-        code: &'a str,
-    ) -> Self {
-        Self {
-            who,
-            from,
-            method,
-            code,
-        }
-    }
-}
-
 type Observe = dyn Fn(Refused<'_>) + Send + Sync;
 
 /// Function that learns of refusals. Clones share it.

@@ -2,9 +2,6 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Size of the length field in bytes. It counts all bytes that follow it.
-pub const LEN_BYTES: usize = 4;
-
 /// Longest header, receipt or rejection in bytes.
 pub(crate) const MAX_BODY_BYTES: usize = 64 << 10;
 
@@ -59,6 +56,9 @@ pub enum FrameError {
 }
 
 impl Frame {
+    /// Size of the length field in bytes. It counts all bytes that follow it.
+    pub const LEN_BYTES: usize = 4;
+
     const fn kind(&self) -> u8 {
         match self {
             Self::Open { .. } => 0,
@@ -86,7 +86,7 @@ impl Frame {
     /// Encodes the frame in two parts, which avoids a copy of the chunk. `None` if the frame is too long.
     pub fn encode(&self) -> Option<[Bytes; 2]> {
         let body = self.body();
-        let mut head = BytesMut::with_capacity(LEN_BYTES + 1 + 8);
+        let mut head = BytesMut::with_capacity(Self::LEN_BYTES + 1 + 8);
         head.put_u32(0);
         head.put_u8(self.kind());
         match self {
@@ -94,9 +94,10 @@ impl Frame {
             Self::Start(offset) | Self::Held(offset) => head.put_u64(*offset),
             Self::Data(_) | Self::End | Self::Receipt(_) | Self::Rejected(_) | Self::Lost => {}
         }
-        let len = head.len() - LEN_BYTES + body.len();
+        let len = head.len() - Self::LEN_BYTES + body.len();
         let counted = u32::try_from(len).ok().filter(|_| len <= MAX_FRAME_BYTES)?;
-        head.get_mut(..LEN_BYTES)?.copy_from_slice(&counted.to_be_bytes());
+        head.get_mut(..Self::LEN_BYTES)?
+            .copy_from_slice(&counted.to_be_bytes());
         Some([head.freeze(), body])
     }
 
@@ -104,7 +105,7 @@ impl Frame {
     ///
     /// # Errors
     /// The length is beyond the limit.
-    pub fn len_of(prefix: [u8; LEN_BYTES]) -> Result<usize, FrameError> {
+    pub fn len_of(prefix: [u8; Self::LEN_BYTES]) -> Result<usize, FrameError> {
         let len = u32::from_be_bytes(prefix) as usize;
         if (1..=MAX_FRAME_BYTES).contains(&len) {
             Ok(len)
@@ -195,9 +196,9 @@ mod tests {
         let largest = Frame::Data(vec![7; MAX_CHUNK_BYTES].into());
         for frame in kinds().into_iter().chain([largest]) {
             let bytes = Bytes::from(whole(&frame));
-            let len = Frame::len_of(bytes[..LEN_BYTES].try_into().unwrap()).unwrap();
-            assert_eq!(len, bytes.len() - LEN_BYTES);
-            assert_eq!(Frame::decode(&bytes.slice(LEN_BYTES..)), Ok(frame));
+            let len = Frame::len_of(bytes[..Frame::LEN_BYTES].try_into().unwrap()).unwrap();
+            assert_eq!(len, bytes.len() - Frame::LEN_BYTES);
+            assert_eq!(Frame::decode(&bytes.slice(Frame::LEN_BYTES..)), Ok(frame));
         }
     }
 
@@ -226,7 +227,7 @@ mod tests {
         fn arbitrary_bytes_never_panic_and_what_is_read_is_written_alike(bytes: Vec<u8>) {
             let bytes = Bytes::from(bytes);
             if let Ok(frame) = Frame::decode(&bytes) {
-                prop_assert_eq!(&whole(&frame)[LEN_BYTES..], &bytes[..]);
+                prop_assert_eq!(&whole(&frame)[Frame::LEN_BYTES..], &bytes[..]);
             }
         }
     }

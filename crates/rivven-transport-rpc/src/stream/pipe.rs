@@ -34,20 +34,32 @@ pub trait FrameReader: Send {
 
 /// One end of a transfer between two nodes.
 pub struct TransferPipe {
-    #[doc(hidden)]
-    pub writer: Box<dyn FrameWriter>,
-    #[doc(hidden)]
-    pub reader: Box<dyn FrameReader>,
+    pub(crate) writer: Box<dyn FrameWriter>,
+    pub(crate) reader: Box<dyn FrameReader>,
     /// Resolves when the other end has given up.
-    #[doc(hidden)]
-    pub gone: BoxFuture<'static, ()>,
+    pub(crate) gone: BoxFuture<'static, ()>,
     /// Whether the connection of this stream ended because another connection replaced it.
-    #[doc(hidden)]
-    pub moved: Box<dyn Fn() -> bool + Send + Sync>,
+    pub(crate) moved: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl fmt::Debug for TransferPipe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TransferPipe").finish_non_exhaustive()
+    }
+}
+
+/// Creates one end of a transfer. `gone` resolves when the other end has given up, and `moved` tells whether another
+/// connection has replaced that of the streams.
+pub fn transfer_pipe(
+    writer: impl FrameWriter + 'static,
+    reader: impl FrameReader + 'static,
+    gone: BoxFuture<'static, ()>,
+    moved: impl Fn() -> bool + Send + Sync + 'static,
+) -> TransferPipe {
+    TransferPipe {
+        writer: Box::new(writer),
+        reader: Box::new(reader),
+        gone,
+        moved: Box::new(moved),
     }
 }

@@ -107,8 +107,8 @@ pub(super) fn write(path: &Path, ring: &KeyRing) -> Result<(), KeyFileError> {
         path.parent()
             .filter(|dir| rivven_disk::is_dir(dir))
             .map_or(Ok(()), rivven_disk::renew_names)?;
-        secret_file::replace_secret(path, &text)?;
-        secret_file::replace_secret(&sum, &checksum(&text))
+        secret_file::FileMode::Secret.replace(path, &text)?;
+        secret_file::FileMode::Secret.replace(&sum, &checksum(&text))
     };
     write().map_err(|source| {
         let path = path.to_path_buf();

@@ -9,9 +9,9 @@ use std::{
 
 use bytes::Bytes;
 use rivven_crypto::{EntropyError, SigningKey, boundaries_on_lines, sha256};
-use rivven_transport_pki::internal::{UNAVAILABLE, make as make_request, sections};
+use rivven_transport_pki::internal::{TokenContent as _, UNAVAILABLE, make as make_request, sections};
 use rivven_transport_rpc::{Method, MethodSpec, Rejection, internal::after};
-use rivven_transport_seal::internal::{create_secret, replace_secret, replace_text};
+use rivven_transport_seal::internal::FileMode;
 use rivven_types::PeerAddr;
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use tokio::time::{Instant, sleep};
@@ -206,7 +206,9 @@ impl Directory<'_> {
                 cause: "it holds no Ed25519 or P-256 private key",
             })?;
             // An interrupted attempt may not have synced the key, and the certificate is useless without it.
-            replace_secret(&path, &text).map_err(unwritable(&path))?;
+            FileMode::Secret
+                .replace(&path, &text)
+                .map_err(unwritable(&path))?;
             return Ok(key);
         }
         let files = [CERT_FILE, KEY_FILE, CA_FILE, GOSSIP_KEY_FILE];
@@ -218,7 +220,8 @@ impl Directory<'_> {
             return Err(IdentityError::Exists { path }.into());
         }
         let key = SigningKey::generate()?;
-        let written = rivven_disk::create_dir(self.0).and_then(|()| create_secret(&path, &key.to_pem()));
+        let written =
+            rivven_disk::create_dir(self.0).and_then(|()| FileMode::Secret.create(&path, &key.to_pem()));
         written.map_err(unwritable(&path))?;
         Ok(key)
     }
@@ -246,16 +249,22 @@ impl Directory<'_> {
         }
         if let Some(gossip_key) = &answer.gossip_key {
             let path = self.path(GOSSIP_KEY_FILE);
-            replace_secret(&path, gossip_key).map_err(unwritable(&path))?;
+            FileMode::Secret
+                .replace(&path, gossip_key)
+                .map_err(unwritable(&path))?;
         }
         let (ca, certificate) = (self.path(CA_FILE), self.path(CERT_FILE));
-        replace_text(&ca, authority).map_err(unwritable(&ca))?;
-        replace_text(&certificate, &answer.certificate).map_err(|error| {
-            // Removed because it may not be synced, and the next attempt would take the directory for
-            // complete.
-            drop(rivven_disk::remove(&certificate));
-            unwritable(&certificate)(error)
-        })
+        FileMode::Public
+            .replace(&ca, authority)
+            .map_err(unwritable(&ca))?;
+        FileMode::Public
+            .replace(&certificate, &answer.certificate)
+            .map_err(|error| {
+                // Removed because it may not be synced, and the next attempt would take the directory for
+                // complete.
+                drop(rivven_disk::remove(&certificate));
+                unwritable(&certificate)(error)
+            })
     }
 }
 

@@ -6,6 +6,7 @@
 use std::{future::pending, sync::Arc};
 
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError};
+use rivven_transport_pki::internal::TlsCredentials as _;
 use rivven_types::NodeId;
 use tokio::{
     sync::mpsc,

@@ -4,10 +4,7 @@
 mod tests;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use rivven_transport_rpc::{
-    Class, TraceContext,
-    internal::{TRACE_LEN, max_frame},
-};
+use rivven_transport_rpc::{Class, TraceContext, internal::max_frame};
 
 /// Size of the common header in bytes: length, kind, flags, method, call number.
 pub(super) const PREFIX_LEN: usize = 4 + 1 + 1 + 2 + 8;
@@ -23,6 +20,9 @@ const MAX_JOIN_REQUEST: usize = 16 << 10;
 
 /// Longest header in bytes.
 pub(super) const MAX_HEAD: usize = PREFIX_LEN + DEADLINE_LEN + TRACE_LEN;
+
+/// Size of an encoded trace context in bytes: trace id, span id, flags.
+const TRACE_LEN: usize = 16 + 8 + 1;
 
 /// Flag of a request: a trace context follows the remaining time.
 const TRACED: u8 = 0x01;
@@ -130,7 +130,9 @@ impl Head {
         if let Kind::Request { deadline_ms, trace } = self.kind {
             out.put_u32(deadline_ms);
             if let Some(trace) = trace {
-                out.put_slice(&trace.encode());
+                out.put_slice(&trace.trace_id());
+                out.put_slice(&trace.span_id());
+                out.put_u8(trace.flags());
             }
         }
         true
@@ -167,10 +169,7 @@ impl Head {
                 }
                 Kind::Request {
                     deadline_ms: rest.get_u32(),
-                    trace: rest
-                        .first_chunk()
-                        .filter(|_| traced)
-                        .and_then(TraceContext::decode),
+                    trace: rest.first_chunk().filter(|_| traced).and_then(decode_trace),
                 }
             }
             1 => Kind::Response,
@@ -343,4 +342,11 @@ pub(crate) fn count_frames(bytes: &[u8]) -> usize {
         }
     }
     frames
+}
+
+/// Decodes a trace context. `None` for invalid ids: W3C Trace Context requires that such a context is ignored.
+fn decode_trace(bytes: &[u8; TRACE_LEN]) -> Option<TraceContext> {
+    let (trace_id, rest) = bytes.split_first_chunk()?;
+    let (span_id, flags) = rest.split_first_chunk()?;
+    TraceContext::new(*trace_id, *span_id, *flags.first()?)
 }

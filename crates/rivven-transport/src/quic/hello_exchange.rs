@@ -4,8 +4,8 @@ use std::{net::SocketAddr, sync::Arc};
 
 use quinn::{Connection, ConnectionError, RecvStream, VarInt};
 use rivven_transport_rpc::{
-    PeerIdentity, Refused,
-    internal::{Dialler, handshake_failed},
+    PeerIdentity,
+    internal::{Dialler, Dispatch as _, handshake_failed},
     plain_addr,
 };
 use tokio::time::{Instant, timeout_at};
@@ -165,7 +165,7 @@ pub(super) fn report(
                 if dialler == Dialler::Peer {
                     shared
                         .router
-                        .report_refusal(Refused::new(None, Some(remote), None, reason.label));
+                        .report_refusal(None, Some(remote), None, reason.label);
                 }
             } else {
                 debug!(target: LOG_TARGET, %remote, %reason, "no connection");
@@ -184,7 +184,7 @@ pub(super) fn report_refused(shared: &Shared, remote: SocketAddr, refusal: &Refu
         .map(|subject| Holder::from(subject.clone()).to_string());
     shared
         .router
-        .report_refusal(Refused::new(who.as_deref(), Some(remote), None, refusal.reason()));
+        .report_refusal(who.as_deref(), Some(remote), None, refusal.reason());
 }
 
 /// [`report`] for a connection that this node has dialled. Returns the error for its calls.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_crypto::{EntropyError, hkdf_sha256, random_bytes};
-use rivven_transport_seal::internal::{ReadError, create_secret, from_hex, read_own_secret, to_hex};
+use rivven_transport_seal::internal::{FileMode, ReadError, from_hex, read_own_secret, to_hex};
 use zeroize::Zeroizing;
 
 /// Start of the file; 0 is the format version, which is unstable.
@@ -88,10 +88,12 @@ impl QuicKeys {
             Ok(text) => Self::parse(&text).ok_or_else(|| QuicKeysError::Malformed { path: path_buf() }),
             Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 let keys = Self::generate()?;
-                create_secret(path, &keys.to_text()).map_err(|source| QuicKeysError::Io {
-                    path: path_buf(),
-                    source,
-                })?;
+                FileMode::Secret
+                    .create(path, &keys.to_text())
+                    .map_err(|source| QuicKeysError::Io {
+                        path: path_buf(),
+                        source,
+                    })?;
                 Ok(keys)
             }
             Err(ReadError::Io(error)) if rivven_disk::is_unreadable(&error) => {

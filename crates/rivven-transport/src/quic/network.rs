@@ -12,7 +12,7 @@ use quinn::VarInt;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
     PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    internal::{lock, max_frame},
+    internal::{Dispatch as _, lock, max_frame},
 };
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::{Instant, timeout, timeout_at};

@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use quinn::Connection;
+use rivven_transport_pki::internal::TlsCredentials as _;
 use rivven_transport_rpc::Class;
 use tokio::{
     sync::{Notify, watch},

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use futures_util::{FutureExt, future::Either};
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use rivven_transport_rpc::{
-    Caller, Class, MAX_CALL_TIME, PeerIdentity, Refused, Rejection, TaskGroup, TraceContext,
-    internal::{NOT_ALLOWED, lock, max_frame, refused},
+    Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
+    internal::{Dispatch as _, NOT_ALLOWED, lock, max_frame, refused},
 };
 use tokio::{
     task::AbortHandle,
@@ -217,12 +217,12 @@ impl ServedStream {
         let Some(sender) = self.principal.as_ref().filter(|_| rejection.code == NOT_ALLOWED) else {
             return;
         };
-        self.shared.router.report_refusal(Refused::new(
+        self.shared.router.report_refusal(
             Some(&sender.name),
             sender.address,
             self.shared.router.spec(method).map(|spec| spec.name),
             &rejection.code,
-        ));
+        );
     }
 
     /// Starts the handler of a request, and runs it until it has to wait.

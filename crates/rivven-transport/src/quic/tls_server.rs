@@ -5,7 +5,8 @@ use std::{io, net::SocketAddr, sync::Arc};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
-    ByteStream, Refused, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, internal::AcceptTls,
+    ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer,
+    internal::{AcceptTls, Dispatch as _},
 };
 use rustls::{
     DistinguishedName, SignatureScheme,
@@ -65,9 +66,7 @@ impl EndpointTls {
     fn report(&self, remote: SocketAddr, error: &io::Error) {
         let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
         if let Some(rustls::Error::InvalidCertificate(_)) = cause {
-            self.0
-                .router
-                .report_refusal(Refused::new(None, Some(remote), None, "tls"));
+            self.0.router.report_refusal(None, Some(remote), None, "tls");
         }
     }
 

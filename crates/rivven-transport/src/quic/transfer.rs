@@ -7,7 +7,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use quinn::{RecvStream, SendStream, VarInt};
 use rivven_transport_rpc::{
     Caller, PeerIdentity, TaskGroup, TransferPipe,
-    internal::{Broken, Frame, FrameReader, FrameWriter, LEN_BYTES, TransferCheck},
+    internal::{Broken, Dispatch as _, Frame, FrameReader, FrameWriter, TransferCheck, transfer_pipe},
 };
 use tokio::{
     io::AsyncReadExt,
@@ -69,7 +69,7 @@ struct Reader(RecvStream);
 impl FrameReader for Reader {
     fn read(&mut self) -> BoxFuture<'_, Result<Frame, Broken>> {
         async move {
-            let mut prefix = [0; LEN_BYTES];
+            let mut prefix = [0; Frame::LEN_BYTES];
             AsyncReadExt::read_exact(&mut self.0, &mut prefix).await?;
             let len = Frame::len_of(prefix).map_err(|error| Broken(error.to_string()))?;
             let mut body = BytesMut::with_capacity(len);
@@ -90,18 +90,14 @@ fn pipe(
     tokens: Option<[TaskTrackerToken; 2]>,
     moved: impl Fn() -> bool + Send + Sync + 'static,
 ) -> TransferPipe {
-    let stopped = send.stopped();
-    TransferPipe {
-        // Any end, by a reset or a lost connection, means that the other end has given up.
-        gone: stopped.map(drop).boxed(),
-        writer: Box::new(Writer {
-            stream: send,
-            finished: false,
-            _tokens: tokens,
-        }),
-        reader: Box::new(Reader(recv)),
-        moved: Box::new(moved),
-    }
+    // Any end, by a reset or a lost connection, means that the other end has given up.
+    let gone = send.stopped().map(drop).boxed();
+    let writer = Writer {
+        stream: send,
+        finished: false,
+        _tokens: tokens,
+    };
+    transfer_pipe(writer, Reader(recv), gone, moved)
 }
 
 /// Opens the stream of a transfer on `outbound`. `None` if the connection was left or has ended.

@@ -2,7 +2,7 @@
 
 use rivven_disk::SimulatedFiles;
 use rivven_transport_rpc::TaskGroup;
-use rivven_transport_seal::internal::replace_text;
+use rivven_transport_seal::internal::FileMode;
 use rivven_types::ClusterId;
 
 use super::rounds;
@@ -53,7 +53,7 @@ fn certificate_and_key_match_after_failed_syncs() {
     let issued = ca.issue(2).unwrap();
     for seed in 0..rounds(20, 1000) as u64 {
         let disk = SimulatedFiles::mount(seed);
-        let write = |file: &str, text: &str| replace_text(&disk.path().join(file), text);
+        let write = |file: &str, text: &str| FileMode::Public.replace(&disk.path().join(file), text);
         write(CA_FILE, ca.cert_pem()).unwrap();
         write(CERT_FILE, issued.cert_pem()).unwrap();
         write(KEY_FILE, issued.key_pem()).unwrap();

@@ -2,12 +2,13 @@
 
 use std::{fs, path::Path};
 
-use rivven_transport_seal::internal::create_secret;
+use rivven_transport_seal::internal::FileMode;
 
 use super::super::{
     CA_FILE, CERT_FILE, CertificateAuthority, IdentityWatch, Issued, KEY_FILE, NodeIdentity, issue_node,
     write_cluster,
 };
+use crate::identity::{credentials::TlsCredentials as _, watch::ReloadFiles as _};
 
 /// Writes a new version of a `kubernetes.io/tls` secret like a kubelet: into its own directory, to which a
 /// symbolic link then points.
@@ -59,7 +60,7 @@ fn a_secret_of_cert_manager_is_an_identity() {
         ("tls.crt", include_str!("../tests/cert_manager/node/tls.crt")),
         ("tls.key", include_str!("../tests/cert_manager/node/tls.key")),
     ] {
-        create_secret(&secret.path().join(name), text).unwrap();
+        FileMode::Secret.create(&secret.path().join(name), text).unwrap();
     }
     let identity = NodeIdentity::load(secret.path()).unwrap();
     assert_eq!((identity.node(), identity.chain().len()), (1, 2));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use rivven_transport_seal::internal::create_secret;
+use rivven_transport_seal::internal::FileMode;
 
 use super::*;
 use crate::KeyKind;
@@ -13,7 +13,7 @@ fn write_p384(dir: &Path, node: NodeId) {
     std::fs::copy(folder.join("ca.pem"), dir.join("ca.pem")).unwrap();
     std::fs::copy(folder.join(format!("node-{node}.pem")), dir.join("node.pem")).unwrap();
     let key = std::fs::read_to_string(folder.join(format!("node-{node}.key"))).unwrap();
-    create_secret(&dir.join("node.key"), &key).unwrap();
+    FileMode::Secret.create(&dir.join("node.key"), &key).unwrap();
 }
 
 /// Providers compiled into this build.

@@ -1,0 +1,40 @@
+//! Parts of an identity that a handshake needs, and that programs cannot read.
+
+use std::sync::Arc;
+
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::NodeIdentity;
+
+/// Certificates and key of a [`NodeIdentity`], for TLS.
+pub trait TlsCredentials {
+    /// Certificates of the trusted authorities.
+    fn anchors(&self) -> &[CertificateDer<'static>];
+
+    /// Certificate of the holder, followed by those of intermediate authorities.
+    fn chain(&self) -> Vec<CertificateDer<'static>>;
+
+    /// Private key of the holder.
+    fn key(&self) -> PrivateKeyDer<'static>;
+
+    /// Whether both are clones of one value.
+    fn is(&self, other: &Self) -> bool;
+}
+
+impl TlsCredentials for NodeIdentity {
+    fn anchors(&self) -> &[CertificateDer<'static>] {
+        &self.0.anchors
+    }
+
+    fn chain(&self) -> Vec<CertificateDer<'static>> {
+        self.0.chain.clone()
+    }
+
+    fn key(&self) -> PrivateKeyDer<'static> {
+        self.0.key.to_der()
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
