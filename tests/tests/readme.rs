@@ -9,6 +9,8 @@
 
 use std::{fs, path::PathBuf};
 
+use rivven_cluster_config::validate::CheckedConfig;
+
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -147,7 +149,8 @@ fn assert_default(profile: &str, path: &str, value: &str) {
         "log" => read("crates/rivven-node/src/cli/run/log.rs").contains(&format!("= {value:?};")),
         // The effective configuration leaves this one unset.
         "tls.expired_grace_days" => {
-            given.check().unwrap().renewable_for == unset.check().unwrap().renewable_for
+            let grace = |config| CheckedConfig::of(config).unwrap().renewable_for;
+            grace(&given) == grace(&unset)
         }
         _ => given.changed_settings(&unset).is_empty(),
     };

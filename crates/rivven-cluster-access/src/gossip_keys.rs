@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
-    ProblemKind, RotateError, StartError, catalogue::Problems, context::Context, error::discard_damaged,
-    local_raft::LocalRaft,
+    ProblemKind, RotateError, StartError, audit::own::OwnEntries as _, catalogue::Problems, context::Context,
+    error::discard_damaged, local_raft::LocalRaft,
 };
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
 use rivven_raft::{Consistency, RaftNode, Role};

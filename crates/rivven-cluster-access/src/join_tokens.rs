@@ -12,7 +12,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::{ProblemKind, certificates, local_raft::LocalRaft};
+use rivven_cluster_runtime::{ProblemKind, audit::own::OwnEntries as _, certificates, local_raft::LocalRaft};
 use rivven_cluster_state::join_tokens::TokenCommand;
 use rivven_transport::{
     CallCtx, Rejection, Router, TaskGroup,

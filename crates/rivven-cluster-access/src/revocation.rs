@@ -8,8 +8,7 @@ use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::local_raft::LocalRaft;
 use rivven_cluster_state::{
     Revocation, Revoke, RevokeRefusal,
-    certificates::{CertificateCommand, CertificateRegistry, LEARNING_LEVEL, MAX_REVOCATIONS, checked},
-    machine::CERTIFICATES_LEVEL,
+    certificates::{CertificateCommand, CertificateRegistry, MAX_REVOCATIONS, checked},
 };
 use rivven_raft::{RIVVEN_FEATURE, Refusal};
 use rivven_transport::identity::{CertificateRecord, Holder, KeyHash, NodeIdentity, Subject};
@@ -137,16 +136,18 @@ pub async fn revoke_removed(
 /// The list of revocations is full, or the feature level is too low.
 pub async fn check_revoke_removed(raft: &LocalRaft, node: NodeId) -> Result<(), RevokeError> {
     let level = level(raft).await;
-    if level < CERTIFICATES_LEVEL {
+    if level < CertificateCommand::LEVEL {
         let message = format!(
-            "revocation needs level {CERTIFICATES_LEVEL} of the feature `{RIVVEN_FEATURE}`; upgrade every member, then \
-             finalise it"
+            "revocation needs level {} of the feature `{RIVVEN_FEATURE}`; upgrade every member, then \
+             finalise it",
+            CertificateCommand::LEVEL
         );
         return Err(WriteError::Refused(Refusal::new("feature-not-finalized", message)).into());
     }
     let book = raft.published.certificates();
     let is_new = |revoke: &Revoke| {
-        level < LEARNING_LEVEL || !book.revocations.values().any(|known| known.revoked == *revoke)
+        level < CertificateCommand::LEARNING_LEVEL
+            || !book.revocations.values().any(|known| known.revoked == *revoke)
     };
     let new = of_node(node).iter().filter(|revoke| is_new(revoke)).count();
     if book.revocations.len() + new > MAX_REVOCATIONS {

@@ -112,12 +112,7 @@ impl ClusterConfig {
     /// # Errors
     /// The first invalid value, its source, and a remedy.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        self.check().map(drop)
-    }
-
-    #[doc(hidden)]
-    pub fn check(&self) -> Result<CheckedConfig, ConfigError> {
-        validate::check(self)
+        CheckedConfig::of(self).map(drop)
     }
 
     fn overlay(&mut self, document: Document) -> Result<(), ConfigError> {

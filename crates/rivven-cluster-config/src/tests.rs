@@ -6,7 +6,7 @@ use std::{fs, path::Path};
 
 use rivven_raft::{MemberRole, Replace};
 
-use crate::{ClusterConfig, ConfigError, Renewal, TlsSection, load::*};
+use crate::{ClusterConfig, ConfigError, Renewal, TlsSection, load::*, validate::CheckedConfig};
 
 const PROMISED: &str = include_str!("../../../tests/promises/config.yaml");
 
@@ -73,7 +73,7 @@ fn an_issuer_is_told_its_key_and_what_it_issues() {
     let check = |text: &str| verdict(&format!("cluster: {{node_id: 1, tls: {text}}}"));
     let issuer = check("{issuer: {ca_key: a/ca.key}}").unwrap();
     assert_eq!(issuer.effective().tls.issuer.certificate_life_days, Some(30));
-    let checked = issuer.check().unwrap();
+    let checked = CheckedConfig::of(&issuer).unwrap();
     let life = checked
         .issuer
         .map(|issuer| (issuer.ca_key, issuer.life.as_secs()));
@@ -82,13 +82,16 @@ fn an_issuer_is_told_its_key_and_what_it_issues() {
     assert_eq!(plain.effective().tls, TlsSection::default());
     assert_eq!(plain.tls.renewal, Renewal::Automatic);
     for (text, days) in [("{}", 365), ("{expired_grace_days: 0}", 0)] {
-        let renewable_for = check(text).unwrap().check().unwrap().renewable_for;
+        let renewable_for = CheckedConfig::of(&check(text).unwrap()).unwrap().renewable_for;
         assert_eq!(renewable_for.as_secs(), days * 24 * 3600);
     }
     let spiffe = "spiffe://example.org/{cluster}/{role}/{id}";
     let named = check(&format!("{{name_template: '{spiffe}'}}")).unwrap();
-    assert_eq!(named.check().unwrap().name_template.to_string(), spiffe);
-    let default = plain.check().unwrap().name_template.to_string();
+    assert_eq!(
+        CheckedConfig::of(&named).unwrap().name_template.to_string(),
+        spiffe
+    );
+    let default = CheckedConfig::of(&plain).unwrap().name_template.to_string();
     assert_eq!(default, "rivven://{cluster}/{role}/{id}");
     assert_eq!(check("{renewal: manual}").unwrap().tls.renewal, Renewal::Manual);
     for (text, expected) in [
@@ -124,7 +127,7 @@ fn a_node_has_a_weight_and_endpoints() {
     assert_eq!((plain.weight, plain.endpoints.len()), (100, 0));
     let text = "cluster:\n  node_id: 1\n  weight: 0\n  endpoints:\n    client: \"n1:9092\"\n    web: n1:80\n";
     let mut config = verdict(text).unwrap();
-    let checked = config.check().unwrap();
+    let checked = CheckedConfig::of(&config).unwrap();
     let endpoints: Vec<_> = checked
         .endpoints
         .iter()
@@ -229,11 +232,13 @@ fn the_environment_overrides_the_file_and_its_mistakes_are_named() {
         ["a:1".parse().unwrap(), "b:2".parse().unwrap()]
     );
     assert!(
-        config.admin.insecure && config.raft.lease_reads && config.check().is_ok_and(|it| it.lease_reads)
+        config.admin.insecure
+            && config.raft.lease_reads
+            && CheckedConfig::of(&config).is_ok_and(|it| it.lease_reads)
     );
 
     assert_eq!(
-        config.check().unwrap().max_snapshot_rate,
+        CheckedConfig::of(&config).unwrap().max_snapshot_rate,
         Some(rivven_raft::MIN_SNAPSHOT_RATE)
     );
 

@@ -161,6 +161,81 @@ pub struct CheckedConfig {
 }
 
 impl CheckedConfig {
+    /// Checks `config` and derives the missing values.
+    ///
+    /// # Errors
+    /// The first invalid value, its source, and a remedy.
+    pub fn of(config: &ClusterConfig) -> Result<Self, ConfigError> {
+        let check = Check(config);
+        let full = effective(config);
+        node_id::check(&check, &full)?;
+        check.names()?;
+        let provider = check.provider()?;
+        let name_template = check.name_template()?;
+        check.addresses()?;
+        check.ranges(&full)?;
+        let (election_timeout_ms, heartbeat_interval_ms) = check.elections(&full)?;
+        let (period, suspect) = check.gossip(&full)?;
+        check.endpoints()?;
+        let issuer = check.issuer(&full)?;
+        let backup = check.backup(&full)?;
+        let audit = check.audit(&full)?;
+        let data_dir = full.data_dir.unwrap_or_default();
+        let millis = |value: Option<u64>| Duration::from_millis(value.unwrap_or_default());
+        Ok(Self {
+            node_id: full.node_id,
+            bind_address: full.bind_address,
+            advertise_address: full.advertise_address,
+            tls_dir: full.tls_dir.unwrap_or_else(|| data_dir.join("tls")),
+            data_dir,
+            provider,
+            name_template,
+            renewal: full.tls.renewal,
+            renewable_for: full
+                .expired_grace_days
+                .map_or(RENEWABLE_FOR, |days| Duration::from_secs(days * 24 * 3600)),
+            issuer,
+            backup,
+            audit,
+            max_client_connections: usize::try_from(full.max_client_connections.unwrap_or_default())
+                .unwrap_or(usize::MAX),
+            zone: full.zone,
+            role: full.role,
+            members: MembersConfig {
+                voter_target: usize::try_from(full.raft.voter_target.unwrap_or_default())
+                    .unwrap_or(usize::MAX),
+                voter_replace_after: millis(full.raft.voter_replace_after_ms),
+                priority: full.raft.priority,
+                priority_hold: millis(full.raft.priority_hold_ms),
+                replace: full.raft.replace,
+                auto_finalize_after: full.raft.auto_finalize_after_ms.map(Duration::from_millis),
+            },
+            weight: full.weight,
+            endpoints: full.endpoints,
+            peers: full.raft.peers,
+            founding: founding_rule(config),
+            election_timeout_ms,
+            heartbeat_interval_ms,
+            lease_reads: full.raft.lease_reads,
+            max_snapshot_rate: full.raft.max_snapshot_rate.and_then(NonZeroU64::new),
+            gossip_bind: SocketAddr::new(
+                full.gossip.bind_address.unwrap_or(full.bind_address.ip()),
+                full.gossip.bind_port,
+            ),
+            gossip_advertise: full.gossip.advertise_address,
+            known_peers: full.gossip.known_peers,
+            protocol_period: Duration::from_millis(period),
+            suspect_timeout: Duration::from_millis(suspect),
+            key_rotation: Duration::from_secs(3_600 * full.gossip.key_rotation_hours),
+            virtual_nodes: full.partitioning.virtual_nodes,
+            replication_factor: full
+                .partitioning
+                .replication_factor
+                .try_into()
+                .unwrap_or(MAX_REPLICATION_FACTOR),
+        })
+    }
+
     /// Longest round trip between the Raft leader and its quorum, in ms. The leader accepts writes only while an answer
     /// is younger than its lease, which is two fifths of the longest election timeout; a quarter of that is kept in
     /// reserve.
@@ -310,77 +385,6 @@ fn founding_rule(config: &ClusterConfig) -> Rule {
         (Found::Auto, Some(founders)) => Rule::Count(founders.into()),
         (Found::Auto, None) => Rule::Peers,
     }
-}
-
-/// Checks `config` and derives the missing values.
-pub(super) fn check(config: &ClusterConfig) -> Result<CheckedConfig, ConfigError> {
-    let check = Check(config);
-    let full = effective(config);
-    node_id::check(&check, &full)?;
-    check.names()?;
-    let provider = check.provider()?;
-    let name_template = check.name_template()?;
-    check.addresses()?;
-    check.ranges(&full)?;
-    let (election_timeout_ms, heartbeat_interval_ms) = check.elections(&full)?;
-    let (period, suspect) = check.gossip(&full)?;
-    check.endpoints()?;
-    let issuer = check.issuer(&full)?;
-    let backup = check.backup(&full)?;
-    let audit = check.audit(&full)?;
-    let data_dir = full.data_dir.unwrap_or_default();
-    let millis = |value: Option<u64>| Duration::from_millis(value.unwrap_or_default());
-    Ok(CheckedConfig {
-        node_id: full.node_id,
-        bind_address: full.bind_address,
-        advertise_address: full.advertise_address,
-        tls_dir: full.tls_dir.unwrap_or_else(|| data_dir.join("tls")),
-        data_dir,
-        provider,
-        name_template,
-        renewal: full.tls.renewal,
-        renewable_for: full
-            .expired_grace_days
-            .map_or(RENEWABLE_FOR, |days| Duration::from_secs(days * 24 * 3600)),
-        issuer,
-        backup,
-        audit,
-        max_client_connections: usize::try_from(full.max_client_connections.unwrap_or_default())
-            .unwrap_or(usize::MAX),
-        zone: full.zone,
-        role: full.role,
-        members: MembersConfig {
-            voter_target: usize::try_from(full.raft.voter_target.unwrap_or_default()).unwrap_or(usize::MAX),
-            voter_replace_after: millis(full.raft.voter_replace_after_ms),
-            priority: full.raft.priority,
-            priority_hold: millis(full.raft.priority_hold_ms),
-            replace: full.raft.replace,
-            auto_finalize_after: full.raft.auto_finalize_after_ms.map(Duration::from_millis),
-        },
-        weight: full.weight,
-        endpoints: full.endpoints,
-        peers: full.raft.peers,
-        founding: founding_rule(config),
-        election_timeout_ms,
-        heartbeat_interval_ms,
-        lease_reads: full.raft.lease_reads,
-        max_snapshot_rate: full.raft.max_snapshot_rate.and_then(NonZeroU64::new),
-        gossip_bind: SocketAddr::new(
-            full.gossip.bind_address.unwrap_or(full.bind_address.ip()),
-            full.gossip.bind_port,
-        ),
-        gossip_advertise: full.gossip.advertise_address,
-        known_peers: full.gossip.known_peers,
-        protocol_period: Duration::from_millis(period),
-        suspect_timeout: Duration::from_millis(suspect),
-        key_rotation: Duration::from_secs(3_600 * full.gossip.key_rotation_hours),
-        virtual_nodes: full.partitioning.virtual_nodes,
-        replication_factor: full
-            .partitioning
-            .replication_factor
-            .try_into()
-            .unwrap_or(MAX_REPLICATION_FACTOR),
-    })
 }
 
 impl Check<'_> {

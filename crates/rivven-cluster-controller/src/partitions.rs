@@ -138,16 +138,18 @@ fn voters_are_starting(raft: &LocalRaft, peers: &Peers, map: &PartitionMap, want
     voters.len() >= wanted && voters.iter().any(|id| is_starting(id) || has_restarted(id))
 }
 
-impl PartitionManager {
-    #[doc(hidden)]
-    pub fn new(duties: &Arc<DutySource>, timeout: Duration) -> Self {
-        Self {
-            duties: Arc::downgrade(duties),
-            published: Arc::clone(&duties.raft.published),
+impl DutySource {
+    /// Handle for programs, which does not keep the node running.
+    pub fn manager(self: &Arc<Self>, timeout: Duration) -> PartitionManager {
+        PartitionManager {
+            duties: Arc::downgrade(self),
+            published: Arc::clone(&self.raft.published),
             timeout,
         }
     }
+}
 
+impl PartitionManager {
     /// Creates a topic and places its partitions on live nodes. Returns once this is durable on a quorum.
     ///
     /// The replication factor defaults to that of the configuration. If too few nodes are live because voters are still

@@ -1,12 +1,12 @@
 //! [`AuditLog`]: who changed what, from where, and with what outcome.
 //!
-//! Callers hand over entries and never wait. A thread of its own decides which of them are written ([`Refusals`]), and
+//! Callers hand over entries and never wait. A thread of its own decides which of them are written (`Refusals`), and
 //! writes them to a file or the log stream. `docs/operating/audit.md` describes the entries.
 
 mod commands;
 mod entry;
 mod file;
-mod own;
+pub mod own;
 mod refusals;
 mod writer;
 

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     AuditEntry, AuditOutcome, Problem, ProblemKind,
+    audit::own::OwnEntries as _,
     context::Context,
     founding::{
         Compare, Founder, Founders, Founding, FoundingId, Introduce, Propose, Report, View,

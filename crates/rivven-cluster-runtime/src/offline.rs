@@ -160,7 +160,7 @@ async fn restore_checked(
     config: ClusterConfig,
     (backup, ca): (&Path, Option<&Path>),
 ) -> Result<Restored, OfflineError> {
-    let config = config.check().map_err(StartError::from)?;
+    let config = CheckedConfig::of(&config).map_err(StartError::from)?;
     if config.tls_dir.starts_with(&config.data_dir) {
         return Err(OfflineError::TlsInside { path: config.tls_dir });
     }
@@ -271,7 +271,7 @@ pub async fn recover(data_dir: &Path) -> Result<Recovered, OfflineError> {
 /// # Errors
 /// As [`recover`].
 pub async fn recover_configured(data_dir: &Path, config: &ClusterConfig) -> Result<Recovered, OfflineError> {
-    recover_audited(data_dir, config.audit_config()).await
+    recover_audited(data_dir, AuditConfig::of(config)).await
 }
 
 async fn recover_audited(data_dir: &Path, audit: AuditConfig) -> Result<Recovered, OfflineError> {

@@ -12,14 +12,6 @@ pub(crate) const MAX_CERTIFICATES: usize = 10_000;
 /// certificates again.
 pub const MAX_REVOCATIONS: usize = 10_000;
 
-/// Level of the feature `rivven` from which on revocations learn keys from certificates that are presented later, and a
-/// repeated revocation renews the earlier one.
-pub const LEARNING_LEVEL: u32 = 5;
-
-/// Time in [`CertificateCommand::Record`] that marks certificates which were presented before the certificates of their
-/// holder were revoked.
-pub const BEFORE_REVOCATION: u64 = 0;
-
 /// Maximum length of a reason in bytes.
 pub(crate) const MAX_REASON: usize = 256;
 
@@ -93,7 +85,7 @@ impl RevokeRefusal {
 /// Change of the book. Contains the proposer's time, so that every node applies the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CertificateCommand {
-    /// Adds certificates that members have seen. `now_s` can be [`BEFORE_REVOCATION`].
+    /// Adds certificates that members have seen. `now_s` can be [`CertificateCommand::BEFORE_REVOCATION`].
     Record {
         /// Certificates that were presented.
         seen: Vec<CertificateRecord>,
@@ -114,6 +106,19 @@ pub enum CertificateCommand {
         /// Id of the revocation.
         id: u64,
     },
+}
+
+impl CertificateCommand {
+    /// Level of the feature `rivven` that commands about certificates need.
+    pub const LEVEL: u32 = 3;
+
+    /// Level of the feature `rivven` from which on revocations learn keys from certificates that are presented later,
+    /// and a repeated revocation renews the earlier one.
+    pub const LEARNING_LEVEL: u32 = 5;
+
+    /// Time in [`Self::Record`] that marks certificates which were presented before the certificates of their
+    /// holder were revoked.
+    pub const BEFORE_REVOCATION: u64 = 0;
 }
 
 /// Certificates of the cluster by serial number, and revocations by the log index that made them.
@@ -150,7 +155,7 @@ impl CertificateRegistry {
         (log_index, level): (u64, u32),
         command: CertificateCommand,
     ) -> Result<u64, RevokeRefusal> {
-        let learns = level >= LEARNING_LEVEL;
+        let learns = level >= CertificateCommand::LEARNING_LEVEL;
         match command {
             CertificateCommand::Record { seen, now_s } => {
                 if learns {
@@ -218,7 +223,8 @@ impl CertificateRegistry {
                 Revoke::Holder(holder) => {
                     // Another member with a correct clock may have accepted it before.
                     let is_future = is_new && record.issued_s > now_s.saturating_add(CLOCK_TOLERANCE_S);
-                    let is_earlier = record.issued_s <= revocation.at_s || now_s == BEFORE_REVOCATION;
+                    let is_earlier =
+                        record.issued_s <= revocation.at_s || now_s == CertificateCommand::BEFORE_REVOCATION;
                     record.holder == *holder && (is_earlier || is_future)
                 }
             };

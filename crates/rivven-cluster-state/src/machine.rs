@@ -26,18 +26,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     api_tokens::{ApiTokenRefusal, ApiTokenRegistry},
-    certificates::{CertificateRegistry, LEARNING_LEVEL, RevokeRefusal},
+    certificates::{CertificateCommand, CertificateRegistry, RevokeRefusal},
     join_tokens,
-    memory::{self, MEMORY_LEVEL, MemoryLimits},
+    memory::{self, MemoryCommand, MemoryLimits},
     op::Op,
     published::Published,
 };
 
 /// Level of the feature `rivven` that commands about API tokens need.
 const API_TOKENS_LEVEL: u32 = 4;
-
-/// Level of the feature `rivven` that commands about certificates need.
-pub const CERTIFICATES_LEVEL: u32 = 3;
 
 /// Maximum number of operations in one command.
 pub(crate) const MAX_OPS: usize = 128;
@@ -269,11 +266,11 @@ impl StateMachine for ClusterState {
     fn requires(command: &ClusterCommand) -> Option<(&'static str, u32)> {
         let level = |op: &Op| match op {
             Op::Partitions(command) => command.level(),
-            Op::Certificates(_) => CERTIFICATES_LEVEL,
+            Op::Certificates(_) => CertificateCommand::LEVEL,
             Op::ApiTokens(_) => API_TOKENS_LEVEL,
             Op::Tokens(command) => command.level(),
             Op::Replicas(_) => ReplicaCommand::LEVEL,
-            Op::Memory(_) => MEMORY_LEVEL,
+            Op::Memory(_) => MemoryCommand::LEVEL,
             Op::Kv(_) => 0,
         };
         let level = command.ops.iter().map(level).max().filter(|level| *level > 0)?;
@@ -366,7 +363,7 @@ impl StateMachine for ClusterState {
 
     /// The join tokens name the authority of the earlier cluster, so no node can use them.
     fn cluster_replaced(&mut self, ctx: &ApplyCtx) {
-        if ctx.rivven_level >= LEARNING_LEVEL {
+        if ctx.rivven_level >= CertificateCommand::LEARNING_LEVEL {
             self.tokens = Arc::default();
         }
     }

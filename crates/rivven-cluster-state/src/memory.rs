@@ -11,9 +11,6 @@ use rivven_raft_proto::MAX_COMMAND_BYTES;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Level of the feature `rivven` that commands about memory limits need.
-pub const MEMORY_LEVEL: u32 = 6;
-
 /// Memory of a key beyond the bytes that it counts for in quotas: the rounding of allocations, and half-empty nodes of
 /// the tree.
 const KEY_BYTES: u64 = 96;
@@ -59,6 +56,11 @@ pub enum MemoryCommand {
         /// The node.
         node: NodeId,
     },
+}
+
+impl MemoryCommand {
+    /// Level of the feature `rivven` that commands about memory limits need.
+    pub const LEVEL: u32 = 6;
 }
 
 /// Memory limits of the voters.

@@ -267,7 +267,7 @@ impl Cluster {
     /// Topics and partitions.
     #[must_use]
     pub fn partitions(&self) -> PartitionManager {
-        PartitionManager::new(&self.0.duties, DEFAULT_TIMEOUT)
+        self.0.duties.manager(DEFAULT_TIMEOUT)
     }
 
     /// Cluster members as seen by gossip.

@@ -105,7 +105,7 @@ impl LocalNode {
         config: ClusterConfig,
         plane: Option<Arc<dyn AnyPlane>>,
     ) -> Result<(Self, Arc<PeerCheck>), StartError> {
-        let config = config.check()?;
+        let config = CheckedConfig::of(&config)?;
         let (identity, issuer) = certificates::load(&config, FOUNDING_FILE)?;
         let (cluster, node) = (identity.cluster(), identity.node());
         let dir = NodeDir::open(&config.data_dir, cluster, node, random_bytes()?)?;

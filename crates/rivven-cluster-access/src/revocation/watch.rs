@@ -6,13 +6,8 @@ use std::{
 };
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::local_raft::LocalRaft;
-use rivven_cluster_state::{
-    RevokeRefusal,
-    certificates::{BEFORE_REVOCATION, CertificateCommand, LEARNING_LEVEL},
-    machine::{CERTIFICATES_LEVEL, OpResponse},
-    op::Op,
-};
+use rivven_cluster_runtime::{audit::own::OwnEntries as _, local_raft::LocalRaft};
+use rivven_cluster_state::{RevokeRefusal, certificates::CertificateCommand, machine::OpResponse, op::Op};
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE};
 use rivven_transport::identity::{CLOCK_TOLERANCE_S, CertificateRecord, PresentedCertificate, Revocations};
 use rivven_transport_rpc::internal::{lock, now_s};
@@ -159,14 +154,14 @@ async fn record(raft: &LocalRaft, applied: &Applied) {
         return;
     }
     let level = level(raft).await;
-    if level < CERTIFICATES_LEVEL {
+    if level < CertificateCommand::LEVEL {
         return;
     }
-    if level < LEARNING_LEVEL {
+    if level < CertificateCommand::LEARNING_LEVEL {
         lock(&applied.earlier).clear();
         seen.retain(is_missing);
     } else if !earlier.is_empty() {
-        propose_record(raft, earlier, BEFORE_REVOCATION).await;
+        propose_record(raft, earlier, CertificateCommand::BEFORE_REVOCATION).await;
     }
     seen.truncate(MAX_BATCH);
     if !seen.is_empty() {

@@ -10,13 +10,10 @@ use super::{Client, LeaderWatch};
 use crate::{Lapsed, LeaderError, PartitionLeader};
 
 /// First pause before a call is repeated at the same leader. It doubles with each attempt.
-pub const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MIN_PAUSE: Duration = Duration::from_millis(10);
 
 /// Longest pause before a call is repeated at the same leader.
-pub const MAX_PAUSE: Duration = Duration::from_millis(250);
-
-/// Time for which the answer of a replaced leader is still awaited.
-pub const REPLACED_GRACE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Results of [`Lead::check`](crate::Lead::check): the node does not act as the leader now.
 const NOT_LEADING: [Lapsed; 6] = [
@@ -65,7 +62,7 @@ impl Client {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        self.call_leader_with_grace::<M>(topic, partition, request, ctx, REPLACED_GRACE)
+        self.call_leader_with_grace::<M>(topic, partition, request, ctx, Retry::REPLACED_GRACE)
             .await
     }
 
@@ -84,7 +81,7 @@ impl Client {
     ) -> Result<M::Response, CallError> {
         let watch = self.topics.watch(topic, ctx.remaining()).boxed();
         let mut watch = watch.await.map_err(not_called)?;
-        let (mut pause, mut is_fresh) = (MIN_PAUSE, false);
+        let (mut retry, mut is_fresh) = (Retry::until(ctx.deadline), false);
         let id = watch.current().id();
         loop {
             self.topics.check_running().map_err(not_called)?;
@@ -101,7 +98,7 @@ impl Client {
                     .await
                 {
                     Ok(response) => return Ok(response),
-                    Err(error) if may_repeat::<M>(&error, request) => error,
+                    Err(error) if Retry::allows::<M>(&error, request) => error,
                     Err(error) => {
                         if error.outcome() == Outcome::Unknown {
                             self.topics.recheck();
@@ -119,12 +116,11 @@ impl Client {
                     continue;
                 }
             };
-            if Instant::now() + pause >= ctx.deadline {
+            let Some(pause) = retry.next_pause() else {
                 self.topics.recheck();
                 return Err(error);
-            }
+            };
             let _ = timeout(pause, watch.until_other(partition, &leader)).await;
-            pause = MAX_PAUSE.min(2 * pause);
         }
     }
 
@@ -157,20 +153,48 @@ impl Client {
     }
 }
 
-/// Whether a call had no effect, and may succeed later or at another leader.
-pub fn may_repeat<M: Method>(error: &CallError, request: &M::Request) -> bool {
-    match error {
-        CallError::Rejected(Rejection { code, .. }) => {
-            let lapsed = NOT_LEADING.map(Lapsed::code);
-            lapsed.contains(&code.as_str()) || ["shutting-down", "unknown-method"].contains(&code.as_str())
+/// Repetitions of one call to the leader of a partition, by a client or a node.
+#[derive(Debug)]
+pub struct Retry {
+    pause: Duration,
+    deadline: Instant,
+}
+
+impl Retry {
+    /// Time for which the answer of a replaced leader is still awaited.
+    pub const REPLACED_GRACE: Duration = Duration::from_secs(1);
+
+    /// Starts the repetitions of a call that ends at `deadline`.
+    pub const fn until(deadline: Instant) -> Self {
+        Self {
+            pause: MIN_PAUSE,
+            deadline,
         }
-        CallError::NotSent { .. } => {
-            postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)
+    }
+
+    /// Pause before the next attempt; `None` if the deadline would pass during it.
+    pub fn next_pause(&mut self) -> Option<Duration> {
+        let pause = self.pause;
+        self.pause = MAX_PAUSE.min(2 * pause);
+        (Instant::now() + pause < self.deadline).then_some(pause)
+    }
+
+    /// Whether a call had no effect, and may succeed later or at another leader.
+    pub fn allows<M: Method>(error: &CallError, request: &M::Request) -> bool {
+        match error {
+            CallError::Rejected(Rejection { code, .. }) => {
+                let lapsed = NOT_LEADING.map(Lapsed::code);
+                lapsed.contains(&code.as_str())
+                    || ["shutting-down", "unknown-method"].contains(&code.as_str())
+            }
+            CallError::NotSent { .. } => {
+                postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)
+            }
+            CallError::Unreachable { .. }
+            | CallError::Overloaded { .. }
+            | CallError::TooManyClients { .. } => true,
+            _ => false,
         }
-        CallError::Unreachable { .. } | CallError::Overloaded { .. } | CallError::TooManyClients { .. } => {
-            true
-        }
-        _ => false,
     }
 }
 

@@ -8,11 +8,10 @@ use crate::{
     settings::audit::{AuditConfig, AuditOutput, KEEP, SIZE_MIB},
 };
 
-impl ClusterConfig {
+impl AuditConfig {
     /// Settings of the audit log, also if others are invalid; the log stream if they are invalid themselves.
-    #[doc(hidden)]
-    pub fn audit_config(&self) -> AuditConfig {
-        Check(self).audit(&self.effective()).unwrap_or(AuditConfig {
+    pub fn of(config: &ClusterConfig) -> Self {
+        Check(config).audit(&config.effective()).unwrap_or(Self {
             output: AuditOutput::Log,
             keys: false,
         })

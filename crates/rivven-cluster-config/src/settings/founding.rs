@@ -59,7 +59,7 @@ pub enum Rule {
 #[cfg(test)]
 mod tests {
     use super::{super::ClusterConfig, Rule};
-    use crate::ConfigError;
+    use crate::{ConfigError, validate::CheckedConfig};
 
     fn verdict(text: &str) -> Result<ClusterConfig, ConfigError> {
         let config = ClusterConfig::from_yaml_str(&format!("cluster: {{{text}}}"), "node1.yaml")?;
@@ -71,7 +71,7 @@ mod tests {
     fn who_founds_is_said_in_the_section_raft() {
         let check = |text: &str, expected: Rule| {
             let config = verdict(text).unwrap();
-            assert_eq!(config.check().unwrap().founding, expected, "{text}");
+            assert_eq!(CheckedConfig::of(&config).unwrap().founding, expected, "{text}");
             let again = ClusterConfig::from_yaml_str(&config.to_yaml(), "again").unwrap();
             assert_eq!(again, config, "{text}");
         };

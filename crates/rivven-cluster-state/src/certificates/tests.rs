@@ -79,14 +79,14 @@ fn a_revocation_learns_keys_from_certificates_that_are_presented_later() {
         (
             "presented before it",
             billing("A1", 1, 160),
-            BEFORE_REVOCATION,
+            CertificateCommand::BEFORE_REVOCATION,
             true,
         ),
     ];
     for (case, seen, now_s, expected) in cases {
-        let revoked = revoked_billing(LEARNING_LEVEL, vec![seen.clone()], now_s);
+        let revoked = revoked_billing(CertificateCommand::LEARNING_LEVEL, vec![seen.clone()], now_s);
         assert_eq!(revoked.contains(&renewed), expected, "{case}");
-        let revoked = revoked_billing(LEARNING_LEVEL - 1, vec![seen], now_s);
+        let revoked = revoked_billing(CertificateCommand::LEARNING_LEVEL - 1, vec![seen], now_s);
         assert!(
             revoked.keys.is_empty(),
             "{case}: members of earlier releases learn nothing"
@@ -101,7 +101,8 @@ fn a_wrong_clock_of_one_member_revokes_no_known_certificate() {
     for now_s in [181, 90] {
         let seen = vec![billing("A1", 1, 180)];
         let command = CertificateCommand::Record { seen, now_s };
-        book.apply((8, LEARNING_LEVEL), command).unwrap();
+        book.apply((8, CertificateCommand::LEARNING_LEVEL), command)
+            .unwrap();
     }
     assert!(book.revocations().keys.is_empty());
 }
@@ -123,16 +124,22 @@ fn a_repeated_revocation_renews_the_earlier_one() {
     assert_eq!(revoke(&mut book, (4, 4), 160, ""), Ok(4));
     let seen = vec![billing("A1", 1, 170)];
     book.apply(
-        (5, LEARNING_LEVEL),
+        (5, CertificateCommand::LEARNING_LEVEL),
         CertificateCommand::Record { seen, now_s: 171 },
     )
     .unwrap();
-    assert_eq!(revoke(&mut book, (6, LEARNING_LEVEL), 180, ""), Ok(3));
+    assert_eq!(
+        revoke(&mut book, (6, CertificateCommand::LEARNING_LEVEL), 180, ""),
+        Ok(3)
+    );
     let only = book.revocations.get(&3).unwrap();
     assert_eq!((book.revocations.len(), only.at_s, only.keys.len()), (1, 180, 1));
     assert_eq!(only.reason, "stolen");
-    book.apply((7, LEARNING_LEVEL), CertificateCommand::Unrevoke { id: 3 })
-        .unwrap();
+    book.apply(
+        (7, CertificateCommand::LEARNING_LEVEL),
+        CertificateCommand::Unrevoke { id: 3 },
+    )
+    .unwrap();
     assert_eq!(book.revocations(), Revocations::default());
 }
 

@@ -90,7 +90,7 @@ pub(super) fn limit_memory(node: NodeId, capacity: u64) -> Op {
         source: "rlimit".into(),
         capacity,
     };
-    Op::Memory(memory::MemoryCommand::Record { node, limit })
+    Op::Memory(MemoryCommand::Record { node, limit })
 }
 
 fn delete_topic() -> Op {
@@ -344,7 +344,7 @@ fn the_smallest_memory_limits_the_keys_also_after_a_snapshot_is_restored() {
     check(client, Op::Kv(KvCommand::put("a", "longer")), full);
     check(client, Op::Kv(KvCommand::Delete { key: "a".into() }), None);
     check(client, put("b"), full);
-    check(None, Op::Memory(memory::MemoryCommand::Remove { node: 2 }), None);
+    check(None, Op::Memory(MemoryCommand::Remove { node: 2 }), None);
     check(client, put("b"), None);
     assert_eq!((state.kv.len(), state.kv.revision()), (2, 5));
 }

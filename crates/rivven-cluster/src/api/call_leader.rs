@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use rivven_cluster_client::{
     LeaderError,
-    client::call_leader::{MAX_PAUSE, MIN_PAUSE, REPLACED_GRACE, may_repeat, not_called},
+    client::call_leader::{Retry, not_called},
 };
 use rivven_partition::{PartitionMap, TopicId};
 use rivven_transport::{CallCtx, CallError, Method};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::Cluster;
 
@@ -28,7 +28,7 @@ impl Cluster {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        self.call_leader_with_grace::<M>(topic, partition, request, ctx, REPLACED_GRACE)
+        self.call_leader_with_grace::<M>(topic, partition, request, ctx, Retry::REPLACED_GRACE)
             .await
     }
 
@@ -47,7 +47,7 @@ impl Cluster {
     ) -> Result<M::Response, CallError> {
         let partitions = self.partitions();
         let id_in = |map: &PartitionMap| -> Option<TopicId> { Some(map.topic(topic)?.get().id) };
-        let (id, mut pause) = (id_in(&partitions.assignments()), MIN_PAUSE);
+        let (id, mut retry) = (id_in(&partitions.assignments()), Retry::until(ctx.deadline));
         loop {
             let leader = partitions.leader(topic, partition);
             let until_other = async || {
@@ -67,7 +67,7 @@ impl Cluster {
                     tokio::select! {
                         biased;
                         answer = self.call::<M>(node, request, ctx) => match answer {
-                            Err(error) if may_repeat::<M>(&error, request) => error,
+                            Err(error) if Retry::allows::<M>(&error, request) => error,
                             answer => return answer,
                         },
                         cause = replaced => return Err(CallError::MaybeExecuted { node, cause }),
@@ -76,11 +76,10 @@ impl Cluster {
                 Err(error @ LeaderError::Leaderless { .. }) => not_called(error),
                 Err(error) => return Err(not_called(error)),
             };
-            if Instant::now() + pause >= ctx.deadline || self.0.tasks.is_aborted() {
+            let Some(pause) = retry.next_pause().filter(|_| !self.0.tasks.is_aborted()) else {
                 return Err(error);
-            }
+            };
             let _ = timeout(pause, until_other()).await;
-            pause = MAX_PAUSE.min(2 * pause);
             if id_in(&partitions.assignments()) != id {
                 let topic = topic.to_owned();
                 return Err(not_called(LeaderError::UnknownTopic { topic }));
