@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine},
 };
 use rivven_raft_proto::system::System;
+use rivven_transport_rpc::internal::lock;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
@@ -253,11 +254,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotTask {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<SnapshotData>, io::Error> {
-        let taken = self
-            .snapshot
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let taken = lock(&self.snapshot).take();
         let Some((system, state)) = taken else {
             return Err(io::Error::other("a snapshot task runs only once"));
         };

@@ -17,11 +17,11 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use openraft::RaftState;
-use rivven_transport_rpc::methods;
+use rivven_transport_rpc::{internal::lock, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -173,6 +173,6 @@ impl Refill {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // No critical section can leave the value inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }

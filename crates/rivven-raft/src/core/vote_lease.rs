@@ -3,10 +3,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
@@ -97,16 +98,16 @@ impl VoteLease {
     /// Starts the wait for earlier leases again, because a new core does not know of them.
     pub(crate) fn restart(&self) {
         let until = Instant::now() + self.duration();
-        *self.active_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
+        *lock(&self.active_until) = until;
     }
 
     /// Returns whether a lease from before the last start may still run.
     pub(crate) fn may_be_active(&self) -> bool {
-        Instant::now() < *self.active_until.lock().unwrap_or_else(PoisonError::into_inner)
+        Instant::now() < *lock(&self.active_until)
     }
 
     fn grants(&self) -> MutexGuard<'_, BTreeMap<NodeId, Grant>> {
-        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.grants)
     }
 }
 

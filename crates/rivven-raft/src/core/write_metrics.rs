@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -10,7 +10,7 @@ use metrics::{Gauge, Histogram, gauge, histogram};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft_rt_tokio::TokioWatchReceiver;
 use rivven_raft_store::LogActivity;
-use rivven_transport_rpc::internal::Ticks;
+use rivven_transport_rpc::internal::{Ticks, lock};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
@@ -90,12 +90,12 @@ impl WriteMetrics {
     /// Writes of the newest core's log.
     pub(crate) fn log(&self) -> MutexGuard<'_, LogActivity> {
         // The value is replaced as a whole.
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.log)
     }
 
     fn marks(&self) -> MutexGuard<'_, Marks> {
         // No critical section can leave the marks inconsistent.
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.marks)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Signs that the process of a node's leader runs.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -54,6 +55,6 @@ impl LeaderSigns {
     }
 
     fn lock(&self) -> MutexGuard<'_, Signs> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }

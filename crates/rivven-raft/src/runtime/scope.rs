@@ -4,13 +4,13 @@ use std::{
     collections::hash_map::RandomState,
     future::Future,
     hash::{BuildHasher, Hasher},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64;
-use rivven_transport_rpc::TaskGroup;
+use rivven_transport_rpc::{TaskGroup, internal::lock};
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
 /// Time limit for the answer to a vote request. Longer than the delays between elections, because a vote counts
@@ -110,10 +110,7 @@ impl NodeScope {
 
     pub(crate) fn next_u64(&self) -> u64 {
         // A poisoned generator is still usable.
-        self.random
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .next_u64()
+        lock(&self.random).next_u64()
     }
 
     /// Scope of the running task. Outside of a node, as in the runtime's conformance suite, a new scope.

@@ -2,13 +2,14 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
 };
 
 use metrics::{counter, gauge};
 use rivven_raft_proto::system::membership::{
     MAX_MEMBERSHIP_EVENTS, MemberCommand, MembershipEvent, MembershipEventKind,
 };
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 
 use crate::{
@@ -22,13 +23,13 @@ pub(crate) struct Journal(Mutex<VecDeque<MembershipEvent>>);
 
 impl Journal {
     pub(crate) fn events(&self) -> Vec<MembershipEvent> {
-        let events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let events = lock(&self.0);
         events.iter().cloned().collect()
     }
 
     fn add(&self, index: u64, node: NodeId, change: MembershipEventKind) {
         count_change(&change);
-        let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut events = lock(&self.0);
         events.push_back(MembershipEvent::new(index, node, change));
         if events.len() > MAX_MEMBERSHIP_EVENTS {
             events.pop_front();

@@ -2,10 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     vec::Vec,
 };
 
+use rivven_transport_rpc::internal::lock;
 use tokio::{
     sync::{Notify, broadcast, oneshot, watch},
     time::Instant,
@@ -35,11 +36,11 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn swim(&self) -> MutexGuard<'_, Swim> {
-        self.swim.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.swim)
     }
 
     pub(super) fn dropped(&self) -> MutexGuard<'_, BTreeMap<&'static str, u64>> {
-        self.dropped.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.dropped)
     }
 
     pub(super) fn now(&self) -> Time {
@@ -71,7 +72,7 @@ pub(super) struct Answers(Mutex<PendingResponses>);
 
 impl Answers {
     fn lock(&self) -> MutexGuard<'_, PendingResponses> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub(super) fn register(&self) -> Option<(u64, oneshot::Receiver<Vec<u8>>)> {

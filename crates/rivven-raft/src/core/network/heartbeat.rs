@@ -1,11 +1,11 @@
 //! Heartbeats to one follower, also where the round trip is longer than their interval.
 
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{RPCTypes, async_runtime::watch::WatchReceiver as _, errors::NetworkError};
 use rivven_raft_proto::config::skipped_heartbeats;
-use rivven_transport_rpc::CallError;
+use rivven_transport_rpc::{CallError, internal::lock};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Peer, RpcResult, link::heartbeat_timeout};
@@ -22,9 +22,7 @@ impl Peer {
         request: &WireAppend,
         base: Duration,
     ) -> RpcResult<WireAppendResponse> {
-        let (sent, answered) = (Instant::now(), || {
-            self.answered.lock().unwrap_or_else(PoisonError::into_inner)
-        });
+        let (sent, answered) = (Instant::now(), || lock(&self.answered));
         let pause = self.learner_pause();
         if answered()
             .zip(pause)

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -11,6 +11,7 @@ use rivven_raft_proto::{
     ClientLimits,
     error::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS},
 };
+use rivven_transport_rpc::internal::lock;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout_at},
@@ -261,7 +262,7 @@ impl ClientLoads {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Load>> {
         // No critical section can leave the loads inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 
