@@ -478,7 +478,7 @@ impl Kv {
     fn submitter(&self) -> Result<Submitter, WriteError> {
         match &self.backend {
             Backend::Node(raft) => for_write(raft)?.submitter(self.timeout),
-            Backend::Client(client) => Ok(client.submitter(self.timeout)),
+            Backend::Client(client) => Ok(Submitter::of_client(client, self.timeout)),
         }
     }
 

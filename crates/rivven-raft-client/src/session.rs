@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     fmt,
     marker::PhantomData,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -13,7 +13,7 @@ use rivven_raft_proto::{
     ProposeError, SESSION_WINDOW, SessionId, StateMachine,
     system::{SystemCommand, SystemResponse},
 };
-use rivven_transport_rpc::Outcome;
+use rivven_transport_rpc::{Outcome, internal::lock};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
@@ -72,6 +72,11 @@ impl fmt::Debug for Submitter {
 }
 
 impl Submitter {
+    /// Submits through `client`.
+    pub fn of_client<S: StateMachine>(client: &Client<S>, timeout: Duration) -> Self {
+        Self::new(client.inner().clone(), timeout)
+    }
+
     /// Creates a submitter, which keeps `proposer` alive.
     pub fn new(proposer: Arc<dyn Proposer + Send>, timeout: Duration) -> Self {
         Self { proposer, timeout }
@@ -217,16 +222,11 @@ impl<S: StateMachine> Session<S> {
 
     fn numbers(&self) -> MutexGuard<'_, Numbers> {
         // No critical section can leave the numbers inconsistent.
-        self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.numbers)
     }
 }
 
 impl<S: StateMachine> Client<S> {
-    #[doc(hidden)]
-    pub fn submitter(&self, timeout: Duration) -> Submitter {
-        Submitter::new(self.inner().clone(), timeout)
-    }
-
     /// Opens a session that expires when it was not used for `ttl` of log time. `ttl` must be from
     /// [`MIN_SESSION_TTL_MS`](rivven_raft_proto::MIN_SESSION_TTL_MS) to
     /// [`MAX_SESSION_TTL_MS`](rivven_raft_proto::MAX_SESSION_TTL_MS).
@@ -235,7 +235,7 @@ impl<S: StateMachine> Client<S> {
     /// Like [`Self::propose`]. The request is repeated while its outcome is unknown; a session opened by a lost
     /// request expires by itself.
     pub async fn open_session(&self, ttl: Duration) -> Result<Session<S>, ProposeError> {
-        self.submitter(self.timeout).open(ttl).await
+        Submitter::of_client(self, self.timeout).open(ttl).await
     }
 
     /// Restarts a session's time to live.
@@ -243,7 +243,7 @@ impl<S: StateMachine> Client<S> {
     /// # Errors
     /// [`ProposeError::SessionLost`] if the session has expired.
     pub async fn renew_session(&self, session: SessionId) -> Result<(), ProposeError> {
-        self.submitter(self.timeout).renew(session).await
+        Submitter::of_client(self, self.timeout).renew(session).await
     }
 
     /// Closes a session.
@@ -251,7 +251,7 @@ impl<S: StateMachine> Client<S> {
     /// # Errors
     /// [`ProposeError::SessionLost`] if the session had already expired.
     pub async fn close_session(&self, session: SessionId) -> Result<(), ProposeError> {
-        self.submitter(self.timeout).close(session).await
+        Submitter::of_client(self, self.timeout).close(session).await
     }
 }
 

@@ -31,12 +31,3 @@ impl<T> Read<T> {
         Self { value, applied_index }
     }
 }
-
-/// Method by which the leader confirms its leadership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Freshness {
-    /// A round of heartbeats to a quorum that starts after the request.
-    Round,
-    /// The leader's lease, if it is valid.
-    Lease,
-}

@@ -334,11 +334,3 @@ pub fn not_allowed(role: Option<Role>) -> Refusal {
         format!("the role of the certificate ({role}) does not allow this; use another certificate");
     Refusal::new("role-not-allowed", message)
 }
-
-/// Refusal of an action on keys that the caller's certificate does not grant.
-pub fn key_not_granted(keys: &KeyGrants) -> Refusal {
-    let message = format!(
-        "the certificate of this client allows no more than: {keys}; use those keys, or another certificate"
-    );
-    Refusal::new("key-not-granted", message)
-}

@@ -7,7 +7,6 @@ mod encode;
 mod feature;
 pub mod membership;
 mod needs;
-mod published;
 mod refounding;
 mod reply;
 mod session;
@@ -23,12 +22,11 @@ use crate::command::client::{Client, OWN_LEASES_LEVEL};
 
 pub use self::membership::change::MemberError;
 pub use self::membership::change::MemberOptions;
-pub use self::{needs::Needs, reply::encode_response};
+pub use self::needs::Needs;
 pub(crate) use self::{refounding::Refoundings, session::Sessions};
-pub use command::{SystemCommand, SystemResponse, encode_system_response};
+pub use command::{SystemCommand, SystemResponse};
 pub use feature::{Features, Levels, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
-pub use published::{Numbers, Published};
-pub use refounding::{MAX_REFOUNDINGS, Refound, Refounding, RefoundingCause, TIMED_REFOUNDING_LEVEL};
+pub use refounding::{MAX_REFOUNDINGS, Refound, Refounding, RefoundingCause};
 pub use reply::Reply;
 pub use session::{
     Admission, MAX_KEPT_REPLY_BYTES, MAX_SESSION_TTL_MS, MAX_SESSIONS, MIN_SESSION_TTL_MS, SESSION_WINDOW,
@@ -118,7 +116,7 @@ impl System {
     /// Restarts the group with a single member and fences the data directories of all others. Returns the time by
     /// which numbers continue: that of the refounding, or 0 below the level that uses it.
     pub fn refound(&mut self, refound: Refound) -> u64 {
-        let is_timed = self.features.rivven_level() >= TIMED_REFOUNDING_LEVEL;
+        let is_timed = self.features.rivven_level() >= Refound::TIMED_LEVEL;
         let at_ms = if is_timed { refound.record.at_ms } else { 0 };
         self.members.refound(&refound);
         self.refoundings.add(refound.record, at_ms);

@@ -17,6 +17,8 @@ mod backup;
 mod builder;
 mod core;
 mod fabric;
+#[doc(hidden)]
+pub mod internal;
 mod metrics;
 mod node;
 mod offline;

@@ -5,7 +5,6 @@ pub(crate) mod append_order;
 mod client_tests;
 mod clients;
 pub(crate) mod cut_off;
-mod defragment;
 pub(crate) mod divergence;
 pub(crate) mod features;
 pub(super) mod kv_watch;

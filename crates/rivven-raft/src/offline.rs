@@ -26,7 +26,7 @@ use openraft::{
 };
 use rivven_raft_proto::{
     RIVVEN_FEATURE, Refounding, RefoundingCause,
-    system::{Refound, SystemCommand, TIMED_REFOUNDING_LEVEL},
+    system::{Refound, SystemCommand},
 };
 use rivven_raft_store::{NodeDirError, SnapshotError, StoreError};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
@@ -226,7 +226,7 @@ async fn append_refounding<L: RaftLogStorage<TypeConfig>>(
     // release may return.
     let finalize = (record.cause == RefoundingCause::Restored).then(|| SystemCommand::Finalize {
         feature: RIVVEN_FEATURE.to_owned(),
-        level: TIMED_REFOUNDING_LEVEL,
+        level: Refound::TIMED_LEVEL,
         checked: true,
     });
     let refound = Refound {

@@ -2,6 +2,7 @@
 
 mod client;
 mod lost_entries;
+mod observer;
 mod reject;
 mod relay;
 mod snapshot;
@@ -25,10 +26,7 @@ use openraft::{
 };
 use rivven_raft_proto::{
     MemberError,
-    consistency::Freshness,
-    system::membership::{
-        AskMembership, Exclusion, Joiner, MemberRefusal, RemovedNotice, WireAnswer, WireAsk,
-    },
+    system::membership::MemberRefusal,
     watch::wire::PollWatches,
     wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery},
 };
@@ -47,11 +45,14 @@ use crate::{
         client::Via,
         reject::{malformed, own_vote, stopped},
     },
+    state::sender_check::Exclusion,
     wire::{
-        AppendEntries, DigestUpTo, Heartbeat, LeaseHeartbeat, Ping, QuorumAge, ReadIndex, RequestPreVote,
-        RequestVote, SupportedLevels, TransferLeader, TransferTo, WireAppend, WireAppendResponse,
-        WireReadIndexResponse, WireTransfer, WireTransferResponse, WireTransferToResponse, WireVoteRequest,
-        WireVoteResponse,
+        AppendEntries, DigestUpTo, Freshness, Heartbeat, LeaseHeartbeat, Ping, QuorumAge, ReadIndex,
+        RequestPreVote, RequestVote, SupportedLevels, TransferLeader, TransferTo, WireAppend,
+        WireAppendResponse, WireReadIndexResponse, WireTransfer, WireTransferResponse,
+        WireTransferToResponse, WireVoteRequest, WireVoteResponse,
+        joiner::Joiner,
+        membership::{AskMembership, RemovedNotice, WireAnswer, WireAsk},
     },
 };
 

@@ -3,5 +3,7 @@
 pub(crate) mod applied;
 pub(crate) mod erased;
 mod member_events;
+mod published;
 pub(crate) mod readers;
+pub(crate) mod sender_check;
 pub(crate) mod snapshot;

@@ -3,6 +3,8 @@
 //! Messages are types of this crate, not of the consensus library, so an upgrade of the library does not change the
 //! protocol.
 
+pub(crate) mod joiner;
+pub(crate) mod membership;
 #[cfg(test)]
 mod tests;
 
@@ -13,7 +15,7 @@ use openraft::{
     EntryPayload,
     raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
 };
-use rivven_raft_proto::{Digest, command::LogCommand, consistency::Freshness, wire::MAX_SMALL_BYTES};
+use rivven_raft_proto::{Digest, command::LogCommand, wire::MAX_SMALL_BYTES};
 use rivven_transport_rpc::{Transfer, methods};
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
@@ -400,4 +402,13 @@ pub(crate) enum WireTransferToResponse {
     Started,
     NotLeader { leader: Option<NodeId> },
     Stopped { cause: String },
+}
+
+/// Method by which the leader confirms its leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Freshness {
+    /// A round of heartbeats to a quorum that starts after the request.
+    Round,
+    /// The leader's lease, if it is valid.
+    Lease,
 }

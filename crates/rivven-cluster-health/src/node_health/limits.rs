@@ -3,7 +3,7 @@
 use rivven_cluster_runtime::{Problem, ProblemKind, TotalUse, local_raft::LocalRaft, quotas};
 use rivven_cluster_state::{MAX_API_TOKENS, certificates::MAX_REVOCATIONS};
 use rivven_partition::{MAX_PARTITIONS, MAX_TOPICS};
-use rivven_raft::{MAX_MEMBERS, RaftNode};
+use rivven_raft::{MAX_MEMBERS, RaftNode, internal::ClusterHooks as _};
 use rivven_transport::join::MAX_TOKENS;
 use rivven_transport_rpc::internal::now_s;
 

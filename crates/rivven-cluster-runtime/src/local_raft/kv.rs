@@ -13,6 +13,7 @@ use rivven_cluster_state::{
 };
 use rivven_raft::{
     Consistency, KeyRange, KvStore, KvUpdate, KvWatch, KvWatchError, ProposeOptions, WatchFrom,
+    internal::ClusterHooks as _,
 };
 
 use super::LocalRaft;

@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster_client::Refusal;
-use rivven_raft::RaftNode;
+use rivven_raft::{RaftNode, internal::ClusterHooks as _};
 use rivven_swim::{MemberEvent, MemberState, MemberView};
 use rivven_transport::{LocalIdentity, PeerStatus};
 use rivven_types::{Backoff, InstanceId, NodeId, PeerAddr};

@@ -7,7 +7,7 @@ use std::{path::Path, sync::Mutex, time::Duration};
 
 use rivven_cluster_state::{
     machine::ClusterState,
-    memory::{MEMORY_LEVEL, MemoryCommand, MemoryLimit, MemoryLimits, needed},
+    memory::{MemoryCommand, MemoryLimit, MemoryLimits, needed},
     op::Op,
 };
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode, RaftStatus};
@@ -74,7 +74,7 @@ async fn record(raft: &LocalRaft, node: &RaftNode<ClusterState>, own: Option<Mem
         return own.is_none() || status.voters.contains(&status.node_id);
     }
     let level = node.finalized_features().await.get(RIVVEN_FEATURE).copied();
-    if status.leader.is_none() || level < Some(MEMORY_LEVEL) {
+    if status.leader.is_none() || level < Some(MemoryCommand::LEVEL) {
         return false;
     }
     for command in commands {

@@ -7,7 +7,7 @@ use rivven_kv::{ChangePosition, KeyRange, KvAnswer, KvEvent, KvQuery, KvStore};
 use rivven_raft_proto::{
     Consistency, KvUpdate, KvWatchError, ReadError, StateMachine, WatchFrom,
     error::OTHER_FOUNDING,
-    watch::{SNAPSHOT_KEYS, wire::fits},
+    watch::{SNAPSHOT_KEYS, wire::WatchPoll},
 };
 use tokio::{
     sync::watch,
@@ -57,7 +57,7 @@ impl Drop for Pushed {
 impl Pushed {
     /// Requests the changes from `from` on, unless a request is in progress or a query is needed.
     fn request(&mut self, range: &KeyRange, from: ChangePosition) {
-        if self.request.is_none() && fits(range) {
+        if self.request.is_none() && WatchPoll::may_carry(range) {
             let reply = self.watches.request(self.id, range, from);
             self.request = reply.map(|reply| (reply, Instant::now()));
         }

@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use rivven_kv::{ChangePosition, KeyRange, Refusal};
-use rivven_raft_proto::watch::wire::{MAX_WAIT, PollWatches, Turn, WatchAnswer, WatchPoll, WatchResults};
+use rivven_raft_proto::watch::wire::{PollWatches, Turn, WatchAnswer, WatchPoll, WatchResults};
 use rivven_transport_rpc::{CallCtx, CallError, Transport, internal::lock};
 use rivven_types::NodeId;
 use tokio::{
@@ -29,8 +29,8 @@ use super::{
 
 pub(super) use self::table::Reply;
 
-/// Time for which a node may delay its answer after the last change. It doubles up to [`MAX_WAIT`], so a busy watch
-/// notices a silent node soon, and an idle one costs little.
+/// Time for which a node may delay its answer after the last change. It doubles up to [`WatchPoll::MAX_WAIT`], so a
+/// busy watch notices a silent node soon, and an idle one costs little.
 const MIN_WAIT: Duration = Duration::from_millis(250);
 
 /// Time limit of a call. A node that answers nothing else is left much earlier.
@@ -232,7 +232,7 @@ impl Watches {
                     // The readers can ask again first, which saves a call.
                     tokio::task::yield_now().await;
                 } else if calls.is_empty() {
-                    wait = MAX_WAIT.min(2 * wait);
+                    wait = WatchPoll::MAX_WAIT.min(2 * wait);
                 }
             }
             let (has_news, is_unused) = {

@@ -117,15 +117,15 @@ impl SystemCommand {
     }
 }
 
-/// Encodes the response to a system command.
-///
-/// # Errors
-/// The value cannot be encoded.
-pub fn encode_system_response(response: &SystemResponse) -> Result<Bytes, postcard::Error> {
-    postcard::to_allocvec(response).map(Bytes::from)
-}
-
 impl SystemResponse {
+    /// Encodes the response to a system command.
+    ///
+    /// # Errors
+    /// The value cannot be encoded.
+    pub fn encode(&self) -> Result<Bytes, postcard::Error> {
+        postcard::to_allocvec(self).map(Bytes::from)
+    }
+
     /// Removes the message of a refusal, which may differ between releases. Returns `None` if there is none.
     pub fn without_texts(&self) -> Option<Self> {
         match self {

@@ -68,7 +68,7 @@ impl System {
         for (id, seq, kept) in self.sessions.replies() {
             write_record(out, &(id, seq, kept))?;
         }
-        write_u64(out, self.members.len() as u64)?;
+        write_u64(out, self.members.count() as u64)?;
         for (node, record) in self.members.iter() {
             write_record(out, &(node, record))?;
         }

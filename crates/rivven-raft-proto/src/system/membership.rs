@@ -5,9 +5,8 @@
 //! - `view`: input of the rules.
 //! - `quorum`: fault tolerance of a set of voters.
 //! - `goal`: choice of the voters.
-//! - [`plan`]: the next step, and all steps of a requested change.
+//! - `plan`: the next step, and all steps of a requested change.
 //! - `priority`: choice of the leader.
-//! - `sender_check`: refuses messages of removed nodes.
 //!
 //! A change is first written to the replicated state. The next step is then computed after each completed
 //! one, from replicated state and the leader's view of its peers alone, so a new leader continues an
@@ -17,7 +16,6 @@ pub(crate) mod change;
 mod describe;
 mod events;
 mod goal;
-mod joiner;
 pub(crate) mod plan;
 mod priority;
 mod quorum;
@@ -25,30 +23,21 @@ mod reason;
 mod record;
 mod refusal;
 pub(crate) mod replace;
-mod sender_check;
 mod step;
 #[cfg(test)]
 mod tests;
 mod view;
 pub(crate) mod wire;
 
-pub(crate) use self::record::{MemberRecord, Records};
-pub use describe::describe;
+pub(crate) use self::record::MemberRecord;
 pub use events::{MAX_MEMBERSHIP_EVENTS, MembershipEvent, MembershipEventKind};
-pub use goal::MAX_VOTERS;
-pub use joiner::Joiner;
-pub use plan::{Next, next, plan};
+pub use plan::Next;
 pub use priority::{MAX_LAG, Preference};
 pub use quorum::QuorumState;
-pub use reason::changes;
 pub use record::{
-    DEFAULT_PRIORITY, JoinRequest, MAX_MEMBERS, MAX_PRIORITY, MAX_REASON_BYTES, MemberCommand, MemberRole,
+    DEFAULT_PRIORITY, JoinRequest, MAX_MEMBERS, MAX_PRIORITY, MemberCommand, MemberRole, Records,
 };
 pub use refusal::MemberRefusal;
-pub use replace::{may_replace, refusal};
-pub use sender_check::{Exclusion, SenderCheck};
 pub use step::{MemberChange, MemberStep, MembershipPlan, StepBlocker};
 pub use view::{Health, MemberView, Policy, Replace, View};
-pub use wire::{
-    AskMembership, MemberInfo, MemberStanding, MembershipView, RemovedNotice, WireAnswer, WireAsk,
-};
+pub use wire::{MemberInfo, MemberStanding, MembershipView};

@@ -11,9 +11,6 @@ use crate::machine::numbering::{REFOUNDING_GAP, continue_at};
 /// Maximum number of refoundings kept in the state. The oldest are dropped first.
 pub const MAX_REFOUNDINGS: usize = 16;
 
-/// Level of the feature `rivven` from which on numbers continue at the time of a refounding.
-pub const TIMED_REFOUNDING_LEVEL: u32 = 7;
-
 /// Reason for a refounding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -97,6 +94,11 @@ pub struct Refound {
     pub lost: BTreeMap<NodeId, Option<InstanceId>>,
 }
 
+impl Refound {
+    /// Level of the feature `rivven` from which on numbers continue at the time of a refounding.
+    pub const TIMED_LEVEL: u32 = 7;
+}
+
 /// Refoundings of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refoundings {
@@ -122,7 +124,8 @@ impl Refoundings {
         self.offset == self.count.saturating_mul(REFOUNDING_GAP)
     }
 
-    pub(crate) const fn count(&self) -> u64 {
+    /// Total number of refoundings.
+    pub const fn count(&self) -> u64 {
         self.count
     }
 
@@ -209,7 +212,7 @@ mod tests {
         let mut system = before();
         system.refound(refound(RefoundingCause::Recovered, 2));
         let own = system.members.get(2).unwrap();
-        assert_eq!(system.members.len(), 1);
+        assert_eq!(system.members.count(), 1);
         assert_eq!((own.instance, own.zone.as_str()), (Some(disk(2)), "z"));
         assert_eq!(system.members.fenced(), [9, 1, 3, 33].map(disk).into());
         // Removed ids stay blocked. Node 4 is blocked as well, because its old data directory could not be

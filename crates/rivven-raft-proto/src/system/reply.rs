@@ -53,6 +53,14 @@ impl Reply {
             _ => None,
         }
     }
+
+    /// Encodes a response directly after its tag byte, which saves a copy.
+    ///
+    /// # Errors
+    /// postcard cannot encode the type.
+    pub fn encode_response<T: serde::Serialize>(response: &T) -> Result<Bytes, postcard::Error> {
+        postcard::to_extend(response, vec![RESPONSE]).map(Bytes::from)
+    }
 }
 
 fn tagged(tag: u8, rest: &[u8]) -> Bytes {
@@ -60,12 +68,4 @@ fn tagged(tag: u8, rest: &[u8]) -> Bytes {
     bytes.put_u8(tag);
     bytes.put_slice(rest);
     bytes.freeze()
-}
-
-/// Encodes a response directly after its tag byte, which saves a copy.
-///
-/// # Errors
-/// postcard cannot encode the type.
-pub fn encode_response<T: serde::Serialize>(response: &T) -> Result<Bytes, postcard::Error> {
-    postcard::to_extend(response, vec![RESPONSE]).map(Bytes::from)
 }

@@ -445,7 +445,7 @@ fn commands_and_replies_are_those_of_version_0() {
     check(Reply::NotKept, b"\x03");
     check(Reply::Passed, b"\x04");
     assert_eq!(
-        encode_response(&1_u8).unwrap(),
+        Reply::encode_response(&1_u8).unwrap(),
         Reply::Response(vec![1].into()).encode().unwrap()
     );
     assert_eq!(Reply::decode(&Bytes::from_static(b"\x05")), None);

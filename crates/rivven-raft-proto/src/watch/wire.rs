@@ -13,20 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::USERS;
 
-/// Longest time that a node delays its answer.
-pub const MAX_WAIT: Duration = Duration::from_secs(6);
-
-/// Maximum number of watches that one call wants, and that it ends.
-pub const MAX_PER_CALL: usize = 256;
-
 methods! {
     /// Changes of the watches of a session.
     pub PollWatches = 0x011d, "raft.poll-watches", Client, 4 << 20 => 6 << 20, WatchPoll => WatchAnswer, USERS;
-}
-
-/// Whether a call may carry `range`: its bounds are no longer than those of the longest key.
-pub fn fits(range: &KeyRange) -> bool {
-    range.start().len().max(range.end().map_or(0, str::len)) <= MAX_KEY_BYTES + 4
 }
 
 /// Request of [`PollWatches`].
@@ -40,6 +29,19 @@ pub struct WatchPoll {
     pub wanted: Vec<Wanted>,
     /// Ids of the watches that have ended.
     pub ended: Vec<u64>,
+}
+
+impl WatchPoll {
+    /// Maximum number of watches that one call wants, and that it ends.
+    pub const MAX_WATCHES: usize = 256;
+
+    /// Longest time that a node delays its answer.
+    pub const MAX_WAIT: Duration = Duration::from_secs(6);
+
+    /// Whether a call may carry `range`: its bounds are no longer than those of the longest key.
+    pub fn may_carry(range: &KeyRange) -> bool {
+        range.start().len().max(range.end().map_or(0, str::len)) <= MAX_KEY_BYTES + 4
+    }
 }
 
 /// Place of a call in its session.

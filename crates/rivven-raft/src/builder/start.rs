@@ -11,7 +11,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use rivven_raft_proto::{
     InitializeError, RaftConfig, StartError,
     config::Timing,
-    system::membership::{MAX_VOTERS as MAX_VOTER_TARGET, Policy, Replace},
+    system::membership::{Policy, Replace},
 };
 use rivven_raft_store::{MemLogStore, NodeDir, SimulatedDisk, WriterMode};
 use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, Transport};
@@ -219,7 +219,7 @@ impl Settings {
 /// Applies the limits of the settings to `policy`.
 fn within_limits(policy: Policy, timing: Timing, durable: bool) -> Policy {
     Policy {
-        voter_target: policy.voter_target.clamp(1, MAX_VOTER_TARGET),
+        voter_target: policy.voter_target.clamp(1, Policy::MAX_VOTERS),
         silence: MIN_SILENCE.max(Duration::from_millis(timing.election_max_ms.saturating_mul(4))),
         priority_hold: policy.priority_hold.max(MIN_PRIORITY_HOLD),
         bound: durable,

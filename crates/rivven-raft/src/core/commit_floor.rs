@@ -7,12 +7,11 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_raft_proto::system::membership::SenderCheck;
 use rivven_transport_rpc::{CallCtx, Transport, methods};
 use rivven_types::{Backoff, NodeId};
 use tokio::time::sleep;
 
-use crate::{core::CoreHandle, types::LogId, wire::WireLogId};
+use crate::{core::CoreHandle, state::sender_check::SenderCheck, types::LogId, wire::WireLogId};
 
 /// Interval of the checks of the own log.
 const INTERVAL: Duration = Duration::from_millis(20);

@@ -29,7 +29,7 @@ use openraft::{
     },
 };
 use openraft_rt::AsyncRuntime;
-use rivven_raft_proto::{config::Timing, system::membership::SenderCheck};
+use rivven_raft_proto::config::Timing;
 use rivven_transport_rpc::{
     CallCtx, CallError, LinkEstimate, MAX_CALL_TIME, Method, PeerStatus, TransferCtx, Transport,
 };
@@ -40,7 +40,7 @@ use crate::{
     core::{give_way::Silence, vote_lease::VoteLease, write_metrics::replicate_seconds},
     runtime::{NodeRuntime, scope::VOTE_TIMEOUT},
     snapshots::rate::SnapshotRate,
-    state::snapshot::SnapshotData,
+    state::{sender_check::SenderCheck, snapshot::SnapshotData},
     status::Metrics,
     types::{LogId, Member, Snapshot, TypeConfig, Vote},
     wire::{

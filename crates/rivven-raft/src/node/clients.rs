@@ -92,13 +92,6 @@ impl Inner {
 }
 
 impl<S: StateMachine> RaftNode<S> {
-    /// Makes the node refuse programs because of its history, or serve again with `None`. The message is the rest of a
-    /// sentence about the node.
-    #[doc(hidden)]
-    pub fn set_abandoned(&self, cause: Option<Refusal>) {
-        self.inner().abandoned.set(cause);
-    }
-
     /// Whether commands contain the client that they come from, so that quotas apply. Needs level 4 of the feature
     /// `rivven`.
     #[must_use]
@@ -117,13 +110,6 @@ impl<S: StateMachine> RaftNode<S> {
     #[must_use]
     pub fn session_count(&self) -> usize {
         self.inner().shared.numbers().sessions
-    }
-
-    /// Number of members that count towards their limit, as of the last batch of entries that this node has applied.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn member_count(&self) -> usize {
-        self.inner().shared.numbers().members
     }
 
     /// Number of open sessions of each client that has any.

@@ -92,13 +92,6 @@ impl<S> fmt::Debug for KvWatch<S> {
 }
 
 impl<S: StateMachine + AsRef<KvStore>> RaftNode<S> {
-    /// Store that was kept for a listing at `revision`, if the current `store` has dropped it.
-    #[doc(hidden)]
-    pub fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore> {
-        let listings = &self.inner().shared.readers.listings;
-        listings.source_at(store, revision, Instant::now())
-    }
-
     /// Watches the keys of `range`, as this node applies changes.
     #[must_use]
     pub fn watch_kv(&self, range: KeyRange, from: WatchFrom) -> KvWatch<S> {

@@ -10,11 +10,13 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft_proto::consistency::Freshness;
 use rivven_transport_rpc::{CallCtx, CallError};
 use tokio::time::Instant;
 
-use crate::{node::Inner, wire::QuorumAge};
+use crate::{
+    node::Inner,
+    wire::{Freshness, QuorumAge},
+};
 
 /// Interval of the requests to the leader.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);

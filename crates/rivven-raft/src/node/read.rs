@@ -9,9 +9,7 @@ use openraft::{
     raft::linearizable_read::LinearizerOption,
 };
 use rivven_raft_client::submit::RETRY_INTERVAL;
-use rivven_raft_proto::{
-    Consistency, Read, ReadError, StateMachine, consistency::Freshness, error::not_leader,
-};
+use rivven_raft_proto::{Consistency, Read, ReadError, StateMachine, error::not_leader};
 use rivven_types::{Backoff, NodeId};
 use tokio::time::{Instant, timeout_at};
 
@@ -19,6 +17,7 @@ use crate::{
     RaftNode,
     node::{Inner, read_index::ReadIndexFailure},
     state::erased::{ErasedMachine, typed},
+    wire::Freshness,
 };
 
 /// Default time limit of a read.

@@ -4,14 +4,16 @@
 //! section 6.4); reads can share one. The first read sends a request. Reads that arrive while it is in flight share
 //! the next one. So the busier a node is, the more reads each request serves.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
-use rivven_raft_proto::consistency::Freshness;
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
+
+use crate::wire::Freshness;
 
 /// Reason why the leader returned no read index.
 #[derive(Clone, Debug)]
@@ -176,7 +178,7 @@ impl ReadIndexBatcher {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // No critical section can leave the state inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_raft_client::submit::unless_replaced;
-use rivven_raft_proto::{ReadError, StateMachine, consistency::Freshness};
+use rivven_raft_proto::{ReadError, StateMachine};
 use rivven_transport_rpc::{CallCtx, CallError, Caller, Rejection, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::{
     RaftNode,
     node::{Inner, read_index::ReadIndexFailure},
-    wire::{ReadIndex, WireReadIndexResponse},
+    wire::{Freshness, ReadIndex, WireReadIndexResponse},
 };
 
 methods! {

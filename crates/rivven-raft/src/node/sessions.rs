@@ -13,11 +13,6 @@ use tokio::time::Instant;
 use super::{Owner, RaftNode};
 
 impl<S: StateMachine> RaftNode<S> {
-    #[doc(hidden)]
-    pub fn submitter(&self, timeout: Duration) -> Submitter {
-        Submitter::new(self.owner().clone(), timeout)
-    }
-
     /// Opens a session that expires when it was not used for `ttl` of log time. `ttl` must be from
     /// [`MIN_SESSION_TTL_MS`](crate::MIN_SESSION_TTL_MS) to [`MAX_SESSION_TTL_MS`](crate::MAX_SESSION_TTL_MS).
     ///
@@ -25,7 +20,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// Like [`Self::propose`]. The request is repeated while its outcome is unknown; a session opened by a lost
     /// request expires by itself.
     pub async fn open_session(&self, ttl: Duration) -> Result<Session<S>, ProposeError> {
-        self.submitter(SYSTEM_DEADLINE).open(ttl).await
+        self.session_submitter().open(ttl).await
     }
 
     /// Restarts a session's time to live.
@@ -33,7 +28,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// # Errors
     /// [`ProposeError::SessionLost`] if the session has expired.
     pub async fn renew_session(&self, session: SessionId) -> Result<(), ProposeError> {
-        self.submitter(SYSTEM_DEADLINE).renew(session).await
+        self.session_submitter().renew(session).await
     }
 
     /// Closes a session.
@@ -41,7 +36,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// # Errors
     /// [`ProposeError::SessionLost`] if the session had already expired.
     pub async fn close_session(&self, session: SessionId) -> Result<(), ProposeError> {
-        self.submitter(SYSTEM_DEADLINE).close(session).await
+        self.session_submitter().close(session).await
     }
 
     /// Digest of everything that this node has applied; `None` before the first entry.
@@ -65,6 +60,10 @@ impl<S: StateMachine> RaftNode<S> {
     /// Log time in milliseconds, as far as this node has applied the log.
     pub async fn log_time_ms(&self) -> u64 {
         self.inner().shared.read_system(|system| system.log_time_ms).await
+    }
+
+    fn session_submitter(&self) -> Submitter {
+        Submitter::new(self.owner().clone(), SYSTEM_DEADLINE)
     }
 }
 

@@ -12,7 +12,6 @@ use rivven_raft_proto::{
         decode_exact,
     },
     machine::not_allowed,
-    observer::Observer,
     system::{Needs, SessionTag, SystemCommand},
     wire::{
         ANSWER_BYTES, MAX_BATCH, MAX_QUERY_WAIT_MS, ProposeResponse, WireHistory, WireMembers, WireProposal,
@@ -25,6 +24,7 @@ use rivven_transport_rpc::{
 };
 use tokio::time::{Instant, timeout};
 
+use super::observer::Observer;
 use crate::{
     KvQuery, Refusal,
     node::{Inner, cut_off::without_leader},

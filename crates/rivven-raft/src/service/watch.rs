@@ -5,13 +5,13 @@ use std::{sync::Arc, time::Duration};
 use rivven_kv::KvAnswer;
 use rivven_raft_proto::{
     machine::not_allowed,
-    observer::Observer,
-    watch::wire::{MAX_PER_CALL, MAX_WAIT, Turn, WatchAnswer, WatchPoll, WatchResults},
+    watch::wire::{Turn, WatchAnswer, WatchPoll, WatchResults},
 };
 use rivven_transport_rpc::{Caller, Rejection, identity::Principal};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::observer::Observer;
 use crate::{
     Refusal,
     node::Inner,
@@ -33,8 +33,11 @@ pub(super) async fn poll(
     caller: Caller,
     poll: WatchPoll,
 ) -> Result<WatchAnswer, Rejection> {
-    if poll.wanted.len().max(poll.ended.len()) > MAX_PER_CALL {
-        return Err(malformed(format!("more than {MAX_PER_CALL} watches in one call")));
+    if poll.wanted.len().max(poll.ended.len()) > WatchPoll::MAX_WATCHES {
+        return Err(malformed(format!(
+            "more than {} watches in one call",
+            WatchPoll::MAX_WATCHES
+        )));
     }
     if let Some(cause) = node.abandoned.message() {
         return Ok(WatchAnswer::Failed(cause));
@@ -53,7 +56,7 @@ pub(super) async fn poll(
         session: &session,
         continues: false,
     };
-    let wait = Duration::from_millis(poll.wait_ms.into()).min(MAX_WAIT);
+    let wait = Duration::from_millis(poll.wait_ms.into()).min(WatchPoll::MAX_WAIT);
     let Some(refused) = update(&node, &caller, &session, (number, poll)).await else {
         return Ok(WatchAnswer::Unsupported);
     };
@@ -112,7 +115,7 @@ async fn enter(node: &Inner, poll: &WatchPoll, most: usize) -> Result<(Arc<Sessi
                 .resume(session, name, Instant::now())
                 .ok_or(WatchAnswer::Closed)?;
             let mut turn = session.turn.subscribe();
-            let _ = timeout(MAX_WAIT, turn.wait_for(|turn| turn + 1 >= number)).await;
+            let _ = timeout(WatchPoll::MAX_WAIT, turn.wait_for(|turn| turn + 1 >= number)).await;
             let is_next = *turn.borrow() + 1 == number;
             return is_next.then_some((session, number)).ok_or(WatchAnswer::Closed);
         }

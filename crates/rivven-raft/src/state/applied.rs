@@ -14,14 +14,14 @@ use rivven_raft_proto::{
         Client, ClientCommand, LogCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION,
         NAMESPACE_SYSTEM,
     },
-    system::{
-        Admission, Features, Numbers, Published, Reply, SessionTag, System, SystemCommand, SystemResponse,
-        body_crc, encode_system_response, membership::SenderCheck,
-    },
+    system::{Admission, Features, Reply, SessionTag, System, SystemCommand, SystemResponse, body_crc},
 };
 use tokio::sync::{Mutex, RwLock, watch};
 
-use super::member_events::Journal;
+use super::{
+    member_events::Journal,
+    published::{Numbers, Published},
+};
 use crate::{
     snapshots::{LogGrowth, SnapshotRule},
     state::{
@@ -30,6 +30,7 @@ use crate::{
             not_decoded, not_encoded, typed,
         },
         readers::Readers,
+        sender_check::SenderCheck,
         snapshot::SnapshotData,
     },
     types::{
@@ -414,7 +415,7 @@ impl Applied {
             command => self.change_system(id, command)?,
         };
         let encode =
-            |response| encode_system_response(response).map_err(|error| not_encoded(id.index, &error));
+            |response| SystemResponse::encode(response).map_err(|error| not_encoded(id.index, &error));
         Ok(Answer {
             reply: encode(&response)?,
             digested: response.without_texts().as_ref().map(encode).transpose()?,

@@ -13,8 +13,8 @@ use rivven_kv::{KvStore, Refusal};
 use rivven_raft_proto::{
     ApplyCtx, ClientLimits, RIVVEN_FEATURE, RefoundingCause, StateMachine,
     command::{OWN_LEASES_LEVEL, decode_exact},
-    machine::{key_not_granted, not_allowed},
-    system::{Features, Needs, Reply, encode_response},
+    machine::not_allowed,
+    system::{Features, Needs, Reply},
 };
 use rivven_transport_rpc::identity::{KeyGrants, Role};
 
@@ -142,8 +142,8 @@ impl<S: StateMachine> ErasedMachine for Typed<S> {
         });
         let response = response.map_err(|cause| at(index, &cause))?;
         let digested = S::without_texts(&response);
-        let digested = digested.as_ref().map(encode_response).transpose();
-        match (encode_response(&response), digested) {
+        let digested = digested.as_ref().map(Reply::encode_response).transpose();
+        match (Reply::encode_response(&response), digested) {
             (Ok(reply), Ok(digested)) => Ok(Answer { reply, digested }),
             // The command was applied. An error here would stop every node, and again after each restart.
             (Err(error), _) | (_, Err(error)) => {
@@ -314,4 +314,12 @@ pub(crate) fn contain<T>(call: impl FnOnce() -> T) -> Result<T, String> {
             .or_else(|| panic.downcast_ref::<String>().map(String::as_str));
         format!("the state machine panicked: {}", text.unwrap_or("no message"))
     })
+}
+
+/// Refusal of an action on keys that the caller's certificate does not grant.
+fn key_not_granted(keys: &KeyGrants) -> Refusal {
+    let message = format!(
+        "the certificate of this client allows no more than: {keys}; use those keys, or another certificate"
+    );
+    Refusal::new("key-not-granted", message)
 }

@@ -11,16 +11,13 @@ use std::{
 
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use openraft_rt_tokio::TokioWatchReceiver;
-use rivven_raft_proto::{
-    error::Down,
-    system::membership::{Exclusion, MemberRefusal},
-};
+use rivven_raft_proto::{error::Down, system::membership::MemberRefusal};
 use rivven_transport_rpc::Claim;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
 use super::{Leadership, RaftStatus, Role, quorum::LastQuorum};
-use crate::{snapshots::SnapshotState, types::RaftMetrics};
+use crate::{snapshots::SnapshotState, state::sender_check::Exclusion, types::RaftMetrics};
 
 /// Cause and remedy in the status of a node during a refill.
 const REFILLING: &str = "its log was damaged and may lack acknowledged entries, so it takes no part in \

@@ -2,7 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rivven_raft::{ApplyCtx, Fabric, KvCommand, KvStore, RaftNode, StateMachine};
+use rivven_raft::{
+    ApplyCtx, Fabric, KvCommand, KvStore, RaftNode, StateMachine, internal::ClusterHooks as _,
+};
 
 use crate::common::*;
 

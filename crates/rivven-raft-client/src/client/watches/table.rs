@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_kv::{ChangePosition, KeyRange, KvAnswer, Refusal};
-use rivven_raft_proto::watch::wire::{MAX_PER_CALL, Wanted, WatchResults};
+use rivven_raft_proto::watch::wire::{Wanted, WatchPoll, WatchResults};
 use tokio::sync::watch;
 
 /// State of a request for changes.
@@ -59,7 +59,7 @@ impl Table {
 
     /// Whether a request waits to be sent. Ended watches wait for the next call, unless there are many.
     pub(super) fn has_news(&self) -> bool {
-        !self.unsent.is_empty() || self.ended.len() >= MAX_PER_CALL
+        !self.unsent.is_empty() || self.ended.len() >= WatchPoll::MAX_WATCHES
     }
 
     /// Whether the session has no watches, not even ended ones.
@@ -69,10 +69,12 @@ impl Table {
 
     /// Wanted and ended watches for the call `number`. Ended ones go first, because they count towards the quota.
     pub(super) fn send(&mut self, number: u64) -> (Vec<Wanted>, Vec<u64>) {
-        let ended = (0..MAX_PER_CALL).map_while(|_| self.ended.pop_first()).collect();
+        let ended = (0..WatchPoll::MAX_WATCHES)
+            .map_while(|_| self.ended.pop_first())
+            .collect();
         let mut wanted = Vec::new();
         while self.ended.is_empty()
-            && wanted.len() < MAX_PER_CALL
+            && wanted.len() < WatchPoll::MAX_WATCHES
             && let Some(request) = self.unsent.pop_first().and_then(|id| self.requests.get_mut(&id))
         {
             request.sent = Some(number);

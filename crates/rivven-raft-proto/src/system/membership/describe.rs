@@ -4,31 +4,33 @@ use std::time::Duration;
 
 use rivven_types::NodeId;
 
-use super::{MemberInfo, MemberStanding, MembershipEvent, MembershipView, Policy, View, next};
+use super::{MemberInfo, MemberStanding, MembershipEvent, MembershipView, Policy, View};
 
-/// Describes `view`, as of the leader's term and the index of the membership in the log.
-pub fn describe(
-    view: &View,
-    policy: &Policy,
-    (term, index): (u64, u64),
-    events: Vec<MembershipEvent>,
-) -> MembershipView {
-    let next = next(view, policy);
-    let in_log = view.members.keys().copied();
-    let others = view.records.iter().map(|(node, _)| node);
-    let mut members: Vec<NodeId> = in_log.chain(others).collect();
-    members.sort_unstable();
-    members.dedup();
-    MembershipView {
-        leader: view.leader,
-        term,
-        index,
-        members: members.into_iter().map(|node| info(view, policy, node)).collect(),
-        removed: view.records.removed(),
-        quorum: view.quorum(&view.voters(), policy),
-        next: next.step,
-        holds: next.holds,
-        events,
+impl View {
+    /// Describes the membership, as of the leader's term and the index of the membership in the log.
+    pub fn describe(
+        &self,
+        policy: &Policy,
+        (term, index): (u64, u64),
+        events: Vec<MembershipEvent>,
+    ) -> MembershipView {
+        let next = self.next(policy);
+        let in_log = self.members.keys().copied();
+        let others = self.records.iter().map(|(node, _)| node);
+        let mut members: Vec<NodeId> = in_log.chain(others).collect();
+        members.sort_unstable();
+        members.dedup();
+        MembershipView {
+            leader: self.leader,
+            term,
+            index,
+            members: members.into_iter().map(|node| info(self, policy, node)).collect(),
+            removed: self.records.removed(),
+            quorum: self.quorum(&self.voters(), policy),
+            next: next.step,
+            holds: next.holds,
+            events,
+        }
     }
 }
 

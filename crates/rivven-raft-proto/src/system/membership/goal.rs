@@ -16,10 +16,6 @@ use super::{
     quorum::{Loss, QuorumState},
 };
 
-/// Maximum number of voters, regardless of the configured target. Each voter adds a disk that a majority may have to
-/// wait for.
-pub const MAX_VOTERS: usize = 9;
-
 type Voters = BTreeSet<NodeId>;
 
 /// Returns the next change of voters. Changes that are blocked are added to `holds`.
@@ -164,7 +160,7 @@ impl VoterSelection<'_> {
     }
 
     /// Number of voters to aim for: the largest odd number within the target, or two if there is no third
-    /// node. Learners with the role `voter` count beyond the target, up to [`MAX_VOTERS`].
+    /// node. Learners with the role `voter` count beyond the target, up to [`Policy::MAX_VOTERS`].
     ///
     /// A fourth voter tolerates no more failures than three voters do and makes every write wait for one more
     /// disk, so it stays a learner. A second voter adds no fault tolerance, but a second copy of every write.
@@ -174,7 +170,7 @@ impl VoterSelection<'_> {
             .ready_learners
             .iter()
             .filter(|node| self.view.records.role(**node) == MemberRole::Voter);
-        let at_least = (now + ordered.count()).min(MAX_VOTERS.max(now));
+        let at_least = (now + ordered.count()).min(Policy::MAX_VOTERS.max(now));
         let most = self.policy.voter_target.min(now + self.ready_learners.len());
         let even = |count: usize| count.is_multiple_of(2) && count != 2;
         let counts = (now + 1..=most).rev().filter(|count| !even(*count));

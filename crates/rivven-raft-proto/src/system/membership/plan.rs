@@ -21,11 +21,67 @@ pub struct Next {
     pub holds: Vec<StepBlocker>,
 }
 
-/// Computes the next step.
-pub fn next(view: &View, policy: &Policy) -> Next {
-    let mut holds = Vec::new();
-    let step = step(view, policy, &mut holds);
-    Next { step, holds }
+impl View {
+    /// Computes the next step.
+    pub fn next(&self, policy: &Policy) -> Next {
+        let mut holds = Vec::new();
+        let step = step(self, policy, &mut holds);
+        Next { step, holds }
+    }
+
+    /// Computes all steps of a change; without a change, the steps that are already pending.
+    ///
+    /// `forced` is the reason to continue although the group then tolerates no further failure.
+    ///
+    /// # Errors
+    /// The change is not possible or not safe.
+    pub fn plan(
+        &self,
+        policy: &Policy,
+        change: Option<MemberChange>,
+        forced: Option<&str>,
+    ) -> Result<(MembershipPlan, Option<MemberCommand>), MemberRefusal> {
+        let mut model = self.clone();
+        let mut command = None;
+        if let Some(change) = change {
+            let written = self::command(self, policy, change, forced)?;
+            model
+                .records
+                .apply(written.clone())
+                .map_err(MemberRefusal::Refused)?;
+            command = Some(written);
+        }
+        let waits = model.next(policy).holds;
+        assume_caught_up(&mut model, policy);
+        let mut steps = Vec::new();
+        let last = loop {
+            let next = model.next(policy);
+            let Some(step) = next.step.filter(|_| steps.len() < MAX_STEPS) else {
+                break next;
+            };
+            steps.push(step);
+            model = model.after(step, policy);
+        };
+        if let Some(change) = change {
+            refuse(&last.holds, change)?;
+        }
+        // Learners that lag at the start are reported, although the plan assumes that they catch up.
+        let mut holds = last.holds;
+        holds.extend(
+            waits
+                .into_iter()
+                .filter(|hold| matches!(hold, StepBlocker::CatchingUp { .. })),
+        );
+        let plan = MembershipPlan {
+            steps,
+            holds,
+            voters_before: self.voters(),
+            voters_after: model.voters(),
+            before: self.quorum(&self.voters(), policy),
+            after: model.quorum(&model.voters(), policy),
+        };
+        Ok((plan, command))
+    }
 }
 
 fn step(view: &View, policy: &Policy, holds: &mut Vec<StepBlocker>) -> Option<MemberStep> {
@@ -202,60 +258,6 @@ pub(crate) fn command(
             forced: forced.map(str::to_owned),
         },
     })
-}
-
-/// Computes all steps of a change; without a change, the steps that are already pending.
-///
-/// `forced` is the reason to continue although the group then tolerates no further failure.
-///
-/// # Errors
-/// The change is not possible or not safe.
-pub fn plan(
-    view: &View,
-    policy: &Policy,
-    change: Option<MemberChange>,
-    forced: Option<&str>,
-) -> Result<(MembershipPlan, Option<MemberCommand>), MemberRefusal> {
-    let mut model = view.clone();
-    let mut command = None;
-    if let Some(change) = change {
-        let written = self::command(view, policy, change, forced)?;
-        model
-            .records
-            .apply(written.clone())
-            .map_err(MemberRefusal::Refused)?;
-        command = Some(written);
-    }
-    let waits = next(&model, policy).holds;
-    assume_caught_up(&mut model, policy);
-    let mut steps = Vec::new();
-    let last = loop {
-        let next = next(&model, policy);
-        let Some(step) = next.step.filter(|_| steps.len() < MAX_STEPS) else {
-            break next;
-        };
-        steps.push(step);
-        model = model.after(step, policy);
-    };
-    if let Some(change) = change {
-        refuse(&last.holds, change)?;
-    }
-    // Learners that lag at the start are reported, although the plan assumes that they catch up.
-    let mut holds = last.holds;
-    holds.extend(
-        waits
-            .into_iter()
-            .filter(|hold| matches!(hold, StepBlocker::CatchingUp { .. })),
-    );
-    let plan = MembershipPlan {
-        steps,
-        holds,
-        voters_before: view.voters(),
-        voters_after: model.voters(),
-        before: view.quorum(&view.voters(), policy),
-        after: model.quorum(&model.voters(), policy),
-    };
-    Ok((plan, command))
 }
 
 /// Sets the lag of live learners to 0, because a plan assumes that they catch up.

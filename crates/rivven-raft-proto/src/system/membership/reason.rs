@@ -9,33 +9,35 @@ use super::{MemberRole, MemberStep, MembershipEventKind, Policy, View};
 /// Change of one member by a step, with its reason.
 pub(crate) type ReasonedChange = (NodeId, MembershipEventKind, String);
 
-/// Members that `step` adds, removes, promotes or demotes. `view` is the state that the step was decided on.
-pub fn changes(step: MemberStep, view: &View, policy: &Policy) -> Vec<ReasonedChange> {
-    use MembershipEventKind::{Added, Demoted, Promoted, Removed};
-    let loses = |node: NodeId| why_lost(view, policy, node);
-    let promoted = |node: NodeId| match view.records.role(node) {
-        MemberRole::Voter => "it has the role `voter`".to_owned(),
-        _ => "the cluster needs another voter".to_owned(),
-    };
-    match step {
-        MemberStep::FinishChange => {
-            let none = BTreeSet::new();
-            let (before, after) = (view.configs.first().unwrap_or(&none), view.voters());
-            let reason = || "an earlier leader began this".to_owned();
-            let promoted = after.difference(before).map(|node| (*node, Promoted, reason()));
-            let demoted = before.difference(&after).map(|node| (*node, Demoted, reason()));
-            promoted.chain(demoted).collect()
+impl View {
+    /// Members that `step` adds, removes, promotes or demotes. This view is the state that the step was decided on.
+    pub fn changes(&self, step: MemberStep, policy: &Policy) -> Vec<ReasonedChange> {
+        use MembershipEventKind::{Added, Demoted, Promoted, Removed};
+        let loses = |node: NodeId| why_lost(self, policy, node);
+        let promoted = |node: NodeId| match self.records.role(node) {
+            MemberRole::Voter => "it has the role `voter`".to_owned(),
+            _ => "the cluster needs another voter".to_owned(),
+        };
+        match step {
+            MemberStep::FinishChange => {
+                let none = BTreeSet::new();
+                let (before, after) = (self.configs.first().unwrap_or(&none), self.voters());
+                let reason = || "an earlier leader began this".to_owned();
+                let promoted = after.difference(before).map(|node| (*node, Promoted, reason()));
+                let demoted = before.difference(&after).map(|node| (*node, Demoted, reason()));
+                promoted.chain(demoted).collect()
+            }
+            MemberStep::AddLearner { node } => vec![(node, Added, "it asked to join".to_owned())],
+            MemberStep::Promote { node } => vec![(node, Promoted, promoted(node))],
+            MemberStep::Demote { node } => vec![(node, Demoted, loses(node))],
+            MemberStep::Exchange { promote, demote } => vec![
+                (promote, Promoted, format!("it takes the place of node {demote}")),
+                (demote, Demoted, loses(demote)),
+            ],
+            MemberStep::RemoveLearner { node } => vec![(node, Removed, loses(node))],
+            // These change no rights.
+            MemberStep::Bind { .. } | MemberStep::HandOver { .. } | MemberStep::Forget { .. } => Vec::new(),
         }
-        MemberStep::AddLearner { node } => vec![(node, Added, "it asked to join".to_owned())],
-        MemberStep::Promote { node } => vec![(node, Promoted, promoted(node))],
-        MemberStep::Demote { node } => vec![(node, Demoted, loses(node))],
-        MemberStep::Exchange { promote, demote } => vec![
-            (promote, Promoted, format!("it takes the place of node {demote}")),
-            (demote, Demoted, loses(demote)),
-        ],
-        MemberStep::RemoveLearner { node } => vec![(node, Removed, loses(node))],
-        // These change no rights.
-        MemberStep::Bind { .. } | MemberStep::HandOver { .. } | MemberStep::Forget { .. } => Vec::new(),
     }
 }
 
@@ -64,7 +66,7 @@ mod tests {
     };
 
     fn told(step: MemberStep, view: &View) -> Vec<String> {
-        let changes = changes(step, view, &POLICY).into_iter();
+        let changes = view.changes(step, &POLICY).into_iter();
         let text = |(node, kind, reason)| format!("{node} {kind:?}: {reason}");
         changes.map(text).collect()
     }

@@ -153,16 +153,16 @@ pub enum MemberCommand {
     },
 }
 
-/// Longest reason of a forced change, in bytes.
-pub const MAX_REASON_BYTES: usize = 256;
-
 impl MemberCommand {
+    /// Longest reason of a forced change, in bytes.
+    pub const MAX_REASON_BYTES: usize = 256;
+
     /// Refuses texts that are too long, both before the proposal and when the command is applied.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         let (text, limit, what) = match self {
             Self::Join(join) => (Some(&join.zone), MAX_ZONE_BYTES, "zone"),
             Self::Leave { forced, .. } | Self::Replace { forced, .. } => {
-                (forced.as_ref(), MAX_REASON_BYTES, "reason")
+                (forced.as_ref(), Self::MAX_REASON_BYTES, "reason")
             }
             Self::Order { .. } | Self::Welcome { .. } | Self::Forget { .. } => return Ok(()),
         };
@@ -185,6 +185,7 @@ pub struct Records {
 }
 
 impl Records {
+    /// Record of the node, if it has one.
     pub fn get(&self, node: NodeId) -> Option<&MemberRecord> {
         self.members.get(&node)
     }
@@ -197,6 +198,7 @@ impl Records {
         self.get(node).map_or(MemberRole::Auto, MemberRecord::role)
     }
 
+    /// Priority of the node for leadership.
     pub fn priority(&self, node: NodeId) -> u16 {
         self.get(node).map_or(DEFAULT_PRIORITY, |record| record.priority)
     }
@@ -220,7 +222,8 @@ impl Records {
         self.removed.contains(&node)
     }
 
-    pub(crate) fn removed(&self) -> BTreeSet<NodeId> {
+    /// Ids of removed nodes.
+    pub fn removed(&self) -> BTreeSet<NodeId> {
         self.removed.iter().copied().collect()
     }
 
@@ -228,11 +231,13 @@ impl Records {
         self.fenced.contains(&instance)
     }
 
-    pub(crate) fn fenced(&self) -> BTreeSet<InstanceId> {
+    /// Fenced data directories.
+    pub fn fenced(&self) -> BTreeSet<InstanceId> {
         self.fenced.iter().copied().collect()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// Number of records.
+    pub fn count(&self) -> usize {
         self.members.len()
     }
 
@@ -259,7 +264,10 @@ impl Records {
     }
 
     /// Applies a command. A refused command changes nothing.
-    pub(crate) fn apply(&mut self, command: MemberCommand) -> Result<(), Refusal> {
+    ///
+    /// # Errors
+    /// The command is invalid, or the records do not allow it.
+    pub fn apply(&mut self, command: MemberCommand) -> Result<(), Refusal> {
         command.check()?;
         match command {
             MemberCommand::Join(join) => {
@@ -367,7 +375,7 @@ impl Records {
             return Err(Refusal::new("instance-fenced", message));
         }
         match self.get(node).and_then(|record| record.instance) {
-            Some(known) if known != instance => Err(other_instance(node, known, instance)),
+            Some(known) if known != instance => Err(Self::other_instance(node, known, instance)),
             Some(_) | None => Ok(()),
         }
     }
@@ -386,16 +394,16 @@ impl Records {
             drop_oldest(&mut self.fenced);
         }
     }
-}
 
-/// Refusal of a known node id with another data directory: its log and its vote are lost.
-pub(crate) fn other_instance(node: NodeId, known: InstanceId, found: InstanceId) -> Refusal {
-    let message = format!(
-        "node {node} is a member with the data directory {known}, and comes with {found}: a node that forgot \
-         its log and its vote could split the cluster. If the disk is lost: `rivven-node member replace \
-         {node}`; if not, start the node with the directory that it had"
-    );
-    Refusal::new("instance-differs", message)
+    /// Refusal of a known node id with another data directory: its log and its vote are lost.
+    pub fn other_instance(node: NodeId, known: InstanceId, found: InstanceId) -> Refusal {
+        let message = format!(
+            "node {node} is a member with the data directory {known}, and comes with {found}: a node that forgot \
+             its log and its vote could split the cluster. If the disk is lost: `rivven-node member replace \
+             {node}`; if not, start the node with the directory that it had"
+        );
+        Refusal::new("instance-differs", message)
+    }
 }
 
 fn drop_oldest<T>(remembered: &mut VecDeque<T>) {

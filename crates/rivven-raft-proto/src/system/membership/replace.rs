@@ -4,7 +4,7 @@
 use rivven_kv::Refusal;
 use rivven_types::{InstanceId, NodeId};
 
-use super::{MemberChange, MemberRefusal, Policy, Replace, View, plan, record::other_instance};
+use super::{MemberChange, MemberRefusal, Policy, Records, Replace, View};
 
 /// Reason why the leader does not replace a member automatically.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,45 +19,49 @@ pub enum NotReplaceable {
     Refused(#[from] MemberRefusal),
 }
 
-/// Whether the leader may fence the data directory that `node` is bound to, because the node presents another
-/// one.
-///
-/// This is as safe as an operator's command: a node with an empty disk only counts after the group has
-/// committed its new membership. The leader cannot tell a lost disk from a second process that was started by
-/// mistake, nor foresee further failures. The old data directory must therefore be silent, and all other
-/// voters must be live.
-///
-/// # Errors
-/// The reason why an operator must decide.
-pub fn may_replace(view: &View, policy: &Policy, node: NodeId) -> Result<(), NotReplaceable> {
-    if policy.replace != Replace::Auto {
-        return Err(NotReplaceable::NotAllowed);
+impl NotReplaceable {
+    /// Refusal sent to a member that presents `found` and is bound to `bound`.
+    pub fn refusal(
+        &self,
+        policy: &Policy,
+        (node, bound, found): (NodeId, InstanceId, InstanceId),
+    ) -> Refusal {
+        let refusal = Records::other_instance(node, bound, found);
+        match policy.replace {
+            Replace::Refuse => refusal,
+            Replace::Auto => {
+                let message = format!("{}. It is not replaced automatically: {self}", refusal.message);
+                Refusal::new(refusal.code.as_str(), message)
+            }
+        }
     }
-    if view.silence(node) <= policy.silence {
-        return Err(NotReplaceable::OldInstanceLive);
-    }
-    let voters = view.configs.iter().flatten().copied();
-    let mut others = voters.filter(|other| *other != node);
-    if let Some(silent) = others.find(|other| !view.lives(*other, policy)) {
-        return Err(NotReplaceable::VoterSilent(silent));
-    }
-    plan(view, policy, Some(MemberChange::Replace { node }), None)?;
-    Ok(())
 }
 
-/// Refusal sent to a member that presents `found` and is bound to `bound`.
-pub fn refusal(
-    policy: &Policy,
-    (node, bound, found): (NodeId, InstanceId, InstanceId),
-    why: &NotReplaceable,
-) -> Refusal {
-    let refusal = other_instance(node, bound, found);
-    match policy.replace {
-        Replace::Refuse => refusal,
-        Replace::Auto => {
-            let message = format!("{}. It is not replaced automatically: {why}", refusal.message);
-            Refusal::new(refusal.code.as_str(), message)
+impl View {
+    /// Whether the leader may fence the data directory that `node` is bound to, because the node presents another
+    /// one.
+    ///
+    /// This is as safe as an operator's command: a node with an empty disk only counts after the group has
+    /// committed its new membership. The leader cannot tell a lost disk from a second process that was started by
+    /// mistake, nor foresee further failures. The old data directory must therefore be silent, and all other
+    /// voters must be live.
+    ///
+    /// # Errors
+    /// The reason why an operator must decide.
+    pub fn may_replace(&self, policy: &Policy, node: NodeId) -> Result<(), NotReplaceable> {
+        if policy.replace != Replace::Auto {
+            return Err(NotReplaceable::NotAllowed);
         }
+        if self.silence(node) <= policy.silence {
+            return Err(NotReplaceable::OldInstanceLive);
+        }
+        let voters = self.configs.iter().flatten().copied();
+        let mut others = voters.filter(|other| *other != node);
+        if let Some(silent) = others.find(|other| !self.lives(*other, policy)) {
+            return Err(NotReplaceable::VoterSilent(silent));
+        }
+        self.plan(policy, Some(MemberChange::Replace { node }), None)?;
+        Ok(())
     }
 }
 
@@ -77,19 +81,19 @@ mod tests {
     }
 
     fn why(view: &View, policy: &Policy, node: NodeId) -> String {
-        may_replace(view, policy, node).unwrap_err().to_string()
+        view.may_replace(policy, node).unwrap_err().to_string()
     }
 
     #[test]
     fn a_lost_disk_is_replaced_while_every_other_voter_answers() {
         for lost in [Life::Silent, Life::Dead] {
             assert_eq!(
-                may_replace(&group(&[1, 2, 3], &[]).with(3, lost), &auto(), 3),
+                group(&[1, 2, 3], &[]).with(3, lost).may_replace(&auto(), 3),
                 Ok(())
             );
         }
         assert_eq!(
-            may_replace(&group(&[1, 2], &[3]).with(3, Life::Dead), &auto(), 3),
+            group(&[1, 2], &[3]).with(3, Life::Dead).may_replace(&auto(), 3),
             Ok(()),
             "a learner has nothing that the group counts on"
         );
@@ -98,13 +102,13 @@ mod tests {
     #[test]
     fn no_node_is_replaced_if_the_policy_forbids_it() {
         let view = group(&[1, 2, 3], &[]).with(3, Life::Dead);
-        assert_eq!(may_replace(&view, &POLICY, 3), Err(NotReplaceable::NotAllowed));
+        assert_eq!(view.may_replace(&POLICY, 3), Err(NotReplaceable::NotAllowed));
     }
 
     #[test]
     fn a_directory_that_was_heard_of_a_moment_ago_is_not_given_up() {
         assert_eq!(
-            may_replace(&group(&[1, 2, 3], &[]), &auto(), 3),
+            group(&[1, 2, 3], &[]).may_replace(&auto(), 3),
             Err(NotReplaceable::OldInstanceLive)
         );
     }
@@ -114,15 +118,8 @@ mod tests {
         let view = group(&[1, 2, 3, 4, 5], &[])
             .with(3, Life::Dead)
             .with(4, Life::Silent);
-        assert_eq!(
-            may_replace(&view, &auto(), 3),
-            Err(NotReplaceable::VoterSilent(4))
-        );
-        let refused = refusal(
-            &auto(),
-            (3, instance(3, 0), instance(3, 1)),
-            &NotReplaceable::VoterSilent(4),
-        );
+        assert_eq!(view.may_replace(&auto(), 3), Err(NotReplaceable::VoterSilent(4)));
+        let refused = NotReplaceable::VoterSilent(4).refusal(&auto(), (3, instance(3, 0), instance(3, 1)));
         assert_eq!(refused.code.as_str(), "instance-differs");
         assert!(
             refused.message.contains("member replace 3"),
@@ -132,7 +129,7 @@ mod tests {
         assert!(refused.message.contains("voter 4"), "{}", refused.message);
         let quorumless = group(&[1, 2, 3], &[]).with(2, Life::Dead).with(3, Life::Dead);
         assert_eq!(
-            may_replace(&quorumless, &auto(), 3),
+            quorumless.may_replace(&auto(), 3),
             Err(NotReplaceable::VoterSilent(2))
         );
     }
@@ -151,7 +148,7 @@ mod tests {
             forced: None,
         };
         // A leaving member can be replaced as well; it does not come back.
-        assert_eq!(may_replace(&view.told(leaves), &auto(), 3), Ok(()));
+        assert_eq!(view.told(leaves).may_replace(&auto(), 3), Ok(()));
         assert!(why(&group(&[1, 2, 3], &[]), &auto(), 9).contains("not a member"));
     }
 }

@@ -123,7 +123,7 @@ pub(super) fn prefers(view: View, node: NodeId, wanted: u16) -> View {
 /// Applies all steps. Returns them and the resulting view.
 pub(super) fn settle(mut view: View) -> (Vec<MemberStep>, View) {
     let mut steps = Vec::new();
-    while let Some(step) = next(&view, &POLICY).step {
+    while let Some(step) = view.next(&POLICY).step {
         steps.push(step);
         view = view.after(step, &POLICY);
         assert!(steps.len() < 1_000, "no end: {steps:?}");

@@ -78,6 +78,12 @@ pub struct Policy {
     pub replace: Replace,
 }
 
+impl Policy {
+    /// Maximum number of voters, regardless of the configured target. Each voter adds a disk that a majority may have
+    /// to wait for.
+    pub const MAX_VOTERS: usize = 9;
+}
+
 /// State on which all membership decisions are based.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {

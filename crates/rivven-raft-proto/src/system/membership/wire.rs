@@ -1,78 +1,11 @@
-//! Messages between nodes about the membership.
+//! The membership as the leader reports it.
 
 use std::collections::BTreeSet;
 
-use rivven_transport_rpc::methods;
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    JoinRequest, Joiner, MemberChange, MemberRefusal, MemberRole, MemberStep, MembershipPlan, QuorumState,
-    StepBlocker,
-};
-
-/// Size limit in bytes of an answer. Fits a group of the largest size with the longest host and zone names.
-const MAX_ANSWER_BYTES: usize = 256 << 10;
-
-/// Size limit in bytes of a request.
-const MAX_ASK_BYTES: usize = 4 << 10;
-
-methods! {
-    /// Asks the leader for the membership or for a change of it.
-    pub AskMembership = 0x0130, "raft.membership", Client, MAX_ASK_BYTES => MAX_ANSWER_BYTES, (WireAsk, Joiner) => WireAnswer;
-    /// Notifies a node that it was removed. Accepted only from the leader that the node follows.
-    pub RemovedNotice = 0x0131, "raft.removed", Control, 0 => 0, () => ();
-}
-
-/// Request about the membership, which the leader answers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WireAsk {
-    /// Asks for the members.
-    View,
-    /// Asks for the steps of a change, without making it.
-    Plan {
-        /// The change; `None` for the steps that are pending.
-        change: Option<MemberChange>,
-        /// Reason for overriding the safety checks.
-        force: Option<String>,
-    },
-    /// Makes a change.
-    Change {
-        /// The change.
-        change: MemberChange,
-        /// Reason for overriding the safety checks.
-        force: Option<String>,
-    },
-    /// A node asks to join.
-    Join(JoinRequest),
-    /// `Join`, forwarded by a member that has verified the sender.
-    ForwardedJoin(JoinRequest),
-}
-
-/// Answer to a [`WireAsk`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WireAnswer {
-    /// The members.
-    View(Box<MembershipView>),
-    /// Steps of the change.
-    Plan(Box<MembershipPlan>),
-    /// The node is registered with this data directory.
-    Joined,
-    /// The request was refused, and nothing has changed.
-    Refused(MemberRefusal),
-    /// The request was not processed.
-    NotLeader {
-        /// Leader that the asked node follows, if any.
-        leader: Option<NodeId>,
-    },
-    /// The request was not processed: the new leader has not applied all earlier commits yet.
-    NotSettled,
-    /// The change may or may not be in the log.
-    Unknown {
-        /// Reason, for people.
-        cause: String,
-    },
-}
+use super::{MemberRole, MemberStep, QuorumState, StepBlocker};
 
 /// Current state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -159,14 +92,5 @@ impl MembershipView {
     #[must_use]
     pub fn member(&self, node: NodeId) -> Option<&MemberInfo> {
         self.members.iter().find(|member| member.node == node)
-    }
-
-    /// Whether the plan waits for `node` to catch up.
-    #[doc(hidden)]
-    pub fn catches_up(&self, node: NodeId) -> bool {
-        let catches_up = |hold: &StepBlocker| matches!(hold, StepBlocker::CatchingUp { .. });
-        self.holds
-            .iter()
-            .any(|hold| catches_up(hold) && hold.node() == Some(node))
     }
 }

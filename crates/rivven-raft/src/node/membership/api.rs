@@ -9,15 +9,22 @@ use rivven_raft_proto::{
     MemberError, MemberOptions, StateMachine,
     error::{Down, leader_replaced, not_leader},
     system::membership::{
-        AskMembership, JoinRequest, Joiner, MAX_REASON_BYTES, MemberChange, MemberRefusal, MemberRole,
-        MembershipPlan, MembershipView, StepBlocker, WireAnswer, WireAsk,
+        JoinRequest, MemberChange, MemberCommand, MemberRefusal, MemberRole, MembershipPlan, MembershipView,
+        StepBlocker,
     },
 };
 use rivven_transport_rpc::{CallCtx, Outcome, Transport};
 use rivven_types::{InstanceId, NodeId};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::{RaftNode, Refusal, node::Inner};
+use crate::{
+    RaftNode, Refusal,
+    node::Inner,
+    wire::{
+        joiner::Joiner,
+        membership::{AskMembership, WireAnswer, WireAsk},
+    },
+};
 
 /// Time limit for an answer of the leader. A change has to be committed within it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -200,8 +207,11 @@ fn unexpected(answer: &WireAnswer) -> MemberError {
 }
 
 fn check_reason(force: Option<&String>) -> Result<(), MemberRefusal> {
-    if force.is_some_and(|reason| reason.is_empty() || reason.len() > MAX_REASON_BYTES) {
-        let message = format!("the reason to force a change has 1 to {MAX_REASON_BYTES} bytes");
+    if force.is_some_and(|reason| reason.is_empty() || reason.len() > MemberCommand::MAX_REASON_BYTES) {
+        let message = format!(
+            "the reason to force a change has 1 to {} bytes",
+            MemberCommand::MAX_REASON_BYTES
+        );
         return Err(MemberRefusal::Refused(Refusal::new(
             "member-text-too-long",
             message,
@@ -260,7 +270,7 @@ impl Inner {
                 // A failed query is repeated: the change itself is committed.
                 match timeout_at(deadline, self.membership()).await {
                     Ok(Ok(view)) => {
-                        finished = view.next.is_none() && !view.catches_up(change.node());
+                        finished = view.next.is_none() && !catches_up(&view, change.node());
                         holds = view.holds;
                     }
                     // This node was the one to be removed, and has been notified.
@@ -356,4 +366,10 @@ fn attempt(asked: NodeId, answer: WireAnswer) -> Attempt<Answer> {
         WireAnswer::Unknown { cause } => Attempt::Ended(Err(MemberError::Unknown { cause })),
         answer => Attempt::Ended(Ok(answer)),
     }
+}
+
+/// Whether the plan waits for `node` to catch up.
+fn catches_up(view: &MembershipView, node: NodeId) -> bool {
+    let mut holds = view.holds.iter();
+    holds.any(|hold| matches!(hold, StepBlocker::CatchingUp { .. }) && hold.node() == Some(node))
 }

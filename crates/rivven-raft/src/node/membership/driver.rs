@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
 
@@ -18,20 +18,20 @@ use rivven_raft_proto::{
     system::{
         SystemCommand, SystemResponse,
         membership::{
-            Health, MemberCommand, MemberStep, MemberView, Next, Policy, Preference, RemovedNotice,
-            SenderCheck, StepBlocker, View, WireAnswer, changes, next,
+            Health, MemberCommand, MemberStep, MemberView, Next, Policy, Preference, StepBlocker, View,
         },
     },
 };
-use rivven_transport_rpc::{CallCtx, Transport};
+use rivven_transport_rpc::{CallCtx, Transport, internal::lock};
 use rivven_types::{Backoff, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     core::{CoreHandle, CoreSlot, factory::CoreFactory, hand_over::hand_over},
-    state::applied::Shared,
+    state::{applied::Shared, sender_check::SenderCheck},
     status::StatusSource,
     types::{LogId, Member, RaftMetrics, term_of},
+    wire::membership::{RemovedNotice, WireAnswer},
 };
 
 /// Interval at which the leader checks for a pending step.
@@ -168,7 +168,7 @@ impl Driver {
                 .follows(leader.filter(|leader| *leader != self.node_id));
             return StepOutcome::Idle;
         };
-        let Next { step, holds } = next(&view, &self.policy);
+        let Next { step, holds } = view.next(&self.policy);
         self.log_holds(logged, holds);
         // The preference is updated in every iteration, but leadership moves only if no other step is
         // pending.
@@ -213,7 +213,7 @@ impl Driver {
             true => ObservedResult::Applied(None),
             false => ObservedResult::Unknown,
         };
-        for (node, change, reason) in changes(step, view, &self.policy) {
+        for (node, change, reason) in view.changes(step, &self.policy) {
             let (change, reason) = (&change, &*reason);
             self.report(OwnChange::Member { node, change, reason }, result);
         }
@@ -221,7 +221,7 @@ impl Driver {
 
     fn preference(&self) -> MutexGuard<'_, Preference> {
         // Poisoning is harmless: every call leaves the preference consistent.
-        self.preference.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.preference)
     }
 
     /// Takes over the data directories of the newest membership, and marks this node as removed once most of
@@ -303,7 +303,7 @@ impl Driver {
 
     /// Start of this node's leadership in `term`; `None` if it does not lead.
     fn leading_since(&self, term: Option<u64>) -> Option<Instant> {
-        let mut leading = self.leading.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leading = lock(&self.leading);
         let Some(term) = term else {
             *leading = None;
             return None;

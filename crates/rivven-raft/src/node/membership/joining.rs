@@ -8,14 +8,19 @@ use std::{
 use rivven_kv::Refusal;
 use rivven_raft_proto::{
     MemberError, MemberRefusal, StartError, StateMachine,
-    system::membership::{DEFAULT_PRIORITY, JoinRequest, Joiner, MemberRole, WireAsk},
+    system::membership::{DEFAULT_PRIORITY, JoinRequest, MemberRole},
 };
 use rivven_transport_rpc::LocalIdentity;
 use rivven_types::{Backoff, NodeId, PeerAddr};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::api::{ask_to_join_as, joined};
-use crate::{RaftNode, fabric::fabric_addr, node::Inner};
+use crate::{
+    RaftNode,
+    fabric::fabric_addr,
+    node::Inner,
+    wire::{joiner::Joiner, membership::WireAsk},
+};
 
 /// Delay between attempts: doubles from the first value up to the second.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));

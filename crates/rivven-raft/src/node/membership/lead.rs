@@ -7,14 +7,18 @@ use rivven_raft_proto::{
         SystemResponse,
         membership::{
             JoinRequest, MAX_PRIORITY, MemberChange, MemberCommand, MemberRefusal, MembershipEventKind,
-            MembershipView, View, WireAnswer, WireAsk, describe, may_replace, plan, refusal,
+            MembershipView, View,
         },
     },
 };
 use rivven_types::InstanceId;
 
 use super::driver::{Basis, Driver};
-use crate::{Refusal, metrics::MEMBERS_REFUSED};
+use crate::{
+    Refusal,
+    metrics::MEMBERS_REFUSED,
+    wire::membership::{WireAnswer, WireAsk},
+};
 
 impl Driver {
     /// Answers a request as the leader.
@@ -36,7 +40,7 @@ impl Driver {
         };
         match ask {
             WireAsk::View => WireAnswer::View(Box::new(self.view(&view, &basis))),
-            WireAsk::Plan { change, force } => match plan(&view, &self.policy, *change, force.as_deref()) {
+            WireAsk::Plan { change, force } => match view.plan(&self.policy, *change, force.as_deref()) {
                 Ok((plan, _)) => WireAnswer::Plan(Box::new(plan)),
                 Err(refusal) => WireAnswer::Refused(refusal),
             },
@@ -54,7 +58,7 @@ impl Driver {
     }
 
     async fn change(&self, view: &View, change: MemberChange, force: Option<&str>) -> WireAnswer {
-        let (plan, command) = match plan(view, &self.policy, Some(change), force) {
+        let (plan, command) = match view.plan(&self.policy, Some(change), force) {
             Ok(planned) => planned,
             Err(refusal) => return WireAnswer::Refused(refusal),
         };
@@ -100,8 +104,8 @@ impl Driver {
         lost: InstanceId,
     ) -> Result<View, WireAnswer> {
         let (node, found) = (request.node, request.instance);
-        may_replace(view, &self.policy, node).map_err(|why| {
-            let refusal = refusal(&self.policy, (node, lost, found), &why);
+        view.may_replace(&self.policy, node).map_err(|why| {
+            let refusal = why.refusal(&self.policy, (node, lost, found));
             WireAnswer::Refused(MemberRefusal::Refused(refusal))
         })?;
         tracing::warn!(
@@ -160,7 +164,7 @@ impl Driver {
     /// Builds the public view of the membership.
     fn view(&self, view: &View, basis: &Basis) -> MembershipView {
         let position = (basis.term, basis.membership.map_or(0, |id| id.index));
-        describe(view, &self.policy, position, self.shared.journal().events())
+        view.describe(&self.policy, position, self.shared.journal().events())
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_kv::{ChangePosition, KvAnswer, KvQuery, KvStore, Refusal};
-use rivven_raft_proto::watch::wire::{MAX_WAIT, Wanted, WatchResults, fits};
+use rivven_raft_proto::watch::wire::{Wanted, WatchPoll, WatchResults};
 use rivven_transport_rpc::internal::lock;
 use tokio::{sync::watch, time::Instant};
 
@@ -17,7 +17,7 @@ use super::{
 };
 
 /// Time after its last call at which a session ends.
-const SESSION_TTL: Duration = MAX_WAIT.saturating_mul(2);
+const SESSION_TTL: Duration = WatchPoll::MAX_WAIT.saturating_mul(2);
 
 /// Size in bytes at which an answer takes no further result.
 const ANSWER_BYTES: usize = 1 << 20;
@@ -169,7 +169,7 @@ impl Session {
         if let Some(watch) = watches.get_mut(&id) {
             watch.wanted = Some(from);
         } else {
-            if !fits(&range) {
+            if !WatchPoll::may_carry(&range) {
                 return Err(Refusal::new(
                     "malformed-request",
                     "the range of the watch is longer than any key",

@@ -7,7 +7,7 @@ fn steps(view: View) -> Vec<MemberStep> {
 }
 
 fn asked(view: &View, change: MemberChange) -> Result<MembershipPlan, MemberRefusal> {
-    plan(view, &POLICY, Some(change), None).map(|(plan, _)| plan)
+    view.plan(&POLICY, Some(change), None).map(|(plan, _)| plan)
 }
 
 fn code(view: &View, change: MemberChange) -> String {
@@ -58,7 +58,7 @@ fn who_lacks_much_or_observes_does_not_vote() {
     let view = group(&[1, 2], &[]).with(3, Life::Behind);
     assert_eq!(steps(view.clone()), []);
     assert_eq!(
-        next(&view, &POLICY).holds,
+        view.next(&POLICY).holds,
         [StepBlocker::CatchingUp {
             node: 3,
             lag: Some(1_000)
@@ -130,10 +130,7 @@ fn the_dead_are_replaced_by_who_stands_by_and_not_before_their_time() {
     );
     let view = group(&[1, 2, 3], &[]).with(3, Life::Dead);
     assert_eq!(steps(view.clone()), []);
-    assert_eq!(
-        next(&view, &POLICY).holds,
-        [StepBlocker::NoReplacement { node: 3 }]
-    );
+    assert_eq!(view.next(&POLICY).holds, [StepBlocker::NoReplacement { node: 3 }]);
 }
 
 #[test]
@@ -181,7 +178,7 @@ fn a_removed_leader_first_hands_over_then_gives_up_its_vote() {
 #[test]
 fn every_plan_shows_the_voters_before_and_after() {
     let check = |view: &View, change, before, after| {
-        let (plan, _) = plan(view, &POLICY, Some(change), Some("by name")).unwrap();
+        let (plan, _) = view.plan(&POLICY, Some(change), Some("by name")).unwrap();
         let shown = |quorum: QuorumState| (quorum.voters, quorum.live, quorum.needed);
         assert_eq!(
             (shown(plan.before), shown(plan.after)),
@@ -210,7 +207,9 @@ fn a_removal_that_no_further_failure_would_survive_needs_a_reason() {
     let refused = asked(&view, remove).unwrap_err();
     assert_eq!((refused.code(), refused.can_force()), ("loses-tolerance", true));
     assert!(refused.to_string().contains("2 of 2 voters live"), "{refused}");
-    let (plan, _) = plan(&view, &POLICY, Some(remove), Some("the host is sold")).unwrap();
+    let (plan, _) = view
+        .plan(&POLICY, Some(remove), Some("the host is sold"))
+        .unwrap();
     assert_eq!(plan.voters_after, set(&[1, 2]));
     // Removing a dead voter reduces nothing.
     let view = group(&[1, 2, 3], &[]).with(3, Life::Silent);
@@ -219,7 +218,7 @@ fn a_removal_that_no_further_failure_would_survive_needs_a_reason() {
     let view = group(&[1, 2, 3], &[]).with(2, Life::Silent);
     let refused = asked(&view, remove).unwrap_err();
     assert_eq!((refused.code(), refused.can_force()), ("loses-quorum", false));
-    let forced = super::plan(&view, &POLICY, Some(remove), Some("by name")).unwrap_err();
+    let forced = view.plan(&POLICY, Some(remove), Some("by name")).unwrap_err();
     assert_eq!(forced.code(), "loses-quorum");
 }
 
@@ -237,7 +236,7 @@ fn a_lost_disk_is_shut_out_and_its_successor_starts_as_a_learner() {
         lag: Some(0),
         proven: Some(instance(3, 1)),
     };
-    let differs = next(&view, &POLICY);
+    let differs = view.next(&POLICY);
     assert_eq!(differs.step, None);
     assert!(matches!(
         differs.holds[..],
@@ -253,7 +252,7 @@ fn a_lost_disk_is_shut_out_and_its_successor_starts_as_a_learner() {
         matches!(refused, Err(refusal) if refusal.code == "instance-differs" && refusal.message.contains("member replace 3"))
     );
 
-    let (plan, command) = plan(&view, &POLICY, Some(replace), None).unwrap();
+    let (plan, command) = view.plan(&POLICY, Some(replace), None).unwrap();
     assert_eq!(
         plan.steps,
         [
@@ -294,13 +293,9 @@ fn a_removed_id_stays_out_until_it_is_let_in_with_another_disk() {
     assert_eq!(view.records.removed(), set(&[4]));
     let refused = view.records.clone().apply(join(4, 1, "", MemberRole::Auto));
     assert!(matches!(refused, Err(refusal) if refusal.code == "member-removed"));
-    let (plan, command) = plan(
-        &view,
-        &POLICY,
-        Some(MemberChange::Add { node: 4, role: None }),
-        None,
-    )
-    .unwrap();
+    let (plan, command) = view
+        .plan(&POLICY, Some(MemberChange::Add { node: 4, role: None }), None)
+        .unwrap();
     assert_eq!(
         (plan.steps, plan.holds),
         (vec![], vec![StepBlocker::Awaited { node: 4 }])
@@ -330,7 +325,7 @@ fn a_change_that_a_leader_left_half_done_is_ended_before_anything_else() {
     let mut view = group(&[1, 2, 3], &[]).with(4, Life::Silent);
     view.configs = vec![set(&[1, 2]), set(&[1, 4])];
     assert!(matches!(
-        next(&view, &POLICY).holds[..],
+        view.next(&POLICY).holds[..],
         [StepBlocker::NoQuorum { .. }]
     ));
 }
@@ -350,8 +345,8 @@ fn members_that_never_said_are_bound_to_the_disk_they_come_with() {
         bound: false,
         ..POLICY
     };
-    assert_eq!(next(&view, &memory).step, None);
-    let refused = plan(&view, &memory, Some(MemberChange::Replace { node: 3 }), None);
+    assert_eq!(view.next(&memory).step, None);
+    let refused = view.plan(&memory, Some(MemberChange::Replace { node: 3 }), None);
     assert_eq!(refused.unwrap_err().code(), "member-not-bound");
 }
 

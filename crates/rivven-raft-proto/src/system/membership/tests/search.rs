@@ -66,7 +66,7 @@ fn checked(view: &View, step: MemberStep) -> View {
 /// Applies all steps. After each one, any live voter may become the leader.
 fn follow(mut view: View, choose: &mut dyn FnMut(usize) -> usize) -> View {
     let mut steps = Vec::new();
-    while let Some(step) = next(&view, &POLICY).step {
+    while let Some(step) = view.next(&POLICY).step {
         steps.push(step);
         assert!(steps.len() < 200, "no end: {steps:?}");
         view = checked(&view, step);
@@ -79,7 +79,7 @@ fn follow(mut view: View, choose: &mut dyn FnMut(usize) -> usize) -> View {
             view.leader = *heir;
         }
     }
-    assert_eq!(next(&view, &POLICY).step, None, "a fixpoint");
+    assert_eq!(view.next(&POLICY).step, None, "a fixpoint");
     view
 }
 
@@ -119,7 +119,7 @@ fn small_groups_come_to_rest_with_their_quorum_whatever_is_asked() {
                     follow(view.clone(), &mut |_| usize::MAX);
                     for change in changes(u64::from(size)) {
                         asked += 1;
-                        let Ok((plan, Some(command))) = plan(&view, &POLICY, Some(change), None) else {
+                        let Ok((plan, Some(command))) = view.plan(&POLICY, Some(change), None) else {
                             refused += 1;
                             continue;
                         };
@@ -242,7 +242,7 @@ proptest! {
             });
             // In the end, only permitted nodes vote, unless the quorum depends on another one.
             for node in end.voters() {
-                let held = next(&end, &POLICY).holds.iter().any(|hold| {
+                let held = end.next(&POLICY).holds.iter().any(|hold| {
                     hold.node() == Some(node) || matches!(hold, StepBlocker::NoQuorum { .. })
                 });
                 prop_assert!(end.may_vote(node) || held, "{node}: {end:?}");
@@ -254,7 +254,7 @@ proptest! {
     fn the_plan_is_what_is_then_done(nodes in nodes(), node in 1..10_u64, kind in 0..4_usize) {
         if let Some(view) = arrange(&nodes, false) {
             let change = changes(node)[usize::try_from(node - 1).unwrap() * 4 + kind];
-            if let Ok((plan, Some(command))) = plan(&view, &POLICY, Some(change), None) {
+            if let Ok((plan, Some(command))) = view.plan(&POLICY, Some(change), None) {
                 let mut view = view.told(command);
                 catch_up(&mut view);
                 let (steps, end) = settle(view);

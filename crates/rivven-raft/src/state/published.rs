@@ -1,48 +1,43 @@
 //! Numbers of the applied state that are read without waiting for it.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
-use super::System;
-use crate::ClientLimits;
+use rivven_raft_proto::{ClientLimits, system::System};
+use rivven_transport_rpc::internal::lock;
 
 /// Numbers as of the last applied batch.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Numbers {
+pub(crate) struct Numbers {
     /// Finalised level of the feature `rivven`.
-    pub rivven_level: u32,
+    pub(crate) rivven_level: u32,
     /// Number of open sessions.
-    pub sessions: usize,
+    pub(crate) sessions: usize,
     /// Number of members, including those that were added and have not joined.
-    pub members: usize,
+    pub(crate) members: usize,
     /// Number of restores and recoveries in this history.
-    pub refoundings: u64,
+    pub(crate) refoundings: u64,
     /// Limits of each client.
-    pub client_limits: ClientLimits,
+    pub(crate) client_limits: ClientLimits,
 }
 
 /// Numbers that are replaced after each batch.
 #[derive(Debug, Default)]
-pub struct Published(Mutex<Numbers>);
+pub(crate) struct Published(Mutex<Numbers>);
 
 impl Published {
     /// Replaces the numbers with those of `system`.
-    pub fn set(&self, system: &System, client_limits: ClientLimits) {
-        *self.lock() = Numbers {
+    pub(crate) fn set(&self, system: &System, client_limits: ClientLimits) {
+        *lock(&self.0) = Numbers {
             rivven_level: system.features.rivven_level(),
             sessions: system.sessions.lens().0,
-            members: system.members.len(),
+            members: system.members.count(),
             refoundings: system.refoundings.count(),
             client_limits,
         };
     }
 
     /// Latest numbers.
-    pub fn get(&self) -> Numbers {
-        *self.lock()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Numbers> {
-        // The value is replaced as a whole.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn get(&self) -> Numbers {
+        *lock(&self.0)
     }
 }

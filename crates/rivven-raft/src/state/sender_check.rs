@@ -5,16 +5,15 @@ use std::{
     sync::Mutex,
 };
 
+use rivven_raft_proto::system::membership::Records;
 use rivven_transport_rpc::{CallError, Caller, Rejection, identity::Role, internal::lock};
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::watch;
 
-use super::{Records, record::other_instance};
-
 /// Data directories that members must present, and nodes that are refused. Shared by the client side, the
 /// server side and the state machine.
 #[derive(Debug, Default)]
-pub struct SenderCheck {
+pub(crate) struct SenderCheck {
     /// Data directory of each member, from the newest membership in the log.
     bound: Mutex<BTreeMap<NodeId, InstanceId>>,
     /// Removed nodes and fenced data directories as of the last applied entry.
@@ -25,7 +24,7 @@ pub struct SenderCheck {
 
 /// Reason why the members refuse a node for good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exclusion {
+pub(crate) enum Exclusion {
     /// Its id was removed.
     Removed,
     /// Its id is a member with another data directory.
@@ -34,7 +33,7 @@ pub enum Exclusion {
 
 /// Removed nodes and fenced data directories.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Blocked {
+pub(crate) struct Blocked {
     pub(crate) removed: BTreeSet<NodeId>,
     pub(crate) fenced: BTreeSet<InstanceId>,
     /// Last leader that this node has followed since its start.
@@ -47,7 +46,7 @@ impl Blocked {
     /// This node's applied state may be outdated: a removed node may have been readmitted and may lead by
     /// now. Nobody is therefore refused until a leader is known, and the current leader never is, because a
     /// quorum elected it.
-    pub fn refused(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn refused(&self) -> BTreeSet<NodeId> {
         let Some(leader) = self.leader else {
             return BTreeSet::new();
         };
@@ -63,13 +62,13 @@ impl Blocked {
 
 impl SenderCheck {
     /// Sets the leader that this node follows.
-    pub fn set_leader(&self, leader: NodeId) {
+    pub(crate) fn set_leader(&self, leader: NodeId) {
         self.blocked
             .send_if_modified(|blocked| blocked.leader.replace(leader) != Some(leader));
     }
 
     /// Sets the data directory that the membership binds `node` to.
-    pub fn bind(&self, node: NodeId, instance: Option<InstanceId>) {
+    pub(crate) fn bind(&self, node: NodeId, instance: Option<InstanceId>) {
         let mut bound = lock(&self.bound);
         match instance {
             Some(instance) => bound.insert(node, instance),
@@ -84,18 +83,18 @@ impl SenderCheck {
     ///
     /// # Errors
     /// The peer was removed, or has another data directory than the member with its id.
-    pub fn check_peer(&self, node: NodeId, proven: Option<InstanceId>) -> Result<(), String> {
+    pub(crate) fn check_peer(&self, node: NodeId, proven: Option<InstanceId>) -> Result<(), String> {
         let bound = lock(&self.bound).get(&node).copied();
         match (bound, proven) {
             (Some(bound), Some(found)) if bound != found => {
-                Err(other_instance(node, bound, found).to_string())
+                Err(Records::other_instance(node, bound, found).to_string())
             }
             _ => Ok(()),
         }
     }
 
     /// Takes over removed nodes and fenced data directories from the member records.
-    pub fn update(&self, records: &Records) {
+    pub(crate) fn update(&self, records: &Records) {
         self.blocked.send_modify(|blocked| {
             blocked.removed = records.removed();
             blocked.fenced = records.fenced();
@@ -103,12 +102,12 @@ impl SenderCheck {
     }
 
     /// Returns a watch that fires on every change of the member records.
-    pub fn watch(&self) -> watch::Receiver<Blocked> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Blocked> {
         self.blocked.subscribe()
     }
 
     /// Whether the node is removed or the data directory fenced, in the state that this node has applied.
-    pub fn is_blocked(&self, node: NodeId, instance: InstanceId) -> bool {
+    pub(crate) fn is_blocked(&self, node: NodeId, instance: InstanceId) -> bool {
         let blocked = self.blocked.borrow();
         blocked.removed.contains(&node) || blocked.fenced.contains(&instance)
     }
@@ -117,7 +116,7 @@ impl SenderCheck {
     ///
     /// # Errors
     /// The peer was removed, or has another data directory than the member with its id.
-    pub fn check_caller(&self, caller: &Caller) -> Result<(), Rejection> {
+    pub(crate) fn check_caller(&self, caller: &Caller) -> Result<(), Rejection> {
         if caller.role != Some(Role::Node) {
             return Ok(());
         }
@@ -139,7 +138,7 @@ impl SenderCheck {
     }
 
     /// Records from a failed call whether the peer refuses this node as removed.
-    pub fn record_failure(&self, peer: NodeId, error: &CallError) {
+    pub(crate) fn record_failure(&self, peer: NodeId, error: &CallError) {
         let exclusion = match error {
             CallError::Removed { .. } => Some(Exclusion::Removed),
             CallError::Rejected(rejection) => match rejection.code.as_str() {
@@ -157,14 +156,14 @@ impl SenderCheck {
     }
 
     /// Records an answer: the peer does not refuse this node, or no longer does since its readmission.
-    pub fn record_answer(&self, peer: NodeId) {
+    pub(crate) fn record_answer(&self, peer: NodeId) {
         lock(&self.refused_by).remove(&peer);
     }
 
     /// Reason why more than half of `others` refuse this node, if they do.
     ///
     /// A single peer is not enough: its state may be older than this node's readmission.
-    pub fn exclusion(&self, others: &BTreeSet<NodeId>) -> Option<Exclusion> {
+    pub(crate) fn exclusion(&self, others: &BTreeSet<NodeId>) -> Option<Exclusion> {
         let refused_by = lock(&self.refused_by);
         let reasons: Vec<_> = others.iter().filter_map(|peer| refused_by.get(peer)).collect();
         // The directory of a removed node is fenced too, and a peer that knows no leader names only that.
@@ -180,15 +179,29 @@ impl SenderCheck {
 
 #[cfg(test)]
 mod tests {
+    use rivven_raft_proto::{DEFAULT_PRIORITY, JoinRequest, MemberRole, system::membership::MemberCommand};
     use rivven_transport_rpc::PeerIdentity;
     use rivven_types::BootEpoch;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::system::membership::{
-        MemberCommand, MemberRole,
-        tests::{instance, join},
-    };
+
+    fn instance(node: NodeId, disk: u8) -> InstanceId {
+        let mut bytes = [disk; 16];
+        bytes[..8].copy_from_slice(&node.to_le_bytes());
+        InstanceId::from_random(bytes)
+    }
+
+    fn join(node: NodeId) -> MemberCommand {
+        MemberCommand::Join(JoinRequest {
+            node,
+            instance: instance(node, 0),
+            addr: format!("node{node}:9093").parse().unwrap(),
+            zone: String::new(),
+            role: MemberRole::Auto,
+            priority: DEFAULT_PRIORITY,
+        })
+    }
 
     fn peer(node: NodeId, disk: u8) -> Caller {
         let peer = PeerIdentity {
@@ -220,7 +233,7 @@ mod tests {
     #[test]
     fn a_removed_caller_is_refused_unless_it_may_lead() {
         let (check, mut records) = (SenderCheck::default(), Records::default());
-        records.apply(join(1, 0, "", MemberRole::Auto)).unwrap();
+        records.apply(join(1)).unwrap();
         records.apply(MemberCommand::Forget { node: 1 }).unwrap();
         check.update(&records);
         assert_eq!(

@@ -1,12 +1,11 @@
 //! Feature levels of a node that asks to join. The group refuses it if it lacks a finalised level.
 
 use rivven_kv::Refusal;
-use serde::{Deserialize, Deserializer, Serialize};
-
-use crate::{
+use rivven_raft_proto::{
     RIVVEN_FEATURE, RIVVEN_LEVEL,
     system::{Features, Levels},
 };
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// Size limit in bytes of feature names in a request. With more, the application's features are left out.
 const MAX_NAMES_BYTES: usize = 2 << 10;
@@ -14,7 +13,7 @@ const MAX_NAMES_BYTES: usize = 2 << 10;
 /// Feature levels of a node that asks to join. Appended to its request; the first release neither writes nor reads
 /// them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Joiner {
+pub(crate) struct Joiner {
     levels: Levels,
     /// True if `levels` is complete, so that a missing feature is not supported. Otherwise the support for
     /// application features is unknown.
@@ -23,7 +22,7 @@ pub struct Joiner {
 
 impl Joiner {
     /// Levels of this release, without those of the application.
-    pub fn of_release() -> Self {
+    pub(crate) fn of_release() -> Self {
         Self {
             levels: Levels::from([(RIVVEN_FEATURE.to_owned(), RIVVEN_LEVEL)]),
             whole: false,
@@ -31,7 +30,7 @@ impl Joiner {
     }
 
     /// Levels of a node that supports these.
-    pub fn of_node(supported: &Levels) -> Self {
+    pub(crate) fn of_node(supported: &Levels) -> Self {
         let levels = supported.clone();
         if levels.keys().map(String::len).sum::<usize>() > MAX_NAMES_BYTES {
             return Self::of_release();
@@ -43,7 +42,7 @@ impl Joiner {
     ///
     /// # Errors
     /// The node lacks a finalised feature level.
-    pub fn check(&self, features: &Features) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, features: &Features) -> Result<(), Refusal> {
         for (feature, level) in features.finalized() {
             let supported = self.levels.get(feature).copied();
             let Some(supported) = supported.or(self.whole.then_some(0)).filter(|own| own < level) else {
