@@ -10,6 +10,7 @@ mod error;
 mod load;
 mod schema;
 pub mod settings;
+mod shareable;
 #[cfg(test)]
 mod tests;
 pub mod validate;

@@ -166,13 +166,18 @@ impl Visit for Collect {
 
 /// Configuration as YAML, in the order of the schema.
 pub(super) fn to_yaml(config: &ClusterConfig) -> String {
+    settings_to_yaml(settings(config))
+}
+
+/// YAML of `settings`, which are in the order of the schema.
+pub(super) fn settings_to_yaml(settings: Vec<(Path, Written)>) -> String {
     let mut out = String::new();
     let mut line = |depth: usize, text: &str| {
         let indent = 2 * depth;
         out.push_str(&format!("{:indent$}{text}\n", ""));
     };
     let mut open: Vec<&str> = Vec::new();
-    for (mut path, value) in settings(config) {
+    for (mut path, value) in settings {
         // Releases without a section refuse its name, so it is written only with a value.
         if matches!(value, Written::Absent) {
             continue;

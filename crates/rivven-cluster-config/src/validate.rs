@@ -23,6 +23,7 @@ use super::{
     error::ConfigError,
     schema,
     settings::{ClusterConfig, Renewal},
+    shareable,
 };
 use crate::{
     Found,
@@ -158,6 +159,8 @@ pub struct CheckedConfig {
     pub virtual_nodes: u32,
     /// Replicas of a topic that names no number.
     pub replication_factor: u16,
+    /// Effective settings that may leave the node, as YAML.
+    pub shareable_yaml: String,
 }
 
 impl CheckedConfig {
@@ -180,6 +183,7 @@ impl CheckedConfig {
         let issuer = check.issuer(&full)?;
         let backup = check.backup(&full)?;
         let audit = check.audit(&full)?;
+        let shareable_yaml = shareable::to_yaml(&full);
         let data_dir = full.data_dir.unwrap_or_default();
         let millis = |value: Option<u64>| Duration::from_millis(value.unwrap_or_default());
         Ok(Self {
@@ -233,6 +237,7 @@ impl CheckedConfig {
                 .replication_factor
                 .try_into()
                 .unwrap_or(MAX_REPLICATION_FACTOR),
+            shareable_yaml,
         })
     }
 

@@ -1,6 +1,7 @@
 //! `Cluster::health`: asks every member for a report, and judges the health of the whole cluster by the answers.
 
 mod credentials;
+mod debug_info;
 mod finding;
 mod findings;
 mod group;
@@ -13,6 +14,7 @@ mod tests;
 mod types;
 mod users;
 
+pub use self::debug_info::{DebugInfo, NodeDebugInfo, debug_info, serve_config};
 pub use self::types::{
     ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
 };

@@ -10,7 +10,8 @@ pub mod monitor;
 pub mod node_health;
 
 pub use cluster_health::{
-    ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
+    ClusterHealth, DebugInfo, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeDebugInfo,
+    NodeHealth, PartitionHealth,
 };
 pub use doctor::Diagnosis;
 pub use monitor::{

@@ -168,8 +168,8 @@ pub mod lifecycle {
 /// Findings of [`Cluster::health`], checks, measurements and traces.
 pub mod monitoring {
     pub use rivven_cluster_health::{
-        ClusterWatch, Diagnosis, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, Measurements,
-        NodeHealth, PartitionCounts, PartitionHealth,
+        ClusterWatch, DebugInfo, Diagnosis, FailureLimit, FailureTolerance, HealthFinding, HealthProblem,
+        Measurements, NodeDebugInfo, NodeHealth, PartitionCounts, PartitionHealth,
     };
     pub use rivven_cluster_runtime::{
         Check, ClientUse, HealthState, Problem, ProblemKind, Resources, TotalUse,

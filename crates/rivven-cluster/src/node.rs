@@ -25,7 +25,11 @@ use rivven_cluster_controller::{
     registration::{self, DataPlaneKind},
     shutdown::hand_over,
 };
-use rivven_cluster_health::{cluster_health::Reporter, doctor::Instruments, monitor::Monitor};
+use rivven_cluster_health::{
+    cluster_health::{self, Reporter},
+    doctor::Instruments,
+    monitor::Monitor,
+};
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
     AuditLog, StartError, backup, bootstrap,
@@ -192,6 +196,7 @@ impl LocalNode {
         gossip_keys::serve(&self.router, keys, raft);
         authorities::serve(&self.router, &self.tokens, tasks);
         observe::serve(&self.router, &self.peers);
+        cluster_health::serve_config(&self.router, &self.monitor);
         self.plane().inspect(|host| host.serve(&self.router));
         tasks.spawn(gossip_keys::follow(Arc::clone(&keys.keyring), Arc::clone(raft)));
         if let Some(founding) = context.founders.accepted() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{ClusterStatus, FeatureLevels, Member};
+use rivven_cluster::{ClusterStatus, FeatureLevels, Member, monitoring::DebugInfo};
 
 use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
 use crate::api::{
@@ -44,6 +44,10 @@ pub(crate) fn health(_: &mut Params<'_>) -> Prepared<HealthBody> {
 
 pub(crate) fn doctor(_: &mut Params<'_>) -> Prepared<DiagnosisBody> {
     answer(async |api| Ok(api.cluster.doctor().await))
+}
+
+pub(crate) fn debug_info(_: &mut Params<'_>) -> Prepared<DebugInfo> {
+    answer(async |api| Ok(api.cluster.debug_info().await))
 }
 
 /// Members according to gossip.

@@ -2,7 +2,7 @@
 //! this table.
 
 use hyper::Method;
-use rivven_cluster::{RebalanceAction, TrustChange};
+use rivven_cluster::{RebalanceAction, TrustChange, monitoring::DebugInfo};
 use serde_json::Value;
 
 use super::{endpoint::Endpoint, route::Route, schema::Described as _};
@@ -83,6 +83,8 @@ endpoints! {
     /// Take measurements on all nodes, and list what to correct.
     // Every node writes to its disk for it.
     DOCTOR: GET "/v1/doctor", Manage, () => DiagnosisBody, cluster::doctor;
+    /// Collect the health report and the configuration of every node.
+    DEBUG: GET "/v1/debug", Manage, () => DebugInfo, cluster::debug_info;
     /// List the finalised feature levels, and those that each member supports.
     FEATURES: GET "/v1/features", View, () => FeaturesBody, cluster::features;
     /// Finalise a feature level that every member supports.

@@ -48,6 +48,7 @@ fn a_request_needs_the_permission_for_its_effect() {
         ("DELETE /v1/members/4?plan=false", P::Manage, ""),
         ("DELETE /v1/members/4?revoke=true", P::Administer, ""),
         ("DELETE /v1/members/4?revoke=true&plan=true", P::View, ""),
+        ("GET /v1/debug", P::Manage, ""),
         ("POST /v1/leader/transfer?to=2", P::Manage, ""),
         ("DELETE /v1/tokens/ci", P::Administer, ""),
     ] {

@@ -216,7 +216,7 @@ impl Reporter {
 
     /// Report for another node, which takes a late answer for a failure. It uses the newest summary of the partitions
     /// that it gets, and always has its own.
-    async fn report_in_time(&self, monitor: &Monitor) -> NodeReport {
+    pub(super) async fn report_in_time(&self, monitor: &Monitor) -> NodeReport {
         let mut report = Self::without_partitions(monitor).await;
         let partitions = timeout(SCAN_TIMEOUT, self.partitions(monitor, &[])).await;
         report.partitions = partitions.unwrap_or_default();

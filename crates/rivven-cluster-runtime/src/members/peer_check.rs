@@ -32,7 +32,7 @@ use crate::{
 
 /// Methods that pass between any two nodes: they change no history, and serve to find and report a difference, or to
 /// get a certificate.
-const UNCHECKED: [&str; 10] = [
+const UNCHECKED: [&str; 11] = [
     "cluster.greet",
     "cluster.introduce",
     "cluster.found",
@@ -40,6 +40,7 @@ const UNCHECKED: [&str; 10] = [
     "cluster.ping",
     "cluster.clock",
     "cluster.health",
+    "cluster.config",
     "cluster.issuer",
     "join",
     "renew",

@@ -1,6 +1,6 @@
 //! Methods of [`Cluster`] that judge the whole cluster.
 
-use rivven_cluster_health::{ClusterHealth, Diagnosis, cluster_health, doctor};
+use rivven_cluster_health::{ClusterHealth, DebugInfo, Diagnosis, cluster_health, doctor};
 
 use crate::Cluster;
 
@@ -37,5 +37,14 @@ impl Cluster {
     /// meanwhile.
     pub async fn doctor(&self) -> Diagnosis {
         doctor::doctor(&self.0.monitor, &self.0.reporter, &self.0.instruments).await
+    }
+
+    /// Health report and effective configuration of every member, for a bug report. Contains no secrets, and no keys or
+    /// values.
+    ///
+    /// Asks all members at the same time, for at most 3 s, and needs no quorum. Members that do not answer are listed
+    /// with the cause.
+    pub async fn debug_info(&self) -> DebugInfo {
+        cluster_health::debug_info(&self.0.monitor, &self.0.reporter).await
     }
 }

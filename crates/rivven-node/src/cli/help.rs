@@ -7,7 +7,7 @@ use clap::Command;
 /// Commands by task, in the order of the help. A command that is not listed appears under "More".
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Run nodes", &["run", "config", "cert", "demo"]),
-    ("See how the cluster is", &["status", "doctor"]),
+    ("See how the cluster is", &["status", "doctor", "debug"]),
     (
         "Change the cluster",
         &[
@@ -72,6 +72,14 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("doctor", &["doctor", "doctor -o json"]),
+    (
+        "debug",
+        &[
+            "debug",
+            "debug --out incident.tar",
+            "debug --out - > incident.tar",
+        ],
+    ),
     ("member list", &["member list -o wide"]),
     ("member add", &["member add 4 --role observer"]),
     ("member remove", &["member remove 4 --plan", "member remove 4"]),

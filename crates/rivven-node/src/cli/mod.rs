@@ -56,6 +56,7 @@ use self::{
     },
     status::{
         StatusArgs,
+        debug::{self, DebugArgs},
         doctor::{self, DoctorArgs},
     },
     store::StoreCommand,
@@ -108,6 +109,11 @@ enum Command {
     Status(StatusArgs),
     /// Measure disks, network, clocks and settings of all nodes, and say what to correct.
     Doctor(DoctorArgs),
+    /// Write the state, versions and settings of all nodes to one archive for a bug report.
+    ///
+    /// The archive contains no secrets, and no keys or values. Needs no quorum: parts that cannot be collected are
+    /// listed with the cause, and the exit code is still 0.
+    Debug(DebugArgs),
     /// Read, write and watch keys as a client of the cluster.
     #[command(subcommand)]
     Kv(KvCommand),
@@ -221,6 +227,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Context(command) => context::run(command, out),
         Command::Status(args) => status::run(&args, out),
         Command::Doctor(args) => doctor::run(&args, out),
+        Command::Debug(args) => debug::run(&args, out),
         Command::Kv(command) => kv::run(command, out),
         Command::Lock(args) => lock::lock(&args, out),
         Command::Election(args) => lock::election(&args, out),

@@ -105,6 +105,14 @@ impl Output {
         }
     }
 
+    /// Output that only formats text for a file: with all columns, and without colours.
+    pub(crate) fn for_file() -> Self {
+        Self {
+            terminal: false,
+            ..Self::stdout(Format::Wide)
+        }
+    }
+
     pub(crate) const fn is_terminal(&self) -> bool {
         self.terminal
     }

@@ -1,5 +1,6 @@
 //! `rivven-node status`: health of the whole cluster, from any node that answers.
 
+pub(crate) mod debug;
 pub(crate) mod doctor;
 mod health;
 mod node;

@@ -11,7 +11,7 @@ use rivven_admin::{
     NodesBody, PlanBody, QuotasBody, REVISION_HEADER, RebalanceBody, RefoundingsBody, ResumedBody, RingBody,
     SettingsBody, StatusBody, TopicsBody, TransferBody, internal::endpoints,
 };
-use rivven_cluster::NodeId;
+use rivven_cluster::{NodeId, monitoring::DebugInfo};
 
 use super::{
     AdminClient, ClientError, Found, MemberAsk, ReadLevel, exchange::Answer, member::percent_encoded,
@@ -32,6 +32,11 @@ impl AdminClient {
     /// Measurements of all members, and what is wrong with them. Takes up to 6 s.
     pub async fn doctor(&mut self) -> Result<DiagnosisBody, ClientError> {
         self.call(endpoints::DOCTOR).await
+    }
+
+    /// Health report and configuration of every member. Takes up to 3 s.
+    pub(crate) async fn debug_info(&mut self) -> Result<DebugInfo, ClientError> {
+        self.call(endpoints::DEBUG).await
     }
 
     /// Returns `true` if the node reports that it is ready to serve. A node that is not ready is no error.

@@ -12,6 +12,7 @@ mod authority;
 mod backup;
 mod bad_input;
 mod commands;
+mod debug;
 mod drain;
 mod drills;
 mod finalize;

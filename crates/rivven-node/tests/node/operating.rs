@@ -44,7 +44,8 @@ fn the_commands_of_the_pages_by_task_work_in_order() {
     ] {
         assert!(shown.contains(entry), "{entry}: {shown}");
     }
-    run("troubleshoot.md", &["rivven-node doctor"]);
+    let shown = run("troubleshoot.md", &["rivven-node doctor", "rivven-node debug"]);
+    assert!(shown.contains("nodes/1/report.json"), "{shown}");
     let shown = run("admin-api.md", &["curl"]);
     assert!(shown.contains("hello"), "{shown}");
 }

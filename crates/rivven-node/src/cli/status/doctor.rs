@@ -1,7 +1,7 @@
 //! `rivven-node doctor`: measures all nodes, and says what to correct.
 
 use clap::Args;
-use rivven_cluster::{HealthFinding, HealthState};
+use rivven_cluster::{Diagnosis, HealthFinding, HealthState};
 
 use super::text::wrapped;
 use crate::cli::{
@@ -24,18 +24,18 @@ pub(crate) struct DoctorArgs {
 pub(crate) fn run(args: &DoctorArgs, out: &mut Output) -> Result<(), Failure> {
     let diagnosis = args.ask.ask(async |client| client.doctor().await)?;
     if !out.json(&diagnosis) {
-        for check in &diagnosis.checks {
-            out.line(line(check));
-        }
-        out.line(format_args!(
-            "measured nodes: {}",
-            joined(&diagnosis.measured, ", ")
-        ));
+        out.line(text(&diagnosis));
     }
     match diagnosis.state {
         HealthState::Healthy => Ok(()),
         HealthState::Degraded | HealthState::Unhealthy => Err(Failure::of_command(1)),
     }
+}
+
+/// Whole output: the result of each check, and the measured nodes.
+pub(super) fn text(diagnosis: &Diagnosis) -> String {
+    let measured = format!("measured nodes: {}", joined(&diagnosis.measured, ", "));
+    joined(diagnosis.checks.iter().map(line).chain([measured]), "\n")
 }
 
 /// Result of a check. The remedy follows on lines of its own.

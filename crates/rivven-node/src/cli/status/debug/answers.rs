@@ -1,0 +1,79 @@
+//! Requests for a debug archive.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use rivven_admin::{
+    DiagnosisBody, FeaturesBody, HealthBody, MembersBody, MembershipBody, NodesBody, SettingsBody, StatusBody,
+};
+use rivven_cluster::monitoring::DebugInfo;
+
+use crate::client::{AdminClient, ClientError};
+
+/// Time limit of the requests, which run in parallel. The doctor is the slowest, with up to 6 s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Answers of the asked node.
+///
+/// The fields are the allow-list of the archive: add only an answer that cannot contain a secret, or a name or value
+/// of the key-value store.
+pub(super) struct Answers {
+    pub(super) status: StatusBody,
+    pub(super) health: Result<HealthBody, ClientError>,
+    pub(super) doctor: Result<DiagnosisBody, ClientError>,
+    pub(super) membership: Result<MembershipBody, ClientError>,
+    pub(super) gossip: Result<MembersBody, ClientError>,
+    pub(super) registrations: Result<NodesBody, ClientError>,
+    pub(super) features: Result<FeaturesBody, ClientError>,
+    pub(super) settings: Result<SettingsBody, ClientError>,
+    pub(super) nodes: Result<DebugInfo, ClientError>,
+}
+
+impl Answers {
+    /// Sends all requests. Fails only if no node answers, or if the caller lacks the permission.
+    pub(super) async fn collect(client: &mut AdminClient) -> Result<Self, ClientError> {
+        // The first request chooses the node for all others. A node answers it without its peers.
+        let status = client.status().await?;
+        let parallel = || client.renew(REQUEST_TIMEOUT);
+        let (health, doctor, membership, gossip, registrations, features, settings, nodes) = tokio::join!(
+            Box::pin(async { parallel().health().await }),
+            Box::pin(async { parallel().doctor().await }),
+            Box::pin(async { parallel().membership().await }),
+            Box::pin(async { parallel().members().await }),
+            Box::pin(async { parallel().nodes().await }),
+            Box::pin(async { parallel().features().await }),
+            Box::pin(async { parallel().settings().await }),
+            Box::pin(async { parallel().debug_info().await }),
+        );
+        Ok(Self {
+            status,
+            health,
+            doctor: permitted(doctor)?,
+            membership,
+            gossip,
+            registrations,
+            features,
+            settings: settings.map(without_application_settings),
+            nodes: permitted(nodes)?,
+        })
+    }
+}
+
+/// Makes a missing permission an error of the whole command.
+fn permitted<T>(answer: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
+    match answer {
+        Err(
+            error @ ClientError::Refused {
+                status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN,
+                ..
+            },
+        ) => Err(error),
+        answer => Ok(answer),
+    }
+}
+
+/// Keeps the settings that the cluster defines. Those of an application (`x-…`) can hold anything.
+fn without_application_settings(mut body: SettingsBody) -> SettingsBody {
+    body.settings.retain(|_, setting| setting.values.is_some());
+    body
+}
