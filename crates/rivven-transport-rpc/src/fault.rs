@@ -366,6 +366,10 @@ impl Network for Faulty {
         self.inner.status(node)
     }
 
+    fn traffic(&self) -> u64 {
+        self.inner.traffic()
+    }
+
     fn link(&self, node: NodeId) -> Option<LinkEstimate> {
         let (mut link, pair) = (self.inner.link(node)?, (self.inner.local().node, node));
         let state = self.layer.lock();

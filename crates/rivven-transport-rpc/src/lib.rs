@@ -24,6 +24,7 @@ pub use fault::{FaultLayer, FaultProfile, FaultStats};
 pub use limits::{
     MAX_CALL_TIME,
     fair::{FairLimit, FairPermit, FairShare, Source},
+    flow::{FlowControl, FlowPermit},
 };
 pub use memory::{LinkProfile, MemoryNetwork, MemoryNetworkError, MemorySocket, MemoryStats};
 pub use method::{Class, Method, MethodSpec, max_body};

@@ -1,6 +1,7 @@
 //! Limits that apply to every network, in memory and over QUIC, so callers get the same errors.
 
 pub(crate) mod fair;
+pub(crate) mod flow;
 pub(crate) mod keyed;
 
 use std::time::Duration;

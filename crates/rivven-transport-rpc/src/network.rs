@@ -111,6 +111,11 @@ pub trait Network: Send + Sync + 'static {
         None
     }
 
+    /// Bytes that this node has sent and received on all connections; 0 if the network does not count them.
+    fn traffic(&self) -> u64 {
+        0
+    }
+
     /// Latest proven identity of a peer, if it was ever connected.
     fn peer(&self, node: NodeId) -> Option<PeerIdentity>;
 
@@ -411,6 +416,12 @@ impl Transport {
     #[must_use]
     pub fn link(&self, node: NodeId) -> Option<LinkEstimate> {
         self.network.link(node)
+    }
+
+    /// See [`Network::traffic`].
+    #[must_use]
+    pub fn traffic(&self) -> u64 {
+        self.network.traffic()
     }
 
     /// Time limit for a small call that `node` answers within `base`: [`LinkEstimate::patience`], or `base` if the

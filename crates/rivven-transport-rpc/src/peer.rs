@@ -61,6 +61,8 @@ pub struct LinkEstimate {
     pub round_trip: Duration,
     /// Rate at which this node can send calls to the peer; `None` if it is unlimited or not measured.
     pub bytes_per_second: Option<u64>,
+    /// Largest UDP payload that is known to pass, in bytes; `None` if it is not measured.
+    pub packet_bytes: Option<u16>,
 }
 
 impl LinkEstimate {
@@ -73,6 +75,7 @@ impl LinkEstimate {
         Self {
             round_trip,
             bytes_per_second,
+            packet_bytes: None,
         }
     }
 

@@ -44,6 +44,7 @@ mod join_server;
 mod keys;
 mod limits;
 mod lookup;
+mod mtu_probe;
 mod network;
 mod outbound;
 mod peer;

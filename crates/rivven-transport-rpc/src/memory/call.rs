@@ -400,6 +400,14 @@ impl Network for MemoryTransport {
         }
     }
 
+    fn traffic(&self) -> u64 {
+        lock(&self.network)
+            .traffic
+            .get(&self.node())
+            .copied()
+            .unwrap_or(0)
+    }
+
     fn link(&self, node: NodeId) -> Option<LinkEstimate> {
         let hub = lock(&self.network);
         let (out, back) = (hub.profile(self.node(), node), hub.profile(node, self.node()));

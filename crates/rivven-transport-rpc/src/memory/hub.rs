@@ -51,6 +51,8 @@ pub(super) struct Hub {
     /// Cancelled to end the calls in flight between two nodes (lower id first) when one denies the other.
     severed: BTreeMap<(NodeId, NodeId), CancellationToken>,
     pub(super) stats: MemoryStats,
+    /// Bytes of the frames from and to each node.
+    pub(super) traffic: BTreeMap<NodeId, u64>,
     /// Time of the first frame, the start of the trace.
     began: Option<Instant>,
 }
@@ -190,6 +192,12 @@ impl Hub {
             SendResult::Arrives { at, again } => (since(at), again.map_or(u64::MAX, since)),
         };
         let len = u64::try_from(frame.len).unwrap_or(u64::MAX);
+        for node in [from, to]
+            .into_iter()
+            .filter(|node| self.endpoints.contains_key(node))
+        {
+            *self.traffic.entry(node).or_default() += len;
+        }
         for word in [
             since(now),
             from,

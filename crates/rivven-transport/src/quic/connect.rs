@@ -22,6 +22,7 @@ use super::{
         DIAL_STAGGER, DIAL_TIMEOUT, FAST_PROBERS, MAX_PEER_ADDRESSES, MAX_PROBE_SLOWDOWN, PROBE_INTERVAL,
         QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
     },
+    mtu_probe,
     peer::Peer,
     route::DialError,
     shared::Shared,
@@ -112,8 +113,19 @@ pub(super) async fn reach_until(
     remote: SocketAddr,
     probes: Option<Duration>,
 ) -> Result<Connection, DialError> {
-    let reached = timeout_at(until, reach(shared, remote, probes)).await;
-    reached.unwrap_or_else(|_| Err(unanswered(shared, remote)))
+    let mut is_mtu_too_small = false;
+    let reached = tokio::select! {
+        biased;
+        reached = timeout_at(until, reach(shared, remote, probes)) => reached.ok(),
+        () = async {
+            is_mtu_too_small = Box::pin(mtu_probe::is_too_small(shared.local_addr, remote)).await;
+            pending().await
+        } => None,
+    };
+    reached.unwrap_or_else(|| match unanswered(shared, remote) {
+        _ if is_mtu_too_small => Err(DialError::Unreachable(mtu_probe::cause(remote))),
+        error => Err(error),
+    })
 }
 
 /// Performs a handshake with the node at `remote`. If `probes` is set, version probes detect that a peer starts

@@ -283,6 +283,11 @@ impl Network for QuicNetwork {
         self.shared.peer(node)?.link()
     }
 
+    fn traffic(&self) -> u64 {
+        let socket = self.shared.standby.upgrade().and_then(|standby| standby.socket());
+        socket.map_or(0, |socket| socket.traffic())
+    }
+
     fn peer(&self, node: NodeId) -> Option<PeerIdentity> {
         self.shared.peer(node)?.identity()
     }

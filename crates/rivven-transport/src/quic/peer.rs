@@ -147,7 +147,9 @@ impl Peer {
         };
         let path = connection.stats().path;
         let rate = u128::from(path.cwnd) * 1_000_000 / path.rtt.as_micros().max(1);
-        Some(LinkEstimate::new(path.rtt, u64::try_from(rate).ok()))
+        let mut link = LinkEstimate::new(path.rtt, u64::try_from(rate).ok());
+        link.packet_bytes = Some(path.current_mtu);
+        Some(link)
     }
 
     pub(super) fn status(&self) -> PeerStatus {

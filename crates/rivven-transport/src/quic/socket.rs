@@ -4,8 +4,11 @@ use std::{
     io::{self, IoSliceMut},
     net::{SocketAddr, UdpSocket},
     pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    task::{Context, Poll, ready},
 };
 
 use arc_swap::ArcSwapOption;
@@ -24,6 +27,8 @@ pub(super) struct Socket {
     duplicate: UdpSocket,
     /// Registration at the other runtime. Used if present.
     replacement: ArcSwapOption<Registration>,
+    /// Bytes sent and received.
+    traffic: AtomicU64,
 }
 
 /// Socket registered at a runtime.
@@ -39,7 +44,13 @@ impl Socket {
             callers: TokioRuntime.wrap_udp_socket(socket)?,
             duplicate,
             replacement: ArcSwapOption::empty(),
+            traffic: AtomicU64::new(0),
         })
+    }
+
+    /// Bytes sent and received.
+    pub(super) fn traffic(&self) -> u64 {
+        self.traffic.load(Ordering::Relaxed)
     }
 
     /// Whether a received packet has not been read yet.
@@ -78,7 +89,10 @@ impl AsyncUdpSocket for Socket {
         match &*self.replacement.load() {
             Some(replacement) => replacement.0.try_send(transmit),
             None => self.callers.try_send(transmit),
-        }
+        }?;
+        self.traffic
+            .fetch_add(transmit.contents.len() as u64, Ordering::Relaxed);
+        Ok(())
     }
 
     fn poll_recv(
@@ -87,10 +101,13 @@ impl AsyncUdpSocket for Socket {
         bufs: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        match &*self.replacement.load() {
+        let count = ready!(match &*self.replacement.load() {
             Some(replacement) => replacement.0.poll_recv(cx, bufs, meta),
             None => self.callers.poll_recv(cx, bufs, meta),
-        }
+        })?;
+        let bytes = meta.iter().take(count).map(|meta| meta.len as u64);
+        self.traffic.fetch_add(bytes.sum(), Ordering::Relaxed);
+        Poll::Ready(Ok(count))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

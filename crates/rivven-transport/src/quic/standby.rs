@@ -127,7 +127,7 @@ impl Standby {
         !self.ended.load(Ordering::Acquire)
     }
 
-    fn socket(&self) -> Option<Arc<Socket>> {
+    pub(super) fn socket(&self) -> Option<Arc<Socket>> {
         self.socket.get()?.upgrade()
     }
 

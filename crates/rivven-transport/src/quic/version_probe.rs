@@ -10,7 +10,10 @@ use std::{net::SocketAddr, time::Duration};
 use bytes::{Buf, BufMut};
 use rivven_crypto::random_bytes;
 use rivven_transport_rpc::connect_udp_from;
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    net::UdpSocket,
+    time::{Instant, timeout_at},
+};
 
 /// Smallest datagram that is answered, in bytes (RFC 9000, section 14.1).
 const LEN: usize = 1_200;
@@ -99,6 +102,28 @@ async fn probe(local: SocketAddr, remote: SocketAddr, interval: Duration) -> Opt
         }
     }
     None
+}
+
+/// Sends `count` probes at `interval`, and returns the number of answers within two further intervals.
+pub(super) async fn count_answers(socket: &UdpSocket, count: u16, interval: Duration) -> u16 {
+    let Ok(ids) = random_bytes().map(Ids) else {
+        return 0;
+    };
+    let (mut answer, mut answers) = ([0; MAX_ANSWER], 0_u16);
+    for number in 0..count + 2 {
+        if number < count {
+            // Fails if the packet is too large, or the port is closed.
+            let _ = socket.send(&ids.packet(number)).await;
+        }
+        let next = Instant::now() + interval;
+        while let Ok(received) = timeout_at(next, socket.recv(&mut answer)).await {
+            let number = received
+                .ok()
+                .and_then(|len| ids.answered_number(answer.get(..len)?));
+            answers = answers.saturating_add(number.is_some().into());
+        }
+    }
+    answers
 }
 
 #[cfg(test)]

@@ -1,0 +1,248 @@
+//! [`FlowControl`]: slows senders of large messages to the rate at which their messages complete.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::{sync::oneshot, time::Instant};
+
+use crate::mutex::lock;
+
+/// Bytes that may be in flight before any has completed.
+const MIN_WINDOW: u64 = 256 << 10;
+
+/// Time for which a waiting message lets later ones pass, for each byte by which it is larger: 4 s for a megabyte.
+const WAIT_PER_BYTE: Duration = Duration::from_micros(4);
+
+/// Time within which completions share one record, which bounds their number.
+const RECORD_TIME: Duration = Duration::from_millis(10);
+
+/// Size of a pause, which no window holds.
+const PAUSE_BYTES: u64 = 1 << 44;
+
+/// Limit of the bytes in flight that follows the speed of links and disks, so that no long queue forms in front of them.
+///
+/// The limit is 256 KiB plus the bytes that have completed within the last `period`. So a queue takes about that long
+/// to drain, and work that completes sooner is hardly limited. One message is always admitted, whatever its size.
+/// Smaller messages pass larger ones for a bounded time. The caller bounds the number of waiting messages.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() {
+/// # async fn replicate(_: &[u8]) {}
+/// # let batch = vec![0; 1 << 20];
+/// let flow = rivven_transport_rpc::FlowControl::default();
+/// let permit = flow.admit(batch.len(), std::time::Duration::from_millis(250)).await;
+/// replicate(&batch).await;
+/// permit.complete();
+/// # }
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct FlowControl(Arc<Mutex<Window>>);
+
+/// Bytes in flight, until this is dropped or [completed](Self::complete).
+#[derive(Debug)]
+#[must_use = "dropping the permit admits the next message"]
+pub struct FlowPermit {
+    flow: FlowControl,
+    bytes: u64,
+    is_complete: bool,
+}
+
+/// Position of a waiting message: its arrival, delayed by its size, and a serial number.
+type Turn = (Instant, u64);
+
+#[derive(Debug, Default)]
+struct Window {
+    in_flight: u64,
+    period: Duration,
+    /// Bytes completed within the period, the oldest first.
+    completed: VecDeque<(Instant, u64)>,
+    waiting: BTreeMap<Turn, (u64, oneshot::Sender<FlowPermit>)>,
+    serial: u64,
+}
+
+impl Window {
+    /// Counts `bytes` as in flight if the limit allows that.
+    fn take(&mut self, bytes: u64, now: Instant) -> bool {
+        let ended = self.completed.partition_point(|(at, _)| *at + self.period < now);
+        self.completed.drain(..ended);
+        let limit = MIN_WINDOW + self.completed.iter().map(|(_, bytes)| bytes).sum::<u64>();
+        let fits = self.in_flight == 0 || self.in_flight.saturating_add(bytes) <= limit;
+        self.in_flight += if fits { bytes } else { 0 };
+        fits
+    }
+
+    fn record(&mut self, bytes: u64, now: Instant) {
+        match self.completed.back_mut() {
+            Some((at, sum)) if now < *at + RECORD_TIME => *sum += bytes,
+            _ => self.completed.push_back((now, bytes)),
+        }
+    }
+}
+
+impl FlowControl {
+    /// Waits until a message of `bytes` may be sent. Choose a `period` above the usual time of one message.
+    ///
+    /// Cancel safe: a dropped call gives up its turn.
+    pub async fn admit(&self, bytes: usize, period: Duration) -> FlowPermit {
+        let (now, size) = (Instant::now(), u32::try_from(bytes).unwrap_or(u32::MAX));
+        let (admit, admitted) = oneshot::channel();
+        let turn = {
+            let mut window = lock(&self.0);
+            window.period = period;
+            if window.waiting.is_empty() && window.take(size.into(), now) {
+                return self.permit(size.into());
+            }
+            window.serial += 1;
+            let turn = (now + WAIT_PER_BYTE * size, window.serial);
+            window.waiting.insert(turn, (size.into(), admit));
+            turn
+        };
+        let _waiting = Waiting(self, turn);
+        self.admit_waiting();
+        // The sender is removed only to send a permit, or by `Waiting`.
+        admitted.await.unwrap_or_else(|_| self.permit(0))
+    }
+
+    /// Admits no message until the result is dropped.
+    pub fn pause(&self) -> FlowPermit {
+        lock(&self.0).in_flight += PAUSE_BYTES;
+        self.permit(PAUSE_BYTES)
+    }
+
+    /// Number of messages that wait.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        lock(&self.0).waiting.len()
+    }
+
+    fn permit(&self, bytes: u64) -> FlowPermit {
+        FlowPermit {
+            flow: self.clone(),
+            bytes,
+            is_complete: false,
+        }
+    }
+
+    fn admit_waiting(&self) {
+        let next = || {
+            let mut window = lock(&self.0);
+            let bytes = window.waiting.first_key_value()?.1.0;
+            window
+                .take(bytes, Instant::now())
+                .then(|| window.waiting.pop_first())?
+        };
+        // Sent without the lock, because a permit that nobody receives is dropped here.
+        while let Some((_, (bytes, admit))) = next() {
+            drop(admit.send(self.permit(bytes)));
+        }
+    }
+}
+
+/// Removes a message from the queue when its caller stops waiting.
+struct Waiting<'a>(&'a FlowControl, Turn);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let removed = lock(&self.0.0).waiting.remove(&self.1);
+        if removed.is_some() {
+            self.0.admit_waiting();
+        }
+    }
+}
+
+impl FlowPermit {
+    /// Ends a message that has arrived, which raises the limit for a period. Drop the permit of one that has failed.
+    pub fn complete(mut self) {
+        self.is_complete = self.bytes < PAUSE_BYTES;
+    }
+}
+
+impl Drop for FlowPermit {
+    fn drop(&mut self) {
+        {
+            let mut window = lock(&self.flow.0);
+            window.in_flight -= self.bytes;
+            if self.is_complete {
+                window.record(self.bytes, Instant::now());
+            }
+        }
+        self.flow.admit_waiting();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt as _, future::join_all};
+    use tokio::time::{sleep, sleep_until, timeout};
+
+    use super::*;
+
+    const PERIOD: Duration = Duration::from_millis(250);
+
+    /// Sends 1,000 messages of 100 kB at once over a link. Returns the time for all, and the longest time in flight.
+    async fn send(bytes_per_ms: u64, delay_ms: u64) -> (u128, u128) {
+        let (flow, begun) = (FlowControl::default(), Instant::now());
+        let busy = Mutex::new(begun);
+        let one = async |_| {
+            let permit = flow.admit(100_000, PERIOD).await;
+            let sent = Instant::now();
+            let left = sent.max(*lock(&busy)) + Duration::from_micros(100_000_000 / bytes_per_ms);
+            *lock(&busy) = left;
+            sleep_until(left + Duration::from_millis(delay_ms)).await;
+            permit.complete();
+            sent.elapsed()
+        };
+        let longest = join_all((0..1_000).map(one)).await.into_iter().max();
+        (begun.elapsed().as_millis(), longest.unwrap().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_stays_busy_and_its_queue_short() {
+        // Rate, delay, and bounds in ms: for all messages, and for one.
+        for (bytes_per_ms, delay_ms, all, one) in [
+            (500, 1, 200_100, 800),
+            (12_500, 1, 8_100, 300),
+            (12_500, 100, 9_500, 300),
+            (1_000_000, 1, 130, 130),
+        ] {
+            let took = send(bytes_per_ms, delay_ms).await;
+            assert!(took.0 <= all && took.1 <= one, "{bytes_per_ms}: {took:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_smaller_message_passes_a_larger_one_for_a_while() {
+        for (later_s, passes) in [(1, true), (5, false)] {
+            let flow = FlowControl::default();
+            let first = flow.admit(1 << 20, PERIOD).await;
+            let mut large = flow.admit(1 << 20, PERIOD).boxed();
+            assert!(timeout(Duration::from_secs(later_s), &mut large).await.is_err());
+            let mut small = flow.admit(5_000, PERIOD).boxed();
+            assert!((&mut small).now_or_never().is_none());
+            drop(first);
+            assert_eq!((&mut small).now_or_never().is_some(), passes);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_admits_nothing_and_cancelled_calls_leave_nothing_behind() {
+        let flow = FlowControl::default();
+        let pause = flow.pause();
+        assert!(timeout(PERIOD, flow.admit(1, PERIOD)).await.is_err());
+        let mut admitted_late = flow.admit(1, PERIOD).boxed();
+        assert!((&mut admitted_late).now_or_never().is_none());
+        assert_eq!(flow.waiting(), 1);
+        pause.complete();
+        sleep(PERIOD).await;
+        drop(admitted_late);
+        let window = lock(&flow.0);
+        assert_eq!(
+            (window.in_flight, window.waiting.len(), window.completed.len()),
+            (0, 0, 0)
+        );
+    }
+}
