@@ -481,8 +481,9 @@ impl Proposer for Inner {
             } else {
                 &self.forwarder
             };
-            let (call, sent) = (forwarder.forward(node, proposals, deadline), Instant::now());
-            let Some(responses) = unless_replaced(call, self.search.replaced(route)).await else {
+            let sent = Instant::now();
+            let call = forwarder.forward(node, proposals, deadline, self.search.replaced(route));
+            let Some(responses) = call.await else {
                 return Ok(replaced(node, proposals.len()));
             };
             match responses.as_deref() {

@@ -1,5 +1,6 @@
 //! Submits proposals to the current leader. Retries until the outcome is done, not done or unknown.
 
+pub mod bulk;
 pub(crate) mod forward_batch;
 pub mod proposal;
 

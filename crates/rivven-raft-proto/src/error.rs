@@ -52,7 +52,7 @@ pub enum ProposeError {
     Refused(Refusal),
     /// Too many proposals are in flight on this node or on the leader. Not applied; back off and repeat.
     #[error(
-        "too many proposals in flight (the fixed limit is {MAX_PROPOSALS} or {} MiB); back off and repeat",
+        "too many proposals in flight (the fixed limit is {MAX_PROPOSALS} or {} MiB), or more large ones than the links and disks carry in time; back off and repeat",
         MAX_PROPOSAL_BYTES >> 20
     )]
     Overloaded,

@@ -126,11 +126,15 @@ impl SimulatedDisk {
         *self.0.hung.borrow()
     }
 
-    /// Waits until the disk does not [hang](Self::hang).
+    /// Waits until the disk does not [hang](Self::hang), and then for the time of a sync.
     pub async fn responds(&self) {
         if self.is_hung() {
             // Cannot fail: `self` owns the sender.
             let _ = self.0.hung.subscribe().wait_for(|hung| !*hung).await;
+        }
+        let sync = self.state().pace.sync;
+        if !sync.is_zero() {
+            tokio::time::sleep(sync).await;
         }
     }
 

@@ -14,6 +14,7 @@ pub(crate) mod log_disk;
 pub(crate) mod log_upkeep;
 pub(crate) mod network;
 pub(crate) mod node_log;
+pub(crate) mod pacing;
 pub(crate) mod refill;
 pub(crate) mod snapshot_install;
 pub(crate) mod snapshot_repair;
@@ -42,6 +43,7 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::{
     core::{
         adapter::{FaultCell, StateMachineAdapter},
+        pacing::Pacing,
         refill::{LogEnd, Refill},
     },
     runtime::scope::NodeScope,
@@ -65,6 +67,7 @@ pub(crate) struct CoreHandle {
     scope: NodeScope,
     calls: Arc<Semaphore>,
     refill: Arc<Refill>,
+    pub(crate) pacing: Arc<Pacing>,
     /// Held while the core installs a snapshot.
     installing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -75,6 +78,7 @@ impl CoreHandle {
         let calls = Arc::new(Semaphore::new(MAX_CALLS));
         let refill = Arc::new(refill);
         Self {
+            pacing: Pacing::new(raft.metrics(), scope.group().clone()),
             raft,
             scope,
             calls,

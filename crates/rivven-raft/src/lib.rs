@@ -40,6 +40,7 @@ pub use node::{
     features::{FeatureLevels, FeatureView},
     kv_watch::KvWatch,
     membership::{JoinAs, MemberChanged, ask_to_join},
+    outcomes::{Outcomes, RequestOutcomes},
 };
 pub use offline::{
     BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MemberEntry, OfflineError, RecoveryPlan,

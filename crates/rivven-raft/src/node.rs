@@ -11,6 +11,7 @@ pub(super) mod kv_watch;
 pub(crate) mod leader_exit;
 mod leader_signs;
 pub(crate) mod membership;
+pub(crate) mod outcomes;
 pub(crate) mod propose;
 pub(crate) mod quorum;
 pub(crate) mod read;
@@ -20,7 +21,7 @@ mod sessions;
 pub(crate) mod transfer;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     marker::PhantomData,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
@@ -46,6 +47,7 @@ use self::{
     divergence::compare_replicas,
     leader_signs::LeaderSigns,
     membership::Driver,
+    outcomes::{Outcomes, Recorder},
     read_index::ReadIndexBatchers,
 };
 use crate::{
@@ -138,6 +140,8 @@ pub(crate) struct Inner {
     pub(crate) forwarder: Arc<BatchForwarder>,
     pub(crate) reply_cache: Mutex<ReplyCache>,
     pub(crate) read_batchers: ReadIndexBatchers,
+    pub(crate) writes: Recorder,
+    pub(crate) reads: Recorder,
     pub(crate) write_metrics: Arc<WriteMetrics>,
     /// `None` while lease reads are off.
     pub(crate) vote_lease: Option<Arc<VoteLease>>,
@@ -255,6 +259,30 @@ impl<S: StateMachine> RaftNode<S> {
         self.inner().write_metrics.log().clone()
     }
 
+    /// Latency and failures of the recent writes and reads through this node.
+    #[must_use]
+    pub fn outcomes(&self) -> Outcomes {
+        let node = self.inner();
+        let term = node.source.term();
+        let as_leader = node.core.get().map_or(0, |core| core.pacing.flow.waiting());
+        Outcomes {
+            writes: node.writes.outcomes(term),
+            reads: node.reads.outcomes(term),
+            held_back: (as_leader + node.forwarder.held_back()) as u64,
+        }
+    }
+
+    /// Slows proposals of 4 KiB and more to the pace of these `followers` while this node leads, so that bulk writers
+    /// leave none of them behind. By default they go at the pace of a quorum.
+    ///
+    /// Committed entries wait about a second for them, so one that is dead or far behind slows bulk writers to a few
+    /// hundred KiB per second. Leave those out, and call this regularly: the node forgets it when it reopens its log.
+    pub fn pace_by(&self, followers: BTreeSet<NodeId>) {
+        if let Some(core) = self.inner().core.get() {
+            core.pacing.await_followers(followers);
+        }
+    }
+
     /// Watches [`Self::status`]: a snapshot followed by changes ([`RaftWatch::next`]), or each new status
     /// ([`RaftWatch::changed`]).
     #[must_use]
@@ -284,8 +312,8 @@ impl<S: StateMachine> RaftNode<S> {
         })
     }
 
-    /// Transfers leadership to `to` once `to` has caught up. The old leader accepts proposals until then; proposals
-    /// made during the transfer wait for the new leader. If `to` does not catch up within 5 s, the old leader
+    /// Transfers leadership to `to` once `to` has caught up. The old leader accepts small proposals until then; those of
+    /// 4 KiB and more, and all that are made during the transfer, wait for the new leader. If `to` does not catch up within 5 s, the old leader
     /// stays.
     ///
     /// # Errors
@@ -356,6 +384,8 @@ impl Inner {
             )),
             reply_cache: Mutex::default(),
             read_batchers: ReadIndexBatchers::default(),
+            writes: Recorder::default(),
+            reads: Recorder::default(),
             write_metrics: Arc::clone(&factory.write_metrics),
             vote_lease: factory.vote_lease.clone(),
             snapshot_rate: Arc::clone(&factory.snapshot_rate),

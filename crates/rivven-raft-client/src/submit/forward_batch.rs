@@ -1,8 +1,11 @@
 //! Forwards proposals to a remote leader in batches. The first proposal is sent at once; those that arrive before
 //! its reply share the next message. Only on a long link does a timer send them before that reply.
+//!
+//! Bulk proposals have messages of their own, and only as many are in flight as the leader answers in a moment.
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -11,14 +14,14 @@ use rivven_raft_proto::wire::{
     BATCH_BYTES, HeldReply, MAX_BATCH, PROPOSAL_OVERHEAD_BYTES, ProposeMany, ProposeResponse, RelayProposals,
     WireProposal,
 };
-use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, TraceContext, Transport};
+use rivven_transport_rpc::{CallCtx, CallError, FlowControl, PeerStatus, TaskGroup, TraceContext, Transport};
 use rivven_types::NodeId;
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, timeout_at},
 };
 
-use crate::submit::proposal::Proposal;
+use crate::submit::{proposal::Proposal, unless_replaced};
 
 /// Maximum number of messages in flight to one leader.
 ///
@@ -53,9 +56,18 @@ type Forwarded = Result<ProposeResponse, CallError>;
 pub struct BatchForwarder {
     transport: Transport,
     group: TaskGroup,
-    queues: Mutex<BTreeMap<NodeId, PeerQueue>>,
+    queues: Mutex<BTreeMap<Destination, PeerQueue>>,
+    /// Bulk proposals in flight.
+    flow: FlowControl,
     /// Whether the receivers are followers, which pass the proposals on.
     is_relayed: bool,
+}
+
+/// Receiver and kind of the proposals that share messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Destination {
+    node: NodeId,
+    is_bulk: bool,
 }
 
 /// Proposals waiting for one node.
@@ -151,6 +163,7 @@ impl BatchForwarder {
             transport,
             group,
             queues: Mutex::default(),
+            flow: FlowControl::default(),
             is_relayed: false,
         }
     }
@@ -161,16 +174,49 @@ impl BatchForwarder {
         self
     }
 
-    /// Forwards proposals to node `to` and returns the response to each. A single proposal shares a message with those
-    /// of other callers.
+    /// Number of bulk proposals that wait for their turn.
+    pub fn held_back(&self) -> usize {
+        self.flow.waiting()
+    }
+
+    /// Forwards proposals to `node` and returns the response to each, or the error of the call. `None` if `replaced`
+    /// completes while they may be on their way. A single proposal shares a message with those of other callers.
     ///
     /// Cancel safety: if the future is dropped, the outcomes are unknown.
-    ///
-    /// # Errors
-    /// The call to the leader has failed.
     pub async fn forward(
         self: &Arc<Self>,
-        to: NodeId,
+        node: NodeId,
+        proposals: &[Proposal],
+        deadline: Instant,
+        replaced: impl Future<Output = ()>,
+    ) -> Option<Result<Vec<ProposeResponse>, CallError>> {
+        let (mut replaced, mut permit) = (pin!(replaced), None);
+        let not_sent = |response| Some(Ok(vec![response; proposals.len()]));
+        if let Some(bulk) = Proposal::bulk(proposals) {
+            // The leader needs another round trip to its followers.
+            let round_trip = self
+                .transport
+                .link(node)
+                .map_or(Duration::ZERO, |link| link.round_trip * 2);
+            let admitted = Box::pin(bulk.admit(&self.flow, round_trip, deadline));
+            match unless_replaced(admitted, &mut replaced).await {
+                None => return not_sent(ProposeResponse::NotLeader { leader: None }),
+                Some(None) => return not_sent(ProposeResponse::Overloaded),
+                Some(admitted) => permit = admitted,
+            }
+        }
+        let is_bulk = permit.is_some();
+        let sent = self.exchange(Destination { node, is_bulk }, proposals, deadline);
+        let responses = unless_replaced(sent, replaced).await?;
+        if let (Some(permit), Ok([ProposeResponse::Done { .. }, ..])) = (permit, responses.as_deref()) {
+            permit.complete();
+        }
+        Some(responses)
+    }
+
+    async fn exchange(
+        self: &Arc<Self>,
+        to: Destination,
         proposals: &[Proposal],
         deadline: Instant,
     ) -> Result<Vec<ProposeResponse>, CallError> {
@@ -178,11 +224,11 @@ impl BatchForwarder {
             vec![self.forward_one(to, proposal.into(), deadline).await?]
         } else {
             let proposals: Vec<WireProposal> = proposals.iter().map(Into::into).collect();
-            self.send(to, proposals, CallCtx::until(deadline)).await?
+            self.send(to.node, proposals, CallCtx::until(deadline)).await?
         };
         for response in &mut responses {
             if let ProposeResponse::Held { ticket } = *response {
-                *response = self.fetch_held(to, ticket, deadline).await;
+                *response = self.fetch_held(to.node, ticket, deadline).await;
             }
         }
         Ok(responses)
@@ -190,7 +236,7 @@ impl BatchForwarder {
 
     async fn forward_one(
         self: &Arc<Self>,
-        to: NodeId,
+        to: Destination,
         proposal: WireProposal,
         deadline: Instant,
     ) -> Forwarded {
@@ -199,7 +245,7 @@ impl BatchForwarder {
         match timeout_at(deadline, answered).await {
             Ok(Ok(forwarded)) => forwarded,
             Ok(Err(_ended)) => Err(CallError::MaybeExecuted {
-                node: to,
+                node: to.node,
                 cause: "the proposer was stopped".into(),
             }),
             Err(_) if self.withdraw(to, number) => Err(CallError::NotSent {
@@ -212,7 +258,7 @@ impl BatchForwarder {
     /// Queues a proposal, and starts a sender for it if one is due.
     fn accept(
         self: &Arc<Self>,
-        to: NodeId,
+        to: Destination,
         proposal: WireProposal,
         deadline: Instant,
         answer: oneshot::Sender<Forwarded>,
@@ -239,35 +285,35 @@ impl BatchForwarder {
     }
 
     /// Removes a proposal that no sender has taken yet. Returns whether it was there.
-    fn withdraw(&self, to: NodeId, number: u64) -> bool {
+    fn withdraw(&self, to: Destination, number: u64) -> bool {
         self.queues()
             .get_mut(&to)
             .is_some_and(|queue| queue.withdraw(number))
     }
 
     /// Sends batch after batch until the queue is empty, or another sender handles the rest.
-    async fn run_sender(self: Arc<Self>, to: NodeId) {
+    async fn run_sender(self: Arc<Self>, to: Destination) {
         while let Some(batch) = self.next(to) {
-            self.deliver(to, batch).await;
+            self.deliver(to.node, batch).await;
         }
     }
 
     /// Sends the proposals that wait after `delay`, and continues as any sender.
-    async fn run_timed_sender(self: Arc<Self>, to: NodeId, delay: Duration) {
+    async fn run_timed_sender(self: Arc<Self>, to: Destination, delay: Duration) {
         sleep(delay).await;
         let batch = self.queues().get_mut(&to).map(|queue| {
             queue.is_timed = false;
             queue.take()
         });
         if let Some(batch) = batch.filter(|batch| !batch.is_empty()) {
-            self.deliver(to, batch).await;
+            self.deliver(to.node, batch).await;
         }
         self.run_sender(to).await;
     }
 
     /// Next batch; `None` ends the sender.
-    fn next(&self, to: NodeId) -> Option<Vec<QueuedProposal>> {
-        let link = self.transport.link(to);
+    fn next(&self, to: Destination) -> Option<Vec<QueuedProposal>> {
+        let link = self.transport.link(to.node);
         let mut queues = self.queues();
         let queue = queues.get_mut(&to)?;
         queue.round_trip = link.map_or(Duration::ZERO, |link| link.round_trip);
@@ -359,7 +405,7 @@ impl BatchForwarder {
         }
     }
 
-    fn queues(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerQueue>> {
+    fn queues(&self) -> MutexGuard<'_, BTreeMap<Destination, PeerQueue>> {
         // No critical section can leave the queues inconsistent.
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }

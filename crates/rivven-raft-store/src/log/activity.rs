@@ -12,7 +12,17 @@ use tokio::time::Instant;
 ///
 /// The default observes a log that is never written.
 #[derive(Clone, Debug, Default)]
-pub struct LogActivity(Arc<Mutex<Writer>>);
+pub struct LogActivity(Arc<Mutex<State>>);
+
+/// Time for which a slow write outweighs faster ones, such as those that need no sync.
+const RECENT: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct State {
+    writer: Writer,
+    /// End and duration of the slowest recent write.
+    slowest: Option<(Instant, Duration)>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 enum Writer {
@@ -30,7 +40,7 @@ impl LogActivity {
     /// Age of the write that the disk has not finished; `None` if there is none.
     #[must_use]
     pub fn writing_for(&self) -> Option<Duration> {
-        match *self.writer() {
+        match self.state().writer {
             Writer::Writing { since } => Some(since.elapsed()),
             Writer::Unused | Writer::Idle { .. } => None,
         }
@@ -39,38 +49,48 @@ impl LogActivity {
     /// Time since the end of the last write; zero during a write, and `None` before the first one.
     #[must_use]
     pub fn idle_for(&self) -> Option<Duration> {
-        match *self.writer() {
+        match self.state().writer {
             Writer::Unused => None,
             Writer::Writing { .. } => Some(Duration::ZERO),
             Writer::Idle { since } => Some(since.elapsed()),
         }
     }
 
-    /// Records a write until the guard is dropped. `None` within another write, which includes this one.
-    pub(super) fn write(&self) -> Option<Write> {
-        let mut writer = self.writer();
-        if matches!(*writer, Writer::Writing { .. }) {
-            return None;
-        }
-        *writer = Writer::Writing {
-            since: Instant::now(),
-        };
-        Some(Write(self.clone()))
+    /// Duration of the last write, or of a slower one just before it; `None` before the end of the first.
+    #[must_use]
+    pub fn latency(&self) -> Option<Duration> {
+        self.state().slowest.map(|(_, took)| took)
     }
 
-    fn writer(&self) -> MutexGuard<'_, Writer> {
-        // The value is replaced as a whole.
+    /// Records a write until the guard is dropped. `None` within another write, which includes this one.
+    pub(super) fn write(&self) -> Option<Write> {
+        let (mut state, since) = (self.state(), Instant::now());
+        if matches!(state.writer, Writer::Writing { .. }) {
+            return None;
+        }
+        state.writer = Writer::Writing { since };
+        Some(Write(self.clone(), since))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // Each field is replaced as a whole.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Write in progress.
-pub(super) struct Write(LogActivity);
+/// Write in progress, and its start.
+pub(super) struct Write(LogActivity, Instant);
 
 impl Drop for Write {
     fn drop(&mut self) {
-        *self.0.writer() = Writer::Idle {
-            since: Instant::now(),
-        };
+        let (mut state, now) = (self.0.state(), Instant::now());
+        let took = now - self.1;
+        state.writer = Writer::Idle { since: now };
+        if state
+            .slowest
+            .is_none_or(|(ended, slowest)| took >= slowest || now > ended + RECENT)
+        {
+            state.slowest = Some((now, took));
+        }
     }
 }

@@ -25,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const GIVE_UP_LEASES: u32 = 8;
 
 /// Transfers leadership from `from`, the node of this core, to `to` once it has caught up. Returns `false` if it
-/// has not by the deadline; then nothing was changed.
+/// has not by the deadline; then nothing was changed. Bulk proposals wait meanwhile, or `to` might never catch up.
 ///
 /// # Errors
 /// Reason why the node has stopped.
@@ -43,6 +43,8 @@ pub(crate) async fn hand_over(
     let beat = raft.call(|raft| async move { raft.trigger().heartbeat().await });
     beat.await.map_err(|fatal| fatal.to_string())?;
     let mut metrics = raft.metrics();
+    // Pause of bulk proposals, and the end of the log at its start.
+    let mut paused = None;
     loop {
         let (caught_up, leads) = {
             let metrics = metrics.borrow_and_update();
@@ -51,7 +53,11 @@ pub(crate) async fn hand_over(
             let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(&to).copied());
             let answered = heard.flatten().is_some_and(|heard| *heard >= begun);
             let most = if Instant::now() < content { 0 } else { MAX_LAG };
-            let close = answered && is_close(matched, metrics.last_log_index, most);
+            if answered && paused.is_none() {
+                paused = Some((raft.pacing.flow.pause(), metrics.last_log_index));
+            }
+            let has_backlog = paused.as_ref().is_none_or(|(_, end)| matched < *end);
+            let close = !has_backlog && is_close(matched, metrics.last_log_index, most);
             let leads = metrics.current_leader == Some(from);
             (close, leads)
         };

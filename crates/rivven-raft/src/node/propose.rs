@@ -10,7 +10,7 @@ use rivven_raft_client::{
     ProposeOptions,
     submit::{
         Attempt, Attempting, Proposal, ProposalLimits, Proposer, SUPERSEDED_GRACE, answered, propose,
-        propose_many, unless_replaced,
+        propose_many,
     },
 };
 use rivven_raft_proto::{
@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     RaftNode, Refusal,
-    core::leader_lease::await_renewal,
+    core::{CoreHandle, leader_lease::await_renewal},
     node::{
         Inner,
         features::{MemberLevels, check_members},
@@ -138,9 +138,14 @@ impl Inner {
         if let Err(cause) = self.reach(leader).await {
             return Ok(vec![ProposeResponse::Stopped { cause }; proposals.len()]);
         }
-        let call = self.forwarder.forward(leader, proposals, deadline);
-        let responses = unless_replaced(call, self.replaced(leader)).await;
-        responses.unwrap_or_else(|| Ok(vec![unknown(leader_replaced(leader)); proposals.len()]))
+        let request = self.writes.begin(self.source.term());
+        let call = self
+            .forwarder
+            .forward(leader, proposals, deadline, self.replaced(leader));
+        let replaced = || Ok(vec![unknown(leader_replaced(leader)); proposals.len()]);
+        let responses = call.await.unwrap_or_else(replaced);
+        request.end(responses.as_deref().is_ok_and(is_answered));
+        responses
     }
 
     /// Completes when an answer of `leader` is no longer worth waiting for: [`SUPERSEDED_GRACE`] and some round trips
@@ -162,6 +167,33 @@ impl Inner {
             Ok(raft) => raft,
             Err(down) => return vec![down.into(); proposals.len()],
         };
+        let request = self.writes.begin(self.source.term());
+        let mut admitted = None;
+        if let Some(bulk) = Proposal::bulk(proposals) {
+            let followers = raft.pacing.followers().into_iter();
+            let round_trips = followers.filter_map(|node| Some(self.transport.link(node)?.round_trip));
+            let round_trip = round_trips.max().unwrap_or_default();
+            let Some(permit) = Box::pin(bulk.admit(&raft.pacing.flow, round_trip, deadline)).await else {
+                let stopped = self.no_quorum().map(|cause| ProposeResponse::Stopped { cause });
+                return vec![stopped.unwrap_or(ProposeResponse::Overloaded); proposals.len()];
+            };
+            admitted = Some(raft.pacing.track(permit));
+        }
+        let (responses, last) = self.write(&raft, proposals, deadline).await;
+        if let Some(admitted) = &mut admitted {
+            admitted.index = last;
+        }
+        request.end(is_answered(&responses));
+        responses
+    }
+
+    /// Passes the commands of `proposals` to the core. Returns the responses, and the index of the last applied entry.
+    async fn write(
+        &self,
+        raft: &CoreHandle,
+        proposals: &[Proposal],
+        deadline: Instant,
+    ) -> (Vec<ProposeResponse>, Option<u64>) {
         let mut responses: Vec<Option<ProposeResponse>> = Vec::with_capacity(proposals.len());
         let mut commands = Vec::with_capacity(proposals.len());
         let levels = self.ask_levels_for(proposals).await;
@@ -211,7 +243,7 @@ impl Inner {
         if core_ended {
             Box::pin(self.until_down()).await;
         }
-        responses.into_iter().flatten().collect()
+        (responses.into_iter().flatten().collect(), last)
     }
 
     /// Waits up to [`CORE_END_GRACE`] until the status shows why the core has ended. The callers box this future,
@@ -266,6 +298,12 @@ impl Inner {
             body,
         })
     }
+}
+
+/// Whether any of the proposals was applied.
+fn is_answered(responses: &[ProposeResponse]) -> bool {
+    let mut responses = responses.iter();
+    responses.any(|response| matches!(response, ProposeResponse::Done { .. }))
 }
 
 /// Response to a proposal that may have been applied.

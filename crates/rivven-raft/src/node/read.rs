@@ -83,9 +83,14 @@ impl Inner {
 
     /// Waits until this node has applied everything that was acknowledged before the call.
     fn await_fresh(&self, how: Freshness, within: Duration) -> BoxFuture<'_, Result<(), ReadError>> {
-        self.await_index(within, move |leader, deadline| {
-            self.read_index(leader, how, deadline)
-        })
+        async move {
+            let request = self.reads.begin(self.source.term());
+            let ask = move |leader, deadline| self.read_index(leader, how, deadline);
+            let fresh = self.await_index(within, ask).await;
+            request.end(fresh.is_ok());
+            fresh
+        }
+        .boxed()
     }
 
     /// Waits until this node has applied the index that `ask` gets from the leader by a deadline.

@@ -136,6 +136,11 @@ impl StatusSource {
         self.committed.fetch_max(index, Ordering::Relaxed);
     }
 
+    /// Term as the core has last reported it.
+    pub(crate) fn term(&self) -> u64 {
+        self.leader.borrow().now.term
+    }
+
     /// Watch of the leader.
     pub(crate) fn watch_leader(&self) -> tokio::sync::watch::Receiver<Leading> {
         self.leader.subscribe()

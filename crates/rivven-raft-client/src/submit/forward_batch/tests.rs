@@ -105,7 +105,14 @@ async fn a_message_carries_the_first_sampled_trace_among_its_proposals() {
             namespace: 1,
             body: Bytes::new(),
         };
-        forwarder.forward_one(2, proposal, Instant::now() + Duration::from_secs(5))
+        forwarder.forward_one(
+            Destination {
+                node: 2,
+                is_bulk: false,
+            },
+            proposal,
+            Instant::now() + Duration::from_secs(5),
+        )
     };
     let trace = |id, flags| TraceContext::new([id; 16], [1; 8], flags).unwrap();
     forward().await.unwrap();

@@ -1,0 +1,46 @@
+//! Bulk proposals: those that are large enough to fill links and disks. They wait for their turn; others never do.
+
+use std::time::Duration;
+
+use rivven_transport_rpc::{FlowControl, FlowPermit};
+use tokio::time::{Instant, timeout_at};
+
+use super::Proposal;
+
+/// Size from which a single proposal is bulk.
+const LARGE_BYTES: usize = 4 << 10;
+
+/// Size from which the proposals of one message are bulk together.
+const LARGE_MESSAGE_BYTES: usize = 256 << 10;
+
+/// Time for which bulk proposals may delay others, besides two round trips. Well below the lease of a partition leader.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// Size of bulk proposals in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Bulk(usize);
+
+impl Proposal {
+    /// Size of `proposals`, if they are bulk.
+    pub fn bulk(proposals: &[Self]) -> Option<Bulk> {
+        let sizes = || proposals.iter().map(|proposal| proposal.body.len());
+        let bytes = sizes().sum();
+        (bytes >= LARGE_MESSAGE_BYTES || sizes().any(|size| size >= LARGE_BYTES)).then_some(Bulk(bytes))
+    }
+}
+
+impl Bulk {
+    /// Waits for the turn of these proposals on a path with this `round_trip`. `None` once only a quarter of the time
+    /// until `deadline` is left: they would use the path and still end with an unknown outcome.
+    pub async fn admit(
+        self,
+        flow: &FlowControl,
+        round_trip: Duration,
+        deadline: Instant,
+    ) -> Option<FlowPermit> {
+        let until = deadline - deadline.saturating_duration_since(Instant::now()) / 4;
+        timeout_at(until, flow.admit(self.0, PERIOD + round_trip * 2))
+            .await
+            .ok()
+    }
+}

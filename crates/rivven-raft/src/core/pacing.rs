@@ -1,0 +1,150 @@
+//! [`Pacing`]: holds back large proposals on the leader until its followers have stored the earlier ones.
+//!
+//! A quorum commits at the pace of its fastest members. Without this limit, a bulk writer leaves an equally fast
+//! follower seconds behind, and small writes and a transfer of leadership wait for its whole backlog.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
+use rivven_transport_rpc::{FlowControl, FlowPermit, TaskGroup, internal::lock};
+use rivven_types::NodeId;
+use tokio::time::{Instant, timeout_at};
+
+use crate::{status::Metrics, types::RaftMetrics};
+
+/// Shortest time for which a committed entry waits for a follower; as long as its commit took, if that is longer.
+const FOLLOWER_WAIT: Duration = Duration::from_secs(1);
+
+/// Large proposals in flight in one core.
+pub(crate) struct Pacing {
+    pub(crate) flow: FlowControl,
+    backlog: Mutex<Backlog>,
+    metrics: Metrics,
+    tasks: TaskGroup,
+}
+
+#[derive(Default)]
+struct Backlog {
+    /// Followers that set the pace, besides the quorum.
+    awaited: BTreeSet<NodeId>,
+    /// Proposals in the log: last index, time of admission, and permit.
+    written: VecDeque<(u64, Instant, FlowPermit)>,
+    /// Time until which the first of them waits for followers, once it is committed.
+    until: Option<Instant>,
+    is_followed: bool,
+}
+
+/// Admitted proposals. They stay in flight after this is dropped, until they are stored.
+pub(crate) struct Admitted {
+    pacing: Arc<Pacing>,
+    at: Instant,
+    permit: Option<FlowPermit>,
+    /// Index of their last entry, if it is known.
+    pub(crate) index: Option<u64>,
+}
+
+impl Pacing {
+    pub(crate) fn new(metrics: Metrics, tasks: TaskGroup) -> Arc<Self> {
+        Arc::new(Self {
+            flow: FlowControl::default(),
+            backlog: Mutex::default(),
+            metrics,
+            tasks,
+        })
+    }
+
+    /// Sets the followers that must keep up.
+    pub(crate) fn await_followers(&self, followers: BTreeSet<NodeId>) {
+        lock(&self.backlog).awaited = followers;
+    }
+
+    /// Voters, and the other followers that must keep up.
+    pub(crate) fn followers(&self) -> BTreeSet<NodeId> {
+        let mut followers = lock(&self.backlog).awaited.clone();
+        followers.extend(self.metrics.borrow_watched().membership_config.voter_ids());
+        followers
+    }
+
+    /// Keeps `permit` until the proposals that follow are stored.
+    pub(crate) fn track(self: &Arc<Self>, permit: FlowPermit) -> Admitted {
+        Admitted {
+            pacing: Arc::clone(self),
+            at: Instant::now(),
+            permit: Some(permit),
+            index: None,
+        }
+    }
+
+    /// Releases proposals as they are stored, until none is left.
+    async fn follow(self: Arc<Self>) {
+        let mut metrics = self.metrics.clone();
+        loop {
+            let until = {
+                let mut backlog = lock(&self.backlog);
+                backlog.release(&metrics.borrow_and_update(), Instant::now());
+                backlog.is_followed = !backlog.written.is_empty();
+                if !backlog.is_followed {
+                    return;
+                }
+                backlog.until.unwrap_or_else(|| Instant::now() + FOLLOWER_WAIT)
+            };
+            if let Ok(Err(_core_ended)) = timeout_at(until, metrics.changed()).await {
+                let mut backlog = lock(&self.backlog);
+                (backlog.written, backlog.is_followed) = Default::default();
+                return;
+            }
+        }
+    }
+}
+
+impl Backlog {
+    fn release(&mut self, metrics: &RaftMetrics, now: Instant) {
+        if metrics.state != ServerState::Leader {
+            (self.written, self.until) = Default::default();
+        }
+        let committed = metrics.local_committed.map(|id| id.index);
+        let stored = |node| Some(metrics.replication.as_ref()?.get(node)?.as_ref()?.index);
+        let is_late = self.until.is_some_and(|until| now >= until);
+        while let Some(&(index, admitted, _)) = self.written.front()
+            && committed >= Some(index)
+        {
+            if !is_late
+                && self
+                    .awaited
+                    .iter()
+                    .filter_map(stored)
+                    .any(|stored| stored < index)
+            {
+                self.until.get_or_insert(now + FOLLOWER_WAIT.max(now - admitted));
+                return;
+            }
+            self.until = None;
+            if let Some((_, _, permit)) = self.written.pop_front() {
+                permit.complete();
+            }
+        }
+    }
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        let (pacing, Some(permit)) = (&self.pacing, self.permit.take()) else {
+            return;
+        };
+        let mut backlog = lock(&pacing.backlog);
+        let metrics = pacing.metrics.borrow_watched();
+        // Proposals whose caller has given up are in the log all the same.
+        let index = self.index.or(metrics.last_log_index).unwrap_or_default();
+        backlog.written.push_back((index, self.at, permit));
+        backlog.release(&metrics, Instant::now());
+        drop(metrics);
+        if !backlog.written.is_empty() && !std::mem::replace(&mut backlog.is_followed, true) {
+            drop(backlog);
+            drop(pacing.tasks.spawn(Arc::clone(pacing).follow()));
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! [`Outcomes`]: the latency and the failures of the recent writes and reads through a node.
+
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+
+use rivven_transport_rpc::internal::lock;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// Resolution of the times at which requests begin and end.
+const SLOT: Duration = Duration::from_millis(250);
+
+/// Number of slots for which an ended request counts.
+const SLOTS: u32 = 12;
+
+/// Shortest wait after which a request without a result counts as failed. Callers may choose shorter time limits than
+/// any cluster keeps.
+const MIN_WAIT: Duration = Duration::from_secs(1);
+
+/// Writes and reads through one node in the last 3 s, under the present leader. From
+/// [`RaftNode::outcomes`](crate::RaftNode::outcomes).
+///
+/// They include those that the node forwards and those that it gets from others. Waiting for an election or for the
+/// quota of a client does not count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Outcomes {
+    /// Proposals. Those of one message count as one.
+    pub writes: RequestOutcomes,
+    /// Reads that ask the leader.
+    pub reads: RequestOutcomes,
+    /// Number of large proposals that this node holds back at present, because links or disks are busy.
+    pub held_back: u64,
+}
+
+/// Recent requests of one kind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RequestOutcomes {
+    /// Requests that were answered.
+    pub answered: u64,
+    /// Requests that ended without an answer after at least 1 s.
+    pub failed: u64,
+    /// Mean latency of the answered ones, in microseconds.
+    pub mean_us: u64,
+    /// Age of the oldest request that still waits, in milliseconds, rounded down by up to 250 ms.
+    pub waiting_ms: u64,
+}
+
+/// Recorder of the requests of one kind.
+#[derive(Debug)]
+pub(crate) struct Recorder {
+    first: Instant,
+    slots: Mutex<Slots>,
+}
+
+#[derive(Debug, Default)]
+struct Slots {
+    /// Term in which the latest request began.
+    term: u64,
+    /// Number of waiting requests, by the slot in which they began.
+    waiting: BTreeMap<u32, u64>,
+    /// Ended requests, by the slot in which they ended: those answered, their total latency, and those failed.
+    ended: BTreeMap<u32, (u64, Duration, u64)>,
+}
+
+/// Request that waits. Dropped without a result, it counts as failed if it has waited for long.
+#[derive(Debug)]
+pub(crate) struct Request<'a> {
+    recorder: &'a Recorder,
+    term: u64,
+    began: Instant,
+    is_answered: bool,
+}
+
+impl Default for Recorder {
+    fn default() -> Self {
+        Self {
+            first: Instant::now(),
+            slots: Mutex::default(),
+        }
+    }
+}
+
+impl Recorder {
+    /// Records a request that begins in `term`, and forgets those of earlier terms.
+    pub(crate) fn begin(&self, term: u64) -> Request<'_> {
+        let (began, mut slots) = (Instant::now(), lock(&self.slots));
+        if term > slots.term {
+            *slots = Slots {
+                term,
+                ..Slots::default()
+            };
+        }
+        *slots.waiting.entry(self.slot(began)).or_default() += 1;
+        Request {
+            recorder: self,
+            term: slots.term,
+            began,
+            is_answered: false,
+        }
+    }
+
+    /// Requests of `term`.
+    pub(crate) fn outcomes(&self, term: u64) -> RequestOutcomes {
+        let (now, slots) = (self.slot(Instant::now()), lock(&self.slots));
+        let (mut outcomes, mut total) = (RequestOutcomes::default(), Duration::ZERO);
+        if slots.term != term {
+            return outcomes;
+        }
+        for (_, (answered, latency, failed)) in slots.ended.range(now.saturating_sub(SLOTS - 1)..) {
+            outcomes.answered += answered;
+            outcomes.failed += failed;
+            total += *latency;
+        }
+        let mean_us = total.as_micros().checked_div(outcomes.answered.into());
+        outcomes.mean_us = mean_us.and_then(|mean| mean.try_into().ok()).unwrap_or(0);
+        let oldest = slots.waiting.keys().next();
+        let waited = SLOT * oldest.map_or(0, |began| now.saturating_sub(began + 1));
+        outcomes.waiting_ms = waited.as_millis().try_into().unwrap_or(u64::MAX);
+        outcomes
+    }
+
+    fn slot(&self, at: Instant) -> u32 {
+        // Enough for 34 years.
+        u32::try_from((at - self.first).as_millis() / SLOT.as_millis()).unwrap_or(u32::MAX - 1)
+    }
+}
+
+impl Request<'_> {
+    /// Ends the request.
+    pub(crate) fn end(mut self, is_answered: bool) {
+        self.is_answered = is_answered;
+    }
+}
+
+impl Drop for Request<'_> {
+    fn drop(&mut self) {
+        let (recorder, now) = (self.recorder, Instant::now());
+        let (began, slot, mut slots) = (
+            recorder.slot(self.began),
+            recorder.slot(now),
+            lock(&recorder.slots),
+        );
+        if slots.term != self.term {
+            return;
+        }
+        match slots.waiting.get_mut(&began) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(slots.waiting.remove(&began)),
+        }
+        let (answered, latency, failed) = slots.ended.entry(slot).or_default();
+        if self.is_answered {
+            (*answered, *latency) = (*answered + 1, *latency + (now - self.began));
+        } else {
+            *failed += u64::from(now - self.began >= MIN_WAIT);
+        }
+        if slots.ended.len() > SLOTS as usize {
+            slots.ended.pop_first();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    fn numbers(recorder: &Recorder, term: u64) -> [u64; 4] {
+        let found = recorder.outcomes(term);
+        [found.answered, found.failed, found.mean_us, found.waiting_ms]
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_count_while_they_wait_and_for_three_seconds_after_their_end() {
+        let recorder = Recorder::default();
+        let [quick, impatient, slow, abandoned] = [1; 4].map(|term| recorder.begin(term));
+        advance(Duration::from_millis(100)).await;
+        quick.end(true);
+        impatient.end(false);
+        advance(Duration::from_millis(1_400)).await;
+        assert_eq!(numbers(&recorder, 1), [1, 0, 100_000, 1_250]);
+        slow.end(true);
+        drop(abandoned);
+        assert_eq!(numbers(&recorder, 1), [2, 1, 800_000, 0]);
+        advance(Duration::from_secs(3)).await;
+        assert_eq!(numbers(&recorder, 1), [0; 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_to_an_earlier_leader_say_nothing() {
+        let recorder = Recorder::default();
+        let earlier = recorder.begin(1);
+        advance(Duration::from_secs(2)).await;
+        assert_eq!(numbers(&recorder, 2), [0; 4]);
+        recorder.begin(2).end(true);
+        earlier.end(false);
+        assert_eq!(numbers(&recorder, 2), [1, 0, 0, 0]);
+    }
+}
