@@ -44,6 +44,9 @@ const RESIGNATION_TIME: Duration = Duration::from_secs(5);
 /// Bytes that an append counts besides its records, so that the number of small ones is bounded too.
 const APPEND_OVERHEAD: usize = 512;
 
+/// Size from which an append waits while the followers are busy with earlier ones.
+const LARGE_APPEND_BYTES: usize = 4 << 10;
+
 /// End of a call without its result.
 enum Stop {
     /// The client does not try again.
@@ -74,7 +77,7 @@ fn respond<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, Rejection> 
 
 pub(super) fn register(router: &Router, node: &Arc<Node>) {
     router.serve(Append, node, async |node, request| {
-        respond(append(&node, request).await)
+        respond(paced_append(&node, request).await)
     });
     let (reader, waiting) = (Arc::clone(node), Arc::<WaitingReads>::default());
     router.register::<Read, _, _>(move |caller, mut request| {
@@ -170,6 +173,24 @@ impl Led {
             .then_some(watermark)
             .ok_or(Lapsed::TooFewInSync)
     }
+}
+
+/// Slows large appends to the pace at which the node commits them, so that none needs so long that a healthy follower
+/// leaves the in-sync set.
+async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
+    let (bytes, lag_limit) = (request.body.len(), node.options.lag_limit);
+    if bytes < LARGE_APPEND_BYTES {
+        return append(node, request).await;
+    }
+    Led::find(node, &request.target, true)?;
+    let permit = node.flow.admit(bytes, lag_limit / 4).await;
+    let mut appended = Box::pin(append(node, request));
+    // A partition that is stuck must not hold up the others.
+    let Ok(result) = timeout(lag_limit, &mut appended).await else {
+        drop(permit);
+        return appended.await;
+    };
+    result.inspect(|_| permit.complete())
 }
 
 async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {

@@ -12,7 +12,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    Lead, LeaderEpoch, NodeId, PartitionManager, Start, TopicId, WeakCluster, transport::TaskGroup,
+    Lead, LeaderEpoch, NodeId, PartitionManager, Start, TopicId, WeakCluster,
+    transport::{FlowControl, TaskGroup},
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore, oneshot, watch},
@@ -112,6 +113,8 @@ pub(super) struct Node {
     pub(super) partitions: PartitionManager,
     pub(super) tasks: TaskGroup,
     pub(super) uncommitted: Arc<Semaphore>,
+    /// Large appends that are not committed.
+    pub(super) flow: FlowControl,
     pub(super) threads: Arc<Semaphore>,
     /// Number of calls of the store that have returned.
     pub(super) finished: AtomicU64,
@@ -191,6 +194,7 @@ impl Node {
             tasks: cluster.tasks(),
             cluster: cluster.clone(),
             uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES)),
+            flow: FlowControl::default(),
             threads: Arc::new(Semaphore::new(MAX_THREADS)),
             finished: AtomicU64::new(0),
             serial: AtomicU64::new(1),
