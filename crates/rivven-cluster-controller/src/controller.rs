@@ -53,9 +53,14 @@ async fn decide(raft: &LocalRaft, peers: &Peers) {
     let mut events = raft.context.swim.events();
     let mut leading: Option<(u64, Instant)> = None;
     let (mut reconciler, mut leases) = (Reconciler::default(), LeaseKeeper::default());
+    let mut term = 0;
     loop {
         concluded.mark_unchanged();
         let now = status.leadership();
+        // A quorum with slow disks is lost and regained many times in one term.
+        if mem::replace(&mut term, now.term) != now.term {
+            leases = LeaseKeeper::default();
+        }
         if now.role == Role::Leader {
             let since = match leading {
                 Some((term, since)) if term == now.term => since,
@@ -87,7 +92,6 @@ async fn decide(raft: &LocalRaft, peers: &Peers) {
             leading = None;
             // The index is useful only to a controller, and takes memory.
             reconciler = Reconciler::default();
-            leases = LeaseKeeper::default();
         }
         tokio::select! {
             biased;
@@ -181,6 +185,7 @@ impl Controller<'_> {
         if reconciler.policy() != policy {
             *reconciler = Reconciler::new(policy);
         }
+        reconciler.set_slow(self.peers.avoided());
         let (liveness, now_ms) = (self.liveness(state), unix_ms());
         let (mut moved, state) = (mem::take(reconciler), state.clone());
         let work = move || (moved.reconcile(&state, &liveness, now_ms), moved);

@@ -17,7 +17,7 @@ use rivven_partition::{NodeStatus, PartitionCommand, PartitionError, PartitionMa
 use rivven_raft::{MemberInfo, MemberStanding};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use self::led_partitions::Led;
 use crate::{PartitionManager, singleton};
@@ -34,6 +34,9 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which this node requests the transfer of Raft leadership itself. Only nodes of earlier releases do not
 /// hand it over by then.
 const TRANSFER_AFTER: Duration = Duration::from_secs(2);
+
+/// Time that a node gets to hand over before it is removed.
+const REMOVAL_WAIT: Duration = Duration::from_secs(5);
 
 /// Number of log entries that a voter may lack without delaying writes.
 const MAX_LAG: u64 = 256;
@@ -81,6 +84,37 @@ pub async fn drain<F: Future<Output = BTreeSet<NodeId>>>(
         }
         tokio::time::sleep(pause).await;
     }
+}
+
+/// Drains a node that is about to be removed, and waits a few seconds until it leads nothing that another node can lead.
+/// Returns whether this call has drained it. Does nothing if the node is not active, or no quorum answers.
+pub async fn before_removal(
+    (raft, peers): (&LocalRaft, &Peers),
+    partitions: &PartitionManager,
+    node: NodeId,
+) -> bool {
+    let deadline = Instant::now() + REMOVAL_WAIT;
+    let is_active = raft.published.read(|state| peers.may_lead(state.map(), node));
+    if !is_active || set_draining(partitions, node, true).await.is_err() {
+        return false;
+    }
+    let leads = |blocker: &DrainBlocker| {
+        use DrainBlocker::{Leaders, RaftLeader, Singletons};
+        matches!(
+            blocker,
+            Leaders { .. } | Singletons { .. } | RaftLeader { replaceable: true }
+        )
+    };
+    let none = BTreeSet::new();
+    // The removal moves what is left, with a pause.
+    while let Ok(Ok(status)) =
+        timeout_at(deadline, drain_status((raft, peers), partitions, node, &none)).await
+        && status.blockers.iter().any(leads)
+        && Instant::now() < deadline
+    {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+    true
 }
 
 /// Lets a drained node lead again.

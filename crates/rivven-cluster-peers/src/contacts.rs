@@ -7,6 +7,7 @@ mod clocks;
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Mutex, time::Duration};
 
+use bytes::Bytes;
 use futures_util::future::{join_all, select_all};
 use rivven_cluster_runtime::members::MAX_CALLING_MEMBERS;
 use rivven_raft::RaftStatus;
@@ -46,9 +47,14 @@ const RECENT_ANSWER: Duration = Duration::from_millis(400);
 /// Longest time for which calls are replaced, since only they compare the clocks.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Request of [`PaddedClock`]: as many bytes as the smallest packet that QUIC needs to pass.
+static PADDING: [u8; 1_200] = [0; 1_200];
+
 methods! {
     /// Call that returns the receiver's clock, in milliseconds since the Unix epoch.
     pub Clock = 0x0206, "cluster.clock", Control, 16 => 16, () => u64;
+    /// The same with a request that fills a packet, as entries do.
+    PaddedClock = 0x0226, "cluster.padded-clock", Control, 2 << 10 => 16, Bytes => u64;
 }
 
 /// Pause after an answer between two of `members` of which one is a learner.
@@ -60,6 +66,7 @@ pub fn learner_pause(members: usize) -> Duration {
 /// Answers the calls of other members for the time.
 pub(crate) fn serve(router: &Router) {
     router.register::<Clock, _, _>(|_caller, ()| async { Ok(unix_ms()) });
+    router.register::<PaddedClock, _, _>(|_caller, _padding| async { Ok(unix_ms()) });
 }
 
 /// Results of this node's calls to a member.
@@ -141,6 +148,8 @@ pub(crate) struct Contacts {
     clocks: Mutex<Clocks>,
     /// Last known leader.
     leader: Mutex<Option<NodeId>>,
+    /// Time of the last call with a full-sized packet to each member.
+    padded: Mutex<BTreeMap<NodeId, Instant>>,
     since: Instant,
 }
 
@@ -151,6 +160,7 @@ impl Contacts {
             known: Mutex::default(),
             clocks: Mutex::default(),
             leader: Mutex::default(),
+            padded: Mutex::default(),
             since: Instant::now(),
         }
     }
@@ -192,7 +202,7 @@ impl Contacts {
             }
         }
         let asking = members.into_iter().map(|node| async move {
-            let answer = ask(transport, node, &self.clocks).await;
+            let answer = ask(transport, (node, self.is_padding_due(node)), &self.clocks).await;
             let answers = answer.is_ok();
             let mut known = lock(&self.known);
             let (before, asked) = (known.get(&node), Instant::now());
@@ -211,6 +221,15 @@ impl Contacts {
         join_all(asking).await.into_iter().all(|answers| answers)
     }
 
+    /// Whether the next call to `node` fills a packet. Small packets can pass a path that carries no entries.
+    fn is_padding_due(&self, node: NodeId) -> bool {
+        let mut padded = lock(&self.padded);
+        padded.retain(|_, at| at.elapsed() < CLOCK_INTERVAL);
+        let is_due = !padded.contains_key(&node);
+        padded.entry(node).or_insert_with(Instant::now);
+        is_due
+    }
+
     /// Median of the members' clocks, or the range between the two in the middle. `None` unless a majority of the
     /// voters takes part. Calls voters only while too few readings are recent.
     pub(crate) async fn agreed_ms(
@@ -227,7 +246,7 @@ impl Contacts {
         if !is_majority() {
             let calls = unread()
                 .into_iter()
-                .map(|node| ask(transport, node, &self.clocks));
+                .map(|node| ask(transport, (node, false), &self.clocks));
             join_all(calls).await;
         }
         is_majority().then(|| lock(&self.clocks).median(now()))
@@ -284,12 +303,27 @@ fn now() -> Now {
 }
 
 /// Difference of the local clock to that of `member`, or the reason why it does not answer.
-async fn ask(transport: &Transport, member: NodeId, clocks: &Mutex<Clocks>) -> Result<Option<i64>, String> {
-    let asked = unix_ms();
-    match call_repeatedly::<Clock>(transport, member, &(), transport.patience(member, ASK_TIMEOUT))
-        .await
-        .0
-    {
+async fn ask(
+    transport: &Transport,
+    (member, is_padded): (NodeId, bool),
+    clocks: &Mutex<Clocks>,
+) -> Result<Option<i64>, String> {
+    let (mut asked, limit) = (unix_ms(), transport.patience(member, ASK_TIMEOUT));
+    let mut answer = None;
+    if is_padded {
+        let padding = Bytes::from_static(&PADDING);
+        let padded = call_repeatedly::<PaddedClock>(transport, member, &padding, limit).await;
+        // Earlier releases know only the small call.
+        answer = Some(padded.0).filter(|answer| !matches!(answer, Err(CallError::Rejected(_))));
+    }
+    let answer = match answer {
+        Some(answer) => answer,
+        None => {
+            asked = unix_ms();
+            call_repeatedly::<Clock>(transport, member, &(), limit).await.0
+        }
+    };
+    match answer {
         Ok(theirs) => {
             lock(clocks).note(member, theirs, now());
             // The member read its clock between the two local readings.

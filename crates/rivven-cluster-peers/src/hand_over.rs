@@ -12,7 +12,7 @@ use crate::{
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::fitness::give_way";
 
-/// Reason to look for another Raft leader, the most urgent last. A successor is neither drained nor unfit, unless the
+/// Reason to look for another Raft leader, the most urgent last. A successor is neither drained, unfit nor slow, unless the
 /// reason says so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
@@ -24,6 +24,8 @@ pub enum Reason {
     Stopping,
     /// Nodes that run cannot renew their leases with the leader. Only a voter with more links takes over.
     LinksCut,
+    /// The disk, the process or the link of the leader is clearly worse than those of most voters.
+    Slow,
     /// Round trips from the leader to a quorum are too long for the election timeout. Only a near voter takes over.
     TooFar,
     /// The disk of the leader hangs. Even a drained voter is better.
@@ -78,7 +80,7 @@ impl Peers {
             .partition(|voter| self.keeps_leadership(*voter));
         let has_willing = !willing.is_empty();
         let successors = match reason {
-            Reason::Requested => best_first(raft, willing).await,
+            Reason::Requested | Reason::Slow => best_first(raft, willing).await,
             Reason::Drained => as_well_connected(raft, leader, willing).await,
             Reason::Stopping => [best_first(raft, willing).await, unwilling].concat(),
             Reason::LinksCut => better_connected(raft, willing).await,
@@ -93,13 +95,15 @@ impl Peers {
         }
     }
 
-    /// Whether `voter` would stay the leader: it lives, and is neither drained nor unfit.
+    /// Whether `voter` would stay the leader: it lives, and is neither drained, unfit nor slow.
     fn keeps_leadership(&self, voter: NodeId) -> bool {
         let status = self
             .raft
             .published
             .read(|state| Some(state.map().node(voter)?.status));
-        self.may_be_alive(voter) && !matches!(status, Some(NodeStatus::Draining | NodeStatus::Down))
+        self.may_be_alive(voter)
+            && !self.report(voter).rank.is_avoided
+            && !matches!(status, Some(NodeStatus::Draining | NodeStatus::Down))
     }
 }
 

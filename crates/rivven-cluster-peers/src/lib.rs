@@ -3,6 +3,8 @@
 //! Part of `rivven-cluster`. The modules serve the other crates of that family, which require exactly this version, and
 //! may change in any release.
 
+mod bandwidth;
+pub mod condition;
 pub mod contacts;
 mod distance;
 mod fitness;

@@ -9,6 +9,9 @@ use std::sync::Arc;
 
 use rivven_cluster_runtime::{ProblemKind, founding::Founders};
 use rivven_transport::{Router, TaskGroup, Transport};
+use tokio::time::sleep_until;
+
+use crate::{bandwidth, condition::SAMPLE_INTERVAL};
 
 pub use self::controller::as_controller;
 use crate::{contacts, distance, fitness::limits::Limits, links, peers::Peers, reach::probe};
@@ -30,6 +33,7 @@ pub fn serve_probes(router: &Router, transport: &Transport, founders: &Arc<Found
 /// Answers the calls for this node's observations.
 pub fn serve(router: &Router, peers: &Arc<Peers>) {
     survey::serve(router, peers);
+    bandwidth::measure::serve(router, peers);
     links::serve(router, &peers.raft);
 }
 
@@ -38,7 +42,7 @@ pub async fn distance(peers: &Peers) {
     distance::watch(&peers.raft.context, &peers.raft.started().await).await;
 }
 
-/// Observes the disk, the files and the lease of this node, and records its problems. Never returns.
+/// Observes the disk, the process, the link, the files and the lease of this node, and records its problems. Never returns.
 pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
     let Peers { raft, disk, .. } = &*peers;
     let node = raft.started().await;
@@ -56,12 +60,21 @@ pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
                 .await;
         }
     };
+    let sample = async {
+        loop {
+            let due = raft.context.transport.ticks().after(SAMPLE_INTERVAL);
+            sleep_until(due).await;
+            peers.sample(&node, due.elapsed());
+        }
+    };
     let is_open = || {
         let status = node.status();
         status.stopped.is_none() && status.suspended.is_none()
     };
     tokio::join!(
         observe,
+        sample,
+        bandwidth::measure::watch(&peers, &node),
         files::watch(&raft.context, &tasks, is_open),
         disk.probe(|| Limits::current(&raft.published).disk, &node, &tasks),
         rehearsal::rehearse(&peers, &node)

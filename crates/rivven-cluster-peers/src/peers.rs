@@ -2,20 +2,26 @@
 
 mod own;
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use rivven_cluster_runtime::local_raft::LocalRaft;
 use rivven_partition::{Liveness, NodeStatus, PartitionMap, PartitionState};
 use rivven_raft::RaftStatus;
 use rivven_transport::PeerStatus;
 use rivven_types::NodeId;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
+    condition::{Bandwidth, Samples},
     contacts::Contacts,
-    fitness::{disk::DiskWatch, judge::Fitnesses, renewals::Renewals},
+    fitness::{disk::DiskWatch, judge::Fitnesses, ranking::Rank, renewals::Renewals},
     reach::Reach,
-    report::PeerReport,
+    report::{PeerReport, PeerSummary},
 };
 
 /// Observations of this node about the others and about itself. The tasks in `observe` keep them current.
@@ -27,6 +33,14 @@ pub struct Peers {
     pub(crate) disk: DiskWatch,
     /// Latest renewal of this node's lease.
     pub(crate) renewals: Renewals,
+    /// Latest delays of this node's disk, process and writes.
+    pub(crate) samples: Mutex<Samples>,
+    /// Rates of this node's link, while it is full or slow.
+    pub(crate) bandwidth: Mutex<Option<Bandwidth>>,
+    /// Held while this node measures its link.
+    pub(crate) measuring: tokio::sync::Mutex<()>,
+    /// Last time at which the controller knew of slow writes on any node.
+    pub(crate) writes_were_slow: Mutex<Option<Instant>>,
     pub(crate) conclusions: watch::Sender<Conclusions>,
 }
 
@@ -35,6 +49,7 @@ pub struct Peers {
 pub struct Conclusions {
     pub(crate) reach: BTreeMap<NodeId, Reach>,
     pub(crate) fitness: Fitnesses,
+    pub(crate) ranks: BTreeMap<NodeId, Rank>,
 }
 
 impl Peers {
@@ -46,17 +61,22 @@ impl Peers {
             contacts: Contacts::new(),
             disk: DiskWatch::new(&raft.context.config.data_dir, simulated),
             renewals: Renewals::default(),
+            samples: Mutex::default(),
+            bandwidth: Mutex::default(),
+            measuring: tokio::sync::Mutex::default(),
+            writes_were_slow: Mutex::default(),
             conclusions: watch::Sender::default(),
         }
     }
 
     /// All that this node knows about `node`.
     pub fn report(&self, node: NodeId) -> PeerReport {
-        let (reach, fitness) = {
+        let (reach, fitness, rank) = {
             let conclusions = self.conclusions.borrow();
             let fitness = conclusions.fitness.iter().find(|(start, _)| start.node == node);
             let fitness = fitness.map(|(start, fitness)| (*start, *fitness));
-            (conclusions.reach.get(&node).copied(), fitness)
+            let rank = conclusions.ranks.get(&node).copied().unwrap_or_default();
+            (conclusions.reach.get(&node).copied(), fitness, rank)
         };
         let context = &self.raft.context;
         PeerReport {
@@ -65,7 +85,28 @@ impl Peers {
             answers: self.contacts.answers(node),
             reach,
             fitness,
+            rank,
         }
+    }
+
+    /// Reports about the members that this node calls and, on the controller, about all nodes, to be shown.
+    pub fn summaries(&self) -> BTreeMap<NodeId, PeerSummary> {
+        let mut nodes = BTreeSet::from_iter(self.contacts.called());
+        nodes.extend(self.conclusions.borrow().ranks.keys());
+        let summary = |node| {
+            (
+                node,
+                self.report(node).summary(self.raft.context.transport.link(node)),
+            )
+        };
+        nodes.into_iter().map(summary).collect()
+    }
+
+    /// Nodes that should lead nothing, because they are clearly worse than the others. Known only to the controller.
+    pub fn avoided(&self) -> BTreeSet<NodeId> {
+        let conclusions = self.conclusions.borrow();
+        let avoided = conclusions.ranks.iter().filter(|(_, rank)| rank.is_avoided);
+        avoided.map(|(node, _)| *node).collect()
     }
 
     /// One field of the reports about the members that this node calls, where it has a value.

@@ -4,8 +4,16 @@ use std::time::Duration;
 
 use rivven_partition::{Liveness, NodeStatus, Start};
 use rivven_swim::{MemberState, MemberView};
+use rivven_transport::LinkEstimate;
+use serde::{Deserialize, Serialize};
 
-use crate::{contacts::Answers, fitness::judge::Fitness, reach::Reach};
+use crate::{
+    contacts::Answers,
+    fitness::{judge::Fitness, ranking::Rank},
+    reach::Reach,
+};
+
+pub use crate::fitness::ranking::Slowness;
 
 /// Time for gossip to discover the nodes that this one is connected to. The node is not ready earlier, so that a
 /// program that waits for readiness finds the members. After this time gossip counts as blocked, which does not affect
@@ -25,9 +33,44 @@ pub struct PeerReport {
     pub(crate) reach: Option<Reach>,
     /// Registered process, and how its disk and lease compare with those of the others. Only on the controller.
     pub(crate) fitness: Option<(Start, Fitness)>,
+    /// Comparison of its speed and its outages with those of the others. Only on the controller.
+    pub(crate) rank: Rank,
+}
+
+/// [`PeerReport`] as a part of a health report. Missing fields have their defaults, and unknown ones are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerSummary {
+    is_connected: bool,
+    round_trip_us: Option<u64>,
+    /// Largest UDP payload that is known to pass.
+    packet_bytes: Option<u16>,
+    clock_ahead_ms: Option<i64>,
+    /// Conclusions of the controller.
+    reach: Option<String>,
+    fitness: Option<String>,
+    /// Way in which the controller finds the peer clearly worse than the others.
+    pub slowness: Option<Slowness>,
+    is_avoided: bool,
 }
 
 impl PeerReport {
+    pub(crate) fn summary(&self, link: Option<LinkEstimate>) -> PeerSummary {
+        PeerSummary {
+            is_connected: self.is_connected,
+            round_trip_us: link.and_then(|link| link.round_trip.as_micros().try_into().ok()),
+            packet_bytes: link.and_then(|link| link.packet_bytes),
+            clock_ahead_ms: self
+                .answers
+                .as_ref()
+                .and_then(|answers| answers.ahead_ms?.checked_neg()),
+            reach: self.reach.map(|reach| format!("{reach:?}")),
+            fitness: self.fitness.map(|(_, fitness)| format!("{fitness:?}")),
+            slowness: self.rank.slowness,
+            is_avoided: self.rank.is_avoided,
+        }
+    }
+
     /// Liveness according to gossip, or according to the connection if gossip does not know the node.
     pub(crate) fn liveness(&self) -> Liveness {
         match self.gossip.as_ref().map(|view| view.state) {

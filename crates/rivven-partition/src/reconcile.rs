@@ -15,7 +15,7 @@ mod tests;
 mod unverified;
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_types::NodeId;
 
@@ -59,6 +59,7 @@ const FILL_LIMIT_MS: u64 = 60_000;
 pub struct Reconciler {
     policy: Policy,
     index: Index,
+    slow: BTreeSet<NodeId>,
     /// State that balancing last failed to improve.
     last_attempt: Option<balance::LastAttempt>,
 }
@@ -79,6 +80,12 @@ impl Reconciler {
         self.policy
     }
 
+    /// Sets the nodes that are slower than the others. Like draining nodes, they hand over each partition that another
+    /// replica can lead, and stay in sync.
+    pub fn set_slow(&mut self, nodes: BTreeSet<NodeId>) {
+        self.slow = nodes;
+    }
+
     /// Computes the commands that adapt the state to the live nodes; none if it already matches.
     ///
     /// `now_ms` is the caller's wall clock. Only differences to times in the state matter; a difference to the clock of
@@ -93,7 +100,7 @@ impl Reconciler {
             return Vec::new();
         }
         let map = state.map();
-        let mut view = View::new(map, members, self.policy, now_ms);
+        let mut view = View::new(map, (members, &self.slow), self.policy, now_ms);
         let repairs = self.repairs(&mut view);
         let quiet = repairs.elections.is_empty() && repairs.others.is_empty();
         let steps = if repairs.is_complete {

@@ -1,4 +1,4 @@
-//! Nodes that run but cannot serve give way, and nodes that are only slow do not. In simulated time.
+//! Nodes that run but cannot serve give way, and so do those that are much slower than the others. In simulated time.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -10,5 +10,6 @@ mod calm;
 mod disks;
 mod links;
 mod rig;
+mod slow;
 
 rivven_sim::seeded_entropy!();

@@ -10,6 +10,15 @@ use crate::duty::outlast;
 /// Slow answers of a quorum, less the fast ones, after which the lease is doubled.
 const MAX_SLOW: u32 = 10;
 
+/// Weight of an answer that takes more than half of the lease.
+const VERY_SLOW: u32 = 4;
+
+/// Longest lease that a slow quorum gets, in ms.
+const MAX_DOUBLED_MS: u64 = 4 * LEADER_LEASE_MS;
+
+/// Very fast answers in a row after which a lease beyond the default ends, since it delays every fail-over.
+const MIN_FAST: u32 = 3;
+
 /// Time after which a doubled lease ends.
 const CALM: Duration = Duration::from_secs(600);
 
@@ -26,6 +35,8 @@ pub(crate) struct LeaseKeeper {
     seen: Option<(u64, Instant)>,
     /// Slow answers of a quorum, less the fast ones.
     slow: u32,
+    /// Very fast answers in a row.
+    fast: u32,
     /// Time at which the lease was last too short, or of the first call.
     troubled: Option<Instant>,
 }
@@ -56,25 +67,34 @@ impl LeaseKeeper {
         changes.then_some(PartitionCommand::SetLeaderLease { minimum_ms, settled })
     }
 
-    /// Minimum of the lease. If a quorum answers slowly most of the time, it is doubled, up to the default lease:
-    /// leases that expire before they are renewed are worse than a slower fail-over.
+    /// Minimum of the lease. If a quorum answers slowly most of the time, it is doubled: leases that expire before they
+    /// are renewed are worse than a slower fail-over.
     fn minimum_ms(&mut self, current_ms: u64, shortest_ms: u64, (answered, now): (Duration, Instant)) -> u64 {
-        let longest_ms = LEADER_LEASE_MS.max(shortest_ms);
-        // No doubling leads this far: an earlier controller had a longer election timeout.
-        if current_ms > longest_ms {
+        let (current, default_ms) = (
+            Duration::from_millis(current_ms),
+            LEADER_LEASE_MS.max(shortest_ms),
+        );
+        let is_first = self.troubled.is_none();
+        let troubled = self.troubled.get_or_insert(now);
+        self.fast = if answered * 16 < current {
+            self.fast.saturating_add(1)
+        } else {
+            0
+        };
+        // An earlier controller may also have had a longer election timeout.
+        if current_ms > default_ms && self.fast >= if is_first { 1 } else { MIN_FAST } {
             return shortest_ms;
         }
-        let troubled = self.troubled.get_or_insert(now);
         // A partition leader needs a round trip to the controller besides, and two renewals may follow each other.
-        if answered * 4 > Duration::from_millis(current_ms) {
-            self.slow += 1;
-        } else {
-            self.slow = self.slow.saturating_sub(1);
-        }
+        self.slow = match answered {
+            _ if answered * 2 > current => self.slow + VERY_SLOW,
+            _ if answered * 4 > current => self.slow + 1,
+            _ => self.slow.saturating_sub(1),
+        };
         if self.slow >= MAX_SLOW {
             self.slow = 0;
             *troubled = now;
-            return current_ms.saturating_mul(2).min(longest_ms);
+            return current_ms.saturating_mul(2).min(MAX_DOUBLED_MS.max(shortest_ms));
         }
         if now - *troubled > CALM {
             return shortest_ms;
@@ -177,14 +197,18 @@ mod tests {
             let leases = (0..answers).map(|_| world.after(ms(1_000), answered).0);
             leases.last().unwrap()
         };
-        assert_eq!(leases(9, ms(200)), 375);
+        assert_eq!(leases(9, ms(150)), 375);
         assert_eq!(leases(1, FAST), 375);
-        assert_eq!(leases(1, ms(200)), 375);
-        assert_eq!(leases(1, ms(200)), 750);
+        assert_eq!(leases(1, ms(150)), 375);
+        assert_eq!(leases(1, ms(150)), 750);
         assert_eq!(leases(10, ms(200)), 1_500);
         assert_eq!(leases(10, ms(200)), 1_500, "long enough");
-        assert_eq!(leases(20, ms(900)), 2_000, "not beyond the default");
-        assert_eq!(leases(600, FAST), 2_000);
+        assert_eq!(leases(3, ms(900)), 3_000);
+        assert_eq!(leases(20, ms(5_000)), 8_000, "the longest");
+        assert_eq!(leases(2, FAST), 8_000);
+        assert_eq!(leases(1, FAST), 375, "a long lease ends soon");
+        assert_eq!(leases(3, ms(200)), 750);
+        assert_eq!(leases(600, FAST), 750);
         assert_eq!(leases(1, FAST), 375);
     }
 

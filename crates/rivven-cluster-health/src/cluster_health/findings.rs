@@ -18,6 +18,7 @@ mod recovery;
 mod releases;
 mod replication;
 mod reported;
+mod speed;
 
 pub(crate) use self::certificates::finding as certificate_finding;
 pub(super) use self::recovery::put_first as put_recovery_first;
@@ -48,6 +49,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     recovery::name_returned(survey, &mut causes);
     causes.extend(certificates::of(survey, now_s));
     causes.extend(network::of(survey, group));
+    causes.extend(speed::causes(survey, group));
     causes.extend(replication::of(survey, group));
     // A leader that is too far from its quorum refuses writes, and so does any if most voters are that far.
     let holds_leader = |cause: &&mut HealthFinding| {
@@ -67,9 +69,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     findings.extend(drained(survey));
     findings.extend(releases::of(survey));
     findings.extend(lone_founders(survey, group));
-    if findings.iter().all(|found| found.state == HealthState::Healthy) {
-        findings.extend(replication::writes_slow(survey, group));
-    }
+    speed::add_outcomes(survey, group, &mut findings);
     findings
 }
 
@@ -267,6 +267,9 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
                     "{cause}. Give it the `ca.pem` of this cluster and a certificate from that authority, and restart it."
                 ))
                 .remedy_of(ProblemKind::CertificateExpired, node);
+        }
+        if let Some(finding) = network::small_packets(survey, node, cause) {
+            return finding;
         }
         let left = |(_, report): (NodeId, &NodeReport)| report.gossip.get(&node).is_some_and(|state| state == "left");
         let (state, advice) = if survey.reports().any(left) {

@@ -127,7 +127,19 @@ impl Group {
                 .filter_map(|(node, report)| Some((node, report.member()?)))
         };
         let leads = |(node, raft): &(NodeId, &RaftReport)| raft.leader == Some(*node) && raft.down.is_none();
+        // Slow disks delay the answers to heartbeats, but no election follows while most voters keep their leader.
+        let is_kept = |(node, raft): &(NodeId, &RaftReport)| {
+            let follows = |(other, theirs): &(NodeId, &RaftReport)| {
+                raft.voters.contains(other) && theirs.term == raft.term && theirs.leader == Some(*node)
+            };
+            raft.is_elected
+                && raft.down.is_none()
+                && members().all(|(_, other)| other.term <= raft.term)
+                && members().filter(follows).count() >= raft.voters.len() / 2
+                && raft.no_quorum.is_none()
+        };
         let leading = members().filter(leads).max_by_key(|(_, raft)| raft.term);
+        let leading = leading.or_else(|| members().find(is_kept));
         let informed = || members().max_by_key(|(_, raft)| (raft.term, raft.leader.is_some(), raft.last));
         // A leader whose report is missing is named by its followers.
         let (_, informed) = leading.or_else(informed)?;

@@ -11,9 +11,10 @@ use rivven_cluster_config::{
     settings::{AuditOutput, Rule},
     validate::CheckedConfig,
 };
+use rivven_cluster_peers::{condition::Condition, report::PeerSummary};
 use rivven_cluster_runtime::{Members, context::Context, founding::Sides};
 use rivven_partition::PartitionState;
-use rivven_raft::{RaftNode, RaftStatus};
+use rivven_raft::{Outcomes, RaftNode, RaftStatus};
 use rivven_transport::{Rejection, Router, identity::AuthorityRecord, methods};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
@@ -76,6 +77,12 @@ pub(super) struct NodeReport {
     pub(super) silent: BTreeMap<NodeId, String>,
     /// Milliseconds since the last answer of each member that this node calls.
     pub(super) unheard_ms: BTreeMap<NodeId, u64>,
+    /// View of the members that this node calls; on the controller, of all nodes.
+    pub(super) peers: BTreeMap<NodeId, PeerSummary>,
+    pub(super) condition: Condition,
+    /// Whether the disk is too slow for the timeouts of this node.
+    pub(super) is_disk_slow: bool,
+    pub(super) outcomes: Outcomes,
     pub(super) stalls: StallReport,
     pub(super) partitions: PartitionReport,
     pub(super) certificate: CertificateReport,
@@ -117,6 +124,8 @@ pub(super) struct RaftReport {
     pub(super) role: String,
     pub(super) term: u64,
     pub(super) leader: Option<NodeId>,
+    /// Whether the node has won its term, even if no quorum has confirmed that lately.
+    pub(super) is_elected: bool,
     pub(super) committed: u64,
     pub(super) applied: u64,
     pub(super) last: u64,
@@ -163,6 +172,7 @@ impl From<RaftStatus> for RaftReport {
             role: status.role.as_str().to_owned(),
             term: status.term,
             leader: status.leader,
+            is_elected: false,
             committed: status.commit_index.unwrap_or(0),
             applied: status.applied_index.unwrap_or(0),
             last: status.last_log_index.unwrap_or(0),
@@ -237,6 +247,7 @@ impl Reporter {
         }
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
         let members = Members::new(context.swim.clone()).list().into_iter();
+        let condition = monitor.peers.condition();
         NodeReport {
             version: rivven_types::VERSION.to_owned(),
             phase: status.phase.as_str().to_owned(),
@@ -255,7 +266,10 @@ impl Reporter {
             data_dir: absolute(&context.config.data_dir),
             paths: PathReport::of(&context.config),
             problems: status.problems.into_iter().map(Into::into).collect(),
-            raft: raft_status.map(Into::into),
+            raft: raft_status.map(|status| RaftReport {
+                is_elected: raft.is_some_and(|raft| !raft.stored_indexes().is_empty()),
+                ..status.into()
+            }),
             gossip_port: context.swim.local_addr().port(),
             gossip: members
                 .map(|member| (member.node_id, member.state.to_owned()))
@@ -265,6 +279,10 @@ impl Reporter {
             unheard_ms: monitor
                 .peers
                 .collect(|report| report.answers?.unheard.as_millis().try_into().ok()),
+            peers: monitor.peers.summaries(),
+            condition,
+            is_disk_slow: condition.sync >= monitor.peers.slow_sync(),
+            outcomes: raft.map(RaftNode::outcomes).unwrap_or_default(),
             stalls: lock(&monitor.stalls).report(),
             partitions: PartitionReport::default(),
             certificate: CertificateReport::of(context),

@@ -26,6 +26,8 @@ pub(crate) struct DiskWatch {
     simulated: Option<SimulatedDisk>,
     /// Start of the probe in progress.
     probing: Mutex<Option<Instant>>,
+    /// End and duration of the last probe.
+    probed: Mutex<Option<(Instant, Duration)>>,
     /// Error of the last probe, if the disk has refused it.
     refusal: Mutex<Option<String>>,
     /// Age of the write in progress at the latest samples.
@@ -38,6 +40,7 @@ impl DiskWatch {
             dir: dir.to_path_buf(),
             simulated,
             probing: Mutex::default(),
+            probed: Mutex::default(),
             refusal: Mutex::default(),
             samples: Mutex::default(),
         }
@@ -49,6 +52,14 @@ impl DiskWatch {
         let writing = probing.max(log.writing_for()).unwrap_or_default();
         let samples = *lock(&self.samples);
         (writing, samples.into_iter().fold(writing, Duration::max))
+    }
+
+    /// Duration of the last write, or the age of the one in progress if that is longer.
+    pub(crate) fn last_sync(&self, log: &LogActivity) -> Duration {
+        let probed = *lock(&self.probed);
+        let probed = probed.filter(|(ended, _)| log.idle_for().is_none_or(|idle| ended.elapsed() < idle));
+        let last = probed.map(|(_, took)| took).or(log.latency());
+        self.latency(log).0.max(last.unwrap_or_default())
     }
 
     /// Error of the last probe, if the disk has refused it.

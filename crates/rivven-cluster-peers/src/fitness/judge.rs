@@ -13,10 +13,7 @@ use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::fitness::limits::Limits;
-
-/// Factor by which most voters' disks must be faster than a disk that counts against its node.
-const FASTER: u32 = 4;
+use crate::fitness::limits::{FASTER, Limits};
 
 /// Observations of a node about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,6 +8,9 @@ use rivven_partition::{LEADER_LEASE_MS, PartitionMap};
 /// Shortest fault that makes a node unfit, however short the timeouts are. Busy machines and disks stall for less.
 const MIN_LIMIT: Duration = Duration::from_millis(1_500);
 
+/// Factor by which most voters must be faster than a node for its speed to count against it.
+pub(crate) const FASTER: u32 = 4;
+
 /// Durations after which a node is unfit. They follow from the replicated lease, so nodes of different profiles agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
@@ -41,6 +44,11 @@ impl Limits {
     /// Age up to which a renewal or a report is recent.
     pub(crate) fn recent(self) -> Duration {
         self.lease.max(self.renewal / 2)
+    }
+
+    /// Lasting latency from which a disk is slow: 250 ms with the default lease.
+    pub(crate) fn slow_sync(self) -> Duration {
+        self.disk / 6
     }
 
     /// Interval at which observations are taken and asked for.

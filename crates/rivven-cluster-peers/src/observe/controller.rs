@@ -9,7 +9,7 @@ use rivven_raft::{Leadership, RaftWatch, Role, skipped_heartbeats};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::survey::survey;
+use super::survey::{Backoff, survey};
 use crate::{
     peers::{Conclusions, Peers},
     reach::{FailureDetector, Timing, probe},
@@ -27,14 +27,14 @@ pub async fn as_controller(peers: &Peers) {
     let timing = Timing::new(heartbeat, &config.election_timeout_ms);
     let status = node.watch();
     let mut now = status.leadership();
-    let mut predecessor = None;
+    let (mut predecessor, mut backoff) = (None, Backoff::default());
     loop {
         if now.role == Role::Leader {
             now = tokio::select! {
                 biased;
                 changed = end_of_lead(&status, now, config.suspect_timeout / 2) => changed,
                 () = detect(peers, FailureDetector::new(timing, predecessor.take()), &timing) => now,
-                () = survey(peers) => now,
+                () = survey(peers, &mut backoff) => now,
             };
             peers.conclusions.send_replace(Conclusions::default());
         } else {

@@ -1,25 +1,38 @@
-//! Runs the controller's [`Judge`]: asks every node for its report, and publishes the verdicts.
+//! Runs the controller's [`Judge`] and [`Ranking`]: asks every node for its report, and publishes the verdicts.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::ready,
+    pin::pin,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use futures_util::{
     FutureExt as _, StreamExt as _,
     future::{Fuse, FusedFuture as _},
     stream::FuturesUnordered,
 };
-use rivven_cluster_runtime::{ProblemKind, local_raft::LocalRaft};
+use rivven_cluster_runtime::ProblemKind;
+use rivven_cluster_state::machine::ClusterState;
+use rivven_partition::Start;
+use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    condition::Condition,
     fitness::{
         judge::{Fitness, Fitnesses, Judge, SelfReport},
         limits::Limits,
+        ranking::{Rank, Ranking, Seen},
     },
     hand_over::Reason,
     links::registered,
     peers::Peers,
+    reach::Reach,
 };
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -31,52 +44,102 @@ const CONCLUSIONS: u32 = 2;
 /// Shortest time between two conclusions, which is that of the node's other periodic checks.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 
+/// Time after a hand-over for slowness in which a node that is slow only while it leads makes no further one. It doubles
+/// up to the longest.
+const MIN_BACKOFF: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(480);
+
 methods! {
-    /// Request for the observations of a node about itself.
+    /// Request of an earlier release for the observations of a node about itself.
     AskFitness = 0x0220, "cluster.fitness", Control, 0 => 64, () => SelfReport;
+    /// Request for the observations of a node about itself. It says whether writes are slow on any node.
+    AskCondition = 0x0223, "cluster.condition", Control, 16 => 256, bool => (SelfReport, Condition);
 }
 
 pub(super) fn serve(router: &Router, peers: &Arc<Peers>) {
-    let peers = Arc::downgrade(peers);
+    let report = |peers: &Weak<Peers>, are_writes_slow: bool| {
+        let peers = peers.upgrade()?;
+        *lock(&peers.writes_were_slow) = are_writes_slow.then(Instant::now);
+        Some((peers.own_report(peers.raft.get()?), peers.condition()))
+    };
+    let (old, new) = (Arc::downgrade(peers), Arc::downgrade(peers));
     router.register::<AskFitness, _, _>(move |_caller, ()| {
-        let report = peers
-            .upgrade()
-            .and_then(|peers| Some(peers.own_report(peers.raft.get()?)));
-        async move { Ok::<_, Rejection>(report.unwrap_or_default()) }
+        ready(Ok::<_, Rejection>(report(&old, false).unwrap_or_default().0))
+    });
+    router.register::<AskCondition, _, _>(move |_caller, are_writes_slow| {
+        ready(Ok::<_, Rejection>(
+            report(&new, are_writes_slow).unwrap_or_default(),
+        ))
     });
 }
 
-/// Keeps the fitness of all nodes current during one term of this node as the controller. Never returns.
-pub(super) async fn survey(peers: &Peers) {
+/// Hand-overs of this node for slowness. If the load makes every leader slow, they must become rare.
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    /// Time of the last attempt, and the pause after it.
+    last: Option<(Instant, Duration)>,
+}
+
+impl Backoff {
+    fn is_over(&self) -> bool {
+        self.last.is_none_or(|(at, pause)| at.elapsed() >= pause)
+    }
+
+    fn begin(&mut self) {
+        let recent = self.last.filter(|(at, _)| at.elapsed() < MAX_BACKOFF * 2);
+        let pause = recent.map_or(MIN_BACKOFF, |(_, pause)| MAX_BACKOFF.min(pause * 2));
+        self.last = Some((Instant::now(), pause));
+    }
+}
+
+/// Reports of the nodes during one term, and the conclusions from them.
+struct Survey<'a> {
+    peers: &'a Peers,
+    judge: Judge,
+    ranking: Ranking,
+    /// Latest condition of each node, and the time of its arrival.
+    conditions: BTreeMap<NodeId, (Instant, Condition)>,
+}
+
+/// Keeps the conclusions about all nodes current during one term of this node as the controller. Never returns.
+pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
     let raft = &*peers.raft;
-    let (node, local) = (raft.started().await, raft.context.local.node);
-    let mut judge = Judge::new(local, Limits::current(&raft.published), Instant::now());
+    let (node, local, begun) = (raft.started().await, raft.context.local.node, Instant::now());
+    let mut survey = Survey {
+        peers,
+        judge: Judge::new(local, Limits::current(&raft.published), begun),
+        ranking: Ranking::new(local, begun),
+        conditions: BTreeMap::new(),
+    };
     let mut answers = FuturesUnordered::new();
     let mut giving_way = pin!(Fuse::terminated());
-    let mut attempted = None;
+    let (mut attempted, mut may_give_way) = (None, false);
     for turn in (0..CONCLUSIONS).cycle() {
-        let (now, limits, starts) = (Instant::now(), Limits::current(&raft.published), registered(raft));
-        let members = (starts.as_slice(), node.status().voters);
-        judge.observe((now, limits), members, peers.own_report(&node));
-        let found = judge.verdicts();
-        if let Some(reason) = reason_to_give_way(peers, &judge, &found)
+        let (limits, starts) = (Limits::current(&raft.published), registered(raft));
+        let is_slow = survey.conclude(&node, limits, &starts);
+        // A node that is slow from the start of its term was so as a follower too.
+        if is_slow && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
+            may_give_way = true;
+            backoff.begin();
+        }
+        if let Some(reason) = survey.reason_to_give_way(is_slow && may_give_way)
             && (giving_way.is_terminated() || Some(reason) > attempted)
         {
             attempted = Some(reason);
-            giving_way.set(give_way(peers, reason, judge.successors()).boxed().fuse());
+            giving_way.set(give_way(peers, reason, survey.judge.successors()).boxed().fuse());
         }
-        publish(peers, found);
         // Requests overlap, so that a lost one hides no later answer. Their time limit bounds their number.
         let others = starts
             .iter()
-            .filter(|start| turn == 0 && start.node != local && !judge.can_wait(start.node));
-        answers.extend(others.map(|start| ask(raft, start.node, limits.interval() * 8)));
+            .filter(|start| turn == 0 && start.node != local && !survey.judge.can_wait(start.node));
+        answers.extend(others.map(|start| ask(peers, start.node, limits.interval() * 8)));
         let mut next = pin!(raft.context.pause(MIN_PAUSE.max(limits.interval() / CONCLUSIONS)));
         loop {
             tokio::select! {
                 biased;
-                Some(answer) = answers.next() => if let Some((node, asked, report)) = answer {
-                    judge.handle_report(node, (asked, Instant::now()), report);
+                Some(answer) = answers.next() => if let Some((node, asked, (report, condition))) = answer {
+                    survey.judge.handle_report(node, (asked, Instant::now()), report);
+                    survey.conditions.insert(node, (Instant::now(), condition));
                 },
                 () = &mut giving_way, if !giving_way.is_terminated() => {}
                 () = &mut next => break,
@@ -85,17 +148,91 @@ pub(super) async fn survey(peers: &Peers) {
     }
 }
 
-/// Report of `node`, and the time at which it was asked for.
-async fn ask(raft: &LocalRaft, node: NodeId, within: Duration) -> Option<(NodeId, Instant, SelfReport)> {
-    let (asked, ctx) = (Instant::now(), CallCtx::timeout(within));
-    match raft.context.transport.call::<AskFitness>(node, &(), ctx).await {
-        Ok(report) => Some((node, asked, report)),
-        // Earlier releases do not observe themselves, so an answer is all that can be asked of them.
-        Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
-            Some((node, asked, SelfReport::FIT))
-        }
-        Err(_) => None,
+impl Survey<'_> {
+    /// Draws and publishes the conclusions. Returns whether this node is clearly worse than the others.
+    fn conclude(&mut self, node: &RaftNode<ClusterState>, limits: Limits, starts: &[Start]) -> bool {
+        let (peers, now, voters) = (self.peers, Instant::now(), node.status().voters);
+        let local = peers.raft.context.local.node;
+        self.conditions.retain(|_, (at, _)| now - *at <= limits.renewal);
+        self.conditions.insert(local, (now, peers.condition()));
+        let are_writes_slow = self.conditions.values().any(|(_, known)| known.are_writes_slow);
+        *lock(&peers.writes_were_slow) = are_writes_slow.then_some(now);
+        let seen = |start: &Start| {
+            let reach = peers.conclusions.borrow().reach.get(&start.node).copied();
+            let seen = Seen {
+                answers: reach.is_none_or(|reach| reach == Reach::Answers),
+                condition: self.conditions.get(&start.node).map(|(_, known)| *known),
+            };
+            (start.node, seen)
+        };
+        let seen = starts.iter().map(seen).collect();
+        let ranks = self.ranking.observe((now, limits), &voters, &seen);
+        self.judge
+            .observe((now, limits), (starts, voters), peers.own_report(node));
+        let fitness = self.judge.verdicts();
+        node.pace_by(pace_setters(&fitness, &ranks));
+        let own = ranks.get(&local).copied().unwrap_or_default();
+        publish(peers, fitness, ranks);
+        own.is_avoided && own.slowness.is_some()
     }
+
+    fn reason_to_give_way(&self, is_slow: bool) -> Option<Reason> {
+        let (peers, raft) = (self.peers, &self.peers.raft);
+        let is_hung = |(start, fitness): (&Start, &Fitness)| {
+            start.node == raft.context.local.node && *fitness == Fitness::DiskHung
+        };
+        if peers.conclusions.borrow().fitness.iter().any(is_hung) {
+            return Some(Reason::DiskHung);
+        }
+        if raft.context.problems.has(ProblemKind::LinkTooSlow) {
+            return Some(Reason::TooFar);
+        }
+        let is_behind = |node| {
+            raft.get().is_some_and(|raft| {
+                let stored = raft.stored_indexes().get(&node).copied();
+                stored < raft.status().commit_index
+            })
+        };
+        let is_cut_off = || self.judge.cut_off(is_behind).any(|node| peers.may_be_alive(node));
+        (is_slow.then_some(Reason::Slow)).or_else(|| is_cut_off().then_some(Reason::LinksCut))
+    }
+}
+
+/// Nodes for which bulk writers wait: they have a lease to lose, and are about as fast as the others.
+fn pace_setters(fitness: &Fitnesses, ranks: &BTreeMap<NodeId, Rank>) -> BTreeSet<NodeId> {
+    let leased = fitness
+        .iter()
+        .filter(|(_, fitness)| matches!(fitness, Fitness::Fit | Fitness::Doubtful));
+    let nodes = leased.map(|(start, _)| start.node);
+    nodes
+        .filter(|node| ranks.get(node).is_some_and(|rank| rank.sets_pace))
+        .collect()
+}
+
+/// Report of `node`, and the time at which it was asked for.
+async fn ask(
+    peers: &Peers,
+    node: NodeId,
+    within: Duration,
+) -> Option<(NodeId, Instant, (SelfReport, Condition))> {
+    let (transport, asked, ctx) = (
+        &peers.raft.context.transport,
+        Instant::now(),
+        CallCtx::timeout(within),
+    );
+    let is_unknown = |error: &CallError| error.code() == "unknown-method";
+    let report = match transport
+        .call::<AskCondition>(node, &peers.are_writes_slow(), ctx)
+        .await
+    {
+        Err(error) if is_unknown(&error) => match transport.call::<AskFitness>(node, &(), ctx).await {
+            // Release 0.1.1 does not observe itself, so an answer is all that can be asked of it.
+            Err(error) if is_unknown(&error) => (SelfReport::FIT, Condition::default()),
+            report => (report.ok()?, Condition::default()),
+        },
+        report => report.ok()?,
+    };
+    Some((node, asked, report))
 }
 
 /// Hands Raft leadership to one of `voters` if that helps. Returns when another attempt is due.
@@ -109,42 +246,23 @@ async fn give_way(peers: &Peers, reason: Reason, voters: Vec<NodeId>) {
     sleep(Limits::current(&raft.published).disk).await;
 }
 
-fn reason_to_give_way(peers: &Peers, judge: &Judge, verdicts: &Fitnesses) -> Option<Reason> {
-    let (raft, context) = (&peers.raft, &peers.raft.context);
-    let own = verdicts
-        .iter()
-        .find(|(start, _)| start.node == context.local.node);
-    if own.is_some_and(|(_, verdict)| *verdict == Fitness::DiskHung) {
-        return Some(Reason::DiskHung);
-    }
-    if context.problems.has(ProblemKind::LinkTooSlow) {
-        return Some(Reason::TooFar);
-    }
-    let is_behind = |node| {
-        raft.get().is_some_and(|raft| {
-            let stored = raft.stored_indexes().get(&node).copied();
-            stored < raft.status().commit_index
-        })
-    };
-    judge
-        .cut_off(is_behind)
-        .any(|node| peers.may_be_alive(node))
-        .then_some(Reason::LinksCut)
-}
-
-/// Publishes the verdicts, and logs the nodes that have become unfit.
-fn publish(peers: &Peers, found: Fitnesses) {
+/// Publishes the conclusions, and logs the nodes that have become unfit or slow.
+fn publish(peers: &Peers, fitness: Fitnesses, ranks: BTreeMap<NodeId, Rank>) {
     let node_id = peers.raft.context.local.node;
-    peers.conclusions.send_if_modified(|conclusions| {
-        let known = &mut conclusions.fitness;
-        for (start, verdict) in &found {
+    peers.conclusions.send_if_modified(|known| {
+        for (start, verdict) in &fitness {
             let is_unfit = matches!(verdict, Fitness::LeaseLapsed | Fitness::DiskHung);
-            if is_unfit && known.get(start) != Some(verdict) {
+            if is_unfit && known.fitness.get(start) != Some(verdict) {
                 tracing::info!(target: LOG_TARGET, node_id, peer = start.node, ?verdict, "a node cannot serve");
             }
         }
-        let changed = *known != found;
-        *known = found;
+        for (peer, Rank { slowness, .. }) in ranks.iter().filter(|(_, rank)| rank.slowness.is_some()) {
+            if known.ranks.get(peer).and_then(|rank| rank.slowness) != *slowness {
+                tracing::warn!(target: LOG_TARGET, node_id, peer, ?slowness, "a node is slower than the others");
+            }
+        }
+        let changed = known.fitness != fitness || known.ranks != ranks;
+        (known.fitness, known.ranks) = (fitness, ranks);
         changed
     });
 }

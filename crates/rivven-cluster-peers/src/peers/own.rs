@@ -1,18 +1,61 @@
-//! Observations of this node about itself: its disk and its lease.
+//! Observations of this node about itself: its disk, its process, its link and its lease.
 
 use std::time::Duration;
 
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::RaftNode;
+use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
 
 use super::Peers;
-use crate::fitness::{judge::SelfReport, limits::Limits};
+use crate::{
+    condition::{Condition, Sample},
+    fitness::{judge::SelfReport, limits::Limits},
+};
 
 /// Time after the limit for a renewal until the node reports a problem. By then it knows if the quorum is the cause.
 const PROBLEM_DELAY: Duration = Duration::from_millis(1_500);
 
+/// Wait of a write from which the nodes look for a cause.
+const SLOW_WRITE_MS: u64 = 1_000;
+
+/// Time for which the controller's news of slow writes counts.
+const SLOW_WRITES_NEWS: Duration = Duration::from_secs(1);
+
 impl Peers {
+    /// Speed of this node's disk, process and link.
+    pub fn condition(&self) -> Condition {
+        let bandwidth = *lock(&self.bandwidth);
+        lock(&self.samples).condition(bandwidth)
+    }
+
+    /// Lasting latency from which a disk is too slow for the timeouts of this node.
+    pub fn slow_sync(&self) -> Duration {
+        let lease_ms = self.raft.context.config.election_timeout_ms.end * 5 / 4;
+        Limits::new(lease_ms, lease_ms).slow_sync()
+    }
+
+    /// Takes a sample, which is `late` by this time.
+    pub(crate) fn sample(&self, node: &RaftNode<ClusterState>, late: Duration) {
+        let outcomes = node.outcomes();
+        let sample = Sample {
+            sync: self.disk.last_sync(&node.log_activity()),
+            late,
+            are_writes_slow: outcomes.held_back > 0 || outcomes.writes.waiting_ms >= SLOW_WRITE_MS,
+        };
+        lock(&self.samples).push(sample);
+    }
+
+    /// Whether writes are slow on any node, as the controller has just said.
+    pub(crate) fn are_writes_slow(&self) -> bool {
+        lock(&self.writes_were_slow).is_some_and(|at| at.elapsed() < SLOW_WRITES_NEWS)
+    }
+
+    /// Whether the last renewal is older than a lease.
+    pub(crate) fn is_lease_late(&self) -> bool {
+        self.renewals.age() > Some(Limits::current(&self.raft.published).recent())
+    }
+
     /// Notes that this node has a lease: from now on only [renewals](Self::renewed) of it count, and no rehearsals.
     pub fn begin_lease(&self) {
         self.renewals.begin_lease();
@@ -58,7 +101,7 @@ impl Peers {
     /// Message about a lease that is not renewed, unless another problem of this node explains it.
     pub fn lapsed_lease(&self) -> Option<String> {
         let limit = Limits::current(&self.raft.published).renewal;
-        let is_lapsed = self.renewals.age()? >= limit + PROBLEM_DELAY;
+        let is_lapsed = self.renewals.age().unwrap_or_else(|| self.age()) >= limit + PROBLEM_DELAY;
         // A node names no leader while it has no quorum, or takes no part.
         let leader = self.raft.get().filter(|_| is_lapsed)?.status().leader?;
         let is_explained = self.hung_disk().is_some() || self.raft.context.abandonment().is_some();

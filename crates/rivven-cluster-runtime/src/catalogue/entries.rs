@@ -201,6 +201,26 @@ catalogue! {
         impairs: Voting,
         explains: &[NoQuorum, Election, LeaseNotRenewed],
     }
+    /// A node was unreachable for a moment about four times within 20 s. It leads nothing that others can lead.
+    LinkFlapping("link-flapping", Degraded, "its link fails again and again") {
+        remedy: "check its cable, switch port and firewall, and whether its machine is paused",
+        command: OnNode("ip -s link"),
+        impairs: Voting,
+        explains: &[MemberUnreachable, LeaseNotRenewed, GossipBlocked],
+    }
+    /// The link of a node was full, and most voters have at least four times its bandwidth. It leads nothing that others can lead.
+    BandwidthLow("bandwidth-low", Degraded, "its link is much slower than the others") {
+        remedy: "check the speed of its network card, limits on its traffic, and other users of its link",
+        command: OnNode("ip -s link && tc -s qdisc"),
+        impairs: Voting,
+        explains: &[LeaseNotRenewed, WritesSlow, RequestsFailing],
+    }
+    /// Requests are slow or fail while a link is full, and no voter has a much faster one.
+    LinkFull("link-full", Degraded, "its link is full") {
+        remedy: "write less, or give the nodes faster links",
+        command: OnNode("ip -s link && tc -s qdisc"),
+        explains: &[WritesSlow, RequestsFailing],
+    }
     /// A member answers over QUIC but not by gossip, so failures are detected late.
     GossipBlocked("gossip-blocked", Degraded, "gossip does not reach it") {
         remedy: "allow UDP to `gossip.bind_port` in both directions, and check `gossip.advertise_address`",
@@ -224,10 +244,22 @@ catalogue! {
         remedy: "repair the disks or the links of the nodes that the message names",
         command: Anywhere("rivven-node doctor"),
     }
-    /// The Raft leader commits entries, but needs more than 3 s for each, and no other finding says why.
+    /// The Raft leader commits entries, but writes through a node wait for more than 3 s.
     WritesSlow("writes-slow", Degraded, "writes take seconds") {
         remedy: "write less, or give the nodes faster disks or links, or more CPU time",
         command: Anywhere("rivven-node doctor"),
+    }
+    /// Most writes or most reads of the last 3 s through a node have waited for a second or more, and got no answer.
+    RequestsFailing("requests-failing", Unhealthy, "requests fail") {
+        remedy: "write less, or give the nodes faster disks or links, or more CPU time",
+        command: Anywhere("rivven-node doctor"),
+        explains: &[WritesSlow],
+    }
+    /// A process wakes up 40 ms late on average, and the others are much faster, or requests are slow.
+    ProcessStarved("process-starved", Degraded, "its process gets too little CPU time") {
+        remedy: "raise its CPU quota, move other load off its machine, or stop blocking the threads of its runtime",
+        command: OnNode("cat /proc/pressure/cpu"),
+        explains: &[DiskSlow, BandwidthLow, LinkFull, LinkFlapping, LinkTooSlow, LeaseNotRenewed, FollowerBehind, LeaderStalled, WritesSlow, RequestsFailing],
     }
     /// A member hears no leader, or has lacked committed entries for 3 s and has stored or applied none.
     FollowerStalled("follower-stalled", Degraded, "it makes no progress") {
@@ -262,7 +294,13 @@ catalogue! {
         remedy: "repair or replace the disk; the node resumes by itself, unless it has stopped",
         command: OnNode("dmesg --level err,warn"),
         impairs: Both,
-        explains: &[LeaseNotRenewed, DutyHung],
+        explains: &[LeaseNotRenewed, DutyHung, DiskSlow],
+    }
+    /// Most syncs of the last 3 s took a quarter of `raft.election_timeout_max_ms`, and at least 250 ms.
+    DiskSlow("disk-slow", Degraded, "its disk is slow") {
+        remedy: "move other load off the disk, raise its limits, or replace it",
+        command: Anywhere("rivven-node doctor"),
+        explains: &[LeaseNotRenewed, FollowerBehind, LeaderStalled, WritesSlow, RequestsFailing],
     }
     /// The log was damaged. The node takes no part in elections until the leader has refilled it.
     LogRefilling("log-refilling", Degraded, "its damaged log is being refilled") {

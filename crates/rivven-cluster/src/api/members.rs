@@ -6,7 +6,7 @@ use rivven_cluster_client::WriteError;
 use rivven_cluster_controller::{DrainStatus, drain};
 use rivven_cluster_health::cluster_health;
 use rivven_cluster_runtime::{MembershipError, TransferError, members};
-use rivven_raft::{MemberChange, MemberChanged, MemberOptions, MembershipPlan, MembershipView};
+use rivven_raft::{MemberChange, MemberChanged, MemberOptions, MembershipPlan, MembershipView, Outcome};
 use rivven_types::NodeId;
 
 use crate::Cluster;
@@ -37,8 +37,9 @@ impl Cluster {
 
     /// Changes the membership. The Raft leader carries the change out step by step.
     ///
-    /// A node that is removed loses its partition leaderships, and its replicas are rebuilt on other nodes. Cancel
-    /// safety: if the future is dropped, the change may have been recorded, and then continues.
+    /// A node that is to be removed is [drained](Self::drain) first, for up to 5 s, and its replicas are then rebuilt on
+    /// other nodes. Cancel safety: if the future is dropped, the node may stay drained, and the change may have been
+    /// recorded, and then continues.
     ///
     /// # Errors
     /// [`MembershipError::outcome`] tells whether the change may have been recorded.
@@ -47,7 +48,25 @@ impl Cluster {
         change: MemberChange,
         options: MemberOptions,
     ) -> Result<MemberChanged, MembershipError> {
-        members::change_membership(self.raft(), change, options).await
+        let mut drained = None;
+        if let MemberChange::Remove { node } = change
+            && self
+                .plan_membership(Some(change), options.force.clone())
+                .await
+                .is_ok()
+        {
+            let (parts, partitions) = ((&**self.raft(), &*self.0.peers), self.partitions());
+            let is_drained = Box::pin(drain::before_removal(parts, &partitions, node)).await;
+            drained = is_drained.then_some(node);
+        }
+        let changed = members::change_membership(self.raft(), change, options).await;
+        if let (Some(node), Err(error)) = (drained, &changed)
+            && error.outcome() == Outcome::NotDone
+        {
+            // If this fails too, the health of the cluster names the drained node.
+            let _ = self.resume(node).await;
+        }
+        changed
     }
 
     /// Drains a node before it is stopped: moves partition leaders, singletons and Raft leadership to other nodes, and

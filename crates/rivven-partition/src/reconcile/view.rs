@@ -1,6 +1,6 @@
 //! [`View`]: the nodes as seen by the controller at one moment, with their loads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_types::NodeId;
 
@@ -15,7 +15,7 @@ use crate::{
 pub(super) enum Availability {
     /// Alive and not leaving: may become a leader.
     Available,
-    /// Alive and leaving: leads only partitions that no other node can lead.
+    /// Alive, and leaving or slow: leads only partitions that no other node can lead.
     Leaving,
     /// Neither known to be alive nor known to be dead: keeps its partitions, unless it is leaving.
     Uncertain { leaving: bool },
@@ -68,7 +68,7 @@ pub(super) struct View<'a> {
 impl<'a> View<'a> {
     pub(super) fn new(
         map: &'a PartitionMap,
-        members: &'a BTreeMap<NodeId, Liveness>,
+        (members, slow): (&'a BTreeMap<NodeId, Liveness>, &BTreeSet<NodeId>),
         policy: Policy,
         now_ms: u64,
     ) -> Self {
@@ -86,13 +86,15 @@ impl<'a> View<'a> {
             holds,
         };
         let nodes = (0..).zip(map.nodes.by_slot());
-        view.seen = nodes.map(|(slot, node)| view.look(slot, node)).collect();
+        view.seen = nodes
+            .map(|(slot, node)| view.look(slot, node, slow.contains(&node.id())))
+            .collect();
         view
     }
 
-    fn look(&self, slot: Slot, node: &Node) -> NodeView {
+    fn look(&self, slot: Slot, node: &Node, is_slow: bool) -> NodeView {
         let liveness = self.liveness(node.id());
-        let availability = availability(node, liveness);
+        let availability = availability(node, liveness, is_slow);
         let gone = availability == Availability::Gone;
         NodeView {
             availability,
@@ -218,8 +220,8 @@ fn count(counts: &mut [u64], slot: Slot, more: bool) {
     }
 }
 
-fn availability(node: &Node, liveness: Liveness) -> Availability {
-    let leaving = node.status == NodeStatus::Draining || node.weight() == 0;
+fn availability(node: &Node, liveness: Liveness, is_slow: bool) -> Availability {
+    let leaving = is_slow || node.status == NodeStatus::Draining || node.weight() == 0;
     match (node.status, liveness) {
         (NodeStatus::Removed, _) | (_, Liveness::Dead | Liveness::Left) => Availability::Gone,
         (_, Liveness::Suspect | Liveness::Unknown) => Availability::Uncertain { leaving },

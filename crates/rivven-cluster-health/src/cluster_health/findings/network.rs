@@ -15,6 +15,48 @@ use crate::cluster_health::{
 /// Age from which on gossip must know a node.
 const GOSSIP_GRACE_S: u64 = 10;
 
+/// Age up to which the failed calls to a node may have been meant for its previous process.
+const RESTART_GRACE_S: u64 = 3;
+
+/// Time without an answer after which gossip has found a node dead, if it is.
+const GOSSIP_VERDICT_MS: u64 = 8_000;
+
+/// Text of a handshake that has failed because packets were too large. The transport has no other sign of it.
+const MTU_TOO_SMALL: &str = "the MTU of the path";
+
+/// Remedy for that.
+const RAISE_MTU: &str =
+    "Raise the MTU of the interfaces and tunnels between the nodes to 1,280 bytes or more.";
+
+/// Finding about a `node` that answers no call for this `cause`, if small packets reach it.
+pub(super) fn small_packets(survey: &Survey, node: NodeId, cause: &str) -> Option<HealthFinding> {
+    let own = survey.report(survey.asked)?;
+    let finding = survey.finding(ProblemKind::MemberUnreachable, &[node]);
+    let causes = survey
+        .reports()
+        .filter_map(|(_, report)| report.silent.get(&node));
+    let mut causes = [cause].into_iter().chain(causes.map(String::as_str));
+    if let Some(cause) = causes.find(|cause| cause.contains(MTU_TOO_SMALL)) {
+        // A node that reaches nobody has the small MTU itself.
+        let is_alone = survey.reports().count() == 1 && survey.answers.len() > 2;
+        let at = if is_alone { survey.asked } else { node };
+        let finding = finding.title(format!("the MTU of the path to node {at} is too small"));
+        return Some(
+            finding
+                .message(format!("{cause}. {RAISE_MTU}"))
+                .command("ip link")
+                .run_on(survey.machine(at)),
+        );
+    }
+    let gossips = own.gossip.get(&node).is_some_and(|state| state == "alive");
+    (gossips && own.unheard_ms.get(&node) >= Some(&GOSSIP_VERDICT_MS)).then(|| {
+        let finding = finding.title(format!("node {node} answers gossip, but no call")).message(format!(
+            "{cause}. The node runs. Either a firewall blocks this UDP port, or the path drops large packets. {RAISE_MTU}"
+        ));
+        finding.command("ip link && nft list ruleset").run_on(survey.machine(node))
+    })
+}
+
 pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let mut findings = cut_links(survey, group);
     findings.extend(blocked_gossip(survey));
@@ -55,6 +97,10 @@ fn cut_links(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
         });
         let (_, caller, called, cause) = calls.min().unwrap_or_default();
         let peers: Vec<NodeId> = peers.into_keys().collect();
+        let remedy = match cause.contains(MTU_TOO_SMALL) {
+            true => RAISE_MTU,
+            false => "Let UDP pass between them in both directions.",
+        };
         let finding = survey
             .finding(
                 ProblemKind::MemberUnreachable,
@@ -62,7 +108,7 @@ fn cut_links(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
             )
             .title(format!("node {node} does not reach {}", nodes(&peers)))
             .message(format!(
-                "Calls of node {caller} to node {called} fail: {cause}. These nodes run: let UDP pass between them in both directions."
+                "Calls of node {caller} to node {called} fail: {cause}. These nodes run. {remedy}"
             ));
         findings.push(finding.command("rivven-node doctor"));
     }
@@ -75,7 +121,15 @@ type Failed<'a> = (NodeId, &'a str);
 /// directions of a link.
 fn cuts(survey: &Survey) -> BTreeMap<NodeId, BTreeMap<NodeId, Failed<'_>>> {
     let reported = survey.reports().flat_map(|(node, report)| {
-        let silent = report.silent.iter();
+        let has_restarted = |peer: NodeId| {
+            survey
+                .report(peer)
+                .is_some_and(|peer| peer.age_s < RESTART_GRACE_S)
+        };
+        let silent = report
+            .silent
+            .iter()
+            .filter(move |(peer, _)| !has_restarted(**peer));
         silent.map(move |(peer, cause)| (node, *peer, cause))
     });
     let surveyed = survey

@@ -50,17 +50,6 @@ pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     findings
 }
 
-/// Finding if the leader is too slow for the usual time limits of writes.
-pub(super) fn writes_slow(survey: &Survey, group: &Group) -> Option<HealthFinding> {
-    let leader = group.leader?;
-    let Stall { entries, seconds } = survey.report(leader)?.stalls.overdue?;
-    let finding = survey.finding(ProblemKind::WritesSlow, &[leader]);
-    Some(finding.title(format!("writes take more than {seconds} s")).message(format!(
-        "Leader node {leader} makes progress, but {entries} entries have waited for longer, so writes may miss their \
-         time limits. The load is too high for the disks, the links or the processors of the voters."
-    )))
-}
-
 fn leader_stalled(
     survey: &Survey,
     leader: NodeId,

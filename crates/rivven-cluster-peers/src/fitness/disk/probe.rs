@@ -77,7 +77,8 @@ impl DiskWatch {
             Some(Failed::Write(_)) | None => None,
         };
         if refusal.is_none() {
-            *lock(&self.probing) = None;
+            let since = lock(&self.probing).take();
+            *lock(&self.probed) = since.map(|since| (Instant::now(), since.elapsed()));
         }
         *lock(&self.refusal) = refusal;
     }

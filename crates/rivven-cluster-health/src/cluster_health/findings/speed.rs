@@ -1,0 +1,197 @@
+//! Findings about nodes that are slow, and about what their callers get.
+
+use std::time::Duration;
+
+use rivven_cluster_peers::{condition::Bandwidth, report::Slowness};
+use rivven_cluster_runtime::{HealthState, ProblemKind};
+use rivven_raft::RequestOutcomes;
+use rivven_types::NodeId;
+
+use crate::cluster_health::{
+    HealthFinding, finding::nodes, group::Group, report::NodeReport, survey::Survey,
+};
+
+/// Wait from which writes count as slow, in ms.
+const SLOW_MS: u64 = 3_000;
+
+/// Fewest failed requests that make a finding.
+const MIN_FAILED: u64 = 2;
+
+/// Problems that say already that no request succeeds.
+const OUTAGES: [ProblemKind; 3] = [
+    ProblemKind::NoQuorum,
+    ProblemKind::LeaderStalled,
+    ProblemKind::Election,
+];
+
+const GIVES_WAY: &str =
+    "It leads nothing that other nodes can lead, until some seconds after the fault has ended.";
+
+/// Findings about slow processes, disks and links. They explain the conclusions of the controller, and add the faults
+/// that most voters share.
+pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
+    let controller = group.leader.and_then(|leader| survey.report(leader));
+    let slowness = |node: NodeId| controller?.peers.get(&node)?.slowness;
+    let suffers = group.leader.is_none()
+        || running(survey).any(|(_, report)| wait_ms(report) >= SLOW_MS || fails(report).is_some());
+    let mut findings = Vec::new();
+    let is_starved = |node, report: &NodeReport| {
+        report.condition.is_starved() && (suffers || slowness(node) == Some(Slowness::Process))
+    };
+    findings.extend(
+        shared(survey, ProblemKind::ProcessStarved, is_starved).map(|(finding, first)| {
+            let late = ms(first.condition.late);
+            explain(finding, &format!("Its timers fire {late} ms late on average."))
+        }),
+    );
+    findings.extend(
+        shared(survey, ProblemKind::DiskSlow, |_, report| report.is_disk_slow).map(|(finding, first)| {
+            let (dir, sync) = (&first.data_dir, ms(first.condition.sync));
+            explain(finding, &format!("A sync in {dir} takes {sync} ms."))
+        }),
+    );
+    for (node, report) in running(survey) {
+        let Some(Bandwidth { own, of_others }) = report.condition.bandwidth else {
+            continue;
+        };
+        let (kind, facts) = match of_others {
+            Some(usual) => {
+                let (own, usual) = (mbit(own), mbit(usual));
+                (
+                    ProblemKind::BandwidthLow,
+                    format!("It carries about {own}, and those of most voters {usual}. {GIVES_WAY}"),
+                )
+            }
+            None if suffers && group.leader == Some(node) => (
+                ProblemKind::LinkFull,
+                format!(
+                    "It carries about {}, and the leader sends every write to each member.",
+                    mbit(own)
+                ),
+            ),
+            None => continue,
+        };
+        findings.push(explain(titled(survey, kind, &[node]), &facts));
+    }
+    let flapping = survey
+        .answers
+        .keys()
+        .filter(|node| slowness(**node) == Some(Slowness::Flapping));
+    findings
+        .extend(flapping.map(|node| explain(titled(survey, ProblemKind::LinkFlapping, &[*node]), GIVES_WAY)));
+    findings
+}
+
+/// Adds a finding if requests through nodes fail or are slow, unless `findings` say so already.
+pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<HealthFinding>) {
+    let has = |kinds: &[ProblemKind]| {
+        let mut found = findings.iter().filter_map(HealthFinding::kind);
+        found.any(|kind| kinds.contains(&kind))
+    };
+    let Some(leader) = group.leader.filter(|_| !has(&OUTAGES)) else {
+        return;
+    };
+    // A node that is known to be sick is not ready, so callers go elsewhere.
+    let serving = || running(survey).filter(|(node, _)| *node == leader || !group.impaired.contains(node));
+    let failing: Vec<_> = serving()
+        .filter_map(|(node, report)| Some((node, fails(report)?)))
+        .collect();
+    let slowest = serving().map(|(node, report)| (wait_ms(report), node)).max();
+    let is_unexplained = findings.iter().all(|found| found.state == HealthState::Healthy);
+    let is_explained = |found: &HealthFinding| {
+        found
+            .kind()
+            .is_some_and(|kind| kind.explains(ProblemKind::WritesSlow))
+    };
+    let finding = if let Some(&(node, (what, RequestOutcomes { answered, failed, .. }))) = failing.first() {
+        let through: Vec<NodeId> = failing.iter().map(|(node, _)| *node).collect();
+        let title = format!("{what} through {} fail", nodes(&through));
+        let facts = format!(
+            "{failed} of the last {} {what} through node {node} got no answer.",
+            answered + failed
+        );
+        let finding = survey.finding(ProblemKind::RequestsFailing, &with(through, leader));
+        explain(finding.title(title), &facts)
+    } else if let Some((waited, node)) = slowest.filter(|(waited, _)| *waited >= SLOW_MS)
+        && (is_unexplained || findings.iter().any(is_explained))
+    {
+        let finding = survey.finding(ProblemKind::WritesSlow, &with(vec![node], leader));
+        let facts = format!(
+            "Leader node {leader} makes progress, but writes through node {node} wait for {} s.",
+            waited / 1_000
+        );
+        explain(
+            finding.title(format!("writes take more than {} s", SLOW_MS / 1_000)),
+            &facts,
+        )
+    } else {
+        return;
+    };
+    findings.push(finding);
+}
+
+/// Members that answer and do not stop.
+fn running(survey: &Survey) -> impl Iterator<Item = (NodeId, &NodeReport)> {
+    let reports = survey.reports();
+    reports.filter(|(node, report)| survey.takes_part(*node) && !report.is_stopping())
+}
+
+/// Time for which the oldest write through a node has waited, whether or not its caller still does.
+fn wait_ms(report: &NodeReport) -> u64 {
+    let overdue = report
+        .stalls
+        .overdue
+        .map_or(0, |stall| stall.seconds.saturating_mul(1_000));
+    report.outcomes.writes.waiting_ms.max(overdue)
+}
+
+/// Kind of requests through a node of which most fail, and their outcomes.
+fn fails(report: &NodeReport) -> Option<(&'static str, RequestOutcomes)> {
+    let kinds = [
+        ("writes", report.outcomes.writes),
+        ("reads", report.outcomes.reads),
+    ];
+    let mut kinds = kinds.into_iter();
+    kinds.find(|(_, outcomes)| outcomes.failed >= MIN_FAILED && outcomes.failed > outcomes.answered)
+}
+
+/// One finding about all nodes that `have` a fault, and the report of the first.
+fn shared(
+    survey: &Survey,
+    kind: ProblemKind,
+    have: impl Fn(NodeId, &NodeReport) -> bool,
+) -> Option<(HealthFinding, &NodeReport)> {
+    let (sick, reports): (Vec<_>, Vec<_>) = running(survey)
+        .filter(|(node, report)| have(*node, report))
+        .unzip();
+    Some((titled(survey, kind, &sick), *reports.first()?))
+}
+
+fn titled(survey: &Survey, kind: ProblemKind, sick: &[NodeId]) -> HealthFinding {
+    let subject = if sick.len() > 1 { "each of " } else { "" };
+    survey
+        .finding(kind, sick)
+        .title(format!("{subject}{}: {}", nodes(sick), kind.title()))
+}
+
+/// Sets a message of `facts` and the remedy.
+fn explain(finding: HealthFinding, facts: &str) -> HealthFinding {
+    let message = format!("{facts} Remedy: {}.", finding.remedy);
+    finding.message(message)
+}
+
+fn with(mut nodes: Vec<NodeId>, leader: NodeId) -> Vec<NodeId> {
+    nodes.extend((!nodes.contains(&leader)).then_some(leader));
+    nodes
+}
+
+const fn ms(time: Duration) -> u128 {
+    time.as_millis()
+}
+
+fn mbit(bytes_per_second: u64) -> String {
+    match bytes_per_second / 125 {
+        kbit @ 0..2_000 => format!("{kbit} kbit/s"),
+        kbit => format!("{} Mbit/s", kbit / 1_000),
+    }
+}

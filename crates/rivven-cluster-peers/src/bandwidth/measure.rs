@@ -1,0 +1,149 @@
+//! Measures the link of this node with echoes from the voters, when [`LinkWatch`] asks for it.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use rivven_cluster_state::machine::ClusterState;
+use rivven_raft::RaftNode;
+use rivven_transport::{CallCtx, CallError, Rejection, Router, Transport, methods};
+use rivven_transport_rpc::internal::lock;
+use rivven_types::NodeId;
+use tokio::time::Instant;
+
+use super::{LinkWatch, usual};
+use crate::{distance, peers::Peers};
+
+/// Interval of the observations.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Growth of the round trip to a quorum that shows a queue.
+const QUEUE: Duration = Duration::from_millis(10);
+
+/// Amount by which the remembered shortest round trip rises with each observation, to follow a new route.
+const DRIFT: Duration = Duration::from_micros(50);
+
+/// Sizes of the first and of the largest burst of echoes, in bytes.
+const MIN_BURST: usize = 4 << 10;
+const MAX_BURST: usize = 1 << 20;
+
+/// Number of calls in a burst, so that both directions work at once.
+const PIECES: usize = 16;
+
+/// Time limit of the measurement of one link.
+const TIME_LIMIT: Duration = Duration::from_millis(1_500);
+
+methods! {
+    /// Call that returns its request. Its class passes the entries and proposals that wait for the link.
+    Echo = 0x0224, "cluster.echo", Control, 65 << 10 => 65 << 10, Bytes => Bytes;
+    /// Request to measure the rate to the voters other than the caller, in bytes per second.
+    AskBandwidth = 0x0225, "cluster.bandwidth", Control, 0 => 16, () => Option<u64>;
+}
+
+pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
+    router.register::<Echo, _, _>(|_caller, bytes| async { Ok(bytes) });
+    let peers = Arc::downgrade(peers);
+    router.register::<AskBandwidth, _, _>(move |caller, ()| {
+        let peers = peers.upgrade();
+        async move {
+            let Some(peers) = peers else { return Ok(None) };
+            Ok::<_, Rejection>(rate(&peers, caller.peer.node).await)
+        }
+    });
+}
+
+/// Keeps the bandwidth in the condition of this node current. Never returns.
+pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
+    let context = &peers.raft.context;
+    let (mut watch, mut shortest) = (LinkWatch::new(Instant::now()), Duration::MAX);
+    loop {
+        // The echoes of this node do not count as traffic.
+        let (begun, before) = (Instant::now(), context.transport.traffic());
+        context.pause(INTERVAL).await;
+        let bytes = context.transport.traffic().saturating_sub(before);
+        let distance = distance::to_quorum(context, node);
+        let round_trip = distance.map(|distance| Duration::from_millis(distance.round_trip_ms));
+        shortest = round_trip.map_or(shortest, |now| now.min(shortest.saturating_add(DRIFT)));
+        let has_queue = round_trip.is_some_and(|now| now >= shortest + QUEUE);
+        let has_symptom = has_queue || peers.are_writes_slow() || peers.is_lease_late();
+        if watch.observe(Instant::now(), per_second(bytes, begun.elapsed()), has_symptom) {
+            let own = rate(peers, context.local.node).await;
+            let mut of_most = None;
+            if let Some(own) = own.filter(|own| watch.is_doubtful(*own)) {
+                of_most = compare(&context.transport, node, own).await;
+            }
+            watch.measured(Instant::now(), own, of_most);
+        }
+        *lock(&peers.bandwidth) = watch.bandwidth();
+    }
+}
+
+/// Rate that most voters reach, if this node has the rate `own`.
+async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64) -> Option<u64> {
+    let status = node.status();
+    let ask = |voter: &NodeId| {
+        let (voter, ctx) = (*voter, CallCtx::timeout(TIME_LIMIT * 2));
+        async move {
+            match voter == status.node_id {
+                true => Some(own),
+                false => transport.call::<AskBandwidth>(voter, &(), ctx).await.ok()?,
+            }
+        }
+    };
+    let rates = join_all(status.voters.iter().map(ask)).await;
+    usual(rates.into_iter().flatten().collect(), status.voters.len())
+}
+
+/// Rate of this node to all voters except `skipped` at once; `None` if no link can be measured.
+async fn rate(peers: &Peers, skipped: NodeId) -> Option<u64> {
+    let _alone = peers.measuring.lock().await;
+    let context = &peers.raft.context;
+    // Heartbeats wait behind a burst.
+    let enough = Duration::from_millis((context.config.election_timeout_ms.start / 6).min(100));
+    let voters = peers.raft.get()?.status().voters.into_iter();
+    let others =
+        voters.filter(|voter| ![context.local.node, skipped].contains(voter) && !peers.is_gone(*voter));
+    let rates = join_all(others.map(|voter| rate_to(&context.transport, voter, enough))).await;
+    rates.into_iter().flatten().reduce(u64::saturating_add)
+}
+
+/// Sends ever larger bursts to `node`, until one takes `enough` beyond the round trip. `None` if the node does not
+/// answer, or is so far that a short burst says nothing about the link.
+async fn rate_to(transport: &Transport, node: NodeId, enough: Duration) -> Option<u64> {
+    let deadline = Instant::now() + TIME_LIMIT;
+    let burst = async |bytes: usize, pieces: usize| {
+        let (begun, piece) = (Instant::now(), Bytes::from(vec![0; bytes / pieces]));
+        let echo = |_| transport.call::<Echo>(node, &piece, CallCtx::until(deadline));
+        (
+            try_join_all((0..pieces).map(echo)).await.map(drop),
+            begun.elapsed(),
+        )
+    };
+    let mut round_trip = Duration::MAX;
+    for _ in 0..2 {
+        let (answered, took) = burst(0, 1).await;
+        round_trip = answered.ok().map(|()| took.min(round_trip))?;
+    }
+    if round_trip > enough * 3 / 2 {
+        return None;
+    }
+    // A connection that is still speeding up needs a few round trips for any burst.
+    let (enough, mut bytes) = (enough.max(round_trip * 3), MIN_BURST);
+    loop {
+        let (answered, took) = burst(bytes, PIECES).await;
+        let took = took.saturating_sub(round_trip);
+        match answered {
+            Ok(()) if took < enough && bytes < MAX_BURST => {}
+            Ok(()) | Err(CallError::Deadline) if took >= enough || answered.is_ok() => {
+                return Some(per_second(bytes as u64, took));
+            }
+            Ok(()) | Err(_) => return None,
+        }
+        bytes = MAX_BURST.min(bytes * if took < enough / 2 { 4 } else { 3 } / 2);
+    }
+}
+
+fn per_second(bytes: u64, time: Duration) -> u64 {
+    let rate = u128::from(bytes) * 1_000_000 / time.as_micros().max(1_000);
+    rate.try_into().unwrap_or(u64::MAX)
+}

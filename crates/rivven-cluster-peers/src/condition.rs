@@ -1,0 +1,137 @@
+//! [`Condition`]: how slow a node finds its own disk, process and link.
+
+use std::{collections::VecDeque, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+/// Interval of the samples.
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Number of samples that are kept.
+const SAMPLES: usize = 15;
+
+/// Number of the latest wake-ups that do not count. Single pauses are no starvation.
+const PAUSES: usize = 2;
+
+/// Mean delay of wake-ups from which a process counts as starved. A busy machine delays them by less.
+pub(crate) const STARVED: Duration = Duration::from_millis(40);
+
+/// Observations of a node about its own speed. Part of a call of the controller, so its fields are fixed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Condition {
+    /// Time that a write to the disk has taken at least, in three quarters of the last 3 s.
+    pub sync: Duration,
+    /// Mean time by which the process has woken up late.
+    pub late: Duration,
+    /// Last measurement of the link, while the link is full or much slower than those of the others.
+    pub bandwidth: Option<Bandwidth>,
+    /// Whether writes through the node wait for a second, or are held back.
+    pub are_writes_slow: bool,
+}
+
+/// Rates of the link of a node, in bytes per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Bandwidth {
+    /// Rate that the node has measured to all voters together.
+    pub own: u64,
+    /// Rate that most voters reach, if it is much higher.
+    pub of_others: Option<u64>,
+}
+
+impl Condition {
+    /// Whether the process gets too little CPU time.
+    pub fn is_starved(&self) -> bool {
+        self.late >= STARVED
+    }
+}
+
+/// One look of a node at itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sample {
+    /// Latency of the disk.
+    pub(crate) sync: Duration,
+    /// Time by which this sample is late.
+    pub(crate) late: Duration,
+    pub(crate) are_writes_slow: bool,
+}
+
+/// Latest samples, the oldest first.
+#[derive(Debug)]
+pub(crate) struct Samples(VecDeque<Sample>);
+
+impl Default for Samples {
+    fn default() -> Self {
+        Self([Sample::default(); SAMPLES].into())
+    }
+}
+
+impl Samples {
+    pub(crate) fn push(&mut self, sample: Sample) {
+        self.0.pop_front();
+        self.0.push_back(sample);
+    }
+
+    pub(crate) fn condition(&self, bandwidth: Option<Bandwidth>) -> Condition {
+        let sorted = |field: fn(&Sample) -> Duration| {
+            let mut values: Vec<Duration> = self.0.iter().map(field).collect();
+            values.sort_unstable();
+            values.into_iter()
+        };
+        let late: Duration = sorted(|sample| sample.late).take(SAMPLES - PAUSES).sum();
+        let latest = self.0.iter().rev().take(SAMPLES / 3);
+        Condition {
+            sync: sorted(|sample| sample.sync).nth(SAMPLES / 4).unwrap_or_default(),
+            late: late / u32::try_from(SAMPLES - PAUSES).unwrap_or(1),
+            bandwidth,
+            are_writes_slow: latest.filter(|sample| sample.are_writes_slow).count() > SAMPLES / 6,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Condition after samples with these delays of disk and process, in ms.
+    fn after(delays: &[u64]) -> (u128, bool) {
+        let mut samples = Samples::default();
+        for delay in delays.iter().copied().map(Duration::from_millis) {
+            samples.push(Sample {
+                sync: delay,
+                late: delay,
+                are_writes_slow: false,
+            });
+        }
+        let condition = samples.condition(None);
+        (condition.sync.as_millis(), condition.is_starved())
+    }
+
+    #[test]
+    fn lasting_delays_count_and_single_stalls_do_not() {
+        assert_eq!(after(&[5_000, 1, 5_000]), (0, false));
+        assert_eq!(after(&[20; 15]), (20, false));
+        assert_eq!(after(&[600; 11]), (0, true));
+        assert_eq!(after(&[600; 12]), (600, true));
+        assert_eq!(after(&[1, 1, 300].repeat(5)), (1, true));
+        assert_eq!(after(&[[600; 15].as_slice(), &[1; 4]].concat()).0, 1);
+    }
+
+    #[test]
+    fn conditions_have_a_fixed_encoding() {
+        let condition = Condition {
+            sync: Duration::from_secs(1),
+            late: Duration::from_nanos(2),
+            bandwidth: Some(Bandwidth {
+                own: 3,
+                of_others: Some(4),
+            }),
+            are_writes_slow: true,
+        };
+        assert_eq!(
+            postcard::to_allocvec(&condition).unwrap(),
+            [1, 0, 0, 2, 1, 3, 1, 4, 1]
+        );
+    }
+}

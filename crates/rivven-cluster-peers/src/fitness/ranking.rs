@@ -1,0 +1,212 @@
+//! [`Ranking`]: finds the nodes that serve, but clearly worse than the others. Pure: the time and the reports are
+//! arguments.
+//!
+//! Each node has a score that decays. A short outage adds to it, and so does a slow disk, process or link. A node with a
+//! high score leads nothing that another node can lead.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::limits::{FASTER, Limits};
+use crate::condition::{Condition, STARVED};
+
+/// Time in which a score decays to 37 %.
+const DECAY: Duration = Duration::from_secs(20);
+
+/// Score from which a node is avoided. An outage adds 1, so four within 20 s reach it.
+const HIGH: f64 = 2.5;
+
+/// Score below which it is no longer avoided.
+const LOW: f64 = 1.5;
+
+/// Score that a slow node gains, and keeps while it is slow.
+const SLOW: f64 = 3.0;
+
+/// Highest score, which decays to [`LOW`] in 33 s.
+const MAX: f64 = 8.0;
+
+/// Longest outage that counts. A node that is away for longer is down, which has a hold of its own.
+const MAX_OUTAGE: Duration = Duration::from_secs(8);
+
+/// Shortest time without an outage after which a link has stopped flapping; otherwise twice the last such time.
+const MIN_CALM: Duration = Duration::from_secs(3);
+
+/// Way in which a node is clearly worse than most voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Slowness {
+    /// Its process gets too little CPU time.
+    Process,
+    /// Its disk is slow.
+    Disk,
+    /// Its link carries little.
+    Bandwidth,
+    /// It is away again and again.
+    Flapping,
+    /// A way that a later release knows.
+    #[serde(other)]
+    Other,
+}
+
+/// Conclusion about one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Rank {
+    /// Present fault.
+    pub(crate) slowness: Option<Slowness>,
+    /// Whether it should lead nothing. That outlasts the fault by 14 to 33 s.
+    pub(crate) is_avoided: bool,
+    /// Whether bulk writers should wait for it.
+    pub(crate) sets_pace: bool,
+}
+
+/// Observations of one node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Seen {
+    pub(crate) answers: bool,
+    /// Its recent report.
+    pub(crate) condition: Option<Condition>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct History {
+    score: f64,
+    is_high: bool,
+    was_slow: bool,
+    /// Start of the present outage, and whether it is the node's own.
+    away: Option<(Instant, bool)>,
+    /// End of the last outage, and the time after it for which the link counts as flapping.
+    returned: Option<(Instant, Duration)>,
+}
+
+/// Ranking of the controller. Starts empty with each term.
+#[derive(Debug)]
+pub(crate) struct Ranking {
+    local: NodeId,
+    now: Instant,
+    nodes: BTreeMap<NodeId, History>,
+}
+
+impl Ranking {
+    pub(crate) const fn new(local: NodeId, now: Instant) -> Self {
+        let nodes = BTreeMap::new();
+        Self { local, now, nodes }
+    }
+
+    /// Advances to `now`, and returns the ranks of the nodes in `seen`, which includes the controller.
+    pub(crate) fn observe(
+        &mut self,
+        (now, limits): (Instant, Limits),
+        voters: &BTreeSet<NodeId>,
+        seen: &BTreeMap<NodeId, Seen>,
+    ) -> BTreeMap<NodeId, Rank> {
+        let passed = now.saturating_duration_since(std::mem::replace(&mut self.now, now));
+        let decay = DECAY.div_duration_f64(DECAY + passed);
+        self.nodes.retain(|node, _| seen.contains_key(node));
+        let of_voters = || voters.iter().filter_map(|voter| Some((*voter, seen.get(voter)?)));
+        let answering = of_voters().filter(|(voter, seen)| *voter != self.local && seen.answers);
+        let answering = answering.count();
+        let usual = |field: fn(Condition) -> Duration| {
+            let mut values: Vec<_> = of_voters()
+                .filter_map(|(_, seen)| seen.condition.map(field))
+                .collect();
+            values.sort_unstable();
+            values.get(voters.len() / 2).copied()
+        };
+        let usual = (
+            usual(|condition| condition.sync),
+            usual(|condition| condition.late),
+        );
+        let mut ranks = BTreeMap::new();
+        for (node, seen) in seen {
+            let history = self.nodes.entry(*node).or_default();
+            history.score *= decay;
+            // If no voter answers, the controller is the one that is away. It is back once most of them do.
+            let (is_away, is_own) = match *node == self.local {
+                true => (answering <= history.away.map_or(0, |_| voters.len() / 2), true),
+                false => (!seen.answers, answering > 0),
+            };
+            let is_out = history.observe_outage(now, (is_away, is_own), limits.interval());
+            let slow = |share| {
+                slowness(
+                    seen.condition?,
+                    usual,
+                    (limits.slow_sync() / share, STARVED / share),
+                )
+            };
+            history.observe_speed(slow(1).is_some());
+            let rank = Rank {
+                slowness: slow(1).or(history.flaps(now).then_some(Slowness::Flapping)),
+                is_avoided: history.is_high,
+                sets_pace: !is_out && !history.is_high && slow(2).is_none(),
+            };
+            ranks.insert(*node, rank);
+        }
+        // There is no better place for the work of most voters.
+        let avoided = ranks
+            .iter()
+            .filter(|(node, rank)| rank.is_avoided && voters.contains(node));
+        if avoided.count() > voters.len() / 2 {
+            ranks.values_mut().for_each(|rank| rank.is_avoided = false);
+        }
+        ranks
+    }
+}
+
+impl History {
+    /// Adds an outage of at least `shortest` to the score when it ends. Returns whether one goes on.
+    fn observe_outage(&mut self, now: Instant, (is_away, is_own): (bool, bool), shortest: Duration) -> bool {
+        let (since, was_own) = self.away.unwrap_or((now, true));
+        self.away = is_away.then_some((since, was_own && is_own));
+        if !is_away && was_own && (shortest..=MAX_OUTAGE).contains(&(now - since)) {
+            let gap = self.returned.map_or(Duration::ZERO, |(ended, _)| since - ended);
+            self.returned = Some((now, (gap * 2).clamp(MIN_CALM, DECAY)));
+            self.score += 1.0;
+        }
+        is_away && now - since >= shortest
+    }
+
+    fn observe_speed(&mut self, is_slow: bool) {
+        match (std::mem::replace(&mut self.was_slow, is_slow), is_slow) {
+            (false, true) => self.score += SLOW,
+            (true, true) => self.score = self.score.max(SLOW),
+            (_, false) => {}
+        }
+        self.score = self.score.min(MAX);
+        self.is_high = self.score >= if self.is_high { LOW } else { HIGH };
+    }
+
+    fn flaps(&self, now: Instant) -> bool {
+        // An outage that goes on counts from its start, until the node is simply down.
+        let short = self.away.filter(|(since, _)| now - *since <= MAX_OUTAGE);
+        let at = short.map_or(now, |(since, _)| since);
+        self.is_high && self.returned.is_some_and(|(ended, calm)| at < ended + calm)
+    }
+}
+
+/// Part of `condition` that is beyond its limit, and much worse than the `usual` sync and delay of the voters.
+fn slowness(
+    condition: Condition,
+    usual: (Option<Duration>, Option<Duration>),
+    limits: (Duration, Duration),
+) -> Option<Slowness> {
+    let stands_out = |value: Duration, usual: Option<Duration>, limit| {
+        value >= limit && usual.is_some_and(|usual| value / FASTER >= usual)
+    };
+    // A starved process finds its disk and its link slow too.
+    if stands_out(condition.late, usual.1, limits.1) {
+        Some(Slowness::Process)
+    } else if stands_out(condition.sync, usual.0, limits.0) {
+        Some(Slowness::Disk)
+    } else {
+        condition.bandwidth?.of_others.map(|_| Slowness::Bandwidth)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,101 @@
+//! Tests of the ranks of slow and flapping nodes.
+
+use Node::*;
+
+use super::{Slowness::*, *};
+
+/// Fault of a node, with times in ms.
+#[derive(Clone, Copy, Debug)]
+enum Node {
+    Well,
+    Dead,
+    Syncs(u64),
+    Late(u64),
+    /// Away for the first time within each second one.
+    Flaps(u64, u64),
+}
+
+impl Node {
+    fn seen(self, ms: u64) -> Seen {
+        let mut condition = Condition::default();
+        match self {
+            Dead => return Seen::default(),
+            Syncs(sync) => condition.sync = Duration::from_millis(sync),
+            Late(late) => condition.late = Duration::from_millis(late),
+            Well | Flaps(..) => {}
+        }
+        Seen {
+            answers: !matches!(self, Flaps(away, period) if ms % period < away),
+            condition: Some(condition),
+        }
+    }
+}
+
+/// Faults and avoided nodes according to controller 1, after phases of so many seconds.
+fn after(phases: &[(u64, [Node; 3])]) -> (Vec<(NodeId, Slowness)>, Vec<NodeId>) {
+    let (limits, begun) = (Limits::new(1_250, 1_250), Instant::now());
+    let (mut ranking, mut ranks, mut ms) = (Ranking::new(1, begun), BTreeMap::new(), 0);
+    for (seconds, nodes) in phases {
+        for _ in 0..seconds * 10 {
+            ms += 100;
+            let seen = (1..).zip(nodes).map(|(id, node)| (id, node.seen(ms))).collect();
+            let now = begun + Duration::from_millis(ms);
+            ranks = ranking.observe((now, limits), &[1, 2, 3].into(), &seen);
+        }
+    }
+    let faults = ranks
+        .iter()
+        .filter_map(|(node, rank)| Some((*node, rank.slowness?)));
+    let avoided = ranks.iter().filter(|(_, rank)| rank.is_avoided);
+    (faults.collect(), avoided.map(|(node, _)| *node).collect())
+}
+
+#[test]
+fn a_node_is_slow_only_if_most_voters_are_much_faster() {
+    assert_eq!(
+        after(&[(1, [Well, Syncs(300), Well])]),
+        (vec![(2, Disk)], vec![2])
+    );
+    assert_eq!(
+        after(&[(1, [Late(80), Well, Late(10)])]),
+        (vec![(1, Process)], vec![1])
+    );
+    for nodes in [
+        [Well, Syncs(200), Late(30)],
+        [Syncs(600); 3],
+        [Well, Syncs(600), Syncs(200)],
+        [Well, Syncs(600), Dead],
+    ] {
+        assert_eq!(after(&[(60, nodes)]), (vec![], vec![]), "{nodes:?}");
+    }
+}
+
+#[test]
+fn short_outages_add_up_and_rare_or_tiny_ones_do_not() {
+    let flapping = (vec![(2, Flapping)], vec![2]);
+    assert_eq!(after(&[(6, [Well, Flaps(500, 1_400), Well])]), flapping);
+    assert_eq!(after(&[(28, [Well, Flaps(500, 6_000), Well])]), flapping);
+    for node in [Flaps(100, 1_000), Flaps(500, 15_000), Flaps(9_000, 10_000)] {
+        assert_eq!(after(&[(300, [Well, node, Well])]), (vec![], vec![]), "{node:?}");
+    }
+}
+
+#[test]
+fn outages_of_all_followers_at_once_count_against_the_controller() {
+    let flaps = Flaps(500, 1_400);
+    assert_eq!(
+        after(&[(9, [Well, flaps, flaps])]),
+        (vec![(1, Flapping)], vec![1])
+    );
+    assert_eq!(after(&[(9, [Well, flaps, Dead])]), (vec![], vec![]));
+}
+
+#[test]
+fn a_finding_ends_with_its_cause_and_the_node_is_avoided_for_longer() {
+    for (sick, hold_s) in [(Syncs(300), 13), (Flaps(500, 1_400), 30)] {
+        let later = |seconds| after(&[(60, [Well, sick, Well]), (seconds, [Well; 3])]);
+        assert_eq!(later(4), (vec![], vec![2]), "{sick:?}");
+        assert_eq!(later(hold_s).1, [2], "{sick:?}");
+        assert_eq!(later(hold_s + 5).1, [0; 0], "{sick:?}");
+    }
+}

@@ -1,0 +1,300 @@
+//! Nodes that serve, but worse than the others, and loads that are too high for all.
+
+use std::cell::Cell;
+
+use futures_util::future::join_all;
+use rivven_cluster::{ClusterHealth, HealthState, MemberChange, MemberOptions, NodeStatus};
+use rivven_transport::LinkProfile;
+use rivven_types::NodeId;
+use tokio::time::{Instant, sleep};
+
+use crate::rig::{Kind, Rig, link, ms};
+
+/// Runs `check` while `fault` goes on.
+async fn during<T>(fault: impl Future, check: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        result = check => result,
+        _ = fault => panic!("the fault has ended first"),
+    }
+}
+
+/// Writes `bytes` every `interval_ms` through `nodes` in turn for a minute, whatever the results. Counts the writes
+/// that fail.
+async fn load(rig: &Rig, nodes: &[NodeId], (bytes, interval_ms): (usize, u64), failed: &Cell<u32>) {
+    let write = async |(number, node): (u64, &NodeId)| {
+        sleep(ms(number * interval_ms)).await;
+        let written = rig.node(*node).kv().put("bulk", vec![7; bytes]).await;
+        failed.set(failed.get() + u32::from(written.is_err()));
+    };
+    join_all((0..60_000 / interval_ms).zip(nodes.iter().cycle()).map(write)).await;
+}
+
+fn thin(bytes_per_second: u64) -> LinkProfile {
+    LinkProfile {
+        bandwidth: Some(bytes_per_second),
+        ..link(2)
+    }
+}
+
+/// Waits until `asked` has a finding with `code` about `node`, or none if `code` is empty.
+async fn says(rig: &Rig, asked: NodeId, (code, node): (&str, NodeId), limit_ms: u64) -> ClusterHealth {
+    let begun = Instant::now();
+    loop {
+        let health = rig.node(asked).health().await;
+        let mut findings = health.findings.iter();
+        if findings.any(|found| found.code == code && found.nodes.contains(&node))
+            || (code.is_empty() && health.state == HealthState::Healthy)
+        {
+            return health;
+        }
+        assert!(begun.elapsed() < ms(limit_ms), "`{code}`: {health:#?}");
+        sleep(ms(250)).await;
+    }
+}
+
+/// Checks that `sick` soon leads nothing, and is the only node that `well` blames.
+async fn gives_way(rig: &Rig, (sick, well): (NodeId, NodeId), code: &str) {
+    rig.within(10_000, "it leads nothing", || {
+        let is_replaced = rig
+            .node(well)
+            .status()
+            .controller
+            .is_some_and(|node| node != sick);
+        is_replaced && rig.map(well).leaders_of(sick) == 0
+    })
+    .await;
+    says(rig, well, (code, sick), 8_000).await;
+    rig.within(3_000, "all is served", || rig.all_served(well)).await;
+    let health = rig.node(well).health().await;
+    let first = (
+        health.state,
+        &*health.findings[0].code,
+        &*health.findings[0].nodes,
+    );
+    assert_eq!(first, (HealthState::Degraded, code, &[sick][..]), "{health:#?}");
+    let others = || rig.ids().filter(|node| *node != sick);
+    rig.throughout(5_000, "the others keep their partitions", || {
+        others().all(|node| rig.map(well).leaders_of(node) > 0) && rig.map(well).leaders_of(sick) == 0
+    })
+    .await;
+}
+
+/// Checks that the finding ends with its cause, and that leaders return later.
+async fn returns(rig: &Rig, (sick, well): (NodeId, NodeId)) {
+    says(rig, well, ("", sick), 5_000).await;
+    rig.within(60_000, "leaders return", || rig.map(well).leaders_of(sick) > 0)
+        .await;
+}
+
+/// The controller for even seeds, else a follower; and another node.
+fn sick_and_well(rig: &Rig) -> (NodeId, NodeId) {
+    let roles = rig.roles();
+    (roles[usize::from(rig.world.seed() % 2 == 1)], roles[2])
+}
+
+/// Provokes and resolves `disk-slow`.
+#[test]
+fn a_node_with_a_slow_disk_gives_way_and_stays_in_sync() {
+    rivven_sim::run(0..2, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (sick, well) = sick_and_well(&rig);
+        rig.host(sick).slow_disk(ms(400));
+        gives_way(&rig, (sick, well), "disk-slow").await;
+        assert_eq!(rig.map(well).node(sick).unwrap().status, NodeStatus::Active);
+        rig.host(sick).heal_disk();
+        returns(&rig, (sick, well)).await;
+    });
+}
+
+/// Provokes and resolves `process-starved`.
+#[test]
+fn a_starved_node_gives_way() {
+    rivven_sim::run(0..2, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (sick, well) = sick_and_well(&rig);
+        let starve = async {
+            loop {
+                rig.host(sick).pause();
+                sleep(ms(160)).await;
+                rig.host(sick).resume();
+                sleep(ms(10)).await;
+            }
+        };
+        during(starve, gives_way(&rig, (sick, well), "process-starved")).await;
+        rig.host(sick).resume();
+        returns(&rig, (sick, well)).await;
+    });
+}
+
+/// Provokes and resolves `link-flapping`.
+#[test]
+fn a_node_whose_link_flaps_gives_way() {
+    rivven_sim::run(0..2, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (sick, well) = sick_and_well(&rig);
+        let flap = async {
+            loop {
+                rig.ids().for_each(|other| rig.cut(sick, other));
+                sleep(ms(500)).await;
+                rig.world.network().heal();
+                sleep(ms(700)).await;
+            }
+        };
+        during(flap, gives_way(&rig, (sick, well), "link-flapping")).await;
+        rig.world.network().heal();
+        returns(&rig, (sick, well)).await;
+    });
+}
+
+/// Provokes and resolves `bandwidth-low`.
+#[test]
+fn a_node_whose_link_is_too_thin_for_the_load_gives_way_and_writes_succeed_again() {
+    rivven_sim::run(0..3, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let ((sick, well), network) = (sick_and_well(&rig), rig.world.network());
+        let others: Vec<NodeId> = rig.ids().filter(|node| *node != sick).collect();
+        let shape = |profile| {
+            for other in &others {
+                network.link(*other, sick, profile);
+                // The third leader only receives slowly.
+                if rig.world.seed() % 3 < 2 {
+                    network.link(sick, *other, profile);
+                }
+            }
+        };
+        shape(thin(125_000));
+        let failed = Cell::new(0);
+        let check = async {
+            gives_way(&rig, (sick, well), "bandwidth-low").await;
+            failed.set(0);
+            sleep(ms(5_000)).await;
+            assert_eq!(failed.get(), 0);
+        };
+        during(load(&rig, &others, (100_000, 250), &failed), check).await;
+        shape(link(2));
+        returns(&rig, (sick, well)).await;
+    });
+}
+
+/// Provokes and resolves `link-full` and `requests-failing`.
+#[test]
+fn a_load_beyond_equal_links_is_named_moves_nothing_and_lets_small_writes_pass() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (roles, before, failed) = (rig.roles(), rig.epochs(), Cell::new(0));
+        rig.world.network().default_link(thin(125_000));
+        let check = async {
+            sleep(ms(15_000)).await;
+            let health = says(&rig, roles[1], ("link-full", roles[0]), 1_000).await;
+            assert_eq!(health.findings[0].effects[0].code, "requests-failing");
+            assert_eq!(health.state, HealthState::Unhealthy);
+            for node in &roles {
+                let kv = rig.node(*node).kv().with_timeout(ms(3_000));
+                kv.put("small", "v").await.unwrap();
+            }
+        };
+        during(load(&rig, &roles[1..], (50_000, 100), &failed), check).await;
+        says(&rig, roles[1], ("", 0), 5_000).await;
+        assert_eq!((rig.epochs(), rig.roles()), (before, roles));
+    });
+}
+
+#[test]
+fn an_import_is_slowed_to_the_pace_of_the_slower_follower() {
+    rivven_sim::run(0..2, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (roles, before, written) = (rig.roles(), rig.epochs(), Cell::new(0));
+        rig.world.network().default_link(thin(1_500_000));
+        rig.world.network().link(roles[0], roles[1], thin(1_000_000));
+        let import = async |_| {
+            loop {
+                let kv = rig.node(roles[0]).kv();
+                kv.put("bulk", vec![7; 200_000]).await.unwrap();
+                written.set(written.get() + 1);
+            }
+        };
+        let check = async {
+            rig.throughout(15_000, "all is served", || rig.all_served(1))
+                .await;
+            assert!(written.get() >= 60, "{} of 75", written.get());
+            assert_eq!(rig.epochs(), before);
+            let begun = Instant::now();
+            rig.node(roles[2]).transfer_leader(roles[1]).await.unwrap();
+            assert!(begun.elapsed() < ms(1_500));
+        };
+        during(join_all((0..16).map(import)), check).await;
+    });
+}
+
+#[test]
+fn leases_adapt_to_disks_that_are_all_slow_and_no_election_is_claimed() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (roles, before, failed) = (rig.roles(), rig.epochs(), Cell::new(0));
+        rig.ids().for_each(|node| rig.host(node).slow_disk(ms(600)));
+        let verdicts = async {
+            loop {
+                let health = rig.node(roles[1]).health().await;
+                let found: Vec<_> = health
+                    .findings
+                    .iter()
+                    .filter(|found| found.state > HealthState::Healthy)
+                    .collect();
+                assert!(
+                    matches!(found[..], [only] if only.code == "disk-slow" && only.nodes.len() == 3),
+                    "{health:#?}"
+                );
+                sleep(ms(300)).await;
+            }
+        };
+        let check = async {
+            sleep(ms(15_000)).await;
+            during(
+                verdicts,
+                rig.throughout(10_000, "all is served", || rig.all_served(1)),
+            )
+            .await;
+        };
+        during(load(&rig, &roles, (1, 100), &failed), check).await;
+        assert_eq!((rig.epochs(), rig.roles(), failed.get()), (before, roles, 0));
+        rig.ids().for_each(|node| rig.host(node).heal_disk());
+        rig.within(10_000, "the lease is short again", || {
+            rig.map(1).leader_lease_ms() <= 2_000
+        })
+        .await;
+    });
+}
+
+#[test]
+fn a_member_hands_over_before_it_is_removed() {
+    rivven_sim::run(0..2, |world| async move {
+        let rig = Rig::with_profiles(world, Kind::Data, vec![rivven_cluster::Profile::Lan; 4]).await;
+        let (leaves, well) = sick_and_well(&rig);
+        let (mut served, mut longest) = (Instant::now(), ms(0));
+        let measure = async {
+            loop {
+                sleep(ms(10)).await;
+                longest = longest.max(served.elapsed());
+                served = if rig.all_served(well) {
+                    Instant::now()
+                } else {
+                    served
+                };
+            }
+        };
+        let remove = async {
+            let (node, change) = (rig.node(well), MemberChange::Remove { node: leaves });
+            node.change_membership(change, MemberOptions::default())
+                .await
+                .unwrap();
+            sleep(ms(2_000)).await;
+        };
+        during(measure, remove).await;
+        assert_eq!(rig.map(well).leaders_of(leaves), 0);
+        assert!(
+            longest < ms(500),
+            "a successor has waited for a lease: {longest:?}"
+        );
+    });
+}
