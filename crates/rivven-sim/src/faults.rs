@@ -20,11 +20,13 @@ pub struct Faults {
     pub(crate) kinds: Vec<Fault>,
     pause: Duration,
     pub(crate) floor: Option<u64>,
+    /// Bytes per second that a bulk writer writes during a round.
+    pub(crate) load: Option<u32>,
 }
 
 impl Faults {
     /// Every kind from [`Fault::PowerCut`] to [`Fault::Join`]. The list stays as it is, so that a test keeps its
-    /// meaning; [`Self::sick`] has the other kinds.
+    /// meaning; [`Self::sick`] and [`Self::slow`] have the other kinds.
     #[must_use]
     pub fn everything() -> Self {
         Self::only([
@@ -65,6 +67,22 @@ impl Faults {
         ])
     }
 
+    /// Faults that only slow a node down, [under a load](Self::under_load) of 500 kB/s.
+    #[must_use]
+    pub fn slow() -> Self {
+        use Fault::{Flapping, Reorder, SlowDisk, StalledDisk, Starvation, ThinLink};
+        Self::only([
+            ThinLink,
+            ThinLink,
+            SlowDisk,
+            StalledDisk,
+            Flapping,
+            Starvation,
+            Reorder,
+        ])
+        .under_load(500_000)
+    }
+
     /// Faults of these kinds. A kind that is named twice is twice as frequent.
     #[must_use]
     pub fn only(kinds: impl IntoIterator<Item = Fault>) -> Self {
@@ -72,6 +90,7 @@ impl Faults {
             kinds: kinds.into_iter().collect(),
             pause: Duration::from_secs(2),
             floor: None,
+            load: None,
         }
     }
 
@@ -85,6 +104,14 @@ impl Faults {
     #[must_use]
     pub const fn every(mut self, pause: Duration) -> Self {
         self.pause = pause;
+        self
+    }
+
+    /// Adds 20 s to each of the [`Trouble::rounds`], in which values of 64 KiB are written at this rate, and the verdict
+    /// is compared every second with what a client gets.
+    #[must_use]
+    pub fn under_load(mut self, bytes_per_second: u32) -> Self {
+        self.load = Some(bytes_per_second.max(1));
         self
     }
 

@@ -1,6 +1,7 @@
 //! [`Trouble::rounds`]: leaves faults of a minority in place, and checks progress and truth meanwhile.
 
 mod judge;
+mod truth;
 mod writes;
 
 use std::{fmt::Display, time::Duration};
@@ -44,6 +45,7 @@ impl Trouble {
     /// | progress | within 15 s a key is written, and so is each partition that had a healthy in-sync replica and has `min-in-sync-replicas` healthy ones; [`Fault::LargeValue`] has another 15 s |
     /// | named | after 5 s, [`health`](rivven_cluster::Cluster::health) on each healthy node names every node that is down, paused, is cut from a healthy node or has a hung disk, with that cause, and blames no healthy disk |
     /// | `HEALTHY` | if any node says so, a key and every partition are written within 3 s |
+    /// | [under load](crate::Faults::under_load) | no node says `HEALTHY` after 5 s in which writes were late, or `UNHEALTHY` after 5 s in which none was |
     /// | survives a failure | if a node says so, a random node is killed; within 15 s a key and every partition are written |
     /// | recovery | within 60 s after the faults end, the cluster is `HEALTHY` |
     ///
@@ -59,6 +61,7 @@ impl Trouble {
             writer: Writer::new(&world, world.client().await, write),
             chance: world.chance(ROUNDS),
             kinds: faults.kinds,
+            load: faults.load,
             caused: 0,
             world,
         };
@@ -80,6 +83,7 @@ impl Trouble {
 struct Rounds {
     world: World,
     kinds: Vec<Fault>,
+    load: Option<u32>,
     writer: Writer,
     chance: Chance,
     /// Number of faults that took place.
@@ -104,6 +108,10 @@ impl Rounds {
         self.pass(&drawn).await;
         let assignments = self.assignments();
         let sicknesses = self.sicken(&drawn, &victims).await;
+        if let Some(load) = self.load {
+            let situation = Situation::of(&self.world.machines(), &sicknesses);
+            self.compare_under_load(&situation, load).await;
+        }
         let situation = self.check_service(&sicknesses, &assignments).await;
         if drawn.contains(&Fault::LargeValue) {
             self.caused += 1;

@@ -37,6 +37,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("peers", Plain, None, &[PEERS])),
     (Foreground, ("nemesis-3", Plain, Some("optimised"), &[&[NEMESIS_3]])),
     (Foreground, ("nemesis-5", Plain, Some("optimised"), &[&[NEMESIS_5]])),
+    (Foreground, ("under-load", Plain, Some("optimised"), &[UNDER_LOAD])),
     (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
     (Foreground, ("sweeps-of-clusters", Sweep, Some("optimised"), &[CLUSTER_TESTS])),
@@ -120,6 +121,7 @@ const PROGRAMS: &[Row] = &[
 const SIMULATIONS: &[Row] = &[
     ("sim", "xtask sim --seeds 0..4 --seconds 20"),
     ("sim-sick", "xtask sim --seeds 0..4 --seconds 20 --scenario sick"),
+    ("sim-slow", "xtask sim --seeds 0..2 --seconds 20 --scenario slow"),
     ("sim-raft", "xtask sim --seeds 0..4 --seconds 20 --scenario raft"),
 ];
 
@@ -149,6 +151,8 @@ const SICK_SEEDS: &[Row] = &[
     ("seeds-stuck-replicas", "xtask sim --release --seeds 0..30 --scenario stuck-replicas"),
     ("seeds-sick", "xtask sim --release --seeds 0..200 --scenario sick"),
     ("seeds-sick-of-five", "xtask sim --release --seeds 0..50 --nodes 5 --scenario sick"),
+    ("seeds-slow", "xtask sim --release --seeds 0..40 --scenario slow"),
+    ("seeds-slow-of-five", "xtask sim --release --seeds 0..10 --nodes 5 --scenario slow"),
     ("seeds-sick-at-once", "xtask sim --release --seeds 0..100 --scenario sick-at-once"),
 ];
 
@@ -170,8 +174,15 @@ const NEMESIS_3: Row = ("nemesis-3", "xtask cluster-test --require-hosts nemesis
 const NEMESIS_5: Row = ("nemesis-5", "xtask cluster-test --require-hosts nemesis --nodes 5 --duration 900 --release");
 
 #[rustfmt::skip]
+const UNDER_LOAD: &[Row] = &[
+    ("under-load-3", "xtask cluster-test --require-hosts under-load --release"),
+    ("under-load-5", "xtask cluster-test --require-hosts under-load --nodes 5 --release"),
+];
+
+#[rustfmt::skip]
 const PEERS: &[Row] = &[
     ("beside-etcd", "xtask cluster-test --require-hosts beside-etcd"),
+    ("etcd-under-load", "xtask cluster-test --require-hosts etcd-under-load"),
     ("kafka-clients", "xtask cluster-test --require-hosts kafka-clients"),
     ("openapi", "xtask openapi --require"),
     ("fuzz", "xtask fuzz --seconds 10"),

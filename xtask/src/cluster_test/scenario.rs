@@ -74,6 +74,11 @@ pub(super) enum Scenario {
     AllMistakes,
     /// fixed faults, with etcd on the same hosts: prints how long each stops keys and partitions, and the verdict
     BesideEtcd,
+    /// thin and flapping links, slow disks and starved processes under load: the sick node gives way and is named, and
+    /// every second the verdict agrees with the clients
+    UnderLoad,
+    /// the same faults and load for etcd: prints when it serves again
+    EtcdUnderLoad,
     /// kcat and confluent-kafka produce and consume through kills, a cut link, a hung disk and an added node: no
     /// record is lost, doubled or reordered, and no partition has two consumers in a group
     KafkaClients,
@@ -102,13 +107,22 @@ impl Scenario {
         self.earlier_release().is_none()
             && !matches!(
                 self,
-                Self::Nemesis | Self::Mistakes | Self::AllMistakes | Self::BesideEtcd | Self::KafkaClients
+                Self::Nemesis
+                    | Self::Mistakes
+                    | Self::AllMistakes
+                    | Self::BesideEtcd
+                    | Self::UnderLoad
+                    | Self::EtcdUnderLoad
+                    | Self::KafkaClients
             )
     }
 
     /// Size of each disk. Long runs write many large values, and etcd preallocates 128 MB.
     pub(super) const fn disk_mb(self) -> u64 {
-        match matches!(self, Self::Nemesis | Self::BesideEtcd) {
+        match matches!(
+            self,
+            Self::Nemesis | Self::BesideEtcd | Self::UnderLoad | Self::EtcdUnderLoad
+        ) {
             true => 4 * DISK_MB,
             false => DISK_MB,
         }
@@ -139,6 +153,8 @@ impl Scenario {
                 | Self::Mistakes
                 | Self::AllMistakes
                 | Self::BesideEtcd
+                | Self::UnderLoad
+                | Self::EtcdUnderLoad
                 | Self::KafkaClients
         ) {
             Capability::Disks
@@ -193,6 +209,8 @@ impl Scenario {
             Self::Mistakes => nemesis::mistakes::some(context).await,
             Self::AllMistakes => nemesis::mistakes::all(context).await,
             Self::BesideEtcd => nemesis::comparison::run(context).await,
+            Self::UnderLoad => nemesis::under_load::run(context).await,
+            Self::EtcdUnderLoad => nemesis::under_load::run_etcd(context).await,
             Self::KafkaClients => kafka::run(context).await,
             Self::Upgrade | Self::UpgradeFromWire1 => upgrade::rolling(context).await,
             Self::UpgradeFromWire0 => upgrade::from_wire_version_0(context).await,

@@ -5,7 +5,10 @@ use std::time::Duration;
 use rivven_raft::MemoryNetwork;
 use rivven_transport::LinkProfile;
 use rivven_types::NodeId;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use super::{Computer, Fault, System};
 use crate::{Chance, Trace};
@@ -114,6 +117,10 @@ pub(crate) struct Effect {
     refusing: Vec<Link>,
     /// Links with a profile of their own.
     shaped: Vec<Link>,
+    /// Links that it cuts again and again.
+    flapping: Vec<Link>,
+    /// Task that repeats it.
+    repeating: JoinSet<()>,
 }
 
 impl Effect {
@@ -131,6 +138,8 @@ impl Effect {
             cut: Vec::new(),
             refusing: Vec::new(),
             shaped: Vec::new(),
+            flapping: Vec::new(),
+            repeating: JoinSet::new(),
         };
         match fault {
             Fault::PowerCut => computer.kill().await,
@@ -138,6 +147,11 @@ impl Effect {
             Fault::HungDisk => computer.log().hang(),
             Fault::SlowDisk => computer.slow_disk(chance.millis(0, 100), chance.millis(0, 100)),
             Fault::StalledDisk => computer.slow_disk(chance.millis(200, 2_000), Duration::ZERO),
+            Fault::Starvation => drop(
+                effect
+                    .repeating
+                    .spawn(starve(computer.clone(), chance.millis(100, 400))),
+            ),
             Fault::DamagedFile | Fault::OtherProfile => {}
             _ => effect.impair_links(site, chance),
         }
@@ -166,6 +180,13 @@ impl Effect {
                     self.cut
                         .extend(pair.into_iter().take(1 + usize::from(chance.percent(50))));
                 }
+            }
+            Fault::Flapping => {
+                self.flapping.extend(pairs.flatten());
+                let times = (chance.millis(400, 1_000), chance.millis(400, 2_000));
+                self.repeating
+                    .spawn(flap(network.clone(), self.flapping.clone(), times));
+                return;
             }
             Fault::Reject => {
                 self.refusing.extend(pairs.flatten());
@@ -197,7 +218,7 @@ impl Effect {
         let Self { fault, node, .. } = self;
         site.trace()
             .event(format_args!("fault {fault:?} of node {node} ends"));
-        for (from, to) in self.cut.iter().chain(&self.refusing) {
+        for (from, to) in self.cut.iter().chain(&self.refusing).chain(&self.flapping) {
             site.network().heal_link(*from, *to);
         }
         for (from, to) in &self.shaped {
@@ -205,10 +226,28 @@ impl Effect {
         }
         match fault {
             Fault::PowerCut => site.boot_soon(computer),
-            Fault::Pause => computer.resume(),
+            Fault::Pause | Fault::Starvation => computer.resume(),
             Fault::HungDisk | Fault::SlowDisk | Fault::StalledDisk => computer.heal_disk(),
             _ => {}
         }
+    }
+}
+
+async fn starve<S: System>(computer: Computer<S>, pause: Duration) {
+    loop {
+        computer.pause();
+        sleep(pause).await;
+        computer.resume();
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+async fn flap(network: MemoryNetwork, links: Vec<Link>, (away, back): (Duration, Duration)) {
+    loop {
+        links.iter().for_each(|(from, to)| network.cut(*from, *to));
+        sleep(away).await;
+        links.iter().for_each(|(from, to)| network.heal_link(*from, *to));
+        sleep(back).await;
     }
 }
 

@@ -49,6 +49,10 @@ pub enum Fault {
     LargeValue,
     /// The machines are split into two random groups that do not reach each other.
     Split,
+    /// All links of a machine are cut for 0.4 to 1 s, again and again.
+    Flapping,
+    /// A node runs for only 10 ms after each pause of 0.1 to 0.4 s, as under a CPU quota.
+    Starvation,
 }
 
 impl Fault {

@@ -105,11 +105,14 @@ impl Situation {
                 .or_default()
                 .push(effect.fault);
             situation.cut.extend(&effect.cut);
+            if effect.fault == Fault::Starvation {
+                situation.down.remove(&effect.node);
+            }
         }
         situation
     }
 
-    fn is_healthy(&self, node: NodeId) -> bool {
+    pub(super) fn is_healthy(&self, node: NodeId) -> bool {
         !self.faults.contains_key(&node)
     }
 

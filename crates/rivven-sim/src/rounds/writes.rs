@@ -6,7 +6,7 @@ use futures_util::{
     FutureExt as _,
     future::{BoxFuture, join_all},
 };
-use rivven_cluster::{Client, MAX_VALUE_BYTES, Topic};
+use rivven_cluster::{Client, Cluster, MAX_VALUE_BYTES, Topic};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::judge::{Late, Target};
@@ -14,6 +14,9 @@ use crate::{
     Trace, World,
     keys::{LARGE_KEY, PROGRESS_KEY},
 };
+
+/// Size of a value of the bulk writer.
+pub(super) const BULK_BYTES: u32 = 64 << 10;
 
 /// Pause before a failed write is repeated.
 const RETRY: Duration = Duration::from_millis(100);
@@ -55,6 +58,16 @@ impl Writer {
             "{done} of {all} writes are acknowledged after {took:?}"
         ));
         late
+    }
+
+    /// Writes one value of the load through `node`. It may fail.
+    pub(super) async fn bulk(&self, node: &Cluster) {
+        let written = node.kv().put(LARGE_KEY, vec![b'x'; BULK_BYTES as usize]).await;
+        self.trace.count(if written.is_ok() {
+            "bulk-writes"
+        } else {
+            "failed-bulk-writes"
+        });
     }
 
     async fn repeat(&self, target: &Target, limit: Duration) -> Option<Late> {

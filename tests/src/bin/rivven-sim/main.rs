@@ -73,6 +73,7 @@ fn main() -> ExitCode {
             return simulate_cluster(seed, program, words.next());
         }
         Some("sick") => return simulate_cluster(seed, serves(Faults::sick()), words.next()),
+        Some("slow") => return simulate_cluster(seed, serves(Faults::slow()), words.next()),
         Some("sick-at-once") => return simulate_cluster(seed, survives(Faults::sick()), words.next()),
         None | Some("raft") => None,
         Some(name) => match scenario::named(name) {
@@ -80,7 +81,7 @@ fn main() -> ExitCode {
             None => {
                 let names: Vec<_> = scenario::SCRIPTS.iter().map(|script| script.name).collect();
                 eprintln!(
-                    "there is no scenario `{name}`; there are cluster, kills, stuck-replicas, sick, sick=FAULT,FAULT, sick-at-once, operator, operator=MISTAKE, raft, {}",
+                    "there is no scenario `{name}`; there are cluster, kills, stuck-replicas, sick, sick=FAULT,FAULT, sick-at-once, slow, operator, operator=MISTAKE, raft, {}",
                     names.join(", ")
                 );
                 return ExitCode::from(2);

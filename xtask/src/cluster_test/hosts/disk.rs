@@ -3,17 +3,17 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Read as _, Write as _},
-    os::unix::{fs::FileExt as _, process::CommandExt as _},
+    io::{self, Write as _},
+    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
-    process::{Child, Stdio},
+    process::Command,
 };
 
 use anyhow::Context as _;
 use nix::errno::Errno;
 
 use super::{
-    Capability,
+    Capability, Lasting,
     namespaces::{command, run},
 };
 
@@ -24,23 +24,15 @@ const BLOCK: usize = 4096;
 /// Sizes of the writes that fill a file system: large ones first, then single blocks.
 const CHUNKS: [usize; 2] = [1 << 20, 4 << 10];
 
+/// Commands that make every write block, and let it return.
+const FREEZE: (&str, &str) = (r#"fsfreeze --freeze "$0""#, r#"fsfreeze --unfreeze "$0""#);
+
 /// Mounted disk, which is unmounted on drop.
 #[derive(Debug)]
 pub(crate) struct Disk {
     mounted: PathBuf,
     /// File system in memory with the disk's blocks; `None` if the disk itself is a file system in memory.
     medium: Option<PathBuf>,
-}
-
-/// Disk on which every write blocks, until this is dropped.
-#[derive(Debug)]
-pub(crate) struct HungDisk(Child);
-
-impl Drop for HungDisk {
-    fn drop(&mut self) {
-        // Waiting closes the standard input.
-        let _ = self.0.wait();
-    }
 }
 
 impl Disk {
@@ -87,23 +79,29 @@ impl Disk {
 
     /// Simulates a power cut: all unsynced data is lost. No process may use the disk.
     pub(crate) fn lose_unsynced(&self) -> anyhow::Result<()> {
-        // `abort` prevents all further writes of data and journal, including those of the unmount.
-        run(command("mount -o remount,abort").arg(&self.mounted))?;
+        self.refuse_writes()?;
+        self.mount_again()
+    }
+
+    /// Makes all further writes of data and journal fail, including those of an unmount.
+    pub(crate) fn refuse_writes(&self) -> anyhow::Result<()> {
+        run(command("mount -o remount,abort").arg(&self.mounted)).map(drop)
+    }
+
+    /// Mounts the disk again, as a restart of the host does. No process may use the disk.
+    pub(crate) fn mount_again(&self) -> anyhow::Result<()> {
         run(command("umount").arg(&self.mounted))?;
         self.mount()
     }
 
     /// Freezes the file system.
-    pub(crate) fn hang(&self) -> anyhow::Result<HungDisk> {
-        // A process that writes to a frozen file system cannot be killed. So a shell thaws it when its standard input
-        // is closed, however this process ends. It has a process group of its own, which Ctrl-C does not reach.
-        let script = r#"fsfreeze --freeze "$0" && { echo; read -r _; fsfreeze --unfreeze "$0"; }"#;
-        let mut shell = command("sh -c");
-        shell.arg(script).arg(&self.mounted).process_group(0);
-        let mut hung = HungDisk(shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
-        let mut frozen = hung.0.stdout.take().context("the shell has no output")?;
-        frozen.read_exact(&mut [0]).context("fsfreeze has failed")?;
-        Ok(hung)
+    pub(crate) fn hang(&self) -> anyhow::Result<Lasting> {
+        Lasting::start(FREEZE, None, &self.mounted, Command::spawn)
+    }
+
+    /// Lets writes return only every 0.6 s.
+    pub(crate) fn slow_down(&self) -> anyhow::Result<Lasting> {
+        Lasting::start(FREEZE, Some((0.6, 0.001)), &self.mounted, Command::spawn)
     }
 
     /// Makes syncs fail. The kernel then makes the file system read-only.
@@ -114,8 +112,7 @@ impl Disk {
     /// Ends the fault and mounts the disk again, as a restart of the host does. No process may use the disk.
     pub(crate) fn mend(&self) -> anyhow::Result<()> {
         fs::remove_file(self.medium()?.join("fault"))?;
-        run(command("umount").arg(&self.mounted))?;
-        self.mount()
+        self.mount_again()
     }
 
     /// Replaces the file system by an empty btrfs, which answers reads of a damaged block with `EIO`.

@@ -1,7 +1,7 @@
 //! Faults of the link between a host and the switch: delay, reordering, little bandwidth, and a firewall that rejects.
 
 use std::{
-    process::{Child, Stdio},
+    process::{Child, Command, Stdio},
     sync::Arc,
     time::Duration,
 };
@@ -9,7 +9,7 @@ use std::{
 use anyhow::Context as _;
 use rivven_node::harness::until;
 
-use super::{Host, Network, namespaces::command};
+use super::{Host, Lasting, Network, namespaces::command};
 use crate::program::in_path;
 
 /// Programs that these faults need, with their Debian packages.
@@ -80,15 +80,58 @@ impl Network {
 
     /// Limits each direction between `host` and the switch to `kbit` per second, with a queue of 100 ms.
     pub(crate) fn throttle(&self, host: &Host, kbit: u32) -> anyhow::Result<()> {
-        let limit = format!("root tbf rate {kbit}kbit burst 16k latency 100ms");
-        self.switch(&format!("tc qdisc add dev {} {limit}", host.port()))?;
-        host.run(&format!("tc qdisc add dev eth0 {limit}")).map(drop)
+        let limit = format!("tbf rate {kbit}kbit burst 16k latency 100ms");
+        self.shape(host, &limit, &limit)
     }
 
-    /// Ends [`Self::throttle`].
+    /// The same for the direction to `host` alone.
+    pub(crate) fn throttle_inbound(&self, host: &Host, kbit: u32) -> anyhow::Result<()> {
+        self.shape(
+            host,
+            &format!("tbf rate {kbit}kbit burst 16k latency 100ms"),
+            "pfifo limit 1000",
+        )
+    }
+
+    /// Limits each direction with a queue of two packets.
+    pub(crate) fn police(&self, host: &Host, kbit: u32) -> anyhow::Result<()> {
+        let limit = format!("tbf rate {kbit}kbit burst 32k limit 3200");
+        self.shape(host, &limit, &limit)
+    }
+
+    fn shape(&self, host: &Host, inbound: &str, outbound: &str) -> anyhow::Result<()> {
+        self.switch(&format!("tc qdisc add dev {} root {inbound}", host.port()))?;
+        host.run(&format!("tc qdisc add dev eth0 root {outbound}"))
+            .map(drop)
+    }
+
+    /// Ends [`Self::throttle`] and the like.
     pub(crate) fn unthrottle(&self, host: &Host) -> anyhow::Result<()> {
         self.switch(&format!("tc qdisc del dev {} root", host.port()))?;
         host.run("tc qdisc del dev eth0 root").map(drop)
+    }
+
+    /// Takes `host` off the switch for 0.7 s of every 1.4 s.
+    pub(crate) fn flap(&self, host: &Host) -> anyhow::Result<Lasting> {
+        let commands = ("ip link set $0 nomaster", "ip link set $0 master bridge");
+        let spawn = |shell: &mut Command| self.0.switch.inside(|| shell.spawn());
+        Lasting::start(commands, Some((0.7, 0.7)), host.port(), spawn)
+    }
+
+    /// Sets the MTU of `host` and of the routes to it, as a tunnel does, or restores them.
+    pub(crate) fn set_mtu(&self, host: &Host, mtu: Option<u32>) -> anyhow::Result<()> {
+        host.run(&format!("ip link set eth0 mtu {}", mtu.unwrap_or(1_500)))?;
+        let addresses = host.addresses();
+        for other in self.hosts().iter().filter(|other| other.port() != host.port()) {
+            for address in addresses.iter().filter(|address| address.is_ipv4()) {
+                other.run(&mtu.map_or_else(
+                    || format!("ip route del {address}"),
+                    |mtu| format!("ip route add {address} dev eth0 mtu {mtu}"),
+                ))?;
+            }
+        }
+        // An interface below 1,280 bytes loses its IPv6 addresses.
+        mtu.map_or_else(|| host.set_addresses(&addresses), |_| Ok(()))
     }
 }
 

@@ -7,6 +7,7 @@ mod container;
 mod disk;
 mod faults;
 mod host;
+mod lasting;
 mod links;
 mod names;
 mod namespaces;
@@ -29,8 +30,8 @@ use tempfile::TempDir;
 use self::namespaces::{Namespaces, command, run};
 pub(crate) use self::{
     container::Container,
-    disk::HungDisk,
     host::Host,
+    lasting::Lasting,
     links::{DelayLine, require_link_programs},
 };
 

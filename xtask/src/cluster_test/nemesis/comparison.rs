@@ -185,14 +185,32 @@ async fn observe(context: &Context<'_>, etcd: &Etcd, row: &Row, sick: &[Injected
         sleep(VERDICT_AFTER).await;
         tokio::join!(probes.verdict(asked), etcd.passing_health_checks())
     };
-    let (keys, partitions, theirs, (verdict, passing), written) = tokio::join!(
-        longest_pause(WINDOW, || probes.key()),
-        longest_pause(WINDOW, || probes.partitions()),
-        longest_pause(WINDOW, || etcd.put(&probes.healthy, 3)),
-        verdicts,
-        OptionFuture::from(row.large_value.then(|| write_large(context, etcd, asked)))
-    );
-    let written = written.transpose()?.unwrap_or_default();
+    let mut client = context.harness.node(asked)?.client().with_timeout(WINDOW);
+    let large = client.put("large", Bytes::from(vec![b'x'; MAX_VALUE_BYTES]));
+    let ours = Box::pin(async {
+        tokio::join!(
+            longest_pause(WINDOW, || probes.key()),
+            longest_pause(WINDOW, || probes.partitions()),
+            verdicts,
+            OptionFuture::from(row.large_value.then(|| timed(large)))
+        )
+    });
+    let theirs = async {
+        let large = etcd.put(std::slice::from_ref(&asked), MAX_VALUE_BYTES);
+        tokio::join!(
+            longest_pause(WINDOW, || etcd.put(&probes.healthy, 3)),
+            OptionFuture::from(row.large_value.then(|| timed(large)))
+        )
+    };
+    // The two large values would share the links.
+    let ((keys, partitions, (verdict, passing), ours), (theirs, large)) = match row.large_value {
+        true => (ours.await, theirs.await),
+        false => tokio::join!(ours, theirs),
+    };
+    let written = ours
+        .zip(large)
+        .map(|(ours, theirs)| format!(" ({ours}; etcd: {theirs})"));
+    let written = written.unwrap_or_default();
     let [ours, led, theirs] = [keys, partitions, theirs].map(|pause| match pause {
         Some(pause) => format!("{:.1} s", pause.as_secs_f64()),
         None => format!("not within {} s", WINDOW.as_secs()),
@@ -205,19 +223,11 @@ async fn observe(context: &Context<'_>, etcd: &Etcd, row: &Row, sick: &[Injected
     Ok(keys.is_some() && partitions.is_some())
 }
 
-/// Writes a value of the largest size to both systems through `node`. Returns the results as a remark for the table.
-async fn write_large(context: &Context<'_>, etcd: &Etcd, node: NodeId) -> anyhow::Result<String> {
-    async fn timed<T, E>(write: impl Future<Output = Result<T, E>>) -> String {
-        let began = Instant::now();
-        match timeout(WINDOW, write).await {
-            Ok(Ok(_)) => format!("written in {:.1} s", began.elapsed().as_secs_f64()),
-            Ok(Err(_)) | Err(_) => "not acknowledged".to_owned(),
-        }
+/// Result of a write, as a remark for the table.
+async fn timed<T, E>(write: impl Future<Output = Result<T, E>>) -> String {
+    let began = Instant::now();
+    match timeout(WINDOW, write).await {
+        Ok(Ok(_)) => format!("written in {:.1} s", began.elapsed().as_secs_f64()),
+        Ok(Err(_)) | Err(_) => "not acknowledged".to_owned(),
     }
-    let mut client = context.harness.node(node)?.client().with_timeout(WINDOW);
-    let (ours, theirs) = tokio::join!(
-        timed(client.put("large", Bytes::from(vec![b'x'; MAX_VALUE_BYTES]))),
-        timed(etcd.put(std::slice::from_ref(&node), MAX_VALUE_BYTES))
-    );
-    Ok(format!(" ({ours}; etcd: {theirs})"))
 }

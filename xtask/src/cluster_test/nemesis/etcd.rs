@@ -89,6 +89,28 @@ impl Etcd {
         Ok(())
     }
 
+    /// Process id of a member.
+    pub(super) fn pid(&self, id: NodeId) -> anyhow::Result<u32> {
+        Ok(self.running.get(&id).context("there is no such member")?.id())
+    }
+
+    /// Kills all members.
+    pub(super) fn kill_all(&mut self) {
+        for (_, mut member) in std::mem::take(&mut self.running) {
+            let _ = member.kill();
+            let _ = member.wait();
+        }
+    }
+
+    /// Starts all members with empty data directories.
+    pub(super) fn start_empty(&mut self) -> anyhow::Result<()> {
+        for (id, host) in self.hosts.clone() {
+            std::fs::remove_dir_all(host.disk.path().join("etcd"))?;
+            self.start(id)?;
+        }
+        Ok(())
+    }
+
     /// Waits until every member accepts a write, and returns the leader.
     pub(crate) async fn healed(&self) -> anyhow::Result<NodeId> {
         until("etcd heals", 2 * STEP_LIMIT, || async {
@@ -152,9 +174,6 @@ impl Etcd {
 
 impl Drop for Etcd {
     fn drop(&mut self) {
-        for member in self.running.values_mut() {
-            let _ = member.kill();
-            let _ = member.wait();
-        }
+        self.kill_all();
     }
 }

@@ -8,7 +8,7 @@ use rivven_node::client::MemberAction;
 
 use crate::cluster_test::{
     context::Context,
-    hosts::{DelayLine, HungDisk},
+    hosts::{DelayLine, Lasting},
     members,
 };
 
@@ -38,6 +38,20 @@ pub(super) enum Fault {
     Thin { kbit: u32 },
     /// Each direction loses packets.
     Lossy { percent: u32 },
+    /// Only the direction to the node has this bandwidth.
+    ThinInbound { kbit: u32 },
+    /// Each direction drops the packets beyond this rate, without a queue.
+    Policed { kbit: u32 },
+    /// The link is away for 0.7 s of every 1.4 s.
+    Flapping,
+    /// The node's interface and the routes to it carry 1,220 bytes.
+    SmallMtu,
+    /// Writes to the disk return only every 0.6 s.
+    SlowDisk,
+    /// The file system refuses writes. Healing restarts the host.
+    ReadOnlyDisk,
+    /// The process runs for 20 ms of every 200 ms.
+    Starved,
 }
 
 /// Damage of a file.
@@ -56,7 +70,8 @@ pub(super) struct Injected {
     pub(super) fault: Fault,
     /// File that was damaged.
     file: Option<PathBuf>,
-    hung_disk: Option<HungDisk>,
+    /// Shell that keeps the fault in place.
+    shell: Option<Lasting>,
     delay_line: Option<DelayLine>,
 }
 
@@ -70,22 +85,36 @@ impl Fault {
             Self::LostDisk => &["instance-differs"],
             // Half of the longest round trip that the default profile allows.
             Self::Delayed { delay_ms, .. } if *delay_ms > 150 => &["link-too-slow", "member-unreachable"],
-            Self::Damaged(..) | Self::Delayed { .. } | Self::Thin { .. } | Self::Lossy { .. } => &[],
+            _ => &[],
         }
     }
 
     /// Returns `true` if the node cannot store a record, whatever its lease.
     pub(super) const fn prevents_writes(&self) -> bool {
-        matches!(self, Self::Killed | Self::Suspended | Self::HungDisk)
+        matches!(
+            self,
+            Self::Killed | Self::Suspended | Self::HungDisk | Self::ReadOnlyDisk
+        )
     }
 
     pub(super) async fn inject(self, context: &mut Context<'_>, node: NodeId) -> anyhow::Result<Injected> {
+        let pid = context.harness.node(node)?.pid();
+        self.inject_at(context, node, pid).await
+    }
+
+    /// Injects the fault on the host of `node`, where `pid` is the process that may be starved.
+    pub(super) async fn inject_at(
+        self,
+        context: &mut Context<'_>,
+        node: NodeId,
+        pid: Option<u32>,
+    ) -> anyhow::Result<Injected> {
         let (network, host) = (context.network()?.clone(), context.host(node)?);
-        let (mut file, mut hung_disk, mut delay_line) = (None, None, None);
+        let (mut file, mut shell, mut delay_line) = (None, None, None);
         match &self {
             Self::Killed => drop(context.harness.node_mut(node)?.kill()?),
             Self::Suspended => context.harness.node(node)?.pause()?,
-            Self::HungDisk => hung_disk = Some(host.disk.hang()?),
+            Self::HungDisk => shell = Some(host.disk.hang()?),
             Self::Damaged(damage, chance) => {
                 let process = context.harness.node_mut(node)?;
                 process.kill()?;
@@ -109,12 +138,19 @@ impl Fault {
             }
             Self::Thin { kbit } => network.throttle(&host, *kbit)?,
             Self::Lossy { percent } => network.lose(&host, *percent)?,
+            Self::ThinInbound { kbit } => network.throttle_inbound(&host, *kbit)?,
+            Self::Policed { kbit } => network.police(&host, *kbit)?,
+            Self::Flapping => shell = Some(network.flap(&host)?),
+            Self::SmallMtu => network.set_mtu(&host, Some(1_220))?,
+            Self::SlowDisk => shell = Some(host.disk.slow_down()?),
+            Self::ReadOnlyDisk => host.disk.refuse_writes()?,
+            Self::Starved => shell = Some(Lasting::starve(pid.context("the node does not run")?)?),
         }
         Ok(Injected {
             node,
             fault: self,
             file,
-            hung_disk,
+            shell,
             delay_line,
         })
     }
@@ -124,11 +160,16 @@ impl Injected {
     /// Ends the fault, as an operator would.
     pub(super) async fn heal(self, context: &mut Context<'_>) -> anyhow::Result<()> {
         let node = self.node;
-        let (network, host) = (context.network()?.clone(), context.host(node)?);
         match &self.fault {
             Fault::Killed => context.harness.node_mut(node)?.start()?,
             Fault::Suspended => context.harness.node(node)?.resume()?,
-            Fault::HungDisk => drop(self.hung_disk),
+            Fault::ReadOnlyDisk => {
+                if context.harness.node_mut(node)?.is_running() {
+                    context.harness.node_mut(node)?.kill()?;
+                }
+                self.heal_host(context)?;
+                context.harness.node_mut(node)?.start()?;
+            }
             // One damaged file must heal without a command.
             Fault::Damaged(..) => anyhow::ensure!(
                 context.harness.node_mut(node)?.is_running(),
@@ -139,15 +180,29 @@ impl Injected {
                 context.problem(node, "instance-differs").await?;
                 members::change(context, node, MemberAction::Replace).await?;
             }
+            _ => self.heal_host(context)?,
+        }
+        Ok(())
+    }
+
+    /// Ends a fault of the host or of its links.
+    pub(super) fn heal_host(self, context: &Context<'_>) -> anyhow::Result<()> {
+        let (node, network) = (self.node, context.network()?);
+        let host = context.host(node)?;
+        match &self.fault {
             Fault::Cut { to, from } => {
                 for (sender, receiver) in links(node, to, from) {
                     network.mend(&*context.host(sender)?, &*context.host(receiver)?)?;
                 }
             }
             Fault::Rejected => host.accept_all()?,
-            Fault::Delayed { .. } => drop(self.delay_line),
-            Fault::Thin { .. } => network.unthrottle(&host)?,
+            Fault::Thin { .. } | Fault::ThinInbound { .. } | Fault::Policed { .. } => {
+                network.unthrottle(&host)?
+            }
             Fault::Lossy { .. } => network.stop_losing(&host)?,
+            Fault::SmallMtu => network.set_mtu(&host, None)?,
+            Fault::ReadOnlyDisk => host.disk.mount_again()?,
+            _ => drop((self.shell, self.delay_line)),
         }
         Ok(())
     }

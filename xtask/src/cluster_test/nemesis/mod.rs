@@ -1,7 +1,7 @@
 //! Scenarios with sick nodes, which check the cluster while the faults are in place.
 //!
-//! [`random`] injects seeded sequences of faults. [`comparison`] measures fixed faults, beside etcd. In [`mistakes`]
-//! the operator is the fault.
+//! [`random`] injects seeded sequences of faults. [`comparison`] measures fixed faults, beside etcd, and
+//! [`under_load`] those that only slow a node down. In [`mistakes`] the operator is the fault.
 
 mod checker;
 pub(super) mod comparison;
@@ -13,6 +13,7 @@ pub(super) mod mistakes;
 mod probes;
 pub(super) mod random;
 mod schedule;
+pub(super) mod under_load;
 mod workload;
 
 use std::time::Duration;

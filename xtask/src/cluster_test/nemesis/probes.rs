@@ -32,7 +32,7 @@ pub(super) struct Probes<'a> {
 }
 
 impl Probes<'_> {
-    fn client(&self, node: NodeId) -> Attempt<AdminClient> {
+    pub(super) fn client(&self, node: NodeId) -> Attempt<AdminClient> {
         let process = self.harness.node(node).map_err(|error| error.to_string())?;
         Ok(process.client().with_timeout(REQUEST_LIMIT))
     }
