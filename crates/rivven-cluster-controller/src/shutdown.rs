@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rivven_cluster_client::kv::Guards;
 use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
 use rivven_cluster_runtime::{local_raft::LocalRaft, running::Running};
 use rivven_cluster_state::machine::ClusterState;
@@ -44,6 +45,7 @@ pub async fn hand_over(
     local: &LocalRaft,
     peers: &Peers,
     jobs: &Running,
+    guards: &Guards,
     plane: Option<&PlaneHost>,
 ) -> ShutdownReport {
     let mut report = ShutdownReport::default();
@@ -58,7 +60,7 @@ pub async fn hand_over(
         if let Some(plane) = plane {
             report.warnings.extend(plane.release().await);
         }
-        if !local.guards.release_dropped().await {
+        if !guards.release_dropped().await {
             let warning = "a lock or an election was not released in time; it is free after its time to live";
             report.warnings.push(warning.into());
         }

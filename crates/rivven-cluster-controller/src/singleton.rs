@@ -133,6 +133,7 @@ impl SingletonRun {
 /// The name is not valid.
 pub fn offer(
     raft: &Arc<LocalRaft>,
+    kv: Kv,
     jobs: &Arc<Running>,
     tasks: &TaskGroup,
     name: String,
@@ -155,7 +156,7 @@ pub fn offer(
         },
         key: format!("{SINGLETONS}{name}"),
         lease: lease(raft.context.config.election_timeout_ms.end),
-        kv: raft.kv(),
+        kv,
         tasks: tasks.clone(),
         stop: Arc::clone(&stop),
         raft,

@@ -1,6 +1,7 @@
 //! Bootstrap: agrees on a founding with the other founders, or joins an existing cluster. Retries without a time limit.
 
 mod joining;
+mod starter;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,7 +27,7 @@ use crate::{
     local_raft::LocalRaft,
 };
 
-pub use self::joining::announce;
+pub use self::{joining::announce, starter::RaftStarter};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::founding::bootstrap";
@@ -45,17 +46,18 @@ const NOBODY: NodeId = 0;
 
 /// Agrees on a founding, starts Raft, and initialises it on the founder with the lowest id. No-op on an initialised
 /// node.
-pub async fn run(raft: Arc<LocalRaft>) {
+pub async fn run(starter: Arc<RaftStarter>) {
+    let raft = &*starter.raft;
     let Context {
         config,
         local,
         problems,
         ..
     } = &raft.context;
-    let founding = agree(&raft).await;
+    let founding = agree(raft).await;
     let node = match raft.get() {
         Some(node) => node.clone(),
-        None => match raft.start(&founding).await {
+        None => match starter.start(&founding).await {
             Ok(node) => node,
             Err(error) => return problems.note_error(error.code(), &error),
         },

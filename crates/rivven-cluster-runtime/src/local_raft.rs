@@ -5,13 +5,10 @@ mod placement;
 mod scan;
 mod writes;
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_cluster_client::{ReadError, WriteError, kv::Guards};
+use rivven_cluster_client::{ReadError, WriteError};
 use rivven_cluster_state::{
     join_tokens::TokenCommand,
     machine::{ClusterState, OpResponse},
@@ -19,20 +16,15 @@ use rivven_cluster_state::{
     published::Published,
 };
 use rivven_partition::{Applied, PartitionCommand, ReplicaCommand};
-use rivven_raft::{Consistency, NodeDir, ProposeOptions, RaftConfig, RaftNode, Read};
-use rivven_transport::{Router, join::TokenRefusal};
-use rivven_transport_rpc::internal::lock;
+use rivven_raft::{Consistency, ProposeOptions, RaftNode, Read};
+use rivven_transport::join::TokenRefusal;
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::{SetOnce, watch};
 
 use self::writes::RunningWrites;
-use crate::{StartError, context::Context, founding::Founding, status::Stage};
+use crate::{context::Context, status::Stage};
 
 pub use self::kv::DEFAULT_TIMEOUT;
-
-/// Maximum number of founders passed to Raft, besides this node. They matter only until the membership is known. A node
-/// that joins is not among them, and would exceed the limit if the maximum number of nodes had founded the cluster.
-const MAX_CONTACTS: usize = 14;
 
 /// Raft node of this process, which starts once a founding is accepted.
 #[derive(Debug)]
@@ -45,83 +37,23 @@ pub struct LocalRaft {
     pub context: Context,
     /// Writes that await their result.
     pub writes: RunningWrites,
-    /// Locks and elections that a shutdown releases.
-    pub guards: Guards,
-    router: Router,
-    /// Data directory, until Raft takes it over.
-    dir: Mutex<Option<NodeDir>>,
 }
 
 impl LocalRaft {
     /// Creates a node whose Raft is not started yet.
-    pub fn new(context: Context, router: Router, dir: NodeDir) -> Self {
+    pub fn new(context: Context) -> Self {
         Self {
             node: SetOnce::new(),
             published: Arc::new(Published::new()),
             context,
             writes: RunningWrites::default(),
-            guards: Guards::default(),
-            router,
-            dir: Mutex::new(Some(dir)),
         }
     }
 
-    /// Starts Raft. The node must have accepted `founding`.
-    ///
-    /// # Errors
-    /// Raft cannot open its data or refuses its settings.
-    pub async fn start(&self, founding: &Founding) -> Result<RaftNode<ClusterState>, StartError> {
-        let (config, local) = (&self.context.config, &self.context.local);
-        let peers = founding
-            .founders
-            .keys()
-            .copied()
-            .filter(|node| *node != local.node)
-            .take(MAX_CONTACTS);
-        let raft = RaftConfig {
-            node_id: local.node,
-            peers: peers.collect(),
-            election_timeout_ms: config.election_timeout_ms.clone(),
-            heartbeat_interval_ms: config.heartbeat_interval_ms,
-        };
-        let members = &config.members;
-        let mut builder = RaftNode::builder(raft)
-            .cluster_name(&local.cluster.to_string())
-            .voter_target(members.voter_target)
-            .voter_replace_after(members.voter_replace_after)
-            .priority_hold(members.priority_hold)
-            .replace(members.replace)
-            .transport(self.context.transport.clone(), self.router.clone())
-            .state_machine(ClusterState::new(Arc::clone(&self.published)));
-        if let Some(dir) = self.take_dir() {
-            builder = builder.data_dir(dir);
-        }
-        if config.lease_reads {
-            builder = builder.lease_reads();
-        }
-        if let Some(after) = members.auto_finalize_after {
-            builder = builder.auto_finalize(after);
-        }
-        if let Some(rate) = config.max_snapshot_rate {
-            builder = builder.max_snapshot_rate(rate);
-        }
-        if let Some(machine) = &self.context.machine {
-            builder = builder
-                .simulated_disk(&machine.log)
-                .tasks(machine.tasks.child())
-                .seed(machine.seed)
-                .clock_percent(machine.clock_percent);
-        }
-        let node = builder.start().await?;
-        node.observe_commands(Arc::new(self.context.audit.clone()));
+    /// Lets requests pass to `node`.
+    pub(crate) fn set(&self, node: RaftNode<ClusterState>) {
         // Called once: by the start of the node, or without an accepted founding by the bootstrap task.
-        let _ = self.node.set(node.clone());
-        Ok(node)
-    }
-
-    /// Takes the data directory, unless Raft has it. Dropping it releases the directory.
-    pub fn take_dir(&self) -> Option<NodeDir> {
-        lock(&self.dir).take()
+        let _ = self.node.set(node);
     }
 
     /// Waits until Raft has started.

@@ -249,7 +249,7 @@ impl Cluster {
     /// The replicated key-value map.
     #[must_use]
     pub fn kv(&self) -> Kv {
-        self.raft().kv()
+        self.raft().kv(&self.0.guards)
     }
 
     /// Lock `name`, held by one contender in the cluster at a time.

@@ -15,7 +15,7 @@ use rivven_cluster_access::{
     join_tokens::JoinTokens,
     revocation,
 };
-use rivven_cluster_client::client;
+use rivven_cluster_client::{client, kv::Guards};
 use rivven_cluster_config::{ClusterConfig, Renewal, validate::CheckedConfig};
 use rivven_cluster_controller::{
     ShutdownReport, controller,
@@ -49,7 +49,9 @@ use rivven_raft::NodeDir;
 use rivven_swim::{SwimBuilder, SwimConfig, SwimNode};
 use rivven_transport::{
     LocalIdentity, QuicKeys, QuicKeysError, QuicTransport, Router, TaskGroup, Transport,
-    gossip_keys::KeyRingStore, identity::IdentityWatch, random_bytes,
+    gossip_keys::KeyRingStore,
+    identity::{IdentityWatch, NodeIdentity},
+    random_bytes,
 };
 use rivven_transport_rpc::internal::lock;
 use tokio::{sync::watch, time::timeout};
@@ -73,6 +75,8 @@ pub(crate) struct LocalNode {
     pub(crate) peers: Arc<Peers>,
     /// Jobs of singletons that run on this node.
     pub(crate) jobs: Arc<Running>,
+    /// Locks and elections that a shutdown releases.
+    pub(crate) guards: Guards,
     pub(crate) token_uses: Arc<TokenUses>,
     pub(crate) keys: Arc<GossipKeys>,
     pub(crate) tokens: Arc<JoinTokens>,
@@ -80,6 +84,7 @@ pub(crate) struct LocalNode {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) instruments: Arc<Instruments>,
+    starter: Arc<bootstrap::RaftStarter>,
     /// Data plane, until the node has stopped: it may hold a handle of this node.
     plane: Mutex<Option<Arc<PlaneHost>>>,
     /// Result of the first shutdown.
@@ -111,10 +116,7 @@ impl LocalNode {
     ) -> Result<(Self, Arc<PeerCheck>), StartError> {
         let config = CheckedConfig::of(&config)?;
         let (identity, issuer) = certificates::load(&config, FOUNDING_FILE)?;
-        let (cluster, node) = (identity.cluster(), identity.node());
-        let dir = NodeDir::open(&config.data_dir, cluster, node, random_bytes()?)?;
-        let local = offline::local(&dir);
-        offline::prepare_founding(&dir)?;
+        let (dir, local) = open_dir(&config.data_dir, &identity)?;
         let machine = machine::machine(&config.data_dir);
         let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
         let starts = Starts::open(dir.path(), local.clone(), tasks.clone());
@@ -137,6 +139,7 @@ impl LocalNode {
         let context = Context {
             audit: AuditLog::of_node(&config, &router, machine.is_some()),
             resolver: Resolver::new(transport.clone(), config.peers.clone()),
+            problems: Problems::new(local.node),
             bound: transport.local_addr().unwrap_or(config.bind_address),
             config,
             local,
@@ -145,12 +148,12 @@ impl LocalNode {
             swim,
             founders,
             starts,
-            problems: Problems::new(node),
             stage: stage.subscribe(),
             joins: Mutex::default(),
             machine,
         };
-        let raft = Arc::new(LocalRaft::new(context, router.clone(), dir));
+        let raft = Arc::new(LocalRaft::new(context));
+        let starter = Arc::new(bootstrap::RaftStarter::new(&raft, &router, dir));
         check.describe(&raft);
         client::serve(&router, Arc::clone(&raft.published));
         let peers = Arc::new(Peers::new(&raft));
@@ -171,8 +174,10 @@ impl LocalNode {
             raft,
             peers,
             jobs: Arc::default(),
+            guards: Guards::default(),
             token_uses: Arc::default(),
             keys,
+            starter,
             plane: Mutex::new(plane),
             report: tokio::sync::Mutex::default(),
         };
@@ -200,10 +205,10 @@ impl LocalNode {
         self.plane().inspect(|host| host.serve(&self.router));
         tasks.spawn(gossip_keys::follow(Arc::clone(&keys.keyring), Arc::clone(raft)));
         if let Some(founding) = context.founders.accepted() {
-            raft.start(&founding).await?;
+            self.starter.start(&founding).await?;
         }
         tasks.spawn(check.follow_rivals(context.transport.clone()));
-        tasks.spawn(bootstrap::run(Arc::clone(raft)));
+        tasks.spawn(bootstrap::run(Arc::clone(&self.starter)));
         tasks.spawn(observe::own_node(Arc::clone(&self.peers), tasks.clone()));
         tasks.spawn(Arc::clone(&self.monitor.disk).run(tasks.clone()));
         tasks.spawn(self.take_part(plane));
@@ -252,7 +257,14 @@ impl LocalNode {
             tracing::info!(node_id, "shutting down");
             self.monitor.say_farewell().await;
             let plane = self.plane();
-            let mut report = hand_over(&self.raft, &self.peers, &self.jobs, plane.as_deref()).await;
+            let mut report = hand_over(
+                &self.raft,
+                &self.peers,
+                &self.jobs,
+                &self.guards,
+                plane.as_deref(),
+            )
+            .await;
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();
             // An unheard goodbye is harmless: the other nodes then detect a crash.
@@ -306,7 +318,7 @@ impl LocalNode {
         if !have_ended {
             report.warnings.push("some tasks did not end in time".into());
         }
-        drop(self.raft.take_dir());
+        drop(self.starter.take_dir());
         self.raft.context.audit.flush().await;
         self.stage.send_replace(Stage::Stopped);
         have_ended
@@ -330,6 +342,14 @@ impl Drop for LocalNode {
         // it may have ended already, or be dropping the handle together with a task.
         self.router.clear();
     }
+}
+
+/// Opens the data directory for a new start of the node.
+fn open_dir(path: &Path, identity: &NodeIdentity) -> Result<(NodeDir, LocalIdentity), StartError> {
+    let dir = NodeDir::open(path, identity.cluster(), identity.node(), random_bytes()?)?;
+    let local = offline::local(&dir);
+    offline::prepare_founding(&dir)?;
+    Ok((dir, local))
 }
 
 /// Registers the handlers that answer from the first packet on.

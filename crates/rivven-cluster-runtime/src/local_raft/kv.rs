@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{
     Kv, ReadError, WriteError,
-    kv::{KvNode, Submitter, Updates},
+    kv::{Guards, KvNode, Submitter, Updates},
 };
 use rivven_cluster_state::{
     machine::{ClusterState, OpResponse},
@@ -23,8 +23,8 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl LocalRaft {
     /// Handle to the keys, which does not keep the node alive.
-    pub fn kv(self: &Arc<Self>) -> Kv {
-        Kv::new(Arc::<Self>::downgrade(self), &self.guards, DEFAULT_TIMEOUT)
+    pub fn kv(self: &Arc<Self>, guards: &Guards) -> Kv {
+        Kv::new(Arc::<Self>::downgrade(self), guards, DEFAULT_TIMEOUT)
     }
 }
 

@@ -62,6 +62,13 @@ impl Cluster {
             let job = Arc::clone(&job);
             Box::pin(async move { job(run).await })
         });
-        singleton::offer(self.raft(), &self.0.jobs, &self.0.tasks, name.into(), job)
+        singleton::offer(
+            self.raft(),
+            self.kv(),
+            &self.0.jobs,
+            &self.0.tasks,
+            name.into(),
+            job,
+        )
     }
 }

@@ -1,0 +1,90 @@
+//! [`RaftStarter`]: starts the Raft node of this process, once a founding is accepted.
+
+use std::sync::{Arc, Mutex};
+
+use rivven_cluster_state::machine::ClusterState;
+use rivven_raft::{NodeDir, RaftConfig, RaftNode};
+use rivven_transport::Router;
+use rivven_transport_rpc::internal::lock;
+
+use crate::{StartError, founding::Founding, local_raft::LocalRaft};
+
+/// Maximum number of founders passed to Raft, besides this node. They matter only until the membership is known. A node
+/// that joins is not among them, and would exceed the limit if the maximum number of nodes had founded the cluster.
+const MAX_CONTACTS: usize = 14;
+
+/// Start of the Raft node. Holds the data directory until Raft takes it over.
+#[derive(Debug)]
+pub struct RaftStarter {
+    pub(super) raft: Arc<LocalRaft>,
+    router: Router,
+    dir: Mutex<Option<NodeDir>>,
+}
+
+impl RaftStarter {
+    /// Prepares the start of the node behind `raft`.
+    pub fn new(raft: &Arc<LocalRaft>, router: &Router, dir: NodeDir) -> Self {
+        Self {
+            raft: Arc::clone(raft),
+            router: router.clone(),
+            dir: Mutex::new(Some(dir)),
+        }
+    }
+
+    /// Starts Raft. The node must have accepted `founding`.
+    ///
+    /// # Errors
+    /// Raft cannot open its data or refuses its settings.
+    pub async fn start(&self, founding: &Founding) -> Result<RaftNode<ClusterState>, StartError> {
+        let (config, local) = (&self.raft.context.config, &self.raft.context.local);
+        let peers = founding
+            .founders
+            .keys()
+            .copied()
+            .filter(|node| *node != local.node)
+            .take(MAX_CONTACTS);
+        let raft = RaftConfig {
+            node_id: local.node,
+            peers: peers.collect(),
+            election_timeout_ms: config.election_timeout_ms.clone(),
+            heartbeat_interval_ms: config.heartbeat_interval_ms,
+        };
+        let members = &config.members;
+        let mut builder = RaftNode::builder(raft)
+            .cluster_name(&local.cluster.to_string())
+            .voter_target(members.voter_target)
+            .voter_replace_after(members.voter_replace_after)
+            .priority_hold(members.priority_hold)
+            .replace(members.replace)
+            .transport(self.raft.context.transport.clone(), self.router.clone())
+            .state_machine(ClusterState::new(Arc::clone(&self.raft.published)));
+        if let Some(dir) = self.take_dir() {
+            builder = builder.data_dir(dir);
+        }
+        if config.lease_reads {
+            builder = builder.lease_reads();
+        }
+        if let Some(after) = members.auto_finalize_after {
+            builder = builder.auto_finalize(after);
+        }
+        if let Some(rate) = config.max_snapshot_rate {
+            builder = builder.max_snapshot_rate(rate);
+        }
+        if let Some(machine) = &self.raft.context.machine {
+            builder = builder
+                .simulated_disk(&machine.log)
+                .tasks(machine.tasks.child())
+                .seed(machine.seed)
+                .clock_percent(machine.clock_percent);
+        }
+        let node = builder.start().await?;
+        node.observe_commands(Arc::new(self.raft.context.audit.clone()));
+        self.raft.set(node.clone());
+        Ok(node)
+    }
+
+    /// Takes the data directory, unless Raft has it. Dropping it releases the directory.
+    pub fn take_dir(&self) -> Option<NodeDir> {
+        lock(&self.dir).take()
+    }
+}
