@@ -10,12 +10,14 @@ use rivven_cluster_runtime::local_raft::LocalRaft;
 use rivven_cluster_state::{
     API_TOKEN_LIFE, ApiToken, ApiTokenRefusal,
     api_tokens::{ApiTokenCommand, DAY_S},
+    published::Published,
 };
 use rivven_transport::{
     EntropyError,
     identity::{Access, ApiSecret},
 };
 use rivven_transport_rpc::internal::now_s;
+use rivven_types::ClusterId;
 use tokio::time::sleep;
 
 use self::watch::propose;
@@ -81,6 +83,7 @@ pub enum PresentedToken {
 /// `life` is out of range, the name is not valid or in use, or no quorum has answered.
 pub async fn create_api_token(
     raft: &LocalRaft,
+    cluster: ClusterId,
     name: impl Into<String>,
     access: Access,
     life: Duration,
@@ -89,7 +92,6 @@ pub async fn create_api_token(
         return Err(ApiTokenError::Life { asked: life });
     }
     let (secret, created_s) = (ApiSecret::generate()?, now_s());
-    let cluster = raft.context.local.cluster;
     let token = ApiToken::new(
         name.into(),
         access,
@@ -116,21 +118,25 @@ pub async fn revoke_api_token(raft: &LocalRaft, name: impl Into<String>) -> Resu
 
 /// API tokens that this node knows, sorted by name.
 #[must_use]
-pub fn api_tokens(raft: &LocalRaft) -> Vec<ApiToken> {
-    let book = raft.published.api_tokens();
-    let mut tokens: Vec<_> = book.of(raft.context.local.cluster).cloned().collect();
+pub fn api_tokens(published: &Published, cluster: ClusterId) -> Vec<ApiToken> {
+    let book = published.api_tokens();
+    let mut tokens: Vec<_> = book.of(cluster).cloned().collect();
     tokens.sort_by(|a, b| a.name.cmp(&b.name));
     tokens
 }
 
 /// Finds the holder of a presented token in the state that this node has applied, and records the day of its use.
 #[must_use]
-pub fn check_api_token(raft: &LocalRaft, uses: &TokenUses, presented: &ApiSecret) -> PresentedToken {
-    let cluster = raft.context.local.cluster;
+pub fn check_api_token(
+    published: &Published,
+    cluster: ClusterId,
+    uses: &TokenUses,
+    presented: &ApiSecret,
+) -> PresentedToken {
     let hash = presented.hash(cluster);
-    let book = raft.published.api_tokens();
+    let book = published.api_tokens();
     let Some(token) = book.find(cluster, &hash).cloned() else {
-        let former = raft.published.former_api_token(&hash);
+        let former = published.former_api_token(&hash);
         return former.map_or(PresentedToken::Unknown, PresentedToken::Revoked);
     };
     if token.is_expired() {
@@ -146,10 +152,13 @@ pub fn check_api_token(raft: &LocalRaft, uses: &TokenUses, presented: &ApiSecret
 }
 
 /// Waits until this node refuses a token.
-pub fn api_token_ended(raft: &LocalRaft, presented: &ApiSecret) -> impl Future<Output = ()> + Send + use<> {
-    let cluster = raft.context.local.cluster;
+pub fn api_token_ended(
+    published: &Published,
+    cluster: ClusterId,
+    presented: &ApiSecret,
+) -> impl Future<Output = ()> + Send + use<> {
     let hash = presented.hash(cluster);
-    let mut changes = raft.published.subscribe_api_tokens();
+    let mut changes = published.subscribe_api_tokens();
     async move {
         loop {
             let expires_s = changes

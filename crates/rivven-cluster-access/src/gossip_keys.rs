@@ -7,6 +7,7 @@ use rivven_cluster_runtime::{
     ProblemKind, RotateError, StartError, audit::own::OwnEntries as _, catalogue::Problems, context::Context,
     error::discard_damaged, local_raft::LocalRaft,
 };
+use rivven_cluster_state::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
 use rivven_raft::{Consistency, RaftNode, Role};
 use rivven_transport::{
@@ -109,8 +110,7 @@ pub fn bootstrap(tls_dir: &Path) -> Result<Option<GossipKey>, GossipKeyError> {
 }
 
 /// Registers the handlers for key requests. Removed members are refused.
-pub fn serve(router: &Router, keys: &Arc<GossipKeys>, raft: &Arc<LocalRaft>) {
-    let published = Arc::clone(&raft.published);
+pub fn serve(router: &Router, keys: &Arc<GossipKeys>, raft: &Arc<LocalRaft>, published: Arc<Published>) {
     keys.keyring.serve(router, move |caller| {
         published.read(|state| {
             let node = state.map().node(caller);
@@ -137,12 +137,12 @@ pub fn serve(router: &Router, keys: &Arc<GossipKeys>, raft: &Arc<LocalRaft>) {
 }
 
 /// Fetches new keys from other nodes. Never returns.
-pub async fn follow(keyring: Arc<KeyRingStore>, raft: Arc<LocalRaft>) {
-    let alone = raft.context.config.peers.is_empty();
-    let transport = raft.context.transport.clone();
+pub async fn follow(keyring: Arc<KeyRingStore>, context: Arc<Context>, published: Arc<Published>) {
+    let alone = context.config.peers.is_empty();
+    let transport = context.transport.clone();
     let peers = move || {
-        let mut nodes = raft.context.contacts();
-        raft.published.read(|state| nodes.extend(staying(state)));
+        let mut nodes = context.contacts();
+        published.read(|state| nodes.extend(staying(state)));
         nodes.into_iter().collect()
     };
     keyring.follow(transport, peers, alone).await;
@@ -156,8 +156,14 @@ fn staying(state: &PartitionState) -> impl Iterator<Item = NodeId> {
 }
 
 /// Rotates the keys whenever this node is the Raft leader. Never returns.
-pub async fn lead(keys: &GossipKeys, raft: &LocalRaft, peers: &Peers) {
-    let Context { local, problems, .. } = &raft.context;
+pub async fn lead(
+    keys: &GossipKeys,
+    raft: &LocalRaft,
+    context: &Context,
+    published: &Published,
+    peers: &Peers,
+) {
+    let Context { local, problems, .. } = context;
     let node = raft.started().await;
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -183,10 +189,10 @@ pub async fn lead(keys: &GossipKeys, raft: &LocalRaft, peers: &Peers) {
         // A request that arrives during a rotation is fulfilled only by the next one, since it has already seen the key
         // of the current one.
         let asked = *requests.borrow();
-        let input = current.input(asked != served, raft, peers);
+        let input = current.input(asked != served, context, published, peers);
         // Without this node among the members, the replicated state is not complete yet, and others may be missing too.
         if input.members.contains_key(&local.node) {
-            if current.round(&input, &keys.keyring, raft).await {
+            if current.round(&input, &keys.keyring, raft, context).await {
                 served = asked;
             }
             current.report(&input, &keys.keyring, problems);
@@ -215,7 +221,13 @@ impl ControllerTerm {
     }
 
     /// Carries out the next steps of the rotation. Returns whether they include a new key.
-    async fn round(&mut self, input: &RotationInput, keyring: &Arc<KeyRingStore>, raft: &LocalRaft) -> bool {
+    async fn round(
+        &mut self,
+        input: &RotationInput,
+        keyring: &Arc<KeyRingStore>,
+        raft: &LocalRaft,
+        context: &Context,
+    ) -> bool {
         let term = self.term;
         let confirm = || async move {
             // A quorum confirms this node's leadership.
@@ -224,7 +236,7 @@ impl ControllerTerm {
             let status = raft.get().map(RaftNode::status);
             confirmed && status.is_some_and(|status| status.role == Role::Leader && status.term == term)
         };
-        let transport = &raft.context.transport;
+        let transport = &context.transport;
         let done = self.rotation.round(keyring, transport, input, confirm).await;
         let reasons = done.iter().filter_map(|step| match step {
             KeyStep::Found => Some("the cluster had no key"),
@@ -235,13 +247,12 @@ impl ControllerTerm {
             KeyStep::Activate | KeyStep::Retire => None,
         });
         for reason in reasons {
-            raft.context.audit.record_own("gossip-key.rotate", "", reason);
+            context.audit.record_own("gossip-key.rotate", "", reason);
         }
         done.iter().any(|step| matches!(step, KeyStep::Stage { .. }))
     }
 
-    fn input(&self, by_hand: bool, raft: &LocalRaft, peers: &Peers) -> RotationInput {
-        let context = &raft.context;
+    fn input(&self, by_hand: bool, context: &Context, published: &Published, peers: &Peers) -> RotationInput {
         // After this time, a member that gossip has never seen counts as dead, not as late.
         let grace_over = self.since.elapsed() >= 2 * context.config.suspect_timeout;
         let alive = |node: NodeId| {
@@ -253,7 +264,7 @@ impl ControllerTerm {
             // Gossip cannot reach members with other keys, but a QUIC connection can.
             lives || context.transport.status(node) == PeerStatus::Up
         };
-        let (members, removals) = raft.published.read(|state| {
+        let (members, removals) = published.read(|state| {
             let members = staying(state).map(|node| (node, alive(node)));
             let members: BTreeMap<NodeId, bool> = members.collect();
             (members, state.map().removals())
@@ -293,7 +304,7 @@ impl ControllerTerm {
 ///
 /// # Errors
 /// This node is not ready, or the rotation did not end in time.
-pub async fn rotate(keys: &GossipKeys, raft: &LocalRaft) -> Result<u64, RotateError> {
+pub async fn rotate(keys: &GossipKeys, raft: &LocalRaft, context: &Context) -> Result<u64, RotateError> {
     let not_ready = |cause: String| RotateError::NotReady { cause };
     let node = raft.running().map_err(not_ready)?;
     let watch = node.watch();
@@ -304,7 +315,7 @@ pub async fn rotate(keys: &GossipKeys, raft: &LocalRaft) -> Result<u64, RotateEr
         let leader = leader.map_err(|error| not_ready(error.to_string()))?;
         let result = tokio::select! {
             biased;
-            result = ask(leader, keys, raft, deadline) => result,
+            result = ask(leader, keys, raft, context, deadline) => result,
             _ = watch.leadership_changed(seen) => continue,
         };
         match result {
@@ -321,9 +332,10 @@ async fn ask(
     leader: NodeId,
     keys: &GossipKeys,
     raft: &LocalRaft,
+    context: &Context,
     deadline: Instant,
 ) -> Result<u64, CallError> {
-    let Context { local, transport, .. } = &raft.context;
+    let Context { local, transport, .. } = context;
     if leader == local.node {
         return begin(keys, raft).await.map_err(CallError::Rejected);
     }

@@ -12,8 +12,10 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::{ProblemKind, audit::own::OwnEntries as _, certificates, local_raft::LocalRaft};
-use rivven_cluster_state::join_tokens::TokenCommand;
+use rivven_cluster_runtime::{
+    ProblemKind, audit::own::OwnEntries as _, certificates, context::Context, local_raft::LocalRaft,
+};
+use rivven_cluster_state::{join_tokens::TokenCommand, published::Published};
 use rivven_transport::{
     CallCtx, Rejection, Router, TaskGroup,
     datagram::GossipKey,
@@ -115,6 +117,8 @@ impl JoinTokenError {
 #[derive(Debug)]
 pub struct JoinTokens {
     raft: Arc<LocalRaft>,
+    context: Arc<Context>,
+    published: Arc<Published>,
     ledger: Arc<Ledger>,
     router: Router,
     /// First gossip key, which joining nodes receive.
@@ -131,18 +135,22 @@ impl JoinTokens {
         router: &Router,
         (issuer, first_key): (Option<Issuer>, Option<GossipKey>),
         raft: &Arc<LocalRaft>,
+        context: &Arc<Context>,
+        published: &Arc<Published>,
     ) -> Arc<Self> {
         // Weak, since Raft owns the router that holds the handlers.
         let ledger = Arc::new(Ledger::new(Arc::downgrade(raft)));
         let tokens = Arc::new(Self {
             raft: Arc::clone(raft),
+            context: Arc::clone(context),
+            published: Arc::clone(published),
             ledger,
             router: router.clone(),
             first_key,
             authority: Mutex::default(),
         });
         tokens.issue_with(issuer);
-        if raft.context.config.issuer.is_some() {
+        if context.config.issuer.is_some() {
             let weak = Arc::downgrade(&tokens);
             router.register::<AskIssuer, _, _>(move |_, ()| {
                 let view = weak.upgrade().and_then(|tokens| tokens.own_view()?.ok());
@@ -158,13 +166,13 @@ impl JoinTokens {
         let Some(issuer) = issuer else {
             return Issuer::stop(&self.router);
         };
-        let (members, audit) = (Arc::downgrade(&self.raft), self.raft.context.audit.clone());
+        let (members, audit) = (Arc::downgrade(&self.raft), self.context.audit.clone());
         issuer
             .renew_only(move |node| members.upgrade().is_some_and(|raft| raft.is_renewed(node)))
             .observe(move |issuance| audit.issued(issuance))
             .admit(
                 Arc::<Ledger>::clone(&self.ledger),
-                self.raft.context.identity.clone(),
+                self.context.identity.clone(),
                 self.first_key.clone(),
             )
             .serve(&self.router);
@@ -177,12 +185,12 @@ impl JoinTokens {
 
     /// Certificate and authorities of this node.
     pub(crate) fn identity(&self) -> &IdentityWatch {
-        &self.raft.context.identity
+        &self.context.identity
     }
 
     /// File with the authority's key, if this node is configured as an issuer.
     pub(crate) fn key_file(&self) -> Option<&Path> {
-        let issuer = self.raft.context.config.issuer.as_ref();
+        let issuer = self.context.config.issuer.as_ref();
         issuer.map(|issuer| issuer.ca_key.as_path())
     }
 
@@ -194,10 +202,10 @@ impl JoinTokens {
         loop {
             let latest = identity.borrow_and_update().trusted();
             if trusted != latest {
-                self.raft.context.audit.trusts(&latest);
+                self.context.audit.trusts(&latest);
                 trusted = latest;
             }
-            if self.raft.context.config.issuer.is_some() {
+            if self.context.config.issuer.is_some() {
                 // On another thread, since the disk may hang.
                 let this = Arc::clone(&self);
                 let _ = tasks.blocking(move || this.read_key()).await;
@@ -209,7 +217,7 @@ impl JoinTokens {
 
     /// Issues certificates with the key that is in the file now, if this node is configured as an issuer.
     pub(crate) fn read_key(&self) {
-        let context = &self.raft.context;
+        let context = &self.context;
         let Some(settings) = &context.config.issuer else {
             return;
         };
@@ -234,7 +242,7 @@ impl JoinTokens {
 
     /// Task that renews the certificate of this node.
     pub fn renewer(self: &Arc<Self>) -> Renewer {
-        let (this, context) = (Arc::clone(self), &self.raft.context);
+        let (this, context) = (Arc::clone(self), &self.context);
         let known = move || this.known_nodes().into_iter().collect();
         Renewer::new(context.transport.clone(), context.identity.clone(), known)
     }
@@ -247,13 +255,13 @@ impl JoinTokens {
         if !(TOKEN_LIFE.0..=TOKEN_LIFE.1).contains(&life) {
             return Err(JoinTokenError::Life { asked: life });
         }
-        let local = &self.raft.context.local;
+        let local = &self.context.local;
         let founded = self.raft.is_initialized();
         let views = if founded {
             self.issuers().await?
         } else {
             let own = self.own_view().ok_or_else(|| JoinTokenError::NotReady {
-                cause: self.raft.context.waiting_for(),
+                cause: self.context.waiting_for(),
             })?;
             vec![own?]
         };
@@ -298,18 +306,14 @@ impl JoinTokens {
     /// Issuer information of this node, if it is an issuer.
     fn own_view(&self) -> Option<Result<IssuerView, JoinTokenError>> {
         let authority = self.authority()?;
-        let address = self
-            .raft
-            .context
-            .known_quic_address()
-            .ok_or(JoinTokenError::NoAddress);
+        let address = self.context.known_quic_address().ok_or(JoinTokenError::NoAddress);
         Some(address.map(|address| IssuerView { authority, address }))
     }
 
     /// Issuers that answer and whose authority this node trusts, this node first.
     async fn issuers(&self) -> Result<Vec<IssuerView>, JoinTokenError> {
         let mut others = self.known_nodes();
-        let context = &self.raft.context;
+        let context = &self.context;
         others.remove(&context.local.node);
         let asked = others.into_iter().map(|node| {
             let ctx = CallCtx::timeout(ASK_TIMEOUT);
@@ -333,12 +337,11 @@ impl JoinTokens {
 
     /// Ids of all known nodes, including this one.
     fn known_nodes(&self) -> BTreeSet<NodeId> {
-        let context = &self.raft.context;
+        let context = &self.context;
         let mut nodes = context.contacts();
         nodes.insert(context.local.node);
         nodes.extend(context.swim.members().iter().map(|member| member.node));
-        self.raft
-            .published
+        self.published
             .read(|state| nodes.extend(state.map().nodes().map(|node| node.registration.node)));
         nodes
     }

@@ -5,10 +5,11 @@ mod watch;
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
 use rivven_cluster_state::{
     Revocation, Revoke, RevokeRefusal,
     certificates::{CertificateCommand, CertificateRegistry, MAX_REVOCATIONS, checked},
+    published::Published,
 };
 use rivven_raft::{RIVVEN_FEATURE, Refusal};
 use rivven_transport::identity::{CertificateRecord, Holder, KeyHash, NodeIdentity, Subject};
@@ -104,13 +105,18 @@ pub struct Certificates {
 ///
 /// # Errors
 /// A member still uses the certificate, the list is full, or no quorum has answered.
-pub async fn revoke(raft: &LocalRaft, revoke: Revoke, reason: impl Into<String>) -> Result<u64, RevokeError> {
+pub async fn revoke(
+    raft: &LocalRaft,
+    published: &Published,
+    revoke: Revoke,
+    reason: impl Into<String>,
+) -> Result<u64, RevokeError> {
     // The guard compares serial numbers, which can be typed in several ways.
     let revoke = checked(revoke)?;
-    if let Some(node) = member_using(raft, &revoke) {
+    if let Some(node) = member_using(raft, published, &revoke) {
         return Err(RevokeError::Member { node });
     }
-    revoke_and_settle(raft, revoke, reason.into()).await
+    revoke_and_settle(raft, published, revoke, reason.into()).await
 }
 
 /// Revokes all certificates of a removed node, whether it was a full member or an observer.
@@ -119,6 +125,7 @@ pub async fn revoke(raft: &LocalRaft, revoke: Revoke, reason: impl Into<String>)
 /// The list of revocations is full, or no quorum has answered.
 pub async fn revoke_removed(
     raft: &LocalRaft,
+    published: &Published,
     node: NodeId,
     reason: impl Into<String>,
 ) -> Result<(), RevokeError> {
@@ -126,7 +133,7 @@ pub async fn revoke_removed(
     let [member, observer] = of_node(node);
     propose_revocation(raft, observer, reason.clone(), now_s()).await?;
     // Not guarded: this node may learn of the removal later than the caller.
-    revoke_and_settle(raft, member, reason).await?;
+    revoke_and_settle(raft, published, member, reason).await?;
     Ok(())
 }
 
@@ -134,7 +141,11 @@ pub async fn revoke_removed(
 ///
 /// # Errors
 /// The list of revocations is full, or the feature level is too low.
-pub async fn check_revoke_removed(raft: &LocalRaft, node: NodeId) -> Result<(), RevokeError> {
+pub async fn check_revoke_removed(
+    raft: &LocalRaft,
+    published: &Published,
+    node: NodeId,
+) -> Result<(), RevokeError> {
     let level = level(raft).await;
     if level < CertificateCommand::LEVEL {
         let message = format!(
@@ -144,7 +155,7 @@ pub async fn check_revoke_removed(raft: &LocalRaft, node: NodeId) -> Result<(), 
         );
         return Err(WriteError::Refused(Refusal::new("feature-not-finalized", message)).into());
     }
-    let book = raft.published.certificates();
+    let book = published.certificates();
     let is_new = |revoke: &Revoke| {
         level < CertificateCommand::LEARNING_LEVEL
             || !book.revocations.values().any(|known| known.revoked == *revoke)
@@ -172,11 +183,16 @@ async fn propose_revocation(
 
 /// Revokes certificates, and waits until those issued later have a later date, and members have reported those that
 /// they saw a moment before.
-async fn revoke_and_settle(raft: &LocalRaft, revoke: Revoke, reason: String) -> Result<u64, RevokeError> {
+async fn revoke_and_settle(
+    raft: &LocalRaft,
+    published: &Published,
+    revoke: Revoke,
+    reason: String,
+) -> Result<u64, RevokeError> {
     let (at_s, began) = (now_s(), Instant::now());
     let id = propose_revocation(raft, revoke, reason, at_s).await?;
     let is_reported = || {
-        let book = raft.published.certificates();
+        let book = published.certificates();
         let revocation = book.revocations.get(&id);
         revocation.is_some_and(|revocation| !revocation.keys.is_empty())
     };
@@ -190,8 +206,8 @@ async fn revoke_and_settle(raft: &LocalRaft, revoke: Revoke, reason: String) -> 
 }
 
 /// Member whose latest certificate is among those in `revoke`.
-fn member_using(raft: &LocalRaft, revoke: &Revoke) -> Option<NodeId> {
-    let book = raft.published.certificates();
+fn member_using(raft: &LocalRaft, published: &Published, revoke: &Revoke) -> Option<NodeId> {
+    let book = published.certificates();
     let node = book.holder_losing(revoke)?.subject().node();
     let status = raft.get()?.status();
     (status.voters.contains(&node) || status.learners.contains(&node)).then_some(node)
@@ -208,8 +224,8 @@ pub async fn unrevoke(raft: &LocalRaft, id: u64) -> Result<(), RevokeError> {
 
 /// Certificates that were presented to members, and revocations.
 #[must_use]
-pub fn certificates(raft: &LocalRaft) -> Certificates {
-    let (book, identity) = (raft.published.certificates(), raft.context.identity.current());
+pub fn certificates(context: &Context, published: &Published) -> Certificates {
+    let (book, identity) = (published.certificates(), context.identity.current());
     let revoked = book.revocations();
     let now_s = now_s();
     let state = |record: &CertificateRecord| match revoked.find(record, now_s) {
@@ -218,7 +234,7 @@ pub fn certificates(raft: &LocalRaft) -> Certificates {
         None if !identity.may_trust_issuer(&record.issuer) => CertificateState::Untrusted,
         None => CertificateState::Valid,
     };
-    let grace_s = raft.context.config.renewable_for.as_secs();
+    let grace_s = context.config.renewable_for.as_secs();
     let known = book.known.values();
     Certificates {
         known: known.map(|record| (record.clone(), state(record))).collect(),

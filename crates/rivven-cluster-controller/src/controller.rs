@@ -10,7 +10,8 @@ mod pace;
 use std::{collections::BTreeMap, mem, time::Duration};
 
 use rivven_cluster_peers::{observe, peers::Peers};
-use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
+use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft, status::Stage};
+use rivven_cluster_state::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionCommand, PartitionState, Policy, Reconciler};
 use rivven_raft::{Consistency, RIVVEN_FEATURE, RaftNode, Role};
 use rivven_transport_rpc::internal::unix_ms;
@@ -41,16 +42,17 @@ const THIS_PROCESS: NodeId = 0;
 /// Runs the controller whenever this node is the Raft leader. Never returns.
 ///
 /// A member that gossip has not seen since the election counts as dead after twice the suspect timeout.
-pub async fn run(raft: &LocalRaft, peers: &Peers) {
-    tokio::join!(observe::as_controller(peers), decide(raft, peers));
+pub async fn run(raft: &LocalRaft, context: &Context, published: &Published, peers: &Peers) {
+    let decisions = decide(raft, context, published, peers);
+    tokio::join!(observe::as_controller(peers), decisions);
 }
 
-async fn decide(raft: &LocalRaft, peers: &Peers) {
+async fn decide(raft: &LocalRaft, context: &Context, published: &Published, peers: &Peers) {
     let mut concluded = peers.subscribe();
     let node = raft.started().await;
     let status = node.watch();
-    let mut changes = raft.published.subscribe();
-    let mut events = raft.context.swim.events();
+    let mut changes = published.subscribe();
+    let mut events = context.swim.events();
     let mut leading: Option<(u64, Instant)> = None;
     let (mut reconciler, mut leases) = (Reconciler::default(), LeaseKeeper::default());
     let mut term = 0;
@@ -67,7 +69,7 @@ async fn decide(raft: &LocalRaft, peers: &Peers) {
                 _ => {
                     tracing::info!(
                         target: LOG_TARGET,
-                        node_id = raft.context.local.node,
+                        node_id = context.local.node,
                         term = now.term,
                         "became controller"
                     );
@@ -78,9 +80,11 @@ async fn decide(raft: &LocalRaft, peers: &Peers) {
             };
             let controller = Controller {
                 raft,
+                context,
+                published,
                 peers,
                 term: now.term,
-                grace_end: since + 2 * raft.context.config.suspect_timeout,
+                grace_end: since + 2 * context.config.suspect_timeout,
             };
             let mut pace = Pace::new();
             for _ in 0..MAX_ROUNDS {
@@ -99,7 +103,7 @@ async fn decide(raft: &LocalRaft, peers: &Peers) {
             _ = concluded.changed() => {}
             _ = changes.changed() => {}
             Some(_) = events.next() => {}
-            () = raft.context.pause(TICK) => {}
+            () = context.pause(TICK) => {}
         }
     }
 }
@@ -107,6 +111,8 @@ async fn decide(raft: &LocalRaft, peers: &Peers) {
 /// Handles of the controller during one term.
 struct Controller<'a> {
     raft: &'a LocalRaft,
+    context: &'a Context,
+    published: &'a Published,
     peers: &'a Peers,
     term: u64,
     /// Time from which a member that gossip has never seen counts as dead, not as late.
@@ -126,7 +132,7 @@ impl Controller<'_> {
         let state = match state.await {
             Ok(read) => read.value,
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, node_id = self.raft.context.local.node, %error, "the controller cannot read its state");
+                tracing::debug!(target: LOG_TARGET, node_id = self.context.local.node, %error, "the controller cannot read its state");
                 return false;
             }
         };
@@ -150,7 +156,7 @@ impl Controller<'_> {
                 Ok(()) => {
                     tracing::info!(
                         target: LOG_TARGET,
-                        node_id = self.raft.context.local.node,
+                        node_id = self.context.local.node,
                         decision = what,
                         "applied a decision of the controller"
                     );
@@ -158,10 +164,10 @@ impl Controller<'_> {
                 }
                 Err(error) => {
                     // While this node stops, failures are expected; the next controller decides again.
-                    if *self.raft.stage().borrow() == Stage::Up {
+                    if self.context.stage() == Stage::Up {
                         tracing::warn!(
                             target: LOG_TARGET,
-                            node_id = self.raft.context.local.node,
+                            node_id = self.context.local.node,
                             decision = what,
                             %error,
                             "a decision of the controller was not applied"
@@ -189,7 +195,7 @@ impl Controller<'_> {
         let (liveness, now_ms) = (self.liveness(state), unix_ms());
         let (mut moved, state) = (mem::take(reconciler), state.clone());
         let work = move || (moved.reconcile(&state, &liveness, now_ms), moved);
-        let (decided, moved) = self.raft.scan(work).await;
+        let (decided, moved) = self.context.scan(self.published, work).await;
         *reconciler = moved;
         decided
     }
@@ -210,12 +216,12 @@ impl Controller<'_> {
             let finalized = self.raft.get()?.finalized_features().await;
             finalized.get(RIVVEN_FEATURE).filter(|level| **level >= 2)?;
         }
-        let shortest_ms = lease::shortest_ms(self.raft.context.config.election_timeout_ms.end);
+        let shortest_ms = lease::shortest_ms(self.context.config.election_timeout_ms.end);
         // A distant node needs a lease of two round trips, which is four times this value.
         let round_trips = state
             .map()
             .nodes()
-            .map(|node| self.raft.context.round_trip(node.id()) / 2);
+            .map(|node| self.context.round_trip(node.id()) / 2);
         let answered = round_trips.fold(answered, Duration::max);
         leases.decide(state.map(), shortest_ms, (answered, Instant::now()))
     }
@@ -240,7 +246,7 @@ impl Controller<'_> {
 
     /// Liveness of the registered nodes, from gossip and from the controller's own checks.
     fn liveness(&self, state: &PartitionState) -> BTreeMap<NodeId, Liveness> {
-        let (local, grace_over) = (self.raft.context.local.node, Instant::now() >= self.grace_end);
+        let (local, grace_over) = (self.context.local.node, Instant::now() >= self.grace_end);
         let nodes = state
             .map()
             .nodes()

@@ -4,15 +4,15 @@
 //! singletons move by themselves, and the node hands over Raft leadership (`local`). A shutdown sets the same mark.
 
 mod led_partitions;
-pub(crate) mod local;
+mod local;
 mod status;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_client::WriteError;
 use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
-use rivven_cluster_runtime::{TransferError, local_raft::LocalRaft, members::membership};
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_runtime::{TransferError, context::Context, local_raft::LocalRaft, members::membership};
+use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionCommand, PartitionError, PartitionMap};
 use rivven_raft::{MemberInfo, MemberStanding};
 use rivven_transport_rpc::internal::unix_ms;
@@ -22,7 +22,6 @@ use tokio::time::{Instant, timeout_at};
 use self::led_partitions::Led;
 use crate::{PartitionManager, singleton};
 
-pub use self::local::run;
 pub use self::status::{DrainBlocker, DrainStatus};
 
 /// Interval at which a waiting call checks the progress.
@@ -41,80 +40,176 @@ const REMOVAL_WAIT: Duration = Duration::from_secs(5);
 /// Number of log entries that a voter may lack without delaying writes.
 const MAX_LAG: u64 = 256;
 
-/// Drains a node before it is stopped. `survey` asks all members, and returns those that are sick or do not answer.
-///
-/// # Errors
-/// The node is unknown or removed, or no quorum has answered.
-pub async fn drain<F: Future<Output = BTreeSet<NodeId>>>(
-    (raft, peers): (&LocalRaft, &Peers),
-    partitions: &PartitionManager,
-    node: NodeId,
-    wait: Duration,
-    survey: impl Fn() -> F,
-) -> Result<DrainStatus, WriteError> {
-    set_draining(partitions, node, true).await?;
-    let started = Instant::now();
-    let mut transferred = false;
-    loop {
-        let mut status = drain_status((raft, peers), partitions, node, &BTreeSet::new()).await?;
-        let mut pause = CHECK_INTERVAL;
-        if status.is_safe_to_stop() {
-            // The leader and the map notice a fault only after a while, and some faults never.
-            status = drain_status((raft, peers), partitions, node, &survey().await).await?;
-            pause = SURVEY_INTERVAL.min(wait.saturating_sub(started.elapsed()));
-        }
-        let only_raft = status.blockers == [DrainBlocker::RaftLeader { replaceable: true }];
-        let mut hand_over = None;
-        if only_raft && !transferred && started.elapsed() >= TRANSFER_AFTER {
-            hand_over = Some(peers.hand_over(node, Reason::Drained).await);
-        }
-        if hand_over
-            .as_ref()
-            .is_some_and(|planned| planned.is_blocked_by_links)
-        {
-            status.blockers = vec![DrainBlocker::LinksCut];
-        }
-        if status.is_safe_to_stop() || started.elapsed() >= wait {
-            return Ok(status);
-        }
-        if let Some(hand_over) = hand_over.filter(|planned| !planned.successors.is_empty()) {
-            transferred = true;
-            // The next check shows whether it has worked.
-            hand_over.run().await;
-        }
-        tokio::time::sleep(pause).await;
-    }
+/// Moves leaderships away from a node: this one, or another.
+#[derive(Clone, Copy, Debug)]
+pub struct Drainer<'a> {
+    pub(crate) raft: &'a LocalRaft,
+    pub(crate) context: &'a Context,
+    pub(crate) published: &'a Published,
+    pub(crate) peers: &'a Peers,
 }
 
-/// Drains a node that is about to be removed, and waits a few seconds until it leads nothing that another node can lead.
-/// Returns whether this call has drained it. Does nothing if the node is not active, or no quorum answers.
-pub async fn before_removal(
-    (raft, peers): (&LocalRaft, &Peers),
-    partitions: &PartitionManager,
-    node: NodeId,
-) -> bool {
-    let deadline = Instant::now() + REMOVAL_WAIT;
-    let is_active = raft.published.read(|state| peers.may_lead(state.map(), node));
-    if !is_active || set_draining(partitions, node, true).await.is_err() {
-        return false;
+impl<'a> Drainer<'a> {
+    /// Creates a drainer that acts through the local node.
+    pub const fn new(
+        raft: &'a LocalRaft,
+        context: &'a Context,
+        published: &'a Published,
+        peers: &'a Peers,
+    ) -> Self {
+        Self {
+            raft,
+            context,
+            published,
+            peers,
+        }
     }
-    let leads = |blocker: &DrainBlocker| {
-        use DrainBlocker::{Leaders, RaftLeader, Singletons};
-        matches!(
-            blocker,
-            Leaders { .. } | Singletons { .. } | RaftLeader { replaceable: true }
-        )
-    };
-    let none = BTreeSet::new();
-    // The removal moves what is left, with a pause.
-    while let Ok(Ok(status)) =
-        timeout_at(deadline, drain_status((raft, peers), partitions, node, &none)).await
-        && status.blockers.iter().any(leads)
-        && Instant::now() < deadline
-    {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+
+    /// Drains a node before it is stopped. `survey` asks all members, and returns those that are sick or do not answer.
+    ///
+    /// # Errors
+    /// The node is unknown or removed, or no quorum has answered.
+    pub async fn drain<F: Future<Output = BTreeSet<NodeId>>>(
+        &self,
+        partitions: &PartitionManager,
+        node: NodeId,
+        wait: Duration,
+        survey: impl Fn() -> F,
+    ) -> Result<DrainStatus, WriteError> {
+        set_draining(partitions, node, true).await?;
+        let started = Instant::now();
+        let mut transferred = false;
+        loop {
+            let mut status = self.status(partitions, node, &BTreeSet::new()).await?;
+            let mut pause = CHECK_INTERVAL;
+            if status.is_safe_to_stop() {
+                // The leader and the map notice a fault only after a while, and some faults never.
+                status = self.status(partitions, node, &survey().await).await?;
+                pause = SURVEY_INTERVAL.min(wait.saturating_sub(started.elapsed()));
+            }
+            let only_raft = status.blockers == [DrainBlocker::RaftLeader { replaceable: true }];
+            let mut hand_over = None;
+            if only_raft && !transferred && started.elapsed() >= TRANSFER_AFTER {
+                hand_over = Some(self.peers.hand_over(node, Reason::Drained).await);
+            }
+            if hand_over
+                .as_ref()
+                .is_some_and(|planned| planned.is_blocked_by_links)
+            {
+                status.blockers = vec![DrainBlocker::LinksCut];
+            }
+            if status.is_safe_to_stop() || started.elapsed() >= wait {
+                return Ok(status);
+            }
+            if let Some(hand_over) = hand_over.filter(|planned| !planned.successors.is_empty()) {
+                transferred = true;
+                // The next check shows whether it has worked.
+                hand_over.run().await;
+            }
+            tokio::time::sleep(pause).await;
+        }
     }
-    true
+
+    /// Drains a node that is about to be removed, and waits a few seconds until it leads nothing that another node can
+    /// lead. Returns whether this call has drained it. Does nothing if the node is not active, or no quorum answers.
+    pub async fn before_removal(&self, partitions: &PartitionManager, node: NodeId) -> bool {
+        let deadline = Instant::now() + REMOVAL_WAIT;
+        let is_active = self
+            .published
+            .read(|state| self.peers.may_lead(state.map(), node));
+        if !is_active || set_draining(partitions, node, true).await.is_err() {
+            return false;
+        }
+        let leads = |blocker: &DrainBlocker| {
+            use DrainBlocker::{Leaders, RaftLeader, Singletons};
+            matches!(
+                blocker,
+                Leaders { .. } | Singletons { .. } | RaftLeader { replaceable: true }
+            )
+        };
+        let none = BTreeSet::new();
+        // The removal moves what is left, with a pause.
+        while let Ok(Ok(status)) = timeout_at(deadline, self.status(partitions, node, &none)).await
+            && status.blockers.iter().any(leads)
+            && Instant::now() < deadline
+        {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+        true
+    }
+
+    /// The read is linearizable and follows the mark, so of two nodes that are drained at once, one sees the other.
+    async fn status(
+        &self,
+        partitions: &PartitionManager,
+        node: NodeId,
+        impaired: &BTreeSet<NodeId>,
+    ) -> Result<DrainStatus, WriteError> {
+        let members = membership(self.raft).await;
+        let read = |state: &ClusterState| {
+            (
+                state.partitions.map().clone(),
+                singleton::held_by(&state.kv, node),
+            )
+        };
+        let read = self
+            .raft
+            .read(rivven_raft::Consistency::Linearizable, partitions.timeout, read);
+        let read = read.await.map_err(|error| WriteError::NoLeader {
+            cause: error.to_string(),
+        })?;
+        let (map, jobs) = read.value;
+        let unknown = WriteError::Partition(PartitionError::UnknownNode { node });
+        let status = map.node(node).ok_or(unknown)?.status;
+        let unreliable = unreliable(&map, impaired);
+        let led = self.led_by(map.clone(), node, unreliable.clone()).await;
+        let (mut blockers, mut missed) = led.blockers();
+        match status {
+            // Everything that it had is elsewhere, or is missing already.
+            NodeStatus::Down | NodeStatus::Removed => (blockers, missed) = Default::default(),
+            NodeStatus::Joining | NodeStatus::Active => blockers.insert(0, DrainBlocker::Resumed),
+            NodeStatus::Draining => {}
+        }
+        if jobs > 0 && status == NodeStatus::Draining {
+            blockers.push(DrainBlocker::Singletons { jobs });
+        }
+        match members {
+            Ok(view) => {
+                let able = |other| {
+                    map.node(other)
+                        .is_none_or(|node| node.status == NodeStatus::Active)
+                };
+                let (of_raft, voters) = raft_blockers(&view.members, node, able, &unreliable);
+                blockers.extend(of_raft);
+                missed.extend(voters);
+            }
+            Err(error) => blockers.push(DrainBlocker::NoLeader {
+                cause: error.to_string(),
+            }),
+        }
+        blockers.extend(
+            missed
+                .into_iter()
+                .map(|node| match map.node(node).map(|node| node.status) {
+                    Some(NodeStatus::Draining) => DrainBlocker::OtherDrained { node },
+                    _ => DrainBlocker::OtherImpaired { node },
+                }),
+        );
+        Ok(DrainStatus {
+            node,
+            status,
+            leaders: map.leaders_of(node).into(),
+            blockers,
+        })
+    }
+
+    /// Partitions of `map` that depend on `node`, if replicas on `unreliable` nodes do not count as in sync.
+    async fn led_by(&self, map: PartitionMap, node: NodeId, unreliable: BTreeSet<NodeId>) -> Led {
+        let nodes = map.nodes().map(|other| other.registration.node);
+        let able: BTreeSet<NodeId> = nodes.filter(|other| self.peers.may_lead(&map, *other)).collect();
+        let work = move || Led::of(&map, node, |other| able.contains(&other), &unreliable);
+        self.context.scan(self.published, work).await
+    }
 }
 
 /// Lets a drained node lead again.
@@ -146,69 +241,6 @@ async fn set_draining(partitions: &PartitionManager, node: NodeId, drain: bool) 
         at_ms: unix_ms(),
     };
     partitions.propose(command).await.map(drop)
-}
-
-/// The read is linearizable and follows the mark, so of two nodes that are drained at once, one sees the other.
-async fn drain_status(
-    (raft, peers): (&LocalRaft, &Peers),
-    partitions: &PartitionManager,
-    node: NodeId,
-    impaired: &BTreeSet<NodeId>,
-) -> Result<DrainStatus, WriteError> {
-    let members = membership(raft).await;
-    let read = |state: &ClusterState| {
-        (
-            state.partitions.map().clone(),
-            singleton::held_by(&state.kv, node),
-        )
-    };
-    let read = raft.read(rivven_raft::Consistency::Linearizable, partitions.timeout, read);
-    let read = read.await.map_err(|error| WriteError::NoLeader {
-        cause: error.to_string(),
-    })?;
-    let (map, jobs) = read.value;
-    let unknown = WriteError::Partition(PartitionError::UnknownNode { node });
-    let status = map.node(node).ok_or(unknown)?.status;
-    let unreliable = unreliable(&map, impaired);
-    let led = led_by((raft, peers), map.clone(), node, unreliable.clone()).await;
-    let (mut blockers, mut missed) = led.blockers();
-    match status {
-        // Everything that it had is elsewhere, or is missing already.
-        NodeStatus::Down | NodeStatus::Removed => (blockers, missed) = Default::default(),
-        NodeStatus::Joining | NodeStatus::Active => blockers.insert(0, DrainBlocker::Resumed),
-        NodeStatus::Draining => {}
-    }
-    if jobs > 0 && status == NodeStatus::Draining {
-        blockers.push(DrainBlocker::Singletons { jobs });
-    }
-    match members {
-        Ok(view) => {
-            let able = |other| {
-                map.node(other)
-                    .is_none_or(|node| node.status == NodeStatus::Active)
-            };
-            let (of_raft, voters) = raft_blockers(&view.members, node, able, &unreliable);
-            blockers.extend(of_raft);
-            missed.extend(voters);
-        }
-        Err(error) => blockers.push(DrainBlocker::NoLeader {
-            cause: error.to_string(),
-        }),
-    }
-    blockers.extend(
-        missed
-            .into_iter()
-            .map(|node| match map.node(node).map(|node| node.status) {
-                Some(NodeStatus::Draining) => DrainBlocker::OtherDrained { node },
-                _ => DrainBlocker::OtherImpaired { node },
-            }),
-    );
-    Ok(DrainStatus {
-        node,
-        status,
-        leaders: map.leaders_of(node).into(),
-        blockers,
-    })
 }
 
 /// Nodes that cannot stand in for one that stops. A drained node may have been called safe to stop already.
@@ -275,17 +307,4 @@ fn raft_blockers(
     blockers.push(DrainBlocker::Quorum { left, needed });
     let missed = others().filter(|member| !member.lives || unreliable.contains(&member.node));
     (blockers, missed.map(|member| member.node).collect())
-}
-
-/// Partitions of `map` that depend on `node`, if replicas on `unreliable` nodes do not count as in sync.
-async fn led_by(
-    (raft, peers): (&LocalRaft, &Peers),
-    map: PartitionMap,
-    node: NodeId,
-    unreliable: BTreeSet<NodeId>,
-) -> Led {
-    let nodes = map.nodes().map(|other| other.registration.node);
-    let able: BTreeSet<NodeId> = nodes.filter(|other| peers.may_lead(&map, *other)).collect();
-    let work = move || Led::of(&map, node, |other| able.contains(&other), &unreliable);
-    raft.scan(work).await
 }

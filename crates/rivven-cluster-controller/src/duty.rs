@@ -17,7 +17,8 @@ use std::sync::{
 };
 
 use rivven_cluster_peers::peers::Peers;
-use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
+use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft, status::Stage};
+use rivven_cluster_state::published::Published;
 use rivven_partition::{LeaderEpoch, Start, TopicName};
 use rivven_transport::TaskGroup;
 use rivven_types::{NodeId, PeerAddr};
@@ -224,6 +225,8 @@ impl Lead {
 #[derive(Debug)]
 pub struct DutySource {
     pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) context: Arc<Context>,
+    pub(crate) published: Arc<Published>,
     pub(crate) peers: Arc<Peers>,
     tasks: TaskGroup,
     assignments: OnceLock<Arc<Assignments>>,
@@ -231,20 +234,29 @@ pub struct DutySource {
 
 impl DutySource {
     /// Creates the source of this node's duties. It holds no lease until somebody asks for duties.
-    pub const fn new(raft: Arc<LocalRaft>, peers: Arc<Peers>, tasks: TaskGroup) -> Self {
+    pub fn new(
+        raft: &Arc<LocalRaft>,
+        context: &Arc<Context>,
+        published: &Arc<Published>,
+        peers: &Arc<Peers>,
+        tasks: &TaskGroup,
+    ) -> Self {
         Self {
-            raft,
-            peers,
-            tasks,
+            raft: Arc::clone(raft),
+            context: Arc::clone(context),
+            published: Arc::clone(published),
+            peers: Arc::clone(peers),
+            tasks: tasks.clone(),
             assignments: OnceLock::new(),
         }
     }
 
     pub(crate) fn assignments(&self) -> &Arc<Assignments> {
         self.assignments.get_or_init(|| {
-            let assignments = Assignments::open(&self.raft, &self.peers, &self.tasks);
-            let recorder = recorder::run(Arc::clone(&self.raft), Arc::clone(&assignments));
-            self.tasks.spawn(recorder);
+            let assignments = Assignments::open(self);
+            let (raft, context) = (Arc::clone(&self.raft), Arc::clone(&self.context));
+            self.tasks
+                .spawn(recorder::run(raft, context, Arc::clone(&assignments)));
             assignments
         })
     }

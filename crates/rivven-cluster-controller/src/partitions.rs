@@ -10,7 +10,7 @@ use std::{
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{LeaderError, PartitionLeader, WriteError};
 use rivven_cluster_peers::peers::Peers;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{
     Applied, Changes, Compacted, NodeStatus, PartitionCommand, PartitionError, PartitionMap, PartitionState,
@@ -120,32 +120,37 @@ impl AssignmentWatch {
     }
 }
 
-/// Whether there are at least `wanted` voters, and one of them has not yet registered, become active, or met gossip.
-fn voters_are_starting(raft: &LocalRaft, peers: &Peers, map: &PartitionMap, wanted: usize) -> bool {
-    let voters = raft.get().map(|node| node.status().voters).unwrap_or_default();
-    let is_starting = |id: &NodeId| match map.node(*id).map(|node| node.status) {
-        None | Some(NodeStatus::Joining) => true,
-        Some(NodeStatus::Active) => {
-            let (context, is_other) = (&raft.context, *id != raft.context.local.node);
-            is_other && (context.swim.member(*id).is_none() || !peers.may_be_alive(*id))
-        }
-        Some(NodeStatus::Draining | NodeStatus::Down | NodeStatus::Removed) => false,
-    };
-    let has_restarted = |id: &NodeId| {
-        let known = map.node(*id).zip(raft.context.transport.peer(*id));
-        known.is_some_and(|(node, peer)| peer.boot_epoch > node.registration.boot_epoch)
-    };
-    voters.len() >= wanted && voters.iter().any(|id| is_starting(id) || has_restarted(id))
-}
-
 impl DutySource {
     /// Handle for programs, which does not keep the node running.
     pub fn manager(self: &Arc<Self>, timeout: Duration) -> PartitionManager {
         PartitionManager {
             duties: Arc::downgrade(self),
-            published: Arc::clone(&self.raft.published),
+            published: Arc::clone(&self.published),
             timeout,
         }
+    }
+
+    /// Whether there are at least `wanted` voters, and one of them has not yet registered, become active, or met
+    /// gossip.
+    fn voters_are_starting(&self, map: &PartitionMap, wanted: usize) -> bool {
+        let voters = self
+            .raft
+            .get()
+            .map(|node| node.status().voters)
+            .unwrap_or_default();
+        let is_starting = |id: &NodeId| match map.node(*id).map(|node| node.status) {
+            None | Some(NodeStatus::Joining) => true,
+            Some(NodeStatus::Active) => {
+                let is_other = *id != self.context.local.node;
+                is_other && (self.context.swim.member(*id).is_none() || !self.peers.may_be_alive(*id))
+            }
+            Some(NodeStatus::Draining | NodeStatus::Down | NodeStatus::Removed) => false,
+        };
+        let has_restarted = |id: &NodeId| {
+            let known = map.node(*id).zip(self.context.transport.peer(*id));
+            known.is_some_and(|(node, peer)| peer.boot_epoch > node.registration.boot_epoch)
+        };
+        voters.len() >= wanted && voters.iter().any(|id| is_starting(id) || has_restarted(id))
     }
 }
 
@@ -161,7 +166,7 @@ impl PartitionManager {
     /// [`WriteError`]: the topic exists, there are too few nodes, or no quorum answered.
     pub async fn create_topic(&self, name: &str, spec: TopicSpec) -> Result<TopicId, WriteError> {
         let raft = self.running()?;
-        let (context, peers) = (&raft.context, self.peers()?);
+        let (context, peers) = (self.context()?, self.peers()?);
         let mut spec = spec;
         spec.replication_factor
             .get_or_insert(context.config.replication_factor);
@@ -229,7 +234,7 @@ impl PartitionManager {
                     PartitionError::NotEnoughNodes { wanted, .. }
                     | PartitionError::NotEnoughZones { wanted, .. },
                 ) if Instant::now() < deadline
-                    && voters_are_starting(raft, &*self.peers()?, state.map(), wanted.into()) =>
+                    && self.source()?.voters_are_starting(state.map(), wanted.into()) =>
                 {
                     sleep(STARTING_INTERVAL).await;
                 }
@@ -239,13 +244,19 @@ impl PartitionManager {
     }
 
     pub(crate) fn running(&self) -> Result<Arc<LocalRaft>, WriteError> {
-        let duties = self.duties.upgrade().ok_or_else(WriteError::dropped)?;
-        Ok(Arc::clone(&duties.raft))
+        Ok(Arc::clone(&self.source()?.raft))
+    }
+
+    pub(crate) fn context(&self) -> Result<Arc<Context>, WriteError> {
+        Ok(Arc::clone(&self.source()?.context))
+    }
+
+    fn source(&self) -> Result<Arc<DutySource>, WriteError> {
+        self.duties.upgrade().ok_or_else(WriteError::dropped)
     }
 
     fn peers(&self) -> Result<Arc<Peers>, WriteError> {
-        let duties = self.duties.upgrade().ok_or_else(WriteError::dropped)?;
-        Ok(Arc::clone(&duties.peers))
+        Ok(Arc::clone(&self.source()?.peers))
     }
 
     /// Latest committed state, including recent changes through other nodes.

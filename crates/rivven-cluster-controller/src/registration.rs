@@ -7,9 +7,8 @@ use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
     AuditEntry, AuditOutcome, ProblemKind, context::Context, local_raft::LocalRaft, members::may_register,
 };
-use rivven_partition::{
-    Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration, Start,
-};
+use rivven_cluster_state::published::Published;
+use rivven_partition::{Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration};
 
 use crate::data_plane::restart::Restart;
 
@@ -40,164 +39,174 @@ pub struct DataPlaneKind {
 const MISMATCH: &str = "instance-mismatch";
 
 /// Registers this node whenever the partition map lacks its current registration. Never returns.
-pub async fn run(raft: &LocalRaft, peers: &Peers, plane: DataPlaneKind) {
+pub async fn run(
+    raft: &LocalRaft,
+    context: &Context,
+    published: &Published,
+    peers: &Peers,
+    plane: DataPlaneKind,
+) {
     let node = raft.started().await;
-    let mut changes = raft.published.subscribe();
+    let mut changes = published.subscribe();
+    let registrar = Registrar {
+        raft,
+        context,
+        published,
+    };
     let mut failures = 0;
     loop {
         let status = node.status();
-        if status.leader.is_some() && raft.context.abandonment().is_none() {
+        if status.leader.is_some() && context.abandonment().is_none() {
             // Must precede readiness, so that a ready node names the leader through an election.
             peers.steady_leader(&status);
-            if may_register(raft).await {
-                register(raft, &plane, &mut failures).await;
+            if may_register(raft, context, published).await {
+                registrar.register(&plane, &mut failures).await;
             }
         }
         tokio::select! {
             biased;
             _ = changes.changed() => {}
-            () = raft.context.pause(TICK) => {}
+            () = context.pause(TICK) => {}
         }
     }
 }
 
-/// Sets `in-sync: reported` for the cluster before a node with a data plane gets replicas, since a live replica may
-/// then lack data. Returns `false` if that failed.
-async fn in_sync_is_reported(raft: &LocalRaft, holds_data: bool) -> bool {
-    let rule = raft.published.read(|state| state.map().effective().in_sync());
-    let gets_replicas = raft.published.read(|state| {
-        let own = state.map().node(raft.context.local.node);
-        own.is_some_and(|own| own.weight() > 0)
-    });
-    let missing = rule == InSyncRule::Reported && !holds_data && gets_replicas;
-    let problem = "the other nodes store partition data, and this one has no data plane: the partitions that it \
-                   leads are blocked; start it with a data plane, or give it the weight 0";
-    let problems = &raft.context.problems;
-    problems.note(ProblemKind::NoDataPlane, missing.then(|| problem.to_owned()));
-    if rule == InSyncRule::Reported || !holds_data {
-        return true;
-    }
-    let command = PartitionCommand::Configure {
-        topic: None,
-        changes: [("in-sync".to_owned(), Some("reported".to_owned()))].into(),
-    };
-    match raft.propose_partitions(command, REGISTER_TIMEOUT).await {
-        Ok(applied) => {
-            if matches!(applied, Applied::Changed { .. }) {
-                let mut entry = AuditEntry::new("setting.change", "in-sync", AuditOutcome::Done);
-                entry.parameters = Some(r#"{"settings":{"in-sync":"reported"}}"#.to_owned());
-                entry.reason = Some("this node stores partition data".to_owned());
-                raft.context.audit.record(entry);
+/// Proposes the registration of this process, and the changes that must precede it.
+struct Registrar<'a> {
+    raft: &'a LocalRaft,
+    context: &'a Context,
+    published: &'a Published,
+}
+
+impl Registrar<'_> {
+    /// Proposes this node's registration unless the state already contains it. Counts consecutive failures.
+    async fn register(&self, plane: &DataPlaneKind, failures: &mut u32) {
+        if let Some(restart) = &plane.restart
+            && !restart.record(self.raft, &self.context.problems).await
+        {
+            return;
+        }
+        if !self.in_sync_is_reported(plane.holds_data).await || !self.minimum_is_kept(plane).await {
+            return;
+        }
+        let (local, config, problems) = (&self.context.local, &self.context.config, &self.context.problems);
+        let quic = self.context.quic_address().await;
+        let registration = Registration {
+            node: local.node,
+            instance: local.instance,
+            boot_epoch: local.boot_epoch,
+            addrs: NodeAddrs {
+                gossip: self.context.gossip_address(&quic),
+                quic,
+                admin: None,
+            },
+            zone: config.zone.clone(),
+            weight: config.weight,
+            endpoints: config.endpoints.clone(),
+        };
+        if is_applied(self.published, &registration) {
+            return;
+        }
+        let command = PartitionCommand::RegisterNode(registration.clone());
+        match self.raft.propose_partitions(command, REGISTER_TIMEOUT).await {
+            Ok(_) => {
+                *failures = 0;
+                tracing::info!(target: LOG_TARGET, node_id = local.node, "registered");
+                problems.set(MISMATCH, None);
+                // A follower that lags would otherwise register again at every tick.
+                let _ = tokio::time::timeout(REGISTER_TIMEOUT, applied(self.published, &registration)).await;
             }
-            true
-        }
-        Err(error) => {
-            tracing::warn!(
-                target: LOG_TARGET,
-                node_id = raft.context.local.node,
-                code = error.code(),
-                %error,
-                "cannot set `in-sync` to `reported` for the data plane; trying again"
-            );
-            false
-        }
-    }
-}
-
-/// Records that this process acknowledges no write below `min-in-sync-replicas`. Must precede its registration, or the
-/// controller makes it a leader that might. Returns `false` if that failed.
-async fn minimum_is_kept(raft: &LocalRaft, plane: &DataPlaneKind) -> bool {
-    let local = &raft.context.local;
-    let start = Start {
-        node: local.node,
-        instance: local.instance,
-        boot_epoch: local.boot_epoch,
-    };
-    let known = raft.published.read(|state| {
-        let map = state.map();
-        map.leader_lease().is_none() || map.keeps_minimum(start)
-    });
-    if known || !(plane.holds_data && plane.keeps_minimum) {
-        return true;
-    }
-    let command = PartitionCommand::KeepsMinimum(start);
-    let result = raft.propose_partitions(command, REGISTER_TIMEOUT).await;
-    if let Err(error) = &result {
-        tracing::info!(target: LOG_TARGET, node_id = local.node, code = error.code(), %error, "not registered yet; trying again");
-    }
-    result.is_ok()
-}
-
-/// Proposes this node's registration unless the state already contains it. Counts consecutive failures.
-async fn register(raft: &LocalRaft, plane: &DataPlaneKind, failures: &mut u32) {
-    if let Some(restart) = &plane.restart
-        && !restart.record(raft).await
-    {
-        return;
-    }
-    if !in_sync_is_reported(raft, plane.holds_data).await || !minimum_is_kept(raft, plane).await {
-        return;
-    }
-    let Context {
-        local,
-        config,
-        problems,
-        ..
-    } = &raft.context;
-    let quic = raft.context.quic_address().await;
-    let registration = Registration {
-        node: local.node,
-        instance: local.instance,
-        boot_epoch: local.boot_epoch,
-        addrs: NodeAddrs {
-            gossip: raft.context.gossip_address(&quic),
-            quic,
-            admin: None,
-        },
-        zone: config.zone.clone(),
-        weight: config.weight,
-        endpoints: config.endpoints.clone(),
-    };
-    if is_applied(raft, &registration) {
-        return;
-    }
-    let command = PartitionCommand::RegisterNode(registration.clone());
-    match raft.propose_partitions(command, REGISTER_TIMEOUT).await {
-        Ok(_) => {
-            *failures = 0;
-            tracing::info!(target: LOG_TARGET, node_id = local.node, "registered");
-            problems.set(MISMATCH, None);
-            // A follower that lags would otherwise register again at every tick.
-            let _ = tokio::time::timeout(REGISTER_TIMEOUT, applied(raft, &registration)).await;
-        }
-        // The controller removes the replaced disk from the assignments shortly.
-        Err(WriteError::Partition(PartitionError::InstanceMismatch { registered, .. }))
-            if raft.is_shut_out(local.node, registered) => {}
-        Err(WriteError::Partition(error @ PartitionError::InstanceMismatch { .. })) => {
-            problems.note_error(MISMATCH, &error);
-        }
-        Err(error) => {
-            *failures += 1;
-            let (node_id, code) = (local.node, error.code());
-            if *failures > ORDINARY_FAILURES {
-                tracing::warn!(target: LOG_TARGET, node_id, code, %error, "not registered yet; trying again");
-            } else {
-                tracing::info!(target: LOG_TARGET, node_id, code, %error, "not registered yet; trying again");
+            // The controller removes the replaced disk from the assignments shortly.
+            Err(WriteError::Partition(PartitionError::InstanceMismatch { registered, .. }))
+                if self.raft.is_shut_out(local.node, registered) => {}
+            Err(WriteError::Partition(error @ PartitionError::InstanceMismatch { .. })) => {
+                problems.note_error(MISMATCH, &error);
+            }
+            Err(error) => {
+                *failures += 1;
+                let (node_id, code) = (local.node, error.code());
+                if *failures > ORDINARY_FAILURES {
+                    tracing::warn!(target: LOG_TARGET, node_id, code, %error, "not registered yet; trying again");
+                } else {
+                    tracing::info!(target: LOG_TARGET, node_id, code, %error, "not registered yet; trying again");
+                }
             }
         }
+    }
+
+    /// Sets `in-sync: reported` for the cluster before a node with a data plane gets replicas, since a live replica may
+    /// then lack data. Returns `false` if that failed.
+    async fn in_sync_is_reported(&self, holds_data: bool) -> bool {
+        let rule = self.published.read(|state| state.map().effective().in_sync());
+        let gets_replicas = self.published.read(|state| {
+            let own = state.map().node(self.context.local.node);
+            own.is_some_and(|own| own.weight() > 0)
+        });
+        let missing = rule == InSyncRule::Reported && !holds_data && gets_replicas;
+        let problem = "the other nodes store partition data, and this one has no data plane: the partitions that it \
+                       leads are blocked; start it with a data plane, or give it the weight 0";
+        let problems = &self.context.problems;
+        problems.note(ProblemKind::NoDataPlane, missing.then(|| problem.to_owned()));
+        if rule == InSyncRule::Reported || !holds_data {
+            return true;
+        }
+        let command = PartitionCommand::Configure {
+            topic: None,
+            changes: [("in-sync".to_owned(), Some("reported".to_owned()))].into(),
+        };
+        match self.raft.propose_partitions(command, REGISTER_TIMEOUT).await {
+            Ok(applied) => {
+                if matches!(applied, Applied::Changed { .. }) {
+                    let mut entry = AuditEntry::new("setting.change", "in-sync", AuditOutcome::Done);
+                    entry.parameters = Some(r#"{"settings":{"in-sync":"reported"}}"#.to_owned());
+                    entry.reason = Some("this node stores partition data".to_owned());
+                    self.context.audit.record(entry);
+                }
+                true
+            }
+            Err(error) => {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    node_id = self.context.local.node,
+                    code = error.code(),
+                    %error,
+                    "cannot set `in-sync` to `reported` for the data plane; trying again"
+                );
+                false
+            }
+        }
+    }
+
+    /// Records that this process acknowledges no write below `min-in-sync-replicas`. Must precede its registration, or
+    /// the controller makes it a leader that might. Returns `false` if that failed.
+    async fn minimum_is_kept(&self, plane: &DataPlaneKind) -> bool {
+        let start = self.context.start();
+        let known = self.published.read(|state| {
+            let map = state.map();
+            map.leader_lease().is_none() || map.keeps_minimum(start)
+        });
+        if known || !(plane.holds_data && plane.keeps_minimum) {
+            return true;
+        }
+        let command = PartitionCommand::KeepsMinimum(start);
+        let result = self.raft.propose_partitions(command, REGISTER_TIMEOUT).await;
+        if let Err(error) = &result {
+            tracing::info!(target: LOG_TARGET, node_id = start.node, code = error.code(), %error, "not registered yet; trying again");
+        }
+        result.is_ok()
     }
 }
 
 /// Whether the partition map of this node contains `registration`.
-fn is_applied(raft: &LocalRaft, registration: &Registration) -> bool {
-    raft.published.read(|state| {
+fn is_applied(published: &Published, registration: &Registration) -> bool {
+    published.read(|state| {
         let node = state.map().node(registration.node);
         node.is_some_and(|node| node.registration == *registration)
     })
 }
 
 /// Waits until the partition map of this node contains `registration`.
-async fn applied(raft: &LocalRaft, registration: &Registration) {
-    let mut changes = raft.published.subscribe();
-    while !is_applied(raft, registration) && changes.changed().await.is_ok() {}
+async fn applied(published: &Published, registration: &Registration) {
+    let mut changes = published.subscribe();
+    while !is_applied(published, registration) && changes.changed().await.is_ok() {}
 }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use rivven_cluster_client::kv::Guards;
 use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
-use rivven_cluster_runtime::{local_raft::LocalRaft, running::Running};
+use rivven_cluster_runtime::running::Running;
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{RaftNode, Role};
 use rivven_types::NodeId;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::{data_plane::host::PlaneHost, drain::local::movable, singleton::JOB_GRACE};
+use crate::{data_plane::host::PlaneHost, drain::Drainer, singleton::JOB_GRACE};
 
 /// Timeout for moving partition leaderships.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,16 +42,15 @@ pub struct ShutdownReport {
 /// Moves leaderships to other nodes before this one stops: those of partitions and the jobs of singletons, then that
 /// of Raft. Then accepts no more writes, and waits for the results of the others.
 pub async fn hand_over(
-    local: &LocalRaft,
-    peers: &Peers,
+    drainer: Drainer<'_>,
     jobs: &Running,
     guards: &Guards,
     plane: Option<&PlaneHost>,
 ) -> ShutdownReport {
     let mut report = ShutdownReport::default();
-    if let Some(raft) = local.get() {
+    if let Some(raft) = drainer.raft.get() {
         let jobs = timeout(JOBS_TIMEOUT, jobs.ended());
-        let ((), ended) = tokio::join!(drain(local, peers, raft, &mut report), jobs);
+        let ((), ended) = tokio::join!(drain(drainer, raft, &mut report), jobs);
         if ended.is_err() {
             let warning =
                 "the job of a singleton has not ended in time; another node starts it after this one has";
@@ -64,8 +63,9 @@ pub async fn hand_over(
             let warning = "a lock or an election was not released in time; it is free after its time to live";
             report.warnings.push(warning.into());
         }
-        transfer(peers, raft, &mut report).await;
-        if timeout(WRITES_TIMEOUT, local.writes.close()).await.is_err() {
+        transfer(drainer.peers, raft, &mut report).await;
+        let closed = drainer.raft.close_writes();
+        if timeout(WRITES_TIMEOUT, closed).await.is_err() {
             report
                 .warnings
                 .push("some writes have no result yet; their outcome is unknown".into());
@@ -74,10 +74,10 @@ pub async fn hand_over(
     report
 }
 
-fn led(local: &LocalRaft) -> u64 {
-    let led = local
+fn led(drainer: Drainer<'_>) -> u64 {
+    let led = drainer
         .published
-        .read(|state| state.map().leaders_of(local.context.local.node));
+        .read(|state| state.map().leaders_of(drainer.context.local.node));
     led.into()
 }
 
@@ -96,26 +96,26 @@ async fn quorum_lost(peers: &Peers, raft: &RaftNode<ClusterState>) {
 /// Marks this node as draining and waits until it leads no partition that another node could lead.
 ///
 /// The mark applies only to this boot epoch, so it ends with the process in any case.
-async fn drain(local: &LocalRaft, peers: &Peers, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
-    report.led = led(local);
+async fn drain(drainer: Drainer<'_>, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
+    report.led = led(drainer);
     if raft.status().voters.len() > 1 {
         let drained = tokio::select! {
             biased;
-            drained = timeout(DRAIN_TIMEOUT, drained(local, peers)) => {
+            drained = timeout(DRAIN_TIMEOUT, drained(drainer)) => {
                 drained.unwrap_or_else(|_| Err("some partitions did not get another leader in time".into()))
             }
-            () = quorum_lost(peers, raft) => Err("no quorum is left to move partition leaderships".into()),
+            () = quorum_lost(drainer.peers, raft) => Err("no quorum is left to move partition leaderships".into()),
         };
         report.warnings.extend(drained.err());
     }
-    report.still_led = led(local);
+    report.still_led = led(drainer);
 }
 
-async fn drained(local: &LocalRaft, peers: &Peers) -> Result<(), String> {
-    let mut changes = local.published.subscribe();
-    let marked = local.mark_draining(DRAIN_TIMEOUT).await;
+async fn drained(drainer: Drainer<'_>) -> Result<(), String> {
+    let mut changes = drainer.published.subscribe();
+    let marked = drainer.mark_draining(DRAIN_TIMEOUT).await;
     marked.map_err(|error| format!("cannot mark this node as draining: {error}"))?;
-    while movable(local, peers).await > 0 {
+    while drainer.movable().await > 0 {
         // Gossip may declare the other replicas dead, which changes no partition.
         if let Ok(changed) = timeout(CHECK_INTERVAL, changes.changed()).await {
             // The sender lives as long as this node.

@@ -24,8 +24,9 @@ use rivven_cluster_client::{
     Kv, LockError, LockLost, ReadError, Swap,
     kv::{Held, Holder, check_name, validity},
 };
-use rivven_cluster_runtime::{local_raft::LocalRaft, running::Running, status::Stage};
-use rivven_partition::{PartitionMap, Start};
+use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft, running::Running, status::Stage};
+use rivven_cluster_state::published::Published;
+use rivven_partition::PartitionMap;
 use rivven_raft::{Consistency, KeyRange, KvEntry, KvStore, KvUpdate, WatchFrom};
 use rivven_transport::TaskGroup;
 use rivven_types::NodeId;
@@ -127,27 +128,31 @@ impl SingletonRun {
     }
 }
 
-/// Offers this node for the job `name`. `jobs` counts it while it runs, or is about to run or to be released.
+/// Node that competes for a job, and runs it.
+#[derive(Debug)]
+pub struct JobHost {
+    /// Confirms that this node holds the job.
+    pub raft: Arc<LocalRaft>,
+    /// Identity, election timeout and stage of the node.
+    pub context: Arc<Context>,
+    /// Shows the nodes that may run a job.
+    pub published: Arc<Published>,
+    /// Stores the record of the job.
+    pub kv: Kv,
+    /// Counts the job while it runs, or is about to run or to be released.
+    pub jobs: Arc<Running>,
+    /// Tasks of the node.
+    pub tasks: TaskGroup,
+}
+
+/// Offers this node for the job `name`.
 ///
 /// # Errors
 /// The name is not valid.
-pub fn offer(
-    raft: &Arc<LocalRaft>,
-    kv: Kv,
-    jobs: &Arc<Running>,
-    tasks: &TaskGroup,
-    name: String,
-    job: Job,
-) -> Result<Singleton, LockError> {
+pub fn offer(host: JobHost, name: String, job: Job) -> Result<Singleton, LockError> {
     static CALLS: AtomicU64 = AtomicU64::new(0);
     check_name(&name)?;
-    let raft = Arc::clone(raft);
-    let local = &raft.context.local;
-    let start = Start {
-        node: local.node,
-        instance: local.instance,
-        boot_epoch: local.boot_epoch,
-    };
+    let (start, tasks) = (host.context.start(), host.tasks.clone());
     let stop = Arc::new(watch::Sender::new(false));
     let runner = JobRunner {
         me: Candidate {
@@ -155,12 +160,9 @@ pub fn offer(
             call: CALLS.fetch_add(1, Ordering::Relaxed),
         },
         key: format!("{SINGLETONS}{name}"),
-        lease: lease(raft.context.config.election_timeout_ms.end),
-        kv,
-        tasks: tasks.clone(),
+        lease: lease(host.context.config.election_timeout_ms.end),
         stop: Arc::clone(&stop),
-        raft,
-        jobs: Arc::clone(jobs),
+        host,
         job,
     };
     let task = tasks.spawn(runner.run());
@@ -179,10 +181,7 @@ struct JobRunner {
     me: Candidate,
     key: String,
     lease: Duration,
-    kv: Kv,
-    raft: Arc<LocalRaft>,
-    jobs: Arc<Running>,
-    tasks: TaskGroup,
+    host: JobHost,
     stop: Arc<watch::Sender<bool>>,
     job: Job,
 }
@@ -196,7 +195,7 @@ struct View {
 
 impl JobRunner {
     async fn run(self) {
-        self.raft.started().await;
+        self.host.raft.started().await;
         while !self.has_to_stop() {
             let Ok(view) = self.read(self.lease).await else {
                 sleep(RETRY_DELAY).await;
@@ -217,18 +216,21 @@ impl JobRunner {
     }
 
     async fn read(&self, within: Duration) -> Result<View, ReadError> {
-        let read = self.raft.read(Consistency::Linearizable, within, |state| View {
-            entry: state.kv.get(&self.key).cloned(),
-            revision: state.kv.revision(),
-            map: state.partitions.map().clone(),
-        });
+        let read = self
+            .host
+            .raft
+            .read(Consistency::Linearizable, within, |state| View {
+                entry: state.kv.get(&self.key).cloned(),
+                revision: state.kv.revision(),
+                map: state.partitions.map().clone(),
+            });
         Ok(read.await?.value)
     }
 
     /// Waits until the record is changed after `revision`, or the watch fails.
     async fn changed(&self, revision: u64) {
         let range = KeyRange::key(self.key.clone());
-        if let Ok(mut watch) = self.kv.watch(range, WatchFrom::Revision(revision + 1)) {
+        if let Ok(mut watch) = self.host.kv.watch(range, WatchFrom::Revision(revision + 1)) {
             loop {
                 match watch.next().await {
                     Ok(KvUpdate::Changes { .. }) => return,
@@ -243,7 +245,7 @@ impl JobRunner {
     /// Takes the job if its record is still at revision `expected`, waits until no other run can act, runs the job, and
     /// releases it.
     async fn take(&self, expected: Option<u64>, wait: Duration) {
-        let _running = self.jobs.begin();
+        let _running = self.host.jobs.begin();
         // A node that shuts down waits only for jobs that have begun before.
         if self.has_to_stop() {
             return;
@@ -272,7 +274,7 @@ impl JobRunner {
     /// Replaces the record, and returns the revision. `None` if another one was faster, or the outcome is unknown.
     async fn write(&self, expected: Option<u64>, record: Record) -> Option<u64> {
         let value = serde_json::to_vec(&record).ok()?;
-        let kv = self.kv.clone().with_timeout(RELEASE_TIMEOUT);
+        let kv = self.host.kv.clone().with_timeout(RELEASE_TIMEOUT);
         match kv.swap(&self.key, expected, Some(value.into())).await {
             Ok(Swap::Done { revision, .. }) => Some(revision),
             Ok(Swap::Conflict { .. }) => None,
@@ -300,7 +302,7 @@ impl JobRunner {
         let held = run.held.clone();
         let node_id = self.me.start.node;
         tracing::info!(target: LOG_TARGET, node_id, key = self.key, token, "a singleton starts here");
-        let mut job = self.tasks.spawn((self.job)(run));
+        let mut job = self.host.tasks.spawn((self.job)(run));
         let mut lost = pin!(async {
             tokio::select! {
                 () = self.renew(token, asked, &holder) => {}
@@ -360,12 +362,12 @@ impl JobRunner {
     }
 
     fn has_to_stop(&self) -> bool {
-        *self.stop.borrow() || *self.raft.stage().borrow() > Stage::Up
+        *self.stop.borrow() || self.host.context.stage() > Stage::Up
     }
 
     /// Waits until this node must not offer the job any more.
     async fn stopped(&self) {
-        let (mut stop, mut stage) = (self.stop.subscribe(), self.raft.stage());
+        let (mut stop, mut stage) = (self.stop.subscribe(), self.host.context.stage.clone());
         // The senders live as long as this task.
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => {}
@@ -375,8 +377,8 @@ impl JobRunner {
 
     /// Waits until `holds` is true of the assignments that this node has applied.
     async fn applied(&self, holds: impl Fn(&PartitionMap) -> bool) {
-        let mut changes = self.raft.published.subscribe();
-        while !self.raft.published.read(|state| holds(state.map())) {
+        let mut changes = self.host.published.subscribe();
+        while !self.host.published.read(|state| holds(state.map())) {
             // The sender lives as long as this task.
             let _ = changes.changed().await;
         }

@@ -49,7 +49,7 @@ pub async fn doctor(monitor: &Monitor, reporter: &Reporter, instruments: &Instru
         measure_all(monitor, instruments).boxed(),
         health(monitor, reporter)
     );
-    let asked = monitor.raft.context.local.node;
+    let asked = monitor.context.local.node;
     let mut checks = checks::of(&answers, &Users::of(monitor), unix_ms() / 1_000);
     checks.extend(checks::founding(&health));
     checks.extend(checks::gossip(health));
@@ -69,8 +69,8 @@ async fn measure_all(
     monitor: &Monitor,
     instruments: &Instruments,
 ) -> BTreeMap<NodeId, Result<Measurements, String>> {
-    let local = monitor.raft.context.local.node;
-    let transport = &monitor.raft.context.transport;
+    let local = monitor.context.local.node;
+    let transport = &monitor.context.transport;
     let others = known(monitor).into_iter().filter(|node| *node != local);
     let others = others.map(|node| async move {
         let ctx = CallCtx::timeout(MEASURE_TIMEOUT);

@@ -20,7 +20,7 @@ use rivven_cluster_runtime::{
     quotas::{self, memory::MemoryWatch},
     status::Stage,
 };
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionState};
 use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{CallError, PeerStatus, gossip_keys::KeyRingStore};
@@ -52,8 +52,9 @@ const STARTING: Duration = Duration::from_secs(30);
 /// Observes this node and its connections to the others.
 #[derive(Debug)]
 pub struct Monitor {
-    /// The observed node.
-    pub raft: Arc<LocalRaft>,
+    pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) context: Arc<Context>,
+    pub(crate) published: Arc<Published>,
     /// View of all nodes.
     pub(crate) peers: Arc<Peers>,
     /// Observer of the memory.
@@ -71,23 +72,31 @@ pub struct Monitor {
 
 impl Monitor {
     /// Creates the monitor of a node that starts now.
-    pub fn new(raft: &Arc<LocalRaft>, peers: &Arc<Peers>, keyring: &Arc<KeyRingStore>) -> Self {
+    pub fn new(
+        raft: &Arc<LocalRaft>,
+        context: &Arc<Context>,
+        published: &Arc<Published>,
+        peers: &Arc<Peers>,
+        keyring: &Arc<KeyRingStore>,
+    ) -> Self {
         Self {
             raft: Arc::clone(raft),
+            context: Arc::clone(context),
+            published: Arc::clone(published),
             peers: Arc::clone(peers),
             memory: MemoryWatch::default(),
             backups: Sender::default(),
             farewells: farewells::Farewells::default(),
             stalls: Mutex::default(),
             keyring: Arc::clone(keyring),
-            disk: DiskMonitor::new(&raft.context.config.data_dir),
+            disk: DiskMonitor::new(&context.config.data_dir),
             counted: Mutex::default(),
         }
     }
 
     /// Tells the other members why this node has failed, if it has.
     pub async fn say_farewell(&self) {
-        Box::pin(farewells::send(&self.raft)).await;
+        Box::pin(farewells::send(&self.raft, &self.context)).await;
     }
 
     /// Observes the other members and the progress of replication. Never returns.
@@ -95,7 +104,7 @@ impl Monitor {
         let observe_stalls = async {
             loop {
                 lock(&self.stalls).observe(&raft.status(), &raft.stored_indexes());
-                self.raft.context.pause(OBSERVE_INTERVAL).await;
+                self.context.pause(OBSERVE_INTERVAL).await;
             }
         };
         let slow_links = observe::distance(&self.peers);
@@ -112,25 +121,25 @@ impl Monitor {
             let all = self.peers.call_members(&status).await;
             log_changes(&self.facts(), &mut reported);
             let pause = if all { ASK_INTERVAL } else { RETRY_INTERVAL };
-            self.raft.context.pause(pause).await;
+            self.context.pause(pause).await;
         }
     }
 
     /// Status of this node and its view of the cluster.
     pub fn status(&self) -> ClusterStatus {
-        let context = &self.raft.context;
+        let context = &self.context;
         let founding = context.founders.accepted();
         let facts = self.facts();
         // The controller may have acted on the disk since the last sample.
         context
             .problems
             .note(ProblemKind::DiskHung, facts.hung_disk.clone());
-        self.memory.review(&self.raft);
+        self.memory.review(context, &self.published);
         let mut problems = context.problems();
         problems.extend(node_health::problems(&facts));
         let mut status = ClusterStatus::new(&context.local, self.phase(), problems);
         status.founding_id = founding.map(|founding| founding.id.to_string());
-        status.generation = self.raft.published.read(PartitionState::generation);
+        status.generation = self.published.read(PartitionState::generation);
         status.backup = self.backups.borrow().clone();
         status.gossip_key_epoch = self.keyring.keys().ring().map(|ring| ring.current().epoch());
         if let Some(raft) = self.raft_status() {
@@ -148,7 +157,7 @@ impl Monitor {
     }
 
     fn phase(&self) -> Phase {
-        let context = &self.raft.context;
+        let context = &self.context;
         match (context.stage(), self.raft_status()) {
             (Stage::Stopping, _) => Phase::Stopping,
             (Stage::Stopped, _) => Phase::Stopped,
@@ -162,7 +171,7 @@ impl Monitor {
 
     /// Observations from which checks and problems are derived.
     pub fn facts(&self) -> Facts {
-        let context = &self.raft.context;
+        let context = &*self.context;
         let Context {
             local,
             swim,
@@ -171,7 +180,7 @@ impl Monitor {
         } = context;
         let raft = self.raft.get().map(RaftNode::status);
         let founding = context.founders.accepted().filter(|_| raft.is_some());
-        let (registered, active) = self.raft.published.read(|state| {
+        let (registered, active) = self.published.read(|state| {
             let map = state.map();
             let start = (local.instance, local.boot_epoch);
             let own = map.node(local.node).map(|node| &node.registration);
@@ -207,7 +216,7 @@ impl Monitor {
             silent,
             ahead_ms: self.peers.collect(|report| report.answers?.ahead_ms),
             age: self.peers.age(),
-            limits: node_health::limits::LimitUse::all(&self.raft),
+            limits: node_health::limits::LimitUse::all(&self.raft, &self.published, local.cluster),
             node: local.node,
             data_dir: context.config.data_dir.clone(),
             hung_disk: self.peers.hung_disk(),
@@ -217,7 +226,7 @@ impl Monitor {
 
     /// Configured addresses at which no node has answered, with the causes.
     pub(crate) fn unanswered(&self) -> Vec<(PeerAddr, String)> {
-        let failures = self.raft.context.resolver.failures().into_iter();
+        let failures = self.context.resolver.failures().into_iter();
         let explained = failures.map(|(addr, error)| match error {
             CallError::Unreachable { cause, .. } => (addr, cause),
             error => (addr, error.to_string()),
@@ -227,7 +236,7 @@ impl Monitor {
 
     /// Numbers for monitoring.
     pub fn measure(&self) -> Measurements {
-        let context = &self.raft.context;
+        let context = &self.context;
         let voters = self
             .raft
             .get()
@@ -241,14 +250,14 @@ impl Monitor {
             failures_tolerated: failures_tolerated(voters, live_voters),
             partitions: self.partition_counts(),
             certificate_expiry: context.identity.current().validity().not_after,
-            state: quotas::total(&self.raft),
+            state: quotas::total(&self.raft, &self.published),
             disk: self.disk.latest(),
         }
     }
 
     /// Numbers of the partitions, by their state.
     pub fn partition_counts(&self) -> PartitionCounts {
-        let map = self.raft.published.read(|state| state.map().clone());
+        let map = self.published.read(|state| state.map().clone());
         let leaders = map.leaders_per_node().into_iter();
         let orphaned = leaders.filter(|(node, _)| self.peers.is_gone(*node));
         let orphaned: u64 = orphaned.map(|(_, led)| led).sum();

@@ -74,17 +74,16 @@ impl Peers {
         leader: NodeId,
         reason: Reason,
     ) -> HandOver<'_> {
-        let raft = &*self.raft;
         let (willing, unwilling): (Vec<_>, Vec<_>) = voters
             .into_iter()
             .partition(|voter| self.keeps_leadership(*voter));
         let has_willing = !willing.is_empty();
         let successors = match reason {
-            Reason::Requested | Reason::Slow => best_first(raft, willing).await,
-            Reason::Drained => as_well_connected(raft, leader, willing).await,
-            Reason::Stopping => [best_first(raft, willing).await, unwilling].concat(),
-            Reason::LinksCut => better_connected(raft, willing).await,
-            Reason::TooFar => near_a_quorum(raft, willing).await,
+            Reason::Requested | Reason::Slow => best_first(self, willing).await,
+            Reason::Drained => as_well_connected(self, leader, willing).await,
+            Reason::Stopping => [best_first(self, willing).await, unwilling].concat(),
+            Reason::LinksCut => better_connected(self, willing).await,
+            Reason::TooFar => near_a_quorum(self, willing).await,
             Reason::DiskHung => [willing, unwilling].concat(),
         };
         HandOver {
@@ -97,10 +96,7 @@ impl Peers {
 
     /// Whether `voter` would stay the leader: it lives, and is neither drained, unfit nor slow.
     fn keeps_leadership(&self, voter: NodeId) -> bool {
-        let status = self
-            .raft
-            .published
-            .read(|state| Some(state.map().node(voter)?.status));
+        let status = self.published.read(|state| Some(state.map().node(voter)?.status));
         self.may_be_alive(voter)
             && !self.report(voter).rank.is_avoided
             && !matches!(status, Some(NodeStatus::Draining | NodeStatus::Down))
@@ -111,7 +107,7 @@ impl HandOver<'_> {
     /// Asks one successor after the other, until one has taken over.
     pub async fn run(self) -> HandedOver {
         let (raft, reason, mut result) = (&self.peers.raft, self.reason, HandedOver::default());
-        let node_id = raft.context.local.node;
+        let node_id = self.peers.context.local.node;
         for to in self.successors {
             if reason >= Reason::LinksCut {
                 tracing::warn!(target: LOG_TARGET, node_id, to, ?reason, "handing over Raft leadership to a node that can serve better");

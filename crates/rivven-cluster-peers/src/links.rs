@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_state::published::Published;
 use rivven_partition::{NodeStatus, Start};
 use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};
 use rivven_types::NodeId;
@@ -11,6 +11,7 @@ use rivven_types::NodeId;
 use crate::{
     distance::{self, AskDistance},
     fitness::limits::Limits,
+    peers::Peers,
     reach::probe,
 };
 
@@ -19,46 +20,46 @@ methods! {
     CountLinks = 0x0221, "cluster.count-links", Control, 0 => 16, () => u64;
 }
 
-pub(crate) fn serve(router: &Router, raft: &Arc<LocalRaft>) {
-    let weak = Arc::downgrade(raft);
+pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
+    let weak = Arc::downgrade(peers);
     router.register::<AskDistance, _, _>(move |_caller, ()| {
         let distance = weak
             .upgrade()
-            .and_then(|raft| distance::to_quorum(&raft.context, raft.get()?));
+            .and_then(|peers| distance::to_quorum(&peers.context, peers.raft.get()?));
         async move { Ok::<_, Rejection>(distance) }
     });
-    let raft = Arc::downgrade(raft);
+    let peers = Arc::downgrade(peers);
     router.register::<CountLinks, _, _>(move |_caller, ()| {
-        let raft = raft.upgrade();
+        let peers = peers.upgrade();
         async move {
-            let raft =
-                raft.ok_or_else(|| Rejection::new("stopped", "this node has stopped; ask another one"))?;
-            Ok::<_, Rejection>(count_links(&raft).await)
+            let peers =
+                peers.ok_or_else(|| Rejection::new("stopped", "this node has stopped; ask another one"))?;
+            Ok::<_, Rejection>(count_links(&peers).await)
         }
     });
 }
 
 /// All `voters`, those with most links first.
-pub(crate) async fn best_first(raft: &LocalRaft, voters: Vec<NodeId>) -> Vec<NodeId> {
+pub(crate) async fn best_first(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     if voters.len() < 2 {
         return voters;
     }
-    ranked(raft, voters, None, |_, _| true).await
+    ranked(peers, voters, None, |_, _| true).await
 }
 
 /// Voters with more links than this node, the best first. So leadership comes to rest while the cuts stay the same.
-pub(crate) async fn better_connected(raft: &LocalRaft, voters: Vec<NodeId>) -> Vec<NodeId> {
-    let local = raft.context.local.node;
-    ranked(raft, voters, Some(local), |links, own| links > own).await
+pub(crate) async fn better_connected(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
+    let local = peers.context.local.node;
+    ranked(peers, voters, Some(local), |links, own| links > own).await
 }
 
 /// Voters with at least as many links as `leader`, the best first. Those of earlier releases have the benefit of the
 /// doubt.
-pub(crate) async fn as_well_connected(raft: &LocalRaft, leader: NodeId, voters: Vec<NodeId>) -> Vec<NodeId> {
+pub(crate) async fn as_well_connected(peers: &Peers, leader: NodeId, voters: Vec<NodeId>) -> Vec<NodeId> {
     if voters.is_empty() {
         return voters;
     }
-    ranked(raft, voters, Some(leader), |links, own| {
+    ranked(peers, voters, Some(leader), |links, own| {
         links.is_none() || links >= own
     })
     .await
@@ -66,13 +67,13 @@ pub(crate) async fn as_well_connected(raft: &LocalRaft, leader: NodeId, voters: 
 
 /// Voters that are well within the limit for a round trip to a quorum, the nearest first. If all links are slow there
 /// is none, and leadership stays.
-pub(crate) async fn near_a_quorum(raft: &LocalRaft, voters: Vec<NodeId>) -> Vec<NodeId> {
+pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     let (transport, near_ms) = (
-        &raft.context.transport,
-        raft.context.config.max_round_trip_ms() * 2 / 3,
+        &peers.context.transport,
+        peers.context.config.max_round_trip_ms() * 2 / 3,
     );
     let ask = |voter| async move {
-        let ctx = CallCtx::timeout(transport.patience(voter, patience(raft)));
+        let ctx = CallCtx::timeout(transport.patience(voter, patience(&peers.published)));
         let distance = transport.call::<AskDistance>(voter, &(), ctx).await.ok()??;
         (distance.round_trip_ms <= near_ms).then_some((distance.round_trip_ms, voter))
     };
@@ -87,13 +88,13 @@ pub(crate) async fn near_a_quorum(raft: &LocalRaft, voters: Vec<NodeId>) -> Vec<
 
 /// Voters that `qualify` by their links and those of `leader`, the best first.
 async fn ranked(
-    raft: &LocalRaft,
+    peers: &Peers,
     voters: Vec<NodeId>,
     leader: Option<NodeId>,
     qualify: fn(Option<u64>, Option<u64>) -> bool,
 ) -> Vec<NodeId> {
-    let ask = |voter| async move { (Reverse(links_of(raft, voter).await), voter) };
-    let own = async { links_of(raft, leader?).await };
+    let ask = |voter| async move { (Reverse(links_of(peers, voter).await), voter) };
+    let own = async { links_of(peers, leader?).await };
     let (own, mut others) = tokio::join!(own, join_all(voters.into_iter().map(ask)));
     others.retain(|(Reverse(links), _)| qualify(*links, own));
     others.sort_unstable_by_key(|(links, voter)| (links.0 == Some(0), *links, *voter));
@@ -101,20 +102,20 @@ async fn ranked(
 }
 
 /// Number of links of `node`: 0 if it does not answer, `None` if its release does not count them.
-async fn links_of(raft: &LocalRaft, node: NodeId) -> Option<u64> {
-    if node == raft.context.local.node {
-        return Some(count_links(raft).await);
+async fn links_of(peers: &Peers, node: NodeId) -> Option<u64> {
+    if node == peers.context.local.node {
+        return Some(count_links(peers).await);
     }
-    let ctx = CallCtx::timeout(patience(raft) * 3);
-    match raft.context.transport.call::<CountLinks>(node, &(), ctx).await {
+    let ctx = CallCtx::timeout(patience(&peers.published) * 3);
+    match peers.context.transport.call::<CountLinks>(node, &(), ctx).await {
         Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => None,
         links => Some(links.unwrap_or(0)),
     }
 }
 
-async fn count_links(raft: &LocalRaft) -> u64 {
-    let (context, within) = (&raft.context, patience(raft));
-    let others = registered(raft)
+async fn count_links(peers: &Peers) -> u64 {
+    let (context, within) = (&peers.context, patience(&peers.published));
+    let others = registered(&peers.published)
         .into_iter()
         .filter(|start| start.node != context.local.node);
     let linked = join_all(others.map(|start| probe::is_linked(context, start.node, within))).await;
@@ -122,13 +123,13 @@ async fn count_links(raft: &LocalRaft) -> u64 {
 }
 
 /// Time for a node to call back. One that needs longer could hardly renew its lease.
-fn patience(raft: &LocalRaft) -> Duration {
-    Limits::current(&raft.published).disk / 2
+fn patience(published: &Published) -> Duration {
+    Limits::current(published).disk / 2
 }
 
 /// Processes of the nodes that were not removed.
-pub(crate) fn registered(raft: &LocalRaft) -> Vec<Start> {
-    raft.published.read(|state| {
+pub(crate) fn registered(published: &Published) -> Vec<Start> {
+    published.read(|state| {
         let nodes = state
             .map()
             .nodes()

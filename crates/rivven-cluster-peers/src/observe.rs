@@ -34,35 +34,33 @@ pub fn serve_probes(router: &Router, transport: &Transport, founders: &Arc<Found
 pub fn serve(router: &Router, peers: &Arc<Peers>) {
     survey::serve(router, peers);
     bandwidth::measure::serve(router, peers);
-    links::serve(router, &peers.raft);
+    links::serve(router, peers);
 }
 
 /// Notes the problem `link-too-slow` while this node is a voter that is too far from a quorum. Never returns.
 pub async fn distance(peers: &Peers) {
-    distance::watch(&peers.raft.context, &peers.raft.started().await).await;
+    distance::watch(&peers.context, &peers.raft.started().await).await;
 }
 
 /// Observes the disk, the process, the link, the files and the lease of this node, and records its problems. Never returns.
 pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
-    let Peers { raft, disk, .. } = &*peers;
-    let node = raft.started().await;
+    let (context, published, disk) = (&peers.context, &peers.published, &peers.disk);
+    let node = peers.raft.started().await;
     let observe = async {
         let mut lapsed = 0_u32;
         loop {
             disk.sample(&node.log_activity());
-            let problems = &raft.context.problems;
+            let problems = &context.problems;
             problems.note(ProblemKind::DiskHung, peers.hung_disk());
             let lapse = peers.lapsed_lease();
             lapsed = lapse.as_ref().map_or(0, |_| lapsed.saturating_add(1));
             problems.note(ProblemKind::LeaseNotRenewed, lapse.filter(|_| lapsed > LAPSES));
-            raft.context
-                .pause(Limits::current(&raft.published).interval())
-                .await;
+            context.pause(Limits::current(published).interval()).await;
         }
     };
     let sample = async {
         loop {
-            let due = raft.context.transport.ticks().after(SAMPLE_INTERVAL);
+            let due = context.transport.ticks().after(SAMPLE_INTERVAL);
             sleep_until(due).await;
             peers.sample(&node, due.elapsed());
         }
@@ -75,8 +73,8 @@ pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
         observe,
         sample,
         bandwidth::measure::watch(&peers, &node),
-        files::watch(&raft.context, &tasks, is_open),
-        disk.probe(|| Limits::current(&raft.published).disk, &node, &tasks),
+        files::watch(context, &tasks, is_open),
+        disk.probe(|| Limits::current(published).disk, &node, &tasks),
         rehearsal::rehearse(&peers, &node)
     );
 }

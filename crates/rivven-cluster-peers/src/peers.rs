@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
+use rivven_cluster_state::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionMap, PartitionState};
 use rivven_raft::RaftStatus;
 use rivven_transport::PeerStatus;
@@ -28,6 +29,8 @@ use crate::{
 #[derive(Debug)]
 pub struct Peers {
     pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) context: Arc<Context>,
+    pub(crate) published: Arc<Published>,
     pub(crate) contacts: Contacts,
     /// Duration of this node's writes to its disk.
     pub(crate) disk: DiskWatch,
@@ -54,12 +57,14 @@ pub struct Conclusions {
 
 impl Peers {
     /// Creates the view of a node that starts now.
-    pub fn new(raft: &Arc<LocalRaft>) -> Self {
-        let simulated = raft.context.machine.as_ref().map(|machine| machine.log.clone());
+    pub fn new(raft: &Arc<LocalRaft>, context: &Arc<Context>, published: &Arc<Published>) -> Self {
+        let simulated = context.machine.as_ref().map(|machine| machine.log.clone());
         Self {
             raft: Arc::clone(raft),
+            context: Arc::clone(context),
+            published: Arc::clone(published),
             contacts: Contacts::new(),
-            disk: DiskWatch::new(&raft.context.config.data_dir, simulated),
+            disk: DiskWatch::new(&context.config.data_dir, simulated),
             renewals: Renewals::default(),
             samples: Mutex::default(),
             bandwidth: Mutex::default(),
@@ -78,7 +83,7 @@ impl Peers {
             let rank = conclusions.ranks.get(&node).copied().unwrap_or_default();
             (conclusions.reach.get(&node).copied(), fitness, rank)
         };
-        let context = &self.raft.context;
+        let context = &self.context;
         PeerReport {
             gossip: context.swim.member(node),
             is_connected: context.transport.status(node) == PeerStatus::Up,
@@ -93,12 +98,7 @@ impl Peers {
     pub fn summaries(&self) -> BTreeMap<NodeId, PeerSummary> {
         let mut nodes = BTreeSet::from_iter(self.contacts.called());
         nodes.extend(self.conclusions.borrow().ranks.keys());
-        let summary = |node| {
-            (
-                node,
-                self.report(node).summary(self.raft.context.transport.link(node)),
-            )
-        };
+        let summary = |node| (node, self.report(node).summary(self.context.transport.link(node)));
         nodes.into_iter().map(summary).collect()
     }
 
@@ -130,7 +130,7 @@ impl Peers {
 
     /// Liveness according to gossip, or according to the connection if gossip does not know the node.
     pub fn liveness_of(&self, node: NodeId) -> Liveness {
-        if node == self.raft.context.local.node {
+        if node == self.context.local.node {
             return Liveness::Alive;
         }
         self.report(node).liveness()
@@ -151,7 +151,7 @@ impl Peers {
 
     /// Whether neither gossip nor calls reach `node`.
     pub fn is_gone(&self, node: NodeId) -> bool {
-        node != self.raft.context.local.node && self.report(node).is_gone(self.age())
+        node != self.context.local.node && self.report(node).is_gone(self.age())
     }
 
     /// Time since the start of this node.
@@ -167,15 +167,13 @@ impl Peers {
 
     /// Calls each of the other members that is due. Returns `true` if all have answered.
     pub async fn call_members(&self, raft: &RaftStatus) -> bool {
-        self.contacts.ask(&self.raft.context.transport, raft).await
+        self.contacts.ask(&self.context.transport, raft).await
     }
 
     /// Median of the members' clocks, or the range between the two in the middle. `None` unless a majority of the
     /// voters takes part.
     pub async fn agreed_ms(&self) -> Option<RangeInclusive<u64>> {
         let status = self.raft.get()?.status();
-        self.contacts
-            .agreed_ms(&self.raft.context.transport, &status)
-            .await
+        self.contacts.agreed_ms(&self.context.transport, &status).await
     }
 }

@@ -47,14 +47,9 @@ const NOBODY: NodeId = 0;
 /// Agrees on a founding, starts Raft, and initialises it on the founder with the lowest id. No-op on an initialised
 /// node.
 pub async fn run(starter: Arc<RaftStarter>) {
-    let raft = &*starter.raft;
-    let Context {
-        config,
-        local,
-        problems,
-        ..
-    } = &raft.context;
-    let founding = agree(raft).await;
+    let (raft, context) = (&*starter.raft, &*starter.context);
+    let (config, local, problems) = (&context.config, &context.local, &context.problems);
+    let founding = agree(raft, context).await;
     let node = match raft.get() {
         Some(node) => node.clone(),
         None => match starter.start(&founding).await {
@@ -74,8 +69,8 @@ pub async fn run(starter: Arc<RaftStarter>) {
             let mut entry = AuditEntry::new("cluster.found", local.cluster.to_string(), AuditOutcome::Done);
             let nodes: Vec<_> = founding.founders.keys().collect();
             entry.parameters = Some(json!({ "nodes": nodes }).to_string());
-            raft.context.audit.record(entry);
-            begin_with_newest_level(&raft.context, &node).await;
+            context.audit.record(entry);
+            begin_with_newest_level(context, &node).await;
         }
         Err(InitializeError::AlreadyInitialized) => {}
         Err(error) => problems.note_error(error.code(), &error),
@@ -111,17 +106,17 @@ async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState
 
 /// Agrees on a founding with the other founders, or joins an existing cluster. Returns once this node has accepted a
 /// founding; on the node that leads the founding, once all founders have accepted.
-async fn agree(raft: &LocalRaft) -> Arc<Founding> {
-    let founding = agree_or_join(raft).await;
-    raft.context.resolver.set_member();
-    let founders = &raft.context.founders;
+async fn agree(raft: &LocalRaft, context: &Context) -> Arc<Founding> {
+    let founding = agree_or_join(raft, context).await;
+    context.resolver.set_member();
+    let founders = &context.founders;
     founders.note(NOBODY, None);
     founders.wait_for(None);
     founding
 }
 
-async fn agree_or_join(raft: &LocalRaft) -> Arc<Founding> {
-    let founders = &raft.context.founders;
+async fn agree_or_join(raft: &LocalRaft, context: &Context) -> Arc<Founding> {
+    let founders = &context.founders;
     let (began, mut backoff) = (Instant::now(), RETRY);
     loop {
         if let Some(founding) = founders.accepted()
@@ -129,7 +124,7 @@ async fn agree_or_join(raft: &LocalRaft) -> Arc<Founding> {
         {
             return founding;
         }
-        if let Some(founding) = round(&raft.context, began).await {
+        if let Some(founding) = round(context, began).await {
             return founding;
         }
         // Minimum delay, so that nodes do not keep each other busy with news.

@@ -1,6 +1,7 @@
 //! [`Context`]: configuration, identity and connections of this node, and its progress in founding or joining.
 
 mod own_address;
+mod scan;
 
 use std::{
     collections::BTreeSet,
@@ -12,6 +13,7 @@ use std::{
 };
 
 use rivven_cluster_config::validate::CheckedConfig;
+use rivven_partition::Start;
 use rivven_swim::SwimNode;
 use rivven_transport::{LocalIdentity, Transport, identity::IdentityWatch};
 use rivven_transport_rpc::internal::lock;
@@ -66,6 +68,15 @@ impl Context {
     /// Pause of a periodic check: about `time`, so that it ends together with those of this node's other checks.
     pub fn pause(&self, time: Duration) -> Sleep {
         self.transport.ticks().sleep(time)
+    }
+
+    /// This start of the node, as the partition map names it.
+    pub const fn start(&self) -> Start {
+        Start {
+            node: self.local.node,
+            instance: self.local.instance,
+            boot_epoch: self.local.boot_epoch,
+        }
     }
 
     /// Round trip of the connection to `node`; zero without one.

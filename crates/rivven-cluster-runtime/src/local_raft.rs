@@ -1,8 +1,7 @@
 //! [`LocalRaft`]: reads and changes of the replicated state through the Raft node of this process.
 
 pub(crate) mod kv;
-mod placement;
-mod scan;
+
 mod writes;
 
 use std::{sync::Arc, time::Duration};
@@ -13,40 +12,36 @@ use rivven_cluster_state::{
     join_tokens::TokenCommand,
     machine::{ClusterState, OpResponse},
     op::Op,
-    published::Published,
 };
 use rivven_partition::{Applied, PartitionCommand, ReplicaCommand};
-use rivven_raft::{Consistency, ProposeOptions, RaftNode, Read};
+use rivven_raft::{Consistency, ProposeOptions, RIVVEN_FEATURE, RaftNode, Read};
 use rivven_transport::join::TokenRefusal;
 use rivven_types::{InstanceId, NodeId};
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::SetOnce;
 
 use self::writes::RunningWrites;
 use crate::{context::Context, status::Stage};
 
 pub use self::kv::DEFAULT_TIMEOUT;
 
-/// Raft node of this process, which starts once a founding is accepted.
+/// Proposals and reads through the Raft node of this process, which starts once a founding is accepted.
 #[derive(Debug)]
 pub struct LocalRaft {
     /// This disk takes no part in Raft before it is set.
     node: SetOnce<RaftNode<ClusterState>>,
-    /// Partition state that this node has applied.
-    pub published: Arc<Published>,
-    /// Parts of the node that exist before Raft starts.
-    pub context: Context,
     /// Writes that await their result.
-    pub writes: RunningWrites,
+    writes: RunningWrites,
+    /// Tells whether the node has stopped, and the cause of a refusal. Not to be given out: a part takes its own.
+    context: Arc<Context>,
 }
 
 impl LocalRaft {
-    /// Creates a node whose Raft is not started yet.
-    pub fn new(context: Context) -> Self {
+    /// Creates a handle that refuses requests until Raft has started.
+    pub fn new(context: &Arc<Context>) -> Self {
         Self {
             node: SetOnce::new(),
-            published: Arc::new(Published::new()),
-            context,
             writes: RunningWrites::default(),
+            context: Arc::clone(context),
         }
     }
 
@@ -59,11 +54,6 @@ impl LocalRaft {
     /// Waits until Raft has started.
     pub async fn started(&self) -> RaftNode<ClusterState> {
         self.node.wait().await.clone()
-    }
-
-    /// Watches the stage of the node.
-    pub fn stage(&self) -> watch::Receiver<Stage> {
-        self.context.stage.clone()
     }
 
     /// Raft node if it has started, whether it has been shut down since or not.
@@ -110,6 +100,23 @@ impl LocalRaft {
     /// Whether the node, or this data directory of it, was removed from the membership.
     pub fn is_shut_out(&self, node: NodeId, instance: InstanceId) -> bool {
         self.get().is_some_and(|raft| raft.is_shut_out(node, instance))
+    }
+
+    /// Whether this node knows that the feature level of [`ReplicaCommand`] is finalised.
+    pub async fn records_replicas(&self) -> bool {
+        self.has_level(ReplicaCommand::LEVEL).await
+    }
+
+    /// Whether the feature `rivven` is finalised at `level` or above, as far as this node knows.
+    pub async fn has_level(&self, level: u32) -> bool {
+        let Some(raft) = self.get() else { return false };
+        let levels = raft.finalized_features().await;
+        levels.get(RIVVEN_FEATURE) >= Some(&level)
+    }
+
+    /// Accepts no more proposals, and waits until the others have their results.
+    pub async fn close_writes(&self) {
+        self.writes.close().await;
     }
 
     /// Proposes one operation and waits until it is applied.

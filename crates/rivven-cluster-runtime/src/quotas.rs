@@ -3,7 +3,7 @@
 pub(super) mod client_use;
 pub mod memory;
 
-use rivven_cluster_state::{machine::kv_quotas, memory::needed};
+use rivven_cluster_state::{machine::kv_quotas, memory::needed, published::Published};
 use rivven_partition::Quotas;
 use rivven_raft::{KvUse, MAX_SESSIONS, RESERVED_SESSIONS, RaftNode};
 
@@ -59,17 +59,17 @@ pub struct TotalUse {
 }
 
 /// Quotas of clients, as this node has applied them.
-pub(crate) fn quotas(raft: &LocalRaft) -> Quotas {
-    raft.published.read(|state| state.map().effective().quotas())
+pub(crate) fn quotas(published: &Published) -> Quotas {
+    published.read(|state| state.map().effective().quotas())
 }
 
 /// Use and limit of the whole cluster, as this node has applied them. The limit of bytes is lower than its setting if
 /// the memory of a voter demands that.
-pub fn total(raft: &LocalRaft) -> TotalUse {
-    let mut total = total_by_settings(raft);
-    if let Some((_, limit)) = raft.published.memory().smallest() {
-        let used = raft.published.kv_use();
-        let needed = raft.published.read(|state| needed(&used, state.map()));
+pub fn total(raft: &LocalRaft, published: &Published) -> TotalUse {
+    let mut total = total_by_settings(raft, published);
+    if let Some((_, limit)) = published.memory().smallest() {
+        let used = published.kv_use();
+        let needed = published.read(|state| needed(&used, state.map()));
         let overhead = needed.saturating_sub(used.bytes);
         total.limit.bytes = total.limit.bytes.min(limit.capacity.saturating_sub(overhead));
     }
@@ -77,13 +77,13 @@ pub fn total(raft: &LocalRaft) -> TotalUse {
 }
 
 /// Use of the whole cluster, and its limit by the settings alone.
-pub fn total_by_settings(raft: &LocalRaft) -> TotalUse {
+pub fn total_by_settings(raft: &LocalRaft, published: &Published) -> TotalUse {
     let sessions = raft.get().map_or(0, RaftNode::session_count);
     TotalUse {
-        used: Resources::new(sessions as u64, &raft.published.kv_use()),
+        used: Resources::new(sessions as u64, &published.kv_use()),
         limit: Resources::new(
             (MAX_SESSIONS - RESERVED_SESSIONS) as u64,
-            &kv_quotas(&quotas(raft)).total,
+            &kv_quotas(&quotas(published)).total,
         ),
     }
 }

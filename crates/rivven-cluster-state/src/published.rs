@@ -7,8 +7,8 @@ use std::{
 
 use arc_swap::ArcSwap;
 use rivven_kv::KvUse;
-use rivven_partition::PartitionState;
-use rivven_transport::{identity::ApiSecretHash, join::TokenBook};
+use rivven_partition::{Node, PartitionState};
+use rivven_transport::{LocalIdentity, identity::ApiSecretHash, join::TokenBook};
 use rivven_transport_rpc::internal::lock;
 use tokio::sync::watch;
 
@@ -139,6 +139,16 @@ impl Published {
     /// Calls `read` with the latest partition state, without a lock.
     pub fn read<T>(&self, read: impl FnOnce(&PartitionState) -> T) -> T {
         read(&self.state.load())
+    }
+
+    /// Reads the entry of the process `local`, if it is registered.
+    pub fn own_node<T>(&self, local: &LocalIdentity, read: impl FnOnce(&Node) -> T) -> Option<T> {
+        self.read(|state| {
+            let node = state.map().node(local.node);
+            let own = (local.instance, local.boot_epoch);
+            node.filter(|node| (node.registration.instance, node.registration.boot_epoch) == own)
+                .map(read)
+        })
     }
 
     /// Subscribes to changes of the generation from now on.

@@ -100,10 +100,7 @@ impl WeakCluster {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        let transport = self
-            .node
-            .upgrade()
-            .map(|node| node.raft.context.transport.clone());
+        let transport = self.node.upgrade().map(|node| node.context.transport.clone());
         let stopped = || CallError::NotSent {
             cause: "this node has stopped".into(),
         };
@@ -167,7 +164,7 @@ impl Cluster {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        self.raft().context.transport.call::<M>(to, request, ctx).await
+        self.0.context.transport.call::<M>(to, request, ctx).await
     }
 
     /// Sends a bulk transfer of type `T` to node `to`, of any size, and returns its receipt. The receiver registers a
@@ -193,45 +190,40 @@ impl Cluster {
         S: FnMut(u64) -> F + Send,
         F: Future<Output = io::Result<Bytes>> + Send,
     {
-        let transport = &self.raft().context.transport;
+        let transport = &self.0.context.transport;
         transport.send_stream::<T, S, F>(to, header, source, ctx).await
     }
 
     /// Id of this node.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
-        self.raft().context.local.node
+        self.0.context.local.node
     }
 
     /// Id of the founding of this node, followed by those that recoveries have replaced by it, the latest first. Empty
     /// until the node belongs to a cluster. Revisions, leases and fencing tokens mean nothing under any other founding.
     #[must_use]
     pub fn foundings(&self) -> Vec<rivven_types::InstanceId> {
-        let founding = self.raft().context.founders.accepted();
+        let founding = self.0.context.founders.accepted();
         founding.map(|founding| founding.lineage()).unwrap_or_default()
     }
 
     /// This process: node, data directory and boot epoch.
     #[must_use]
     pub fn me(&self) -> Start {
-        let local = &self.raft().context.local;
-        Start {
-            node: local.node,
-            instance: local.instance,
-            boot_epoch: local.boot_epoch,
-        }
+        self.0.context.start()
     }
 
     /// The address QUIC listens on.
     #[must_use]
     pub fn local_addr(&self) -> std::net::SocketAddr {
-        self.raft().context.bound
+        self.0.context.bound
     }
 
     /// TLS over TCP with the certificate of this node, for an API of your own. `None` in a simulation.
     #[must_use]
     pub fn tls_server(&self) -> Option<TlsServer> {
-        self.raft().context.transport.tls_server()
+        self.0.context.transport.tls_server()
     }
 
     /// Status of this node and its view of the cluster.
@@ -273,7 +265,7 @@ impl Cluster {
     /// Cluster members as seen by gossip.
     #[must_use]
     pub fn members(&self) -> Members {
-        Members::new(self.raft().context.swim.clone())
+        Members::new(self.0.context.swim.clone())
     }
 
     /// Hash ring of the active nodes, built from their ids, weights and zones and the configured number of virtual
@@ -284,8 +276,8 @@ impl Cluster {
     /// # Errors
     /// The nodes or their tokens exceed the limits of a ring.
     pub fn ring(&self) -> Result<HashRing, RingError> {
-        let ring = HashRing::try_new(self.raft().context.config.virtual_nodes)?;
-        let nodes: Vec<RingNode> = self.raft().published.read(|state| {
+        let ring = HashRing::try_new(self.0.context.config.virtual_nodes)?;
+        let nodes: Vec<RingNode> = self.0.published.read(|state| {
             let nodes = state
                 .map()
                 .nodes()
@@ -371,7 +363,7 @@ impl Cluster {
     /// # Errors
     /// [`RotateError`].
     pub async fn rotate_gossip_keys(&self) -> Result<u64, RotateError> {
-        gossip_keys::rotate(&self.0.keys, self.raft()).await
+        gossip_keys::rotate(&self.0.keys, self.raft(), &self.0.context).await
     }
 
     /// Creates a token with which `node` obtains a certificate, once, within `life`.
@@ -391,7 +383,7 @@ impl Cluster {
     /// Audit log of this node, for actions of your program.
     #[must_use]
     pub fn audit(&self) -> AuditLog {
-        self.raft().context.audit.clone()
+        self.0.context.audit.clone()
     }
 
     /// Stops the node gracefully: fails readiness, moves partition leaderships, releases the locks and elections whose

@@ -45,6 +45,7 @@ use rivven_cluster_runtime::{
     running::Running,
     status::Stage,
 };
+use rivven_cluster_state::published::Published;
 use rivven_raft::NodeDir;
 use rivven_swim::{SwimBuilder, SwimConfig, SwimNode};
 use rivven_transport::{
@@ -72,6 +73,8 @@ pub(crate) struct LocalNode {
     pub(crate) router: Router,
     stage: watch::Sender<Stage>,
     pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) context: Arc<Context>,
+    pub(crate) published: Arc<Published>,
     pub(crate) peers: Arc<Peers>,
     /// Jobs of singletons that run on this node.
     pub(crate) jobs: Arc<Running>,
@@ -136,7 +139,7 @@ impl LocalNode {
         let (transport, swim) = connected?;
         observe::serve_probes(&router, &transport, &founders);
         let stage = watch::Sender::new(Stage::Up);
-        let context = Context {
+        let context = Arc::new(Context {
             audit: AuditLog::of_node(&config, &router, machine.is_some()),
             resolver: Resolver::new(transport.clone(), config.peers.clone()),
             problems: Problems::new(local.node),
@@ -151,20 +154,16 @@ impl LocalNode {
             stage: stage.subscribe(),
             joins: Mutex::default(),
             machine,
-        };
-        let raft = Arc::new(LocalRaft::new(context));
-        let starter = Arc::new(bootstrap::RaftStarter::new(&raft, &router, dir));
-        check.describe(&raft);
-        client::serve(&router, Arc::clone(&raft.published));
-        let peers = Arc::new(Peers::new(&raft));
-        let monitor = Arc::new(Monitor::new(&raft, &peers, &keys.keyring));
+        });
+        let (raft, published) = (Arc::new(LocalRaft::new(&context)), Arc::new(Published::new()));
+        let starter = bootstrap::RaftStarter::new(&raft, &context, &published, &router, dir);
+        check.describe(&raft, &context, &published);
+        client::serve(&router, Arc::clone(&published));
+        let peers = Arc::new(Peers::new(&raft, &context, &published));
+        let monitor = Arc::new(Monitor::new(&raft, &context, &published, &peers, &keys.keyring));
         let node = Self {
-            tokens: JoinTokens::serve(&router, (issuer, first_key), &raft),
-            duties: Arc::new(DutySource::new(
-                Arc::clone(&raft),
-                Arc::clone(&peers),
-                tasks.clone(),
-            )),
+            tokens: JoinTokens::serve(&router, (issuer, first_key), &raft, &context, &published),
+            duties: Arc::new(DutySource::new(&raft, &context, &published, &peers, &tasks)),
             reporter: Reporter::serve(&router, &monitor),
             instruments: Instruments::serve(&router, &monitor, &tasks),
             monitor,
@@ -172,12 +171,14 @@ impl LocalNode {
             router,
             stage,
             raft,
+            context,
+            published,
             peers,
             jobs: Arc::default(),
             guards: Guards::default(),
             token_uses: Arc::default(),
             keys,
-            starter,
+            starter: Arc::new(starter),
             plane: Mutex::new(plane),
             report: tokio::sync::Mutex::default(),
         };
@@ -188,22 +189,21 @@ impl LocalNode {
     /// [`bootstrap::run`] starts it.
     async fn launch(&self, mut plane: DataPlaneKind, check: Arc<PeerCheck>) -> Result<(), StartError> {
         plane.restart = self.plane().map(|host| Arc::clone(&host.restart));
-        let Self {
-            tasks, raft, keys, ..
-        } = self;
-        let context = &raft.context;
+        let (tasks, keys) = (&self.tasks, &self.keys);
+        let (raft, context, published) = (&self.raft, &self.context, &self.published);
         if context.config.renewal == Renewal::Automatic {
             tasks.spawn(self.tokens.renewer().run());
         }
         tasks.spawn(Arc::clone(&self.tokens).follow_key(tasks.clone()));
         tasks.spawn(Arc::clone(&context.resolver).run());
-        tasks.spawn(watch_gossip(Arc::clone(raft)));
-        gossip_keys::serve(&self.router, keys, raft);
+        tasks.spawn(watch_gossip(Arc::clone(raft), Arc::clone(context)));
+        gossip_keys::serve(&self.router, keys, raft, Arc::clone(published));
         authorities::serve(&self.router, &self.tokens, tasks);
         observe::serve(&self.router, &self.peers);
         cluster_health::serve_config(&self.router, &self.monitor);
         self.plane().inspect(|host| host.serve(&self.router));
-        tasks.spawn(gossip_keys::follow(Arc::clone(&keys.keyring), Arc::clone(raft)));
+        let (keyring, published) = (Arc::clone(&keys.keyring), Arc::clone(published));
+        tasks.spawn(gossip_keys::follow(keyring, Arc::clone(context), published));
         if let Some(founding) = context.founders.accepted() {
             self.starter.start(&founding).await?;
         }
@@ -214,7 +214,8 @@ impl LocalNode {
         tasks.spawn(self.take_part(plane));
         if let Some(config) = context.config.backup.clone() {
             let status = self.monitor.backups.clone();
-            tasks.spawn(backup::run(Arc::clone(raft), config, status, tasks.clone()));
+            let (raft, context) = (Arc::clone(raft), Arc::clone(context));
+            tasks.spawn(backup::run(raft, context, config, status, tasks.clone()));
         }
         Ok(())
     }
@@ -223,21 +224,24 @@ impl LocalNode {
     fn take_part(&self, plane: DataPlaneKind) -> impl Future<Output = ()> + use<> {
         let (monitor, peers) = (Arc::clone(&self.monitor), Arc::clone(&self.peers));
         let (keys, token_uses) = (Arc::clone(&self.keys), Arc::clone(&self.token_uses));
+        let (raft, context) = (Arc::clone(&self.raft), Arc::clone(&self.context));
+        let published = Arc::clone(&self.published);
         async move {
-            let raft = &*monitor.raft;
+            let (raft, context, published) = (&*raft, &*context, &*published);
             let node = raft.started().await;
+            let drainer = drain::Drainer::new(raft, context, published, &peers);
             let tasks = [
-                controller::run(raft, &peers).boxed(),
-                gossip_keys::lead(&keys, raft, &peers).boxed(),
-                bootstrap::announce(raft, &node).boxed(),
-                drain::run(raft, &peers, &node).boxed(),
+                controller::run(raft, context, published, &peers).boxed(),
+                gossip_keys::lead(&keys, raft, context, published, &peers).boxed(),
+                bootstrap::announce(context, published, &node).boxed(),
+                drainer.follow_mark(&node).boxed(),
                 monitor.watch(&node).boxed(),
-                registration::run(raft, &peers, plane).boxed(),
-                members::run(raft).boxed(),
-                monitor.memory.run(raft, &node).boxed(),
-                revocation::run(raft).boxed(),
+                registration::run(raft, context, published, &peers, plane).boxed(),
+                members::run(raft, context, published).boxed(),
+                monitor.memory.run(raft, context, published).boxed(),
+                revocation::run(raft, context, published).boxed(),
                 api_tokens::run(raft, &token_uses).boxed(),
-                compare_foundings(raft).boxed(),
+                compare_foundings(raft, context, published).boxed(),
             ];
             // Unlike `join!`, polls only those that were woken.
             FuturesUnordered::from_iter(tasks).count().await;
@@ -252,19 +256,12 @@ impl LocalNode {
                 return report.clone();
             }
             self.stage.send_replace(Stage::Stopping);
-            let context = &self.raft.context;
+            let context = &self.context;
             let node_id = context.local.node;
             tracing::info!(node_id, "shutting down");
             self.monitor.say_farewell().await;
             let plane = self.plane();
-            let mut report = hand_over(
-                &self.raft,
-                &self.peers,
-                &self.jobs,
-                &self.guards,
-                plane.as_deref(),
-            )
-            .await;
+            let mut report = hand_over(self.drainer(), &self.jobs, &self.guards, plane.as_deref()).await;
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();
             // An unheard goodbye is harmless: the other nodes then detect a crash.
@@ -277,7 +274,7 @@ impl LocalNode {
             if let Some(plane) = plane {
                 // A duty that blocks its thread may still write.
                 let is_intact = have_tasks_ended && !self.duties.has_failures();
-                let map = self.raft.published.read(|state| state.map().clone());
+                let map = self.published.read(|state| state.map().clone());
                 report.warnings.extend(plane.stop(&map, is_intact).await);
             }
             lock(&self.plane).take();
@@ -300,6 +297,10 @@ impl LocalNode {
         .boxed()
     }
 
+    pub(crate) fn drainer(&self) -> drain::Drainer<'_> {
+        drain::Drainer::new(&self.raft, &self.context, &self.published, &self.peers)
+    }
+
     pub(crate) fn plane(&self) -> Option<Arc<PlaneHost>> {
         lock(&self.plane).clone()
     }
@@ -311,15 +312,15 @@ impl LocalNode {
         if let Some(raft) = self.raft.get() {
             raft.shutdown().await;
         }
-        self.raft.context.swim.shutdown().await;
-        self.raft.context.transport.shutdown(TRANSPORT_GRACE).await;
+        self.context.swim.shutdown().await;
+        self.context.transport.shutdown(TRANSPORT_GRACE).await;
         self.router.clear();
         let have_ended = self.tasks.join(TASK_GRACE).await;
         if !have_ended {
             report.warnings.push("some tasks did not end in time".into());
         }
         drop(self.starter.take_dir());
-        self.raft.context.audit.flush().await;
+        self.context.audit.flush().await;
         self.stage.send_replace(Stage::Stopped);
         have_ended
     }
@@ -333,7 +334,7 @@ impl Drop for LocalNode {
             return;
         }
         tracing::warn!(
-            node_id = self.raft.context.local.node,
+            node_id = self.context.local.node,
             "the last handle was dropped without a shutdown"
         );
         self.stage.send_replace(Stage::Stopped);

@@ -68,7 +68,7 @@ impl Observed {
 
 /// Ends a node like a power cut: calls in flight get no answer.
 pub async fn kill(cluster: &Cluster) {
-    cluster.raft().context.transport.shutdown(Duration::ZERO).await;
+    cluster.0.context.transport.shutdown(Duration::ZERO).await;
     cluster.kill().await;
 }
 

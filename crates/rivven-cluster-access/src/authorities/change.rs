@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
 use rivven_raft::RaftNode;
-use rivven_transport::{CallCtx, CallError};
+use rivven_transport::{CallCtx, CallError, Transport};
 use rivven_types::NodeId;
 
 use crate::authorities::{AskTrust, ChangeTrust, MemberTrust, TrustChange};
@@ -14,14 +14,14 @@ use crate::authorities::{AskTrust, ChangeTrust, MemberTrust, TrustChange};
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks all members for their certificates and the authorities that they trust.
-pub async fn trust(raft: &LocalRaft) -> BTreeMap<NodeId, Result<MemberTrust, CallError>> {
+pub async fn trust(raft: &LocalRaft, context: &Context) -> BTreeMap<NodeId, Result<MemberTrust, CallError>> {
     let status = raft.get().map(RaftNode::status);
     let mut nodes = status.map_or_else(
-        || raft.context.contacts(),
+        || context.contacts(),
         |status| status.voters.union(&status.learners).copied().collect(),
     );
-    nodes.insert(raft.context.local.node);
-    let transport = &raft.context.transport;
+    nodes.insert(context.local.node);
+    let transport = &context.transport;
     let asked = nodes.into_iter().map(async |node| {
         let answer = transport.call::<AskTrust>(node, &(), CallCtx::timeout(TIMEOUT));
         (node, answer.await)
@@ -33,8 +33,11 @@ pub async fn trust(raft: &LocalRaft) -> BTreeMap<NodeId, Result<MemberTrust, Cal
 ///
 /// # Errors
 /// The member does not answer, or refuses the change.
-pub async fn change_trust(raft: &LocalRaft, node: NodeId, change: &TrustChange) -> Result<(), CallError> {
-    let transport = &raft.context.transport;
+pub async fn change_trust(
+    transport: &Transport,
+    node: NodeId,
+    change: &TrustChange,
+) -> Result<(), CallError> {
     transport
         .call::<ChangeTrust>(node, change, CallCtx::timeout(TIMEOUT))
         .await

@@ -6,10 +6,15 @@ use std::{
 };
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::{audit::own::OwnEntries as _, local_raft::LocalRaft};
-use rivven_cluster_state::{RevokeRefusal, certificates::CertificateCommand, machine::OpResponse, op::Op};
+use rivven_cluster_runtime::{audit::own::OwnEntries as _, context::Context, local_raft::LocalRaft};
+use rivven_cluster_state::{
+    RevokeRefusal, certificates::CertificateCommand, machine::OpResponse, op::Op, published::Published,
+};
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE};
-use rivven_transport::identity::{CLOCK_TOLERANCE_S, CertificateRecord, PresentedCertificate, Revocations};
+use rivven_transport::{
+    Transport,
+    identity::{CLOCK_TOLERANCE_S, CertificateRecord, PresentedCertificate, Revocations},
+};
 use rivven_transport_rpc::internal::{lock, now_s};
 use tokio::{
     sync::Notify,
@@ -54,15 +59,17 @@ struct Applied {
 
 /// Passes revocations to the transport as soon as they are applied, and adds presented certificates to the list.
 /// Never returns.
-pub async fn run(raft: &LocalRaft) {
+pub async fn run(raft: &LocalRaft, context: &Context, published: &Published) {
     let applied = Applied::default();
     // A revocation must not wait while certificates are recorded.
-    tokio::join!(pass_revocations(raft, &applied), record_presented(raft, &applied));
+    tokio::join!(
+        pass_revocations(&context.transport, published, &applied),
+        record_presented(raft, context, published, &applied)
+    );
 }
 
-async fn pass_revocations(raft: &LocalRaft, applied: &Applied) {
-    let mut changes = raft.published.subscribe_certificates();
-    let transport = &raft.context.transport;
+async fn pass_revocations(transport: &Transport, published: &Published, applied: &Applied) {
+    let mut changes = published.subscribe_certificates();
     loop {
         let latest = Arc::new(changes.borrow_and_update().revocations());
         let previous = std::mem::replace(&mut *lock(&applied.revoked), Arc::clone(&latest));
@@ -102,9 +109,9 @@ fn presented_earlier(
     earlier.map(|presented| presented.record.clone()).collect()
 }
 
-async fn record_presented(raft: &LocalRaft, applied: &Applied) {
+async fn record_presented(raft: &LocalRaft, context: &Context, published: &Published, applied: &Applied) {
     // Nodes that start together take turns, so that the first one lists a certificate for all.
-    let turn = u32::try_from(raft.context.local.node.saturating_sub(1) % 8).unwrap_or_default();
+    let turn = u32::try_from(context.local.node.saturating_sub(1) % 8).unwrap_or_default();
     let mut record_at = Instant::now() + RECORD_INTERVAL / 2 + RECORD_INTERVAL / 8 * turn;
     loop {
         tokio::select! {
@@ -112,7 +119,7 @@ async fn record_presented(raft: &LocalRaft, applied: &Applied) {
             () = applied.grown.notified() => {}
             () = sleep_until(record_at) => record_at = Instant::now().max(record_at + RECORD_INTERVAL),
         }
-        record(raft, applied).await;
+        record(raft, context, published, applied).await;
     }
 }
 
@@ -125,12 +132,8 @@ pub(crate) async fn level(raft: &LocalRaft) -> u32 {
 
 /// Reports certificates that peers have presented to this node and that are not in the list, or whose keys must be
 /// revoked. A failure is repeated later.
-async fn record(raft: &LocalRaft, applied: &Applied) {
-    let (book, revoked, now_s) = (
-        raft.published.certificates(),
-        lock(&applied.revoked).clone(),
-        now_s(),
-    );
+async fn record(raft: &LocalRaft, context: &Context, published: &Published, applied: &Applied) {
+    let (book, revoked, now_s) = (published.certificates(), lock(&applied.revoked).clone(), now_s());
     let is_unrevoked = |record: &CertificateRecord| {
         !revoked.keys.contains(&record.key) && revoked.holders.contains_key(&record.holder)
     };
@@ -139,9 +142,9 @@ async fn record(raft: &LocalRaft, applied: &Applied) {
         earlier.retain(is_unrevoked);
         earlier.iter().take(MAX_BATCH).cloned().collect::<Vec<_>>()
     };
-    let presented = raft.context.transport.presented();
+    let presented = context.transport.presented();
     let presented = presented.into_iter().map(|presented| presented.record);
-    let own = raft.context.identity.current().record();
+    let own = context.identity.current().record();
     let mut seen: Vec<_> = presented.chain(own).collect();
     let has_room = book.has_room(now_s);
     let is_known = |record: &CertificateRecord| book.known.contains_key(&record.serial);
@@ -161,21 +164,28 @@ async fn record(raft: &LocalRaft, applied: &Applied) {
         lock(&applied.earlier).clear();
         seen.retain(is_missing);
     } else if !earlier.is_empty() {
-        propose_record(raft, earlier, CertificateCommand::BEFORE_REVOCATION).await;
+        let at_s = CertificateCommand::BEFORE_REVOCATION;
+        propose_record(raft, context, published, earlier, at_s).await;
     }
     seen.truncate(MAX_BATCH);
     if !seen.is_empty() {
-        propose_record(raft, seen, now_s).await;
+        propose_record(raft, context, published, seen, now_s).await;
     }
 }
 
-async fn propose_record(raft: &LocalRaft, seen: Vec<CertificateRecord>, now_s: u64) {
-    let book = raft.published.certificates();
+async fn propose_record(
+    raft: &LocalRaft,
+    context: &Context,
+    published: &Published,
+    seen: Vec<CertificateRecord>,
+    now_s: u64,
+) {
+    let book = published.certificates();
     let is_new = |record: &&CertificateRecord| !book.known.contains_key(&record.serial);
     let new: Vec<_> = seen.iter().filter(is_new).cloned().collect();
     let command = CertificateCommand::Record { seen, now_s };
     match propose(raft, command).await {
-        Ok(_) => new.iter().for_each(|new| raft.context.audit.first_seen(new)),
+        Ok(_) => new.iter().for_each(|new| context.audit.first_seen(new)),
         Err(error) => {
             tracing::debug!(target: LOG_TARGET, %error, "the list of certificates was not extended")
         }

@@ -73,13 +73,13 @@ struct Held {
 impl Driver {
     /// Creates the driver for the duties that `source` hands out.
     pub fn new(host: Arc<PlaneHost>, source: &DutySource, observed: Option<LeadObserver>) -> Self {
-        let assignments = Arc::clone(source.assignments());
+        let assignments = source.assignments();
         let mut leftovers = Leftovers::default();
         leftovers.extend(host.inventory.borrow().replicas());
         // The map of the last start also has the replicas that it did not live to write into the inventory.
         leftovers.extend(held(&assignments.map(), assignments.me.node));
         Self {
-            watchdog: Arc::new(Watchdog::new(host, Arc::clone(&source.raft), assignments)),
+            watchdog: Arc::new(Watchdog::new(host, source)),
             duties: source.duties(),
             replicas: BTreeMap::new(),
             calls: FuturesUnordered::new(),
@@ -152,7 +152,6 @@ impl Driver {
     fn tick(&mut self) {
         let watchdog = Arc::clone(&self.watchdog);
         watchdog
-            .raft
             .context
             .problems
             .note(ProblemKind::DutyHung, watchdog.problem());
@@ -168,12 +167,14 @@ impl Driver {
     /// Gives up the leaderships that are cut from their replicas.
     async fn leave_stranded(&mut self) {
         let Watchdog {
-            raft, assignments, ..
+            raft,
+            context,
+            assignments,
+            ..
         } = &*self.watchdog;
         let led = self.replicas.iter().filter(|(_, held)| held.lead.is_some());
         // Not `Down`: that lasts only from one attempt to connect until the next.
-        let is_cut =
-            |node| node != assignments.me.node && raft.context.transport.status(node) != PeerStatus::Up;
+        let is_cut = |node| node != assignments.me.node && context.transport.status(node) != PeerStatus::Up;
         let due = self.stranded.observe(
             (&assignments.map(), Instant::now()),
             led.map(|(key, _)| *key),

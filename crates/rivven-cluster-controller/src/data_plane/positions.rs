@@ -42,7 +42,7 @@ impl PartitionManager {
         topic: &str,
         partition: u32,
     ) -> Result<BTreeMap<NodeId, Position>, WriteError> {
-        let (raft, map) = (self.running()?, self.assignments());
+        let (context, map) = (self.context()?, self.assignments());
         let unknown = WriteError::Partition;
         let topic = map.topic(topic).ok_or(unknown(PartitionError::UnknownTopic))?.id;
         let found = map.partition_of(topic, partition);
@@ -51,7 +51,7 @@ impl PartitionManager {
             map.node(*node)
                 .is_some_and(|node| !matches!(node.status, NodeStatus::Down | NodeStatus::Removed))
         };
-        let (transport, key) = (&raft.context.transport, &(topic, partition));
+        let (transport, key) = (&context.transport, &(topic, partition));
         let calls = found.replicas().filter(runs).map(|node| async move {
             let position = transport.call::<AskPosition>(node, key, CallCtx::timeout(TIMEOUT));
             Some((node, position.await.ok()??))

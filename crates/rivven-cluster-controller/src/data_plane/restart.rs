@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_runtime::{ProblemKind, local_raft::LocalRaft};
+use rivven_cluster_runtime::{ProblemKind, catalogue::Problems, local_raft::LocalRaft};
 use rivven_partition::{PartitionMap, Position, ReplicaCommand, Start};
 use rivven_raft::Consistency;
 use rivven_transport::TaskGroup;
@@ -76,9 +76,9 @@ impl Restart {
 
     /// Checks the storage, and records the last crash and the data that is missing. Must precede the registration,
     /// which lets the controller elect this process. Returns whether the node may register.
-    pub(crate) async fn record(&self, raft: &LocalRaft) -> bool {
+    pub(crate) async fn record(&self, raft: &LocalRaft, problems: &Problems) -> bool {
         if !self.finding.initialized() {
-            match self.compare(raft).await {
+            match self.compare(raft, problems).await {
                 Ok(finding) => drop(self.finding.set(finding)),
                 Err(error) => {
                     tracing::info!(target: LOG_TARGET, node_id = self.me.node, error, "not registered yet; trying again");
@@ -132,7 +132,7 @@ impl Restart {
         Ok(())
     }
 
-    async fn compare(&self, raft: &LocalRaft) -> Result<Finding, String> {
+    async fn compare(&self, raft: &LocalRaft, problems: &Problems) -> Result<Finding, String> {
         // The local map and the local feature level may be outdated.
         let read = raft.read(Consistency::Linearizable, TIMEOUT, |state| {
             state.partitions.clone()
@@ -142,7 +142,7 @@ impl Restart {
         let positions = self.positions.as_deref().unwrap_or_default();
         let refusal = (self.store.as_ref()).and_then(|store| store.of_other_history(&state, positions));
         if refusal.is_some() {
-            raft.context.problems.note(ProblemKind::ForeignStore, refusal);
+            problems.note(ProblemKind::ForeignStore, refusal);
             return Ok(Finding::ForeignStore);
         }
         let registered = map.node(self.me.node).map(|node| node.registration.start());

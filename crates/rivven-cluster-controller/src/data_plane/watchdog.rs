@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
 use rivven_partition::Partition;
 use rivven_transport_rpc::internal::lock;
 use tokio::{
@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{erased::Call, host::PlaneHost};
-use crate::duty::{Assignments, Duty, Failure, FailureCause, PartitionKey, Replica};
+use crate::duty::{Assignments, Duty, DutySource, Failure, FailureCause, PartitionKey, Replica};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::data_plane";
@@ -50,6 +50,7 @@ pub(super) enum Outcome {
 pub(super) struct Watchdog {
     pub(super) host: Arc<PlaneHost>,
     pub(super) raft: Arc<LocalRaft>,
+    pub(super) context: Arc<Context>,
     pub(super) assignments: Arc<Assignments>,
     permits: Semaphore,
     /// Description of each hung call.
@@ -57,11 +58,12 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    pub(super) fn new(host: Arc<PlaneHost>, raft: Arc<LocalRaft>, assignments: Arc<Assignments>) -> Self {
+    pub(super) fn new(host: Arc<PlaneHost>, source: &DutySource) -> Self {
         Self {
             host,
-            raft,
-            assignments,
+            raft: Arc::clone(&source.raft),
+            context: Arc::clone(&source.context),
+            assignments: Arc::clone(source.assignments()),
             permits: Semaphore::new(MAX_AT_ONCE),
             hung: Mutex::default(),
         }

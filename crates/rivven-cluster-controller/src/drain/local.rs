@@ -2,13 +2,15 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
-use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
+use rivven_cluster_client::WriteError;
+use rivven_cluster_peers::hand_over::Reason;
+use rivven_cluster_runtime::status::Stage;
 use rivven_cluster_state::machine::ClusterState;
-use rivven_partition::{Node, NodeStatus};
+use rivven_partition::{Node, NodeStatus, PartitionCommand};
 use rivven_raft::{RaftNode, Role};
+use rivven_transport_rpc::internal::unix_ms;
 
-use super::led_by;
+use super::Drainer;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::drain::local";
@@ -19,38 +21,58 @@ const TICK: Duration = Duration::from_millis(250);
 /// Timeout for committing the mark.
 const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Follows the mark of this process. Never returns.
-pub async fn run(raft: &LocalRaft, peers: &Peers, node: &RaftNode<ClusterState>) {
-    let mut mark = Mark::default();
-    let mut changes = raft.published.subscribe();
-    loop {
-        let seen = raft.own_node(Node::clone);
-        if raft.context.stage() == Stage::Up
-            && let Some(seen) = seen
-        {
-            if mark.is_lost(&seen) {
-                let marked = raft.mark_draining(MARK_TIMEOUT).await;
-                tracing::info!(target: LOG_TARGET, node_id = seen.id(), error = ?marked.err(), "drained again after an interruption");
-            } else if seen.status == NodeStatus::Draining && node.status().role == Role::Leader {
-                hand_over(raft, peers).await;
+impl Drainer<'_> {
+    /// Follows the mark of this process. Never returns.
+    pub async fn follow_mark(self, node: &RaftNode<ClusterState>) {
+        let mut mark = Mark::default();
+        let mut changes = self.published.subscribe();
+        loop {
+            let seen = self.published.own_node(&self.context.local, Node::clone);
+            if self.context.stage() == Stage::Up
+                && let Some(seen) = seen
+            {
+                if mark.is_lost(&seen) {
+                    let marked = self.mark_draining(MARK_TIMEOUT).await;
+                    tracing::info!(target: LOG_TARGET, node_id = seen.id(), error = ?marked.err(), "drained again after an interruption");
+                } else if seen.status == NodeStatus::Draining && node.status().role == Role::Leader {
+                    self.hand_over().await;
+                }
+            }
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = self.context.pause(TICK) => {}
             }
         }
-        tokio::select! {
-            biased;
-            _ = changes.changed() => {}
-            () = raft.context.pause(TICK) => {}
-        }
     }
-}
 
-/// Transfers Raft leadership to a voter that is not drained, once the partition leaders have moved. Keeps it if
-/// every successor would cut off a node.
-async fn hand_over(raft: &LocalRaft, peers: &Peers) {
-    let node_id = raft.context.local.node;
-    if movable(raft, peers).await == 0
-        && let Some(to) = peers.hand_over(node_id, Reason::Drained).await.run().await.to
-    {
-        tracing::info!(target: LOG_TARGET, node_id, to, "this node is drained: handed over Raft leadership");
+    /// Marks this process as draining. The mark ends with the process in any case.
+    pub(crate) async fn mark_draining(&self, timeout: Duration) -> Result<(), WriteError> {
+        let mark = PartitionCommand::SetNodeStatus {
+            node: self.context.local.node,
+            boot_epoch: self.context.local.boot_epoch,
+            status: NodeStatus::Draining,
+            at_ms: unix_ms(),
+        };
+        self.raft.propose_partitions(mark, timeout).await.map(drop)
+    }
+
+    /// Number of partitions that this node leads and another node could take over.
+    pub(crate) async fn movable(&self) -> u64 {
+        let map = self.published.read(|state| state.map().clone());
+        let led = self.led_by(map, self.context.local.node, BTreeSet::new()).await;
+        led.movable
+    }
+
+    /// Transfers Raft leadership to a voter that is not drained, once the partition leaders have moved. Keeps it if
+    /// every successor would cut off a node.
+    async fn hand_over(&self) {
+        let (node_id, peers) = (self.context.local.node, self.peers);
+        if self.movable().await == 0
+            && let Some(to) = peers.hand_over(node_id, Reason::Drained).await.run().await.to
+        {
+            tracing::info!(target: LOG_TARGET, node_id, to, "this node is drained: handed over Raft leadership");
+        }
     }
 }
 
@@ -78,11 +100,4 @@ impl Mark {
         }
         false
     }
-}
-
-/// Number of partitions that this node leads and another node could take over.
-pub(crate) async fn movable(raft: &LocalRaft, peers: &Peers) -> u64 {
-    let map = raft.published.read(|state| state.map().clone());
-    let led = led_by((raft, peers), map, raft.context.local.node, BTreeSet::new()).await;
-    led.movable
 }

@@ -5,15 +5,13 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{PartitionMap, Start};
-use rivven_transport::TaskGroup;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    FailureCause,
+    DutySource, FailureCause,
     conditions::{Conditions, Flags},
     lease::{self, Lease},
     replica::PartitionKey,
@@ -39,27 +37,25 @@ pub(crate) struct Assignments {
 
 impl Assignments {
     /// Creates the shared state and spawns the tasks that renew the lease and send reports.
-    pub(super) fn open(raft: &Arc<LocalRaft>, peers: &Arc<Peers>, tasks: &TaskGroup) -> Arc<Self> {
-        let local = &raft.context.local;
-        let me = Start {
-            node: local.node,
-            instance: local.instance,
-            boot_epoch: local.boot_epoch,
-        };
+    pub(super) fn open(source: &DutySource) -> Arc<Self> {
+        let (raft, tasks) = (&source.raft, &source.tasks);
+        let me = source.context.start();
         let (reports, asked) = mpsc::channel(report::MAX_WAITING);
         let lease = Arc::new(Lease::new());
         tasks.spawn(lease::renew(
             Arc::clone(raft),
-            Arc::clone(peers),
+            Arc::clone(&source.published),
+            Arc::clone(&source.peers),
             Arc::clone(&lease),
+            me.node,
         ));
         tasks.spawn(report::run(Arc::clone(raft), me, asked));
         Arc::new(Self {
             me,
             lease,
             reports,
-            published: Arc::clone(&raft.published),
-            stage: raft.stage(),
+            published: Arc::clone(&source.published),
+            stage: source.context.stage.clone(),
             conditions: watch::Sender::default(),
             follows_ended: AtomicBool::new(false),
             raft: Arc::downgrade(raft),

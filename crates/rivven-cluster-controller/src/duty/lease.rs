@@ -13,8 +13,10 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_client::Lapsed;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_state::published::Published;
 use rivven_partition::{LeaderEpoch, PartitionMap, Start};
 use rivven_raft::{Consistency, ReadError};
+use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep_until},
@@ -131,14 +133,20 @@ impl Lease {
 
 /// Renews the lease until the node stops. Renewals overlap, so that neither a long round trip nor a lost message leaves
 /// a gap; their time limit bounds their number.
-pub(super) async fn renew(raft: Arc<LocalRaft>, peers: Arc<Peers>, lease: Arc<Lease>) {
-    let (peers, lease, node_id) = (&*peers, &*lease, raft.context.local.node);
+pub(super) async fn renew(
+    raft: Arc<LocalRaft>,
+    published: Arc<Published>,
+    peers: Arc<Peers>,
+    lease: Arc<Lease>,
+    node_id: NodeId,
+) {
+    let (peers, lease) = (&*peers, &*lease);
     let node = &raft.started().await;
     peers.begin_lease();
     let (mut running, mut next) = (FuturesUnordered::new(), Instant::now());
     loop {
         // Read every time: a slow quorum gets longer leases.
-        let known = raft.published.read(|state| length(state.map()));
+        let known = published.read(|state| length(state.map()));
         tokio::select! {
             biased;
             Some(renewed) = running.next() => {

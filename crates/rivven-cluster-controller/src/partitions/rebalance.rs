@@ -50,7 +50,7 @@ impl PartitionManager {
         check_settings(Scope::Topic, &change.settings)?;
         let mut commands = Vec::new();
         if let Some(partitions) = change.partitions {
-            let (context, peers) = (&raft.context, self.peers()?);
+            let (context, peers) = (self.context()?, self.peers()?);
             let grow = |state: &PartitionState| {
                 grow_with(
                     context.config.virtual_nodes,
@@ -121,7 +121,8 @@ impl PartitionManager {
         let raft = self.running()?;
         let state = self.newest(&raft).await?;
         let (liveness, options) = (self.peers()?.liveness(&state), options.clone());
-        let planned = raft.scan(move || plan(&state, &liveness, &options)).await;
+        let work = move || plan(&state, &liveness, &options);
+        let planned = self.context()?.scan(&self.published, work).await;
         planned.map_err(WriteError::Partition)
     }
 

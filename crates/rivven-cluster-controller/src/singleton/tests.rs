@@ -1,6 +1,6 @@
 //! Decisions who may run a job.
 
-use rivven_partition::{NodeAddrs, NodeStatus, PartitionCommand, PartitionState, Registration};
+use rivven_partition::{NodeAddrs, NodeStatus, PartitionCommand, PartitionState, Registration, Start};
 use rivven_types::{BootEpoch, InstanceId, NodeId};
 
 use super::*;

@@ -66,13 +66,13 @@ impl NodeDebugInfo {
 
 /// Answers the calls of other nodes for the configuration of the node that `monitor` observes.
 pub fn serve_config(router: &Router, monitor: &Monitor) {
-    let yaml = monitor.raft.context.config.shareable_yaml.clone();
+    let yaml = monitor.context.config.shareable_yaml.clone();
     router.register::<AskConfig, _, _>(move |_caller, ()| ready(Ok(yaml.clone())));
 }
 
 /// Asks all nodes that `monitor` knows, at the same time.
 pub async fn debug_info(monitor: &Monitor, reporter: &Reporter) -> DebugInfo {
-    let context = &monitor.raft.context;
+    let context = &monitor.context;
     let asked = context.local.node;
     let others = known(monitor).into_iter().filter(|node| *node != asked);
     let others = others.map(|node| of_peer(&context.transport, node));
@@ -83,7 +83,7 @@ pub async fn debug_info(monitor: &Monitor, reporter: &Reporter) -> DebugInfo {
 }
 
 async fn of_this_node(monitor: &Monitor, reporter: &Reporter) -> NodeDebugInfo {
-    let context = &monitor.raft.context;
+    let context = &monitor.context;
     let report = match timeout(COLLECT_TIMEOUT, reporter.report_in_time(monitor)).await {
         Ok(report) => serde_json::to_value(report).map_err(|error| error.to_string()),
         Err(_) => Err(format!("the node made no report within {COLLECT_TIMEOUT:?}")),

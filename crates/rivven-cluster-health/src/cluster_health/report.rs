@@ -234,7 +234,7 @@ impl Reporter {
     }
 
     async fn without_partitions(monitor: &Monitor) -> NodeReport {
-        let context = &monitor.raft.context;
+        let context = &monitor.context;
         let raft = monitor.raft.get();
         let finalized = match raft {
             Some(raft) => timeout(STATE_TIMEOUT, raft.finalized_features()).await.ok(),
@@ -296,14 +296,14 @@ impl Reporter {
     pub(super) async fn partitions(&self, monitor: &Monitor, alive: &[NodeId]) -> PartitionReport {
         // The scan owns the lock, so its result is kept even if this caller gives up.
         let mut last = Arc::clone(&self.partitions).lock_owned().await;
-        let published = &monitor.raft.published;
+        let published = &monitor.published;
         let (generation, nodes): (u64, Vec<_>) = published.read(|state| {
             let nodes = state.map().nodes().map(|node| node.registration.start());
             (state.generation(), nodes.collect())
         });
         let gone = nodes.into_iter().filter(|start| {
             // A process with another data directory serves none of the replicas.
-            let peer = monitor.raft.context.transport.peer(start.node);
+            let peer = monitor.context.transport.peer(start.node);
             peer.is_some_and(|peer| peer.instance != start.instance)
                 || (monitor.peers.is_gone(start.node) && !alive.contains(&start.node))
         });
@@ -317,6 +317,6 @@ impl Reporter {
             *last = PartitionReport::of(&map, gone);
             last.clone()
         };
-        monitor.raft.scan(summarise).await
+        monitor.context.scan(published, summarise).await
     }
 }

@@ -97,7 +97,7 @@ pub(super) async fn ask(monitor: &Monitor, reporter: &Reporter) -> Survey {
 }
 
 async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
-    let context = &monitor.raft.context;
+    let context = &monitor.context;
     let local = &context.local;
     let others = known(monitor).into_iter().filter(|node| *node != local.node);
     let asked = others.map(|node| async move {
@@ -123,7 +123,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
     };
     answers.insert(local.node, own);
     let mut drained = BTreeSet::new();
-    monitor.raft.published.read(|state| {
+    monitor.published.read(|state| {
         for (id, answer) in &mut answers {
             let node = state.map().node(*id);
             answer.address = node.map(|node| node.registration.addrs.quic.to_string());
@@ -139,7 +139,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
         asked: local.node,
         answers,
         users: Users::of(monitor),
-        farewells: monitor.farewells.current(&monitor.raft),
+        farewells: monitor.farewells.current(&monitor.published),
         unanswered: unanswered
             .map(|(addr, cause)| (addr.to_string(), cause))
             .collect(),
@@ -216,17 +216,17 @@ impl Survey {
 
 /// Members of the cluster and nodes that join it. Before the founding, all nodes that have answered.
 pub(crate) fn known(monitor: &Monitor) -> BTreeSet<NodeId> {
-    let raft = &monitor.raft;
-    let mut known: BTreeSet<NodeId> = raft.published.read(|state| {
+    let (raft, context, published) = (&monitor.raft, &monitor.context, &monitor.published);
+    let mut known: BTreeSet<NodeId> = published.read(|state| {
         let nodes = state.map().nodes();
         let present = nodes.filter(|node| node.status != NodeStatus::Removed);
         present.map(|node| node.registration.node).collect()
     });
     match raft.get().map(RaftNode::status).filter(|raft| raft.initialized) {
         Some(status) => known.extend(status.voters.into_iter().chain(status.learners)),
-        None => known.extend(raft.context.contacts()),
+        None => known.extend(context.contacts()),
     }
-    let members = raft.context.swim.members().into_iter();
+    let members = context.swim.members().into_iter();
     let joining =
         members.filter(|member| member.state.is_live() && !raft.is_shut_out(member.node, member.instance));
     known.extend(joining.map(|member| member.node));

@@ -14,8 +14,8 @@ pub(crate) struct Users(pub(super) Vec<CertificateRecord>);
 
 impl Users {
     pub(crate) fn of(monitor: &Monitor) -> Self {
-        let identity = monitor.raft.context.identity.current();
-        let registry = monitor.raft.published.certificates();
+        let identity = monitor.context.identity.current();
+        let registry = monitor.published.certificates();
         Self::in_registry(&registry, |issuer| identity.may_trust_issuer(issuer), now_s())
     }
 

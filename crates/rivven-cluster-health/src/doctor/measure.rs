@@ -152,7 +152,7 @@ impl Instruments {
             Rejection::new("diagnosis-under-way", text)
         };
         let _alone = self.in_use.try_lock().map_err(|_| busy())?;
-        let context = &monitor.raft.context;
+        let context = &monitor.context;
         let (config, local) = (&context.config, context.local.node);
         // The disk is measured first, since busy connections would distort the result on a small machine.
         let syncs = self.sync_times(monitor).await;
@@ -184,7 +184,7 @@ impl Instruments {
 
     /// Durations of small synced writes. A disk that is known to hang is left alone: it would block one more thread.
     async fn sync_times(&self, monitor: &Monitor) -> io::Result<Vec<Duration>> {
-        let dir = monitor.raft.context.config.data_dir.clone();
+        let dir = monitor.context.config.data_dir.clone();
         let hangs = format!("a write to {} does not return", dir.display());
         if (monitor.peers.hung_disk().is_none() || monitor.peers.disk_refuses_writes())
             && let Ok(times) = timeout(SYNC_TIMEOUT, self.tasks.blocking(move || sync_times(&dir))).await

@@ -7,7 +7,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
+use rivven_cluster_state::published::Published;
 use rivven_transport::{CallCtx, PeerIdentity, Router, methods};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
@@ -37,8 +38,8 @@ impl Farewells {
     }
 
     /// Reasons of the nodes that have not registered since.
-    pub(crate) fn current(&self, raft: &LocalRaft) -> BTreeMap<NodeId, String> {
-        let map = raft.published.read(|state| state.map().clone());
+    pub(crate) fn current(&self, published: &Published) -> BTreeMap<NodeId, String> {
+        let map = published.read(|state| state.map().clone());
         let mut heard = lock(&self.0);
         heard.retain(|node, (told, _)| {
             let start = map.node(*node).map(|node| node.registration.start());
@@ -52,7 +53,7 @@ impl Farewells {
 }
 
 /// Tells the other members why Raft has stopped on this node, if it has.
-pub(super) async fn send(raft: &LocalRaft) -> Option<()> {
+pub(super) async fn send(raft: &LocalRaft, context: &Context) -> Option<()> {
     let status = raft.get()?.status();
     let reason: String = status
         .stopped
@@ -60,7 +61,6 @@ pub(super) async fn send(raft: &LocalRaft) -> Option<()> {
         .chars()
         .take(MAX_REASON)
         .collect();
-    let context = &raft.context;
     let others = status
         .voters
         .union(&status.learners)

@@ -38,7 +38,7 @@ impl ClusterWatch {
     pub fn new(monitor: &Arc<Monitor>) -> Self {
         Self {
             monitor: Arc::downgrade(monitor),
-            stage: monitor.raft.stage(),
+            stage: monitor.context.stage.clone(),
             raft: None,
             last: None,
         }

@@ -1,11 +1,12 @@
 //! Limits of the whole cluster that are nearly or wholly reached.
 
 use rivven_cluster_runtime::{Problem, ProblemKind, TotalUse, local_raft::LocalRaft, quotas};
-use rivven_cluster_state::{MAX_API_TOKENS, certificates::MAX_REVOCATIONS};
+use rivven_cluster_state::{MAX_API_TOKENS, certificates::MAX_REVOCATIONS, published::Published};
 use rivven_partition::{MAX_PARTITIONS, MAX_TOPICS};
 use rivven_raft::{MAX_MEMBERS, RaftNode, internal::ClusterHooks as _};
 use rivven_transport::join::MAX_TOKENS;
 use rivven_transport_rpc::internal::now_s;
+use rivven_types::ClusterId;
 
 /// Problems that report limits, each with the use in percent from which on it does.
 const REPORTS: [(ProblemKind, u64); 3] = [
@@ -27,7 +28,7 @@ pub(crate) struct LimitUse {
 
 impl LimitUse {
     /// Use of all limits, as this node has applied them.
-    pub(crate) fn all(raft: &LocalRaft) -> Vec<Self> {
+    pub(crate) fn all(raft: &LocalRaft, published: &Published, cluster: ClusterId) -> Vec<Self> {
         let fixed = |name, used: usize, limit: usize, remedy| Self {
             kind: ProblemKind::LimitNearlyReached,
             name,
@@ -35,13 +36,13 @@ impl LimitUse {
             limit: limit as u64,
             remedy,
         };
-        let (published, now_s) = (&raft.published, now_s());
+        let now_s = now_s();
         let members = raft.get().map_or(0, RaftNode::member_count);
         let (topics, partitions) =
             published.read(|state| (state.map().topic_count(), state.map().partition_count()));
         // Expired tokens make room for new ones.
         let (api, join) = (published.api_tokens(), published.join_tokens());
-        let api = api.of(raft.context.local.cluster);
+        let api = api.of(cluster);
         let api = api.filter(|token| token.expires_s > now_s).count();
         let join = join.issued().filter(|token| token.expires_s > now_s).count();
         let mut all = vec![
@@ -72,7 +73,7 @@ impl LimitUse {
             fixed("join tokens", join, MAX_TOKENS, "each makes room when it expires"),
             Self::of_revocations(published.certificates().revocations.len()),
         ];
-        all.extend(Self::of_state(&quotas::total_by_settings(raft)));
+        all.extend(Self::of_state(&quotas::total_by_settings(raft, published)));
         all
     }
 

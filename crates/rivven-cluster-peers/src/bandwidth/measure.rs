@@ -54,7 +54,7 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
 
 /// Keeps the bandwidth in the condition of this node current. Never returns.
 pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
-    let context = &peers.raft.context;
+    let context = &peers.context;
     let (mut watch, mut shortest) = (LinkWatch::new(Instant::now()), Duration::MAX);
     loop {
         // The echoes of this node do not count as traffic.
@@ -97,7 +97,7 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
 /// Rate of this node to all voters except `skipped` at once; `None` if no link can be measured.
 async fn rate(peers: &Peers, skipped: NodeId) -> Option<u64> {
     let _alone = peers.measuring.lock().await;
-    let context = &peers.raft.context;
+    let context = &peers.context;
     // Heartbeats wait behind a burst.
     let enough = Duration::from_millis((context.config.election_timeout_ms.start / 6).min(100));
     let voters = peers.raft.get()?.status().voters.into_iter();

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::context::Context;
+use rivven_cluster_state::published::Published;
 use rivven_partition::NodeStatus;
 use rivven_raft::{Leadership, RaftWatch, Role, skipped_heartbeats};
 use rivven_types::NodeId;
@@ -20,9 +21,9 @@ const LOG_TARGET: &str = "rivven_cluster::node_watch";
 
 /// Keeps the controller's conclusions in the reports current while this node is the Raft leader. Never returns.
 pub async fn as_controller(peers: &Peers) {
-    let raft = &*peers.raft;
-    let node = raft.started().await;
-    let config = &raft.context.config;
+    let context = &*peers.context;
+    let node = peers.raft.started().await;
+    let config = &context.config;
     let heartbeat = Duration::from_millis(config.heartbeat_interval_ms);
     let timing = Timing::new(heartbeat, &config.election_timeout_ms);
     let status = node.watch();
@@ -65,22 +66,22 @@ async fn end_of_lead(status: &RaftWatch, led: Leadership, grace: Duration) -> Le
 
 /// Checks the other nodes during one term. Never returns.
 async fn detect(peers: &Peers, mut detector: FailureDetector, timing: &Timing) {
-    let raft = &*peers.raft;
-    let node = raft.started().await;
+    let context = &*peers.context;
+    let node = peers.raft.started().await;
     let mut checks = FuturesUnordered::new();
     loop {
         let (now, status, mut ages) = (Instant::now(), node.status(), node.heartbeat_ages());
         let voters = status.voters;
-        let heartbeat = Duration::from_millis(raft.context.config.heartbeat_interval_ms);
+        let heartbeat = Duration::from_millis(context.config.heartbeat_interval_ms);
         let skipped = heartbeat * skipped_heartbeats(voters.len() + status.learners.len());
         for (_, age) in ages.iter_mut().filter(|(member, _)| !voters.contains(member)) {
             *age = age.saturating_sub(skipped);
         }
-        detector.observe(now, &heard(raft, &ages, now));
+        detector.observe(now, &heard(context, &peers.published, &ages, now));
         while let Some(check) = detector.poll_check(now) {
             let voters = voters.clone();
             checks.push(async move {
-                let finding = probe::check(&raft.context, check, &voters, timing).await;
+                let finding = probe::check(context, check, &voters, timing).await;
                 (check.node, finding)
             });
         }
@@ -95,7 +96,7 @@ async fn detect(peers: &Peers, mut detector: FailureDetector, timing: &Timing) {
             Some((checked, finding)) = checks.next() => {
                 tracing::debug!(
                     target: LOG_TARGET,
-                    node_id = raft.context.local.node,
+                    node_id = context.local.node,
                     peer = checked,
                     ?finding,
                     "checked a node that answers no heartbeats"
@@ -109,20 +110,21 @@ async fn detect(peers: &Peers, mut detector: FailureDetector, timing: &Timing) {
 
 /// Last answered heartbeat of every other registered node.
 fn heard(
-    raft: &LocalRaft,
+    context: &Context,
+    published: &Published,
     ages: &BTreeMap<NodeId, Duration>,
     now: Instant,
 ) -> BTreeMap<NodeId, Option<Instant>> {
     let heard = |id| {
         // An age counts from the sending of the heartbeat, so on a long link it is never below the round trip.
-        let age = ages.get(&id)?.saturating_sub(raft.context.round_trip(id) * 3 / 2);
+        let age = ages.get(&id)?.saturating_sub(context.round_trip(id) * 3 / 2);
         now.checked_sub(age)
     };
-    raft.published.read(|state| {
+    published.read(|state| {
         let nodes = state.map().nodes();
         let nodes = nodes.filter(|node| node.status != NodeStatus::Removed);
         let ids = nodes.map(|node| node.registration.node);
-        ids.filter(|id| *id != raft.context.local.node)
+        ids.filter(|id| *id != context.local.node)
             .map(|id| (id, heard(id)))
             .collect()
     })

@@ -103,11 +103,11 @@ struct Survey<'a> {
 
 /// Keeps the conclusions about all nodes current during one term of this node as the controller. Never returns.
 pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
-    let raft = &*peers.raft;
-    let (node, local, begun) = (raft.started().await, raft.context.local.node, Instant::now());
+    let (raft, context, published) = (&peers.raft, &peers.context, &peers.published);
+    let (node, local, begun) = (raft.started().await, context.local.node, Instant::now());
     let mut survey = Survey {
         peers,
-        judge: Judge::new(local, Limits::current(&raft.published), begun),
+        judge: Judge::new(local, Limits::current(published), begun),
         ranking: Ranking::new(local, begun),
         conditions: BTreeMap::new(),
     };
@@ -115,7 +115,7 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
     let mut giving_way = pin!(Fuse::terminated());
     let (mut attempted, mut may_give_way) = (None, false);
     for turn in (0..CONCLUSIONS).cycle() {
-        let (limits, starts) = (Limits::current(&raft.published), registered(raft));
+        let (limits, starts) = (Limits::current(published), registered(published));
         let is_slow = survey.conclude(&node, limits, &starts);
         // A node that is slow from the start of its term was so as a follower too.
         if is_slow && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
@@ -133,7 +133,7 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
             .iter()
             .filter(|start| turn == 0 && start.node != local && !survey.judge.can_wait(start.node));
         answers.extend(others.map(|start| ask(peers, start.node, limits.interval() * 8)));
-        let mut next = pin!(raft.context.pause(MIN_PAUSE.max(limits.interval() / CONCLUSIONS)));
+        let mut next = pin!(context.pause(MIN_PAUSE.max(limits.interval() / CONCLUSIONS)));
         loop {
             tokio::select! {
                 biased;
@@ -152,7 +152,7 @@ impl Survey<'_> {
     /// Draws and publishes the conclusions. Returns whether this node is clearly worse than the others.
     fn conclude(&mut self, node: &RaftNode<ClusterState>, limits: Limits, starts: &[Start]) -> bool {
         let (peers, now, voters) = (self.peers, Instant::now(), node.status().voters);
-        let local = peers.raft.context.local.node;
+        let local = peers.context.local.node;
         self.conditions.retain(|_, (at, _)| now - *at <= limits.renewal);
         self.conditions.insert(local, (now, peers.condition()));
         let are_writes_slow = self.conditions.values().any(|(_, known)| known.are_writes_slow);
@@ -177,14 +177,14 @@ impl Survey<'_> {
     }
 
     fn reason_to_give_way(&self, is_slow: bool) -> Option<Reason> {
-        let (peers, raft) = (self.peers, &self.peers.raft);
+        let (peers, raft, context) = (self.peers, &self.peers.raft, &self.peers.context);
         let is_hung = |(start, fitness): (&Start, &Fitness)| {
-            start.node == raft.context.local.node && *fitness == Fitness::DiskHung
+            start.node == context.local.node && *fitness == Fitness::DiskHung
         };
         if peers.conclusions.borrow().fitness.iter().any(is_hung) {
             return Some(Reason::DiskHung);
         }
-        if raft.context.problems.has(ProblemKind::LinkTooSlow) {
+        if context.problems.has(ProblemKind::LinkTooSlow) {
             return Some(Reason::TooFar);
         }
         let is_behind = |node| {
@@ -215,11 +215,7 @@ async fn ask(
     node: NodeId,
     within: Duration,
 ) -> Option<(NodeId, Instant, (SelfReport, Condition))> {
-    let (transport, asked, ctx) = (
-        &peers.raft.context.transport,
-        Instant::now(),
-        CallCtx::timeout(within),
-    );
+    let (transport, asked, ctx) = (&peers.context.transport, Instant::now(), CallCtx::timeout(within));
     let is_unknown = |error: &CallError| error.code() == "unknown-method";
     let report = match transport
         .call::<AskCondition>(node, &peers.are_writes_slow(), ctx)
@@ -237,18 +233,18 @@ async fn ask(
 
 /// Hands Raft leadership to one of `voters` if that helps. Returns when another attempt is due.
 async fn give_way(peers: &Peers, reason: Reason, voters: Vec<NodeId>) {
-    let raft = &peers.raft;
+    let (context, published) = (&peers.context, &peers.published);
     peers
-        .hand_over_among(voters, raft.context.local.node, reason)
+        .hand_over_among(voters, context.local.node, reason)
         .await
         .run()
         .await;
-    sleep(Limits::current(&raft.published).disk).await;
+    sleep(Limits::current(published).disk).await;
 }
 
 /// Publishes the conclusions, and logs the nodes that have become unfit or slow.
 fn publish(peers: &Peers, fitness: Fitnesses, ranks: BTreeMap<NodeId, Rank>) {
-    let node_id = peers.raft.context.local.node;
+    let node_id = peers.context.local.node;
     peers.conclusions.send_if_modified(|known| {
         for (start, verdict) in &fitness {
             let is_unfit = matches!(verdict, Fitness::LeaseLapsed | Fitness::DiskHung);

@@ -31,7 +31,7 @@ impl Peers {
 
     /// Lasting latency from which a disk is too slow for the timeouts of this node.
     pub fn slow_sync(&self) -> Duration {
-        let lease_ms = self.raft.context.config.election_timeout_ms.end * 5 / 4;
+        let lease_ms = self.context.config.election_timeout_ms.end * 5 / 4;
         Limits::new(lease_ms, lease_ms).slow_sync()
     }
 
@@ -53,7 +53,7 @@ impl Peers {
 
     /// Whether the last renewal is older than a lease.
     pub(crate) fn is_lease_late(&self) -> bool {
-        self.renewals.age() > Some(Limits::current(&self.raft.published).recent())
+        self.renewals.age() > Some(Limits::current(&self.published).recent())
     }
 
     /// Notes that this node has a lease: from now on only [renewals](Self::renewed) of it count, and no rehearsals.
@@ -78,9 +78,9 @@ impl Peers {
 
     /// Message about the disk, if it hangs or refuses writes, or did so in the last seconds.
     pub fn hung_disk(&self) -> Option<String> {
-        let (disk, limit) = (&self.disk, Limits::current(&self.raft.published).disk);
+        let (disk, limit) = (&self.disk, Limits::current(&self.published).disk);
         let (_, slowest) = disk.latency(&self.raft.get()?.log_activity());
-        let dir = self.raft.context.config.data_dir.display();
+        let dir = self.context.config.data_dir.display();
         (slowest >= limit).then(|| match disk.refusal() {
             Some(error) => format!(
                 "the disk of {dir} refuses writes ({error}), so the next write of the log stops this node; repair or \
@@ -100,11 +100,11 @@ impl Peers {
 
     /// Message about a lease that is not renewed, unless another problem of this node explains it.
     pub fn lapsed_lease(&self) -> Option<String> {
-        let limit = Limits::current(&self.raft.published).renewal;
+        let limit = Limits::current(&self.published).renewal;
         let is_lapsed = self.renewals.age().unwrap_or_else(|| self.age()) >= limit + PROBLEM_DELAY;
         // A node names no leader while it has no quorum, or takes no part.
         let leader = self.raft.get().filter(|_| is_lapsed)?.status().leader?;
-        let is_explained = self.hung_disk().is_some() || self.raft.context.abandonment().is_some();
+        let is_explained = self.hung_disk().is_some() || self.context.abandonment().is_some();
         (!is_explained).then(|| {
             format!(
                 "this node has not renewed its lease within {limit:.1?}, so it can lead no partition: it does not get or \

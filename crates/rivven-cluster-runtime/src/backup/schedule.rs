@@ -20,7 +20,8 @@ use tokio::{
 
 use super::names::{BackupName, prefix, surplus};
 use crate::{
-    AuditEntry, AuditOutcome, BackupStatus, ProblemKind, SavedBackup, local_raft::LocalRaft, status::Stage,
+    AuditEntry, AuditOutcome, BackupStatus, ProblemKind, SavedBackup, context::Context,
+    local_raft::LocalRaft, status::Stage,
 };
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -38,18 +39,19 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Makes the backups of this node. Never returns.
 pub async fn run(
     raft: Arc<LocalRaft>,
+    context: Arc<Context>,
     config: BackupConfig,
     published: watch::Sender<Option<BackupStatus>>,
     tasks: TaskGroup,
 ) {
     let node = raft.started().await;
-    let local = &raft.context.local;
+    let local = &context.local;
     let interval = config.interval;
     let directory = Directory {
         path: config.dir,
         prefix: prefix(local.cluster, local.node),
         keep: config.keep,
-        signer: raft.context.identity.clone(),
+        signer: context.identity.clone(),
         tasks,
     };
     // An unreadable directory is reported by the first attempt.
@@ -59,7 +61,7 @@ pub async fn run(
     };
     let mut next = Next::after(status.last.as_ref(), interval);
     published.send_replace(Some(status.clone()));
-    let is_serving = || raft.context.stage() == Stage::Up && node.status().leader.is_some();
+    let is_serving = || context.stage() == Stage::Up && node.status().leader.is_some();
     while !is_serving() {
         sleep(CHECK_INTERVAL).await;
     }
@@ -89,7 +91,7 @@ pub async fn run(
                 );
                 let file = saved.file.display().to_string();
                 let audited = AuditEntry::new("backup.save", file, AuditOutcome::Done);
-                raft.context.audit.record(audited);
+                context.audit.record(audited);
                 next = Next::after(Some(&saved), interval);
                 status.last = Some(saved);
                 directory.delete_surplus(name).await.err()
@@ -99,9 +101,7 @@ pub async fn run(
                 Some(format!("it failed, and is repeated every minute: {cause}"))
             }
         };
-        raft.context
-            .problems
-            .note(ProblemKind::BackupFailed, problem(&status));
+        context.problems.note(ProblemKind::BackupFailed, problem(&status));
     }
 }
 

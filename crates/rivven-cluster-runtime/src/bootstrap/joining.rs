@@ -2,7 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_state::{machine::ClusterState, published::Published};
+use rivven_partition::NodeStatus;
 use rivven_raft::{JoinAs, JoinRequest, MemberError, MemberRefusal, RaftNode, ask_to_join};
 use rivven_types::{Backoff, NodeId};
 use tokio::time::sleep;
@@ -12,7 +13,6 @@ use crate::{
     catalogue::problems::Problems,
     context::{Context, OBSERVE_INTERVAL},
     founding::Founding,
-    local_raft::LocalRaft,
     status::Stage,
 };
 
@@ -63,8 +63,7 @@ pub(crate) async fn join(context: &Context, contacts: Vec<(NodeId, Founding)>) -
 ///
 /// A drained follower has the leadership priority 0, so that a leader with a lower priority than the configured one does
 /// not transfer leadership to it. So has a follower that is too far from a quorum.
-pub async fn announce(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
-    let context = &local.context;
+pub async fn announce(context: &Context, published: &Published, raft: &RaftNode<ClusterState>) {
     let mut backoff = RETRY;
     let mut told = None;
     loop {
@@ -77,7 +76,8 @@ pub async fn announce(local: &LocalRaft, raft: &RaftNode<ClusterState>) {
         }
         let mut request = request(context).await;
         let is_far = context.problems.has(ProblemKind::LinkTooSlow);
-        let is_drained = local.is_draining() && context.stage() == Stage::Up;
+        let own_status = published.own_node(&context.local, |node| node.status);
+        let is_drained = own_status == Some(NodeStatus::Draining) && context.stage() == Stage::Up;
         // A leader chooses its successor itself, by the links. If all are slow or cut there is none, and leadership stays.
         if (is_far || is_drained) && status.leader != Some(request.node) {
             request.priority = 0;

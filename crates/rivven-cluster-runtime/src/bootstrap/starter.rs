@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_raft::{NodeDir, RaftConfig, RaftNode};
 use rivven_transport::Router;
 use rivven_transport_rpc::internal::lock;
 
-use crate::{StartError, founding::Founding, local_raft::LocalRaft};
+use crate::{StartError, context::Context, founding::Founding, local_raft::LocalRaft};
 
 /// Maximum number of founders passed to Raft, besides this node. They matter only until the membership is known. A node
 /// that joins is not among them, and would exceed the limit if the maximum number of nodes had founded the cluster.
@@ -17,15 +17,25 @@ const MAX_CONTACTS: usize = 14;
 #[derive(Debug)]
 pub struct RaftStarter {
     pub(super) raft: Arc<LocalRaft>,
+    pub(super) context: Arc<Context>,
+    published: Arc<Published>,
     router: Router,
     dir: Mutex<Option<NodeDir>>,
 }
 
 impl RaftStarter {
-    /// Prepares the start of the node behind `raft`.
-    pub fn new(raft: &Arc<LocalRaft>, router: &Router, dir: NodeDir) -> Self {
+    /// Prepares the start of the node behind `raft`, which applies its log to `published`.
+    pub fn new(
+        raft: &Arc<LocalRaft>,
+        context: &Arc<Context>,
+        published: &Arc<Published>,
+        router: &Router,
+        dir: NodeDir,
+    ) -> Self {
         Self {
             raft: Arc::clone(raft),
+            context: Arc::clone(context),
+            published: Arc::clone(published),
             router: router.clone(),
             dir: Mutex::new(Some(dir)),
         }
@@ -36,7 +46,7 @@ impl RaftStarter {
     /// # Errors
     /// Raft cannot open its data or refuses its settings.
     pub async fn start(&self, founding: &Founding) -> Result<RaftNode<ClusterState>, StartError> {
-        let (config, local) = (&self.raft.context.config, &self.raft.context.local);
+        let (config, local) = (&self.context.config, &self.context.local);
         let peers = founding
             .founders
             .keys()
@@ -56,8 +66,8 @@ impl RaftStarter {
             .voter_replace_after(members.voter_replace_after)
             .priority_hold(members.priority_hold)
             .replace(members.replace)
-            .transport(self.raft.context.transport.clone(), self.router.clone())
-            .state_machine(ClusterState::new(Arc::clone(&self.raft.published)));
+            .transport(self.context.transport.clone(), self.router.clone())
+            .state_machine(ClusterState::new(Arc::clone(&self.published)));
         if let Some(dir) = self.take_dir() {
             builder = builder.data_dir(dir);
         }
@@ -70,7 +80,7 @@ impl RaftStarter {
         if let Some(rate) = config.max_snapshot_rate {
             builder = builder.max_snapshot_rate(rate);
         }
-        if let Some(machine) = &self.raft.context.machine {
+        if let Some(machine) = &self.context.machine {
             builder = builder
                 .simulated_disk(&machine.log)
                 .tasks(machine.tasks.child())
@@ -78,7 +88,7 @@ impl RaftStarter {
                 .clock_percent(machine.clock_percent);
         }
         let node = builder.start().await?;
-        node.observe_commands(Arc::new(self.raft.context.audit.clone()));
+        node.observe_commands(Arc::new(self.context.audit.clone()));
         self.raft.set(node.clone());
         Ok(node)
     }

@@ -6,21 +6,21 @@ use crate::running::{Operation, Running};
 
 /// Writes through this node that have no result yet.
 #[derive(Debug, Default)]
-pub struct RunningWrites {
+pub(super) struct RunningWrites {
     running: Running,
     closed: AtomicBool,
 }
 
 impl RunningWrites {
     /// Registers a write until the result is dropped. `None` once no more are accepted.
-    pub(crate) fn begin(&self) -> Option<Operation<'_>> {
+    pub(super) fn begin(&self) -> Option<Operation<'_>> {
         // Registered first, so that `close` waits for every write that finds it open.
         let write = self.running.begin();
         (!self.closed.load(Ordering::SeqCst)).then_some(write)
     }
 
     /// Accepts no more writes, and waits until the others have ended.
-    pub async fn close(&self) {
+    pub(super) async fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
         self.running.ended().await;
     }

@@ -1,13 +1,13 @@
 //! Raft membership: its current state, and changes by an operator.
 
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_raft::{
     MemberChange, MemberChanged, MemberError, MemberOptions, MembershipPlan, MembershipView, Outcome,
     RaftNode,
 };
 use rivven_types::NodeId;
 
-use crate::local_raft::LocalRaft;
+use crate::{context::Context, local_raft::LocalRaft};
 
 /// Failure to read or change the membership. [`MembershipError::outcome`] tells whether anything was changed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -72,6 +72,8 @@ pub async fn membership(raft: &LocalRaft) -> Result<MembershipView, MembershipEr
 /// The node is not ready, the leader refuses the change, or it would lose the last replica of a partition.
 pub async fn plan_membership(
     raft: &LocalRaft,
+    context: &Context,
+    published: &Published,
     change: Option<MemberChange>,
     force: Option<String>,
 ) -> Result<MembershipPlan, MembershipError> {
@@ -79,7 +81,7 @@ pub async fn plan_membership(
     let forced = force.is_some();
     // Refusals of the Raft group come first, since forcing does not override all of them.
     let plan = node.plan_membership(change, force).await?;
-    check_replicas(raft, change, forced).await?;
+    check_replicas(context, published, change, forced).await?;
     Ok(plan)
 }
 
@@ -89,11 +91,13 @@ pub async fn plan_membership(
 /// The node is not ready, the leader refuses the change, or it would lose the last replica of a partition.
 pub async fn change_membership(
     raft: &LocalRaft,
+    context: &Context,
+    published: &Published,
     change: MemberChange,
     options: MemberOptions,
 ) -> Result<MemberChanged, MembershipError> {
     let node = founded(raft)?;
-    check_replicas(raft, Some(change), options.force.is_some()).await?;
+    check_replicas(context, published, Some(change), options.force.is_some()).await?;
     Ok(node.change_membership(change, options).await?)
 }
 
@@ -104,7 +108,8 @@ fn founded(raft: &LocalRaft) -> Result<&RaftNode<ClusterState>, MembershipError>
 
 /// Refuses to remove the only in-sync replica of a partition unless the change is forced.
 async fn check_replicas(
-    raft: &LocalRaft,
+    context: &Context,
+    published: &Published,
     change: Option<MemberChange>,
     forced: bool,
 ) -> Result<(), MembershipError> {
@@ -112,14 +117,14 @@ async fn check_replicas(
     else {
         return Ok(());
     };
-    let map = raft.published.read(|state| state.map().clone());
+    let map = published.read(|state| state.map().clone());
     let count = move || {
         let partitions = map.topics().flat_map(|topic| topic.partitions());
         partitions
             .filter(|partition| partition.is_last_copy(node))
             .count()
     };
-    let partitions = raft.scan(count).await;
+    let partitions = context.scan(published, count).await;
     if partitions == 0 {
         return Ok(());
     }

@@ -11,6 +11,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::join_all};
 use rivven_cluster_client::client::founding::{FoundingAnswer, not_sent, serve_founding};
+use rivven_cluster_state::published::Published;
 use rivven_raft::Consistency;
 use rivven_transport::{
     CallCtx, CallError, Caller, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,
@@ -23,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     ProblemKind,
+    context::Context,
     founding::{
         Founders, FoundingId, Introduce, MAX_MESSAGE, Starts, View,
         rival::{History, Summary},
@@ -78,8 +80,10 @@ struct Greeting {
 pub struct PeerCheck {
     founders: Arc<Founders>,
     starts: Arc<Starts>,
-    /// Weak, since the node owns the router that holds this check.
+    /// Weak, like the next two, since the node owns the router that holds this check.
     raft: OnceLock<Weak<LocalRaft>>,
+    context: OnceLock<Weak<Context>>,
+    published: OnceLock<Weak<Published>>,
     /// Founding of the latest greeted start of each node with a certificate.
     greeted: Mutex<BTreeMap<NodeId, (PeerIdentity, FoundingId)>>,
 }
@@ -92,6 +96,8 @@ impl PeerCheck {
             founders: Arc::clone(founders),
             starts: Arc::clone(starts),
             raft: OnceLock::new(),
+            context: OnceLock::new(),
+            published: OnceLock::new(),
             greeted: Mutex::default(),
         });
         let greeted = Arc::clone(&check);
@@ -119,7 +125,9 @@ impl PeerCheck {
     }
 
     /// Sets the node whose state the greetings describe.
-    pub fn describe(&self, raft: &Arc<LocalRaft>) {
+    pub fn describe(&self, raft: &Arc<LocalRaft>, context: &Arc<Context>, published: &Arc<Published>) {
+        let _ = self.context.set(Arc::downgrade(context));
+        let _ = self.published.set(Arc::downgrade(published));
         let _ = self.raft.set(Arc::downgrade(raft));
     }
 
@@ -141,10 +149,10 @@ impl PeerCheck {
             .greet(transport, node, Instant::now() + TIMEOUT)
             .await
             .ok()??;
-        let raft = self.raft()?;
+        let raft = upgrade(&self.raft)?;
         let mine = History {
             id: self.founders.accepted()?.id,
-            summary: summary(&raft),
+            summary: self.summary(),
         };
         let comparison = self.founders.compare_histories(mine, node, theirs)?;
         // The rival may reach no other member, and only the leader can refuse all writes.
@@ -155,12 +163,21 @@ impl PeerCheck {
             .ok()
     }
 
-    fn raft(&self) -> Option<Arc<LocalRaft>> {
-        self.raft.get()?.upgrade()
+    fn summary(&self) -> Option<Summary> {
+        let status = upgrade(&self.raft)?.get()?.status();
+        Some(Summary {
+            members: (status.voters.len() + status.learners.len()) as u64,
+            // After a start, a node names the leader of its stored vote before it has heard of it.
+            has_leader: status
+                .leader
+                .is_some_and(|leader| leader == self.founders.local.node || self.starts.is_recorded()),
+            entries: status.last_log_index.unwrap_or(0),
+            keys: upgrade(&self.published)?.kv_use().keys,
+        })
     }
 
     fn tell_client(&self) -> Option<FoundingAnswer> {
-        let (founding, raft) = (self.founders.accepted()?, self.raft());
+        let (founding, raft) = (self.founders.accepted()?, upgrade(&self.raft));
         let has_leader = raft.and_then(|raft| raft.get()?.status().leader).is_some();
         Some(FoundingAnswer {
             id: founding.id.0,
@@ -286,19 +303,19 @@ impl PeerCheck {
     fn answer(&self, peer: PeerIdentity, theirs: &Greeting) -> Greeting {
         let mut mine = self.greeting(peer.node);
         if self.learn(peer, theirs) != self.founders.accepted().map(|founding| founding.id) {
-            mine.summary = self.raft().and_then(|raft| summary(&raft));
+            mine.summary = self.summary();
         }
         mine
     }
 
     fn greeting(&self, peer: NodeId) -> Greeting {
-        let (local, raft) = (&self.founders.local, self.raft());
+        let (local, raft) = (&self.founders.local, upgrade(&self.raft));
         Greeting {
             instance: local.instance,
             boot_epoch: local.boot_epoch,
             view: self.founders.view(),
             is_started: raft.as_ref().is_some_and(|raft| raft.get().is_some()),
-            registered: raft.and_then(|raft| registered(&raft, peer)),
+            registered: upgrade(&self.published).and_then(|published| registered(&published, peer)),
             summary: None,
         }
     }
@@ -309,8 +326,8 @@ impl PeerCheck {
         if let (View::Accepted(mine), View::Accepted(founding)) = (&mine, &theirs.view) {
             if mine.id == founding.id {
                 self.starts.compare(theirs.registered);
-            } else if let Some(raft) = self.raft().filter(|_| mine.is_rival_of(founding)) {
-                raft.context.swim.ignore(peer.node, peer.instance);
+            } else if let Some(context) = upgrade(&self.context).filter(|_| mine.is_rival_of(founding)) {
+                context.swim.ignore(peer.node, peer.instance);
             }
         }
         // Last, because it makes the node review whether it serves.
@@ -352,29 +369,16 @@ async fn introduce(
     })
 }
 
-fn registered(raft: &LocalRaft, node: NodeId) -> Option<(InstanceId, BootEpoch)> {
-    raft.published.read(|state| {
+fn registered(published: &Published, node: NodeId) -> Option<(InstanceId, BootEpoch)> {
+    published.read(|state| {
         let registration = &state.map().node(node)?.registration;
         Some((registration.instance, registration.boot_epoch))
     })
 }
 
-fn summary(raft: &LocalRaft) -> Option<Summary> {
-    let status = raft.get()?.status();
-    Some(Summary {
-        members: (status.voters.len() + status.learners.len()) as u64,
-        // After a start, a node names the leader of its stored vote before it has heard of it.
-        has_leader: status
-            .leader
-            .is_some_and(|leader| leader == raft.context.local.node || raft.context.starts.is_recorded()),
-        entries: status.last_log_index.unwrap_or(0),
-        keys: raft.published.kv_use().keys,
-    })
-}
-
 /// Whether this start may register in the partition map: it has caught up, and knows every start that is registered.
-pub async fn may_register(raft: &LocalRaft) -> bool {
-    let starts = &raft.context.starts;
+pub async fn may_register(raft: &LocalRaft, context: &Context, published: &Published) -> bool {
+    let starts = &context.starts;
     if starts.is_recorded() {
         return true;
     }
@@ -382,9 +386,13 @@ pub async fn may_register(raft: &LocalRaft) -> bool {
         .read(Consistency::Linearizable, TIMEOUT, |_| ())
         .await
         .is_ok();
-    if starts.compare(registered(raft, raft.context.local.node)) {
-        raft.context.founders.compared.notify_one();
+    if starts.compare(registered(published, context.local.node)) {
+        context.founders.compared.notify_one();
         return false;
     }
     is_current && starts.record().await
+}
+
+fn upgrade<T>(part: &OnceLock<Weak<T>>) -> Option<Arc<T>> {
+    part.get()?.upgrade()
 }

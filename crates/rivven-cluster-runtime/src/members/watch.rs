@@ -8,9 +8,10 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster_client::Refusal;
+use rivven_cluster_state::published::Published;
 use rivven_raft::{RaftNode, internal::ClusterHooks as _};
 use rivven_swim::{MemberEvent, MemberState, MemberView};
-use rivven_transport::{LocalIdentity, PeerStatus};
+use rivven_transport::{LocalIdentity, PeerStatus, Transport};
 use rivven_types::{Backoff, InstanceId, NodeId, PeerAddr};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 
@@ -36,16 +37,11 @@ const PREDECESSOR_LIFE: Duration = Duration::from_secs(30);
 const COMPARE_INTERVALS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
 /// Follows the registered nodes and the membership. Never returns.
-pub async fn run(raft: &LocalRaft) {
+pub async fn run(raft: &LocalRaft, context: &Context, published: &Published) {
     let mut dialled = BTreeMap::new();
     loop {
-        follow_addresses(raft, &mut dialled);
-        let Context {
-            local,
-            swim,
-            transport,
-            ..
-        } = &raft.context;
+        follow_addresses(context, published, &mut dialled);
+        let (local, swim, transport) = (&context.local, &context.swim, &context.transport);
         let others = swim
             .members()
             .into_iter()
@@ -56,30 +52,29 @@ pub async fn run(raft: &LocalRaft) {
                 swim.hint(member.node);
             }
             // The id of a removed member can be used again with another disk.
-            if raft.is_shut_out(member.node, member.instance) || is_displacing(raft, &member) {
+            if raft.is_shut_out(member.node, member.instance) || is_displacing(transport, published, &member)
+            {
                 swim.forget(member.node, member.instance);
             }
         }
-        raft.context.pause(TICK).await;
+        context.pause(TICK).await;
     }
 }
 
 /// Whether gossip has `member` in the place of the registered node that this one is connected with, for example from the
 /// gossip of another cluster.
-fn is_displacing(raft: &LocalRaft, member: &MemberView) -> bool {
-    let (transport, node) = (&raft.context.transport, member.node);
-    let registered = raft
-        .published
-        .read(|state| Some(state.map().node(node)?.registration.instance));
+fn is_displacing(transport: &Transport, published: &Published, member: &MemberView) -> bool {
+    let node = member.node;
+    let registered = published.read(|state| Some(state.map().node(node)?.registration.instance));
     registered.is_some_and(|registered| registered != member.instance)
         && transport.status(node) == PeerStatus::Up
         && transport.peer(node).map(|peer| peer.instance) == registered
 }
 
 /// Updates the transport with the addresses of registered nodes, so that a node that moved is found again.
-fn follow_addresses(raft: &LocalRaft, dialled: &mut BTreeMap<NodeId, PeerAddr>) {
-    let Context { local, transport, .. } = &raft.context;
-    raft.published.read(|state| {
+fn follow_addresses(context: &Context, published: &Published, dialled: &mut BTreeMap<NodeId, PeerAddr>) {
+    let Context { local, transport, .. } = context;
+    published.read(|state| {
         for node in state.map().nodes() {
             let (id, addr) = (node.registration.node, &node.registration.addrs.quic);
             if id != local.node && dialled.get(&id) != Some(addr) {
@@ -91,7 +86,7 @@ fn follow_addresses(raft: &LocalRaft, dialled: &mut BTreeMap<NodeId, PeerAddr>) 
 }
 
 /// Converts gossip that concerns this node into problems. Ends with gossip.
-pub async fn watch_gossip(raft: Arc<LocalRaft>) {
+pub async fn watch_gossip(raft: Arc<LocalRaft>, context: Arc<Context>) {
     let Context {
         local,
         swim,
@@ -99,7 +94,7 @@ pub async fn watch_gossip(raft: Arc<LocalRaft>) {
         founders,
         starts,
         ..
-    } = &raft.context;
+    } = &*context;
     let (mut events, started) = (swim.events(), Instant::now());
     let mut tick = ticker(CONFLICT_INTERVAL);
     // Another data directory that gossip reports under this node's id, and the time of the latest report.
@@ -118,8 +113,8 @@ pub async fn watch_gossip(raft: Arc<LocalRaft>) {
                 duplicate.take_if(|(_, at)| founders.had_rival_since(*at));
                 let other = duplicate.filter(|_| !problems.explains(ProblemKind::DuplicateNodeId));
                 problems.note(ProblemKind::DuplicateNodeId, other.map(|(other, _)| duplicate_id(local, other)));
-                problems.note(ProblemKind::RingDiffers, other_ring(&raft.context));
-                problems.note(ProblemKind::TooManyClients, raft.context.transport.network().client_limit_reached());
+                problems.note(ProblemKind::RingDiffers, other_ring(&context));
+                problems.note(ProblemKind::TooManyClients, context.transport.network().client_limit_reached());
                 continue;
             }
         };
@@ -175,14 +170,17 @@ fn other_ring(context: &Context) -> Option<String> {
 
 /// Compares the founding with that of the other nodes, so that both detect two clusters under one certificate
 /// authority. Makes this node refuse requests while its history must not be continued. Never returns.
-pub async fn compare_foundings(raft: &LocalRaft) {
-    tokio::join!(introduce_regularly(raft), refuse_while_abandoned(raft));
+pub async fn compare_foundings(raft: &LocalRaft, context: &Context, published: &Published) {
+    tokio::join!(
+        introduce_regularly(raft, context, published),
+        refuse_while_abandoned(raft, context)
+    );
 }
 
-async fn refuse_while_abandoned(raft: &LocalRaft) {
-    let (node, founders) = (raft.started().await, &raft.context.founders);
+async fn refuse_while_abandoned(raft: &LocalRaft, context: &Context) {
+    let (node, founders) = (raft.started().await, &context.founders);
     loop {
-        let refusal = refusal(&raft.context);
+        let refusal = refusal(context);
         let may_end = refusal.is_some();
         node.set_abandoned(refusal.clone());
         founders
@@ -212,17 +210,12 @@ fn refusal(Context { founders, starts, .. }: &Context) -> Option<Refusal> {
 }
 
 /// In a large cluster only the leader calls all nodes, and the others call the voters.
-async fn introduce_regularly(raft: &LocalRaft) {
-    let Context {
-        local,
-        founders,
-        transport,
-        ..
-    } = &raft.context;
+async fn introduce_regularly(raft: &LocalRaft, context: &Context, published: &Published) {
+    let (local, founders, transport) = (&context.local, &context.founders, &context.transport);
     let mut intervals = COMPARE_INTERVALS;
     loop {
         let next = Instant::now() + intervals.advance();
-        let mut nodes: BTreeSet<NodeId> = raft.published.read(|state| {
+        let mut nodes: BTreeSet<NodeId> = published.read(|state| {
             let nodes = state.map().nodes().map(|node| node.registration.node);
             nodes.filter(|node| *node != local.node).collect()
         });

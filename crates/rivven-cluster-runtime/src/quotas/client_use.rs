@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster_client::ReadError;
-use rivven_cluster_state::machine::kv_quotas;
+use rivven_cluster_state::{machine::kv_quotas, published::Published};
 use rivven_raft::{Consistency, RaftNode};
 
 use super::{quotas, total};
@@ -34,7 +34,7 @@ pub fn limits_clients(raft: &LocalRaft) -> bool {
 ///
 /// # Errors
 /// The node does not run, or cannot read with the required consistency in time.
-pub async fn client_use(raft: &LocalRaft) -> Result<ClientUse, ReadError> {
+pub async fn client_use(raft: &LocalRaft, published: &Published) -> Result<ClientUse, ReadError> {
     let running = raft.running().map_err(|cause| ReadError::NotReady { cause })?;
     let sessions = running.client_sessions().await;
     let read = raft.read(Consistency::Stale, READ_TIMEOUT, |state| {
@@ -47,11 +47,11 @@ pub async fn client_use(raft: &LocalRaft) -> Result<ClientUse, ReadError> {
     for (client, open) in sessions {
         clients.entry(client).or_default().sessions = open as u64;
     }
-    let quotas = quotas(raft);
+    let quotas = quotas(published);
     let quota = Resources::new(quotas.client_sessions, &kv_quotas(&quotas).client);
     Ok(ClientUse {
         clients,
         quota,
-        total: total(raft),
+        total: total(raft, published),
     })
 }

@@ -9,6 +9,7 @@ use rivven_cluster_state::{
     machine::ClusterState,
     memory::{MemoryCommand, MemoryLimit, MemoryLimits, needed},
     op::Op,
+    published::Published,
 };
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode, RaftStatus};
 use rivven_transport_rpc::internal::lock;
@@ -17,7 +18,7 @@ use tokio::time::sleep;
 
 use self::probe::{Memory, Source};
 use super::NEARLY_FULL_PERCENT;
-use crate::{ProblemKind, local_raft::LocalRaft};
+use crate::{ProblemKind, context::Context, local_raft::LocalRaft};
 
 pub use self::release::release;
 
@@ -37,16 +38,17 @@ pub struct MemoryWatch(Mutex<Option<Memory>>);
 
 impl MemoryWatch {
     /// Records the limit whenever the replicated one differs, and raises `memory-nearly-full`. Never returns.
-    pub async fn run(&self, raft: &LocalRaft, node: &RaftNode<ClusterState>) {
+    pub async fn run(&self, raft: &LocalRaft, context: &Context, published: &Published) {
+        let node = &raft.started().await;
         let mut retry = FIRST_RETRY;
         loop {
-            let memory = match &raft.context.machine {
+            let memory = match &context.machine {
                 Some(machine) => machine.memory.map(|bytes| Memory::new(bytes, Source::Machine)),
                 None => probe::read(Path::new("/")),
             };
             *lock(&self.0) = memory;
-            self.review(raft);
-            if record(raft, node, memory.map(Memory::limit)).await {
+            self.review(context, published);
+            if record(raft, published, node, memory.map(Memory::limit)).await {
                 sleep(INTERVAL).await;
             } else {
                 sleep(retry).await;
@@ -56,19 +58,22 @@ impl MemoryWatch {
     }
 
     /// Raises or clears `memory-nearly-full` for the current state. Reads no file.
-    pub fn review(&self, raft: &LocalRaft) {
-        let state = raft
-            .published
-            .read(|state| needed(&raft.published.kv_use(), state.map()));
-        let problem = lock(&self.0).and_then(|memory| problem(raft.context.local.node, &memory, state));
-        raft.context.problems.note(ProblemKind::MemoryNearlyFull, problem);
+    pub fn review(&self, context: &Context, published: &Published) {
+        let state = published.read(|state| needed(&published.kv_use(), state.map()));
+        let problem = lock(&self.0).and_then(|memory| problem(context.local.node, &memory, state));
+        context.problems.note(ProblemKind::MemoryNearlyFull, problem);
     }
 }
 
 /// Proposes the changes that this node is responsible for. Returns `false` if some may be left.
-async fn record(raft: &LocalRaft, node: &RaftNode<ClusterState>, own: Option<MemoryLimit>) -> bool {
+async fn record(
+    raft: &LocalRaft,
+    published: &Published,
+    node: &RaftNode<ClusterState>,
+    own: Option<MemoryLimit>,
+) -> bool {
     let status = node.status();
-    let commands = changes(&raft.published.memory(), &status, own.as_ref());
+    let commands = changes(&published.memory(), &status, own.as_ref());
     if commands.is_empty() {
         // A node that joins becomes a voter soon, or never.
         return own.is_none() || status.voters.contains(&status.node_id);

@@ -14,7 +14,7 @@ use rivven_transport::{
     identity::{Access, ApiSecret},
     join::IssuedToken,
 };
-use rivven_types::NodeId;
+use rivven_types::{ClusterId, NodeId};
 
 use crate::Cluster;
 
@@ -30,7 +30,7 @@ impl Cluster {
     /// # Errors
     /// This node has not started, or has stopped.
     pub async fn client_use(&self) -> Result<ClientUse, ReadError> {
-        quotas::client_use(self.raft()).await
+        quotas::client_use(self.raft(), &self.0.published).await
     }
 
     /// Counts `bytes` that your own server sends to `client` against its `client-requests-per-second` on this node.
@@ -45,7 +45,7 @@ impl Cluster {
     ///
     /// An error with the code `unknown-method` means that the member runs an earlier release.
     pub async fn trust(&self) -> BTreeMap<NodeId, Result<MemberTrust, CallError>> {
-        authorities::change::trust(self.raft()).await
+        authorities::change::trust(self.raft(), &self.0.context).await
     }
 
     /// Changes the authorities that `node` trusts, and its certificate. The changes come from
@@ -56,7 +56,7 @@ impl Cluster {
     /// # Errors
     /// [`CallError`]; the code of a rejection is that of an [`IdentityError`](crate::identity::IdentityError).
     pub async fn change_trust(&self, node: NodeId, change: &TrustChange) -> Result<(), CallError> {
-        authorities::change::change_trust(self.raft(), node, change).await
+        authorities::change::change_trust(&self.0.context.transport, node, change).await
     }
 
     /// Join tokens that have not expired, whether or not they were used. Those that an issuer created before the
@@ -91,7 +91,7 @@ impl Cluster {
         access: Access,
         life: Duration,
     ) -> Result<(ApiSecret, ApiToken), ApiTokenError> {
-        api_tokens::create_api_token(self.raft(), name, access, life).await
+        api_tokens::create_api_token(self.raft(), self.cluster_id(), name, access, life).await
     }
 
     /// Revokes a token. Every node refuses it as soon as it has applied the change.
@@ -105,18 +105,23 @@ impl Cluster {
     /// API tokens that this node knows, sorted by name. Expired ones stay in the list until it is full.
     #[must_use]
     pub fn api_tokens(&self) -> Vec<ApiToken> {
-        api_tokens::api_tokens(self.raft())
+        api_tokens::api_tokens(&self.0.published, self.cluster_id())
     }
 
     /// Finds the holder of a presented token in the state that this node has applied, and records the day of its use.
     #[must_use]
     pub fn check_api_token(&self, presented: &ApiSecret) -> PresentedToken {
-        api_tokens::check_api_token(self.raft(), &self.0.token_uses, presented)
+        api_tokens::check_api_token(
+            &self.0.published,
+            self.cluster_id(),
+            &self.0.token_uses,
+            presented,
+        )
     }
 
     /// Waits until this node refuses a token: it is revoked or has expired.
     pub fn api_token_ended(&self, presented: &ApiSecret) -> impl Future<Output = ()> + Send + use<> {
-        api_tokens::api_token_ended(self.raft(), presented)
+        api_tokens::api_token_ended(&self.0.published, self.cluster_id(), presented)
     }
 
     /// Revokes certificates: every member closes their connections at once and refuses new ones. Returns the number
@@ -128,7 +133,7 @@ impl Cluster {
     /// # Errors
     /// [`RevokeError`].
     pub async fn revoke(&self, revoke: Revoke, reason: impl Into<String>) -> Result<u64, RevokeError> {
-        revocation::revoke(self.raft(), revoke, reason).await
+        revocation::revoke(self.raft(), &self.0.published, revoke, reason).await
     }
 
     /// Revokes all certificates of a removed node, whether it was a full member or an observer.
@@ -136,7 +141,7 @@ impl Cluster {
     /// # Errors
     /// [`RevokeError`]. A repetition is harmless.
     pub async fn revoke_removed(&self, node: NodeId, reason: impl Into<String>) -> Result<(), RevokeError> {
-        revocation::revoke_removed(self.raft(), node, reason).await
+        revocation::revoke_removed(self.raft(), &self.0.published, node, reason).await
     }
 
     /// Checks that [`Self::revoke_removed`] would succeed for `node`, for a caller that removes the node first.
@@ -144,7 +149,7 @@ impl Cluster {
     /// # Errors
     /// [`RevokeRefusal::Full`](crate::RevokeRefusal::Full), or the feature level is too low.
     pub async fn check_revoke_removed(&self, node: NodeId) -> Result<(), RevokeError> {
-        revocation::check_revoke_removed(self.raft(), node).await
+        revocation::check_revoke_removed(self.raft(), &self.0.published, node).await
     }
 
     /// Deletes a revocation, so that its certificates are accepted again.
@@ -159,6 +164,10 @@ impl Cluster {
     /// missing.
     #[must_use]
     pub fn certificates(&self) -> Certificates {
-        revocation::certificates(self.raft())
+        revocation::certificates(&self.0.context, &self.0.published)
+    }
+
+    fn cluster_id(&self) -> ClusterId {
+        self.0.context.local.cluster
     }
 }

@@ -68,7 +68,7 @@ impl Cluster {
         let unread = |error: std::io::Error| BackupError::NotReady {
             cause: format!("its snapshot cannot be read: {error}; ask another node"),
         };
-        let signer = self.raft().context.identity.current();
+        let signer = self.0.context.identity.current();
         backup.signed_by(&signer).await.map_err(unread)
     }
 

@@ -48,7 +48,7 @@ impl WeakCluster {
         };
         for kind in [ProblemKind::PlaneImpaired, ProblemKind::PlaneCannotServe] {
             let message = (kind.state() == state).then(|| message.to_owned());
-            cluster.0.raft.context.problems.note(kind, message);
+            cluster.0.context.problems.note(kind, message);
         }
     }
 
@@ -56,7 +56,7 @@ impl WeakCluster {
     /// that. `message` should name the data, and how to bring it back or drop it.
     pub fn set_data_set_aside(&self, message: Option<&str>) {
         if let Some(cluster) = self.upgrade() {
-            let problems = &cluster.0.raft.context.problems;
+            let problems = &cluster.0.context.problems;
             problems.note(ProblemKind::DataSetAside, message.map(str::to_owned));
         }
     }

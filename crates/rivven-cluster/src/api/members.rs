@@ -32,7 +32,7 @@ impl Cluster {
         change: Option<MemberChange>,
         force: Option<String>,
     ) -> Result<MembershipPlan, MembershipError> {
-        members::plan_membership(self.raft(), change, force).await
+        members::plan_membership(self.raft(), &self.0.context, &self.0.published, change, force).await
     }
 
     /// Changes the membership. The Raft leader carries the change out step by step.
@@ -55,11 +55,12 @@ impl Cluster {
                 .await
                 .is_ok()
         {
-            let (parts, partitions) = ((&**self.raft(), &*self.0.peers), self.partitions());
-            let is_drained = Box::pin(drain::before_removal(parts, &partitions, node)).await;
+            let (drainer, partitions) = (self.0.drainer(), self.partitions());
+            let is_drained = Box::pin(drainer.before_removal(&partitions, node)).await;
             drained = is_drained.then_some(node);
         }
-        let changed = members::change_membership(self.raft(), change, options).await;
+        let (context, published) = (&self.0.context, &self.0.published);
+        let changed = members::change_membership(self.raft(), context, published, change, options).await;
         if let (Some(node), Err(error)) = (drained, &changed)
             && error.outcome() == Outcome::NotDone
         {
@@ -85,14 +86,8 @@ impl Cluster {
     /// [`WriteError`]: the node does not exist, or no quorum answered.
     pub async fn drain(&self, node: NodeId, wait: Duration) -> Result<DrainStatus, WriteError> {
         let survey = || cluster_health::impaired(&self.0.monitor, &self.0.reporter);
-        drain::drain(
-            (self.raft(), &self.0.peers),
-            &self.partitions(),
-            node,
-            wait,
-            survey,
-        )
-        .await
+        let (drainer, partitions) = (self.0.drainer(), self.partitions());
+        drainer.drain(&partitions, node, wait, survey).await
     }
 
     /// Lets a drained node lead again. The controller moves leaders back over time. Works on any node; does nothing if

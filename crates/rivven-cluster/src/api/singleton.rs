@@ -62,13 +62,14 @@ impl Cluster {
             let job = Arc::clone(&job);
             Box::pin(async move { job(run).await })
         });
-        singleton::offer(
-            self.raft(),
-            self.kv(),
-            &self.0.jobs,
-            &self.0.tasks,
-            name.into(),
-            job,
-        )
+        let host = singleton::JobHost {
+            raft: Arc::clone(&self.0.raft),
+            context: Arc::clone(&self.0.context),
+            published: Arc::clone(&self.0.published),
+            kv: self.kv(),
+            jobs: Arc::clone(&self.0.jobs),
+            tasks: self.0.tasks.clone(),
+        };
+        singleton::offer(host, name.into(), job)
     }
 }

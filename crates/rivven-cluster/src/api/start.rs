@@ -42,7 +42,7 @@ impl Cluster {
         let node = LocalNode::start(config, plane_kind, erased).await?;
         let cluster = Self(Arc::new(node));
         let (node, node_id) = (&cluster.0, cluster.node_id());
-        let observed = simulation::observed(&node.raft.context.config.data_dir);
+        let observed = simulation::observed(&node.context.config.data_dir);
         if let Some(observed) = &observed {
             observed.started(cluster.downgrade());
         }

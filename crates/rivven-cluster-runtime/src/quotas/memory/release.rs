@@ -28,7 +28,7 @@ pub async fn release(raft: Arc<LocalRaft>, tasks: TaskGroup, trim: fn()) {
         let (began, memory) = (Instant::now(), probe::read(root));
         let has_room = move || memory.is_none_or(|memory| !memory.measured(root).uses(MAX_USED_PERCENT));
         node.defragment(has_room).await;
-        tracing::debug!(node_id = raft.context.local.node, took = ?began.elapsed(), "defragmented the keys");
+        tracing::debug!(node_id = node.status().node_id, took = ?began.elapsed(), "defragmented the keys");
         for _ in 0..TRIMS {
             // A panic of `trim` has been printed, and harms no state.
             let _ = tasks.blocking(trim).await;

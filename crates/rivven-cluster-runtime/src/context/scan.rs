@@ -2,21 +2,26 @@
 
 use std::{future::pending, panic::resume_unwind};
 
+use rivven_cluster_state::published::Published;
 use rivven_transport::TaskGroup;
 use tokio::task::JoinError;
 
-use super::LocalRaft;
+use super::Context;
 
 /// Most partitions that are scanned on the calling task: about a millisecond.
 const MAX_INLINE_PARTITIONS: usize = 10_000;
 
-impl LocalRaft {
+impl Context {
     /// Runs `work`, which may visit every partition, on a blocking thread if there are many.
     ///
     /// Cancel safety: `work` runs to its end. A shutdown does not wait for it, so it must only compute.
-    pub async fn scan<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let partitions = self.published.read(|state| state.map().partition_count());
-        if partitions <= MAX_INLINE_PARTITIONS || self.context.machine.is_some() {
+    pub async fn scan<T: Send + 'static>(
+        &self,
+        published: &Published,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let partitions = published.read(|state| state.map().partition_count());
+        if partitions <= MAX_INLINE_PARTITIONS || self.machine.is_some() {
             return work();
         }
         let result = TaskGroup::current().blocking(work).await;
