@@ -6,7 +6,7 @@ mod watch;
 use std::{future::Future, time::Duration};
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_state::{
     API_TOKEN_LIFE, ApiToken, ApiTokenRefusal,
     api_tokens::{ApiTokenCommand, DAY_S},
@@ -82,7 +82,7 @@ pub enum PresentedToken {
 /// # Errors
 /// `life` is out of range, the name is not valid or in use, or no quorum has answered.
 pub async fn create_api_token(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     cluster: ClusterId,
     name: impl Into<String>,
     access: Access,
@@ -112,7 +112,7 @@ pub async fn create_api_token(
 ///
 /// # Errors
 /// There is no such token, or no quorum has answered.
-pub async fn revoke_api_token(raft: &LocalRaft, name: impl Into<String>) -> Result<(), ApiTokenError> {
+pub async fn revoke_api_token(raft: &RaftHandle, name: impl Into<String>) -> Result<(), ApiTokenError> {
     change(raft, ApiTokenCommand::Revoke { name: name.into() }).await
 }
 
@@ -180,6 +180,6 @@ pub fn api_token_ended(
     }
 }
 
-async fn change(raft: &LocalRaft, command: ApiTokenCommand) -> Result<(), ApiTokenError> {
+async fn change(raft: &RaftHandle, command: ApiTokenCommand) -> Result<(), ApiTokenError> {
     Ok(propose(raft, command).await??)
 }

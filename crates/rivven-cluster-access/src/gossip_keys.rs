@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
     ProblemKind, RotateError, StartError, audit::own::OwnEntries as _, catalogue::Problems, context::Context,
-    error::discard_damaged, local_raft::LocalRaft,
+    error::discard_damaged, raft_handle::RaftHandle,
 };
 use rivven_cluster_state::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionState};
@@ -110,7 +110,7 @@ pub fn bootstrap(tls_dir: &Path) -> Result<Option<GossipKey>, GossipKeyError> {
 }
 
 /// Registers the handlers for key requests. Removed members are refused.
-pub fn serve(router: &Router, keys: &Arc<GossipKeys>, raft: &Arc<LocalRaft>, published: Arc<Published>) {
+pub fn serve(router: &Router, keys: &Arc<GossipKeys>, raft: &Arc<RaftHandle>, published: Arc<Published>) {
     keys.keyring.serve(router, move |caller| {
         published.read(|state| {
             let node = state.map().node(caller);
@@ -158,7 +158,7 @@ fn staying(state: &PartitionState) -> impl Iterator<Item = NodeId> {
 /// Rotates the keys whenever this node is the Raft leader. Never returns.
 pub async fn lead(
     keys: &GossipKeys,
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     context: &Context,
     published: &Published,
     peers: &Peers,
@@ -225,7 +225,7 @@ impl ControllerTerm {
         &mut self,
         input: &RotationInput,
         keyring: &Arc<KeyRingStore>,
-        raft: &LocalRaft,
+        raft: &RaftHandle,
         context: &Context,
     ) -> bool {
         let term = self.term;
@@ -304,7 +304,7 @@ impl ControllerTerm {
 ///
 /// # Errors
 /// This node is not ready, or the rotation did not end in time.
-pub async fn rotate(keys: &GossipKeys, raft: &LocalRaft, context: &Context) -> Result<u64, RotateError> {
+pub async fn rotate(keys: &GossipKeys, raft: &RaftHandle, context: &Context) -> Result<u64, RotateError> {
     let not_ready = |cause: String| RotateError::NotReady { cause };
     let node = raft.running().map_err(not_ready)?;
     let watch = node.watch();
@@ -331,7 +331,7 @@ pub async fn rotate(keys: &GossipKeys, raft: &LocalRaft, context: &Context) -> R
 async fn ask(
     leader: NodeId,
     keys: &GossipKeys,
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     context: &Context,
     deadline: Instant,
 ) -> Result<u64, CallError> {
@@ -345,7 +345,7 @@ async fn ask(
 }
 
 /// Requests a new key on this node, which must be the controller, and waits until it is staged.
-async fn begin(keys: &GossipKeys, raft: &LocalRaft) -> Result<u64, Rejection> {
+async fn begin(keys: &GossipKeys, raft: &RaftHandle) -> Result<u64, Rejection> {
     let leads = raft
         .running()
         .is_ok_and(|raft| raft.status().role == Role::Leader);

@@ -13,7 +13,7 @@ use std::{
 use futures_util::future::join_all;
 use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::{
-    ProblemKind, audit::own::OwnEntries as _, certificates, context::Context, local_raft::LocalRaft,
+    ProblemKind, audit::own::OwnEntries as _, certificates, context::Context, raft_handle::RaftHandle,
 };
 use rivven_cluster_state::{join_tokens::TokenCommand, published::Published};
 use rivven_transport::{
@@ -116,7 +116,7 @@ impl JoinTokenError {
 /// Join tokens of this node, and the issuers that accept them.
 #[derive(Debug)]
 pub struct JoinTokens {
-    raft: Arc<LocalRaft>,
+    raft: Arc<RaftHandle>,
     context: Arc<Context>,
     published: Arc<Published>,
     ledger: Arc<Ledger>,
@@ -134,7 +134,7 @@ impl JoinTokens {
     pub fn serve(
         router: &Router,
         (issuer, first_key): (Option<Issuer>, Option<GossipKey>),
-        raft: &Arc<LocalRaft>,
+        raft: &Arc<RaftHandle>,
         context: &Arc<Context>,
         published: &Arc<Published>,
     ) -> Arc<Self> {

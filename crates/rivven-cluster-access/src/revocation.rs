@@ -5,7 +5,7 @@ mod watch;
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::{
     Revocation, Revoke, RevokeRefusal,
     certificates::{CertificateCommand, CertificateRegistry, MAX_REVOCATIONS, checked},
@@ -106,7 +106,7 @@ pub struct Certificates {
 /// # Errors
 /// A member still uses the certificate, the list is full, or no quorum has answered.
 pub async fn revoke(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     published: &Published,
     revoke: Revoke,
     reason: impl Into<String>,
@@ -124,7 +124,7 @@ pub async fn revoke(
 /// # Errors
 /// The list of revocations is full, or no quorum has answered.
 pub async fn revoke_removed(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     published: &Published,
     node: NodeId,
     reason: impl Into<String>,
@@ -142,7 +142,7 @@ pub async fn revoke_removed(
 /// # Errors
 /// The list of revocations is full, or the feature level is too low.
 pub async fn check_revoke_removed(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     published: &Published,
     node: NodeId,
 ) -> Result<(), RevokeError> {
@@ -168,7 +168,7 @@ pub async fn check_revoke_removed(
 }
 
 async fn propose_revocation(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     revoke: Revoke,
     reason: String,
     now_s: u64,
@@ -184,7 +184,7 @@ async fn propose_revocation(
 /// Revokes certificates, and waits until those issued later have a later date, and members have reported those that
 /// they saw a moment before.
 async fn revoke_and_settle(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     published: &Published,
     revoke: Revoke,
     reason: String,
@@ -206,7 +206,7 @@ async fn revoke_and_settle(
 }
 
 /// Member whose latest certificate is among those in `revoke`.
-fn member_using(raft: &LocalRaft, published: &Published, revoke: &Revoke) -> Option<NodeId> {
+fn member_using(raft: &RaftHandle, published: &Published, revoke: &Revoke) -> Option<NodeId> {
     let book = published.certificates();
     let node = book.holder_losing(revoke)?.subject().node();
     let status = raft.get()?.status();
@@ -217,7 +217,7 @@ fn member_using(raft: &LocalRaft, published: &Published, revoke: &Revoke) -> Opt
 ///
 /// # Errors
 /// There is no such revocation, or no quorum has answered.
-pub async fn unrevoke(raft: &LocalRaft, id: u64) -> Result<(), RevokeError> {
+pub async fn unrevoke(raft: &RaftHandle, id: u64) -> Result<(), RevokeError> {
     change(raft, CertificateCommand::Unrevoke { id }).await?;
     Ok(())
 }
@@ -285,6 +285,6 @@ fn needed_until(book: &CertificateRegistry, identity: &NodeIdentity, grace_s: u6
         .collect()
 }
 
-async fn change(raft: &LocalRaft, command: CertificateCommand) -> Result<u64, RevokeError> {
+async fn change(raft: &RaftHandle, command: CertificateCommand) -> Result<u64, RevokeError> {
     Ok(propose(raft, command).await??)
 }

@@ -10,7 +10,7 @@ mod pace;
 use std::{collections::BTreeMap, mem, time::Duration};
 
 use rivven_cluster_peers::{observe, peers::Peers};
-use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft, status::Stage};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionCommand, PartitionState, Policy, Reconciler};
 use rivven_raft::{Consistency, RIVVEN_FEATURE, RaftNode, Role};
@@ -42,12 +42,12 @@ const THIS_PROCESS: NodeId = 0;
 /// Runs the controller whenever this node is the Raft leader. Never returns.
 ///
 /// A member that gossip has not seen since the election counts as dead after twice the suspect timeout.
-pub async fn run(raft: &LocalRaft, context: &Context, published: &Published, peers: &Peers) {
+pub async fn run(raft: &RaftHandle, context: &Context, published: &Published, peers: &Peers) {
     let decisions = decide(raft, context, published, peers);
     tokio::join!(observe::as_controller(peers), decisions);
 }
 
-async fn decide(raft: &LocalRaft, context: &Context, published: &Published, peers: &Peers) {
+async fn decide(raft: &RaftHandle, context: &Context, published: &Published, peers: &Peers) {
     let mut concluded = peers.subscribe();
     let node = raft.started().await;
     let status = node.watch();
@@ -110,7 +110,7 @@ async fn decide(raft: &LocalRaft, context: &Context, published: &Published, peer
 
 /// Handles of the controller during one term.
 struct Controller<'a> {
-    raft: &'a LocalRaft,
+    raft: &'a RaftHandle,
     context: &'a Context,
     published: &'a Published,
     peers: &'a Peers,

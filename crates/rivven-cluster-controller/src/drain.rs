@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_client::WriteError;
 use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
-use rivven_cluster_runtime::{TransferError, context::Context, local_raft::LocalRaft, members::membership};
+use rivven_cluster_runtime::{TransferError, context::Context, members::membership, raft_handle::RaftHandle};
 use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionCommand, PartitionError, PartitionMap};
 use rivven_raft::{MemberInfo, MemberStanding};
@@ -43,7 +43,7 @@ const MAX_LAG: u64 = 256;
 /// Moves leaderships away from a node: this one, or another.
 #[derive(Clone, Copy, Debug)]
 pub struct Drainer<'a> {
-    pub(crate) raft: &'a LocalRaft,
+    pub(crate) raft: &'a RaftHandle,
     pub(crate) context: &'a Context,
     pub(crate) published: &'a Published,
     pub(crate) peers: &'a Peers,
@@ -52,7 +52,7 @@ pub struct Drainer<'a> {
 impl<'a> Drainer<'a> {
     /// Creates a drainer that acts through the local node.
     pub const fn new(
-        raft: &'a LocalRaft,
+        raft: &'a RaftHandle,
         context: &'a Context,
         published: &'a Published,
         peers: &'a Peers,
@@ -258,7 +258,7 @@ fn unreliable(map: &PartitionMap, impaired: &BTreeSet<NodeId>) -> BTreeSet<NodeI
 ///
 /// # Errors
 /// No leader is known, or no other voter has taken over.
-pub async fn replace_leader(raft: &LocalRaft, peers: &Peers) -> Result<NodeId, TransferError> {
+pub async fn replace_leader(raft: &RaftHandle, peers: &Peers) -> Result<NodeId, TransferError> {
     let status = raft.running().map_err(not_ready)?.status();
     let leader = status
         .leader

@@ -17,7 +17,7 @@ use std::sync::{
 };
 
 use rivven_cluster_peers::peers::Peers;
-use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft, status::Stage};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{LeaderEpoch, Start, TopicName};
 use rivven_transport::TaskGroup;
@@ -224,7 +224,7 @@ impl Lead {
 /// Source of the duties of one node. Renews the lease of its leaderships from the first use on.
 #[derive(Debug)]
 pub struct DutySource {
-    pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) raft: Arc<RaftHandle>,
     pub(crate) context: Arc<Context>,
     pub(crate) published: Arc<Published>,
     pub(crate) peers: Arc<Peers>,
@@ -235,7 +235,7 @@ pub struct DutySource {
 impl DutySource {
     /// Creates the source of this node's duties. It holds no lease until somebody asks for duties.
     pub fn new(
-        raft: &Arc<LocalRaft>,
+        raft: &Arc<RaftHandle>,
         context: &Arc<Context>,
         published: &Arc<Published>,
         peers: &Arc<Peers>,

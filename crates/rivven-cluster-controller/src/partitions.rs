@@ -10,7 +10,7 @@ use std::{
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::{LeaderError, PartitionLeader, WriteError};
 use rivven_cluster_peers::peers::Peers;
-use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{
     Applied, Changes, Compacted, NodeStatus, PartitionCommand, PartitionError, PartitionMap, PartitionState,
@@ -223,7 +223,7 @@ impl PartitionManager {
     /// Computes a command that places replicas. Tries again for a while if too few nodes are live because voters start.
     async fn place(
         &self,
-        raft: &LocalRaft,
+        raft: &RaftHandle,
         place: &(dyn Fn(&PartitionState) -> Result<PartitionCommand, PartitionError> + Sync),
     ) -> Result<PartitionCommand, WriteError> {
         let deadline = Instant::now() + self.timeout.min(STARTING_PATIENCE);
@@ -243,7 +243,7 @@ impl PartitionManager {
         }
     }
 
-    pub(crate) fn running(&self) -> Result<Arc<LocalRaft>, WriteError> {
+    pub(crate) fn running(&self) -> Result<Arc<RaftHandle>, WriteError> {
         Ok(Arc::clone(&self.source()?.raft))
     }
 
@@ -262,7 +262,7 @@ impl PartitionManager {
     /// Latest committed state, including recent changes through other nodes.
     pub(crate) fn newest<'a>(
         &'a self,
-        raft: &'a LocalRaft,
+        raft: &'a RaftHandle,
     ) -> BoxFuture<'a, Result<PartitionState, WriteError>> {
         async move {
             let read = raft.read(Consistency::Linearizable, self.timeout, |state| {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use rivven_cluster_client::WriteError;
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{
-    AuditEntry, AuditOutcome, ProblemKind, context::Context, local_raft::LocalRaft, members::may_register,
+    AuditEntry, AuditOutcome, ProblemKind, context::Context, members::may_register, raft_handle::RaftHandle,
 };
 use rivven_cluster_state::published::Published;
 use rivven_partition::{Applied, InSyncRule, NodeAddrs, PartitionCommand, PartitionError, Registration};
@@ -40,7 +40,7 @@ const MISMATCH: &str = "instance-mismatch";
 
 /// Registers this node whenever the partition map lacks its current registration. Never returns.
 pub async fn run(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     context: &Context,
     published: &Published,
     peers: &Peers,
@@ -73,7 +73,7 @@ pub async fn run(
 
 /// Proposes the registration of this process, and the changes that must precede it.
 struct Registrar<'a> {
-    raft: &'a LocalRaft,
+    raft: &'a RaftHandle,
     context: &'a Context,
     published: &'a Published,
 }

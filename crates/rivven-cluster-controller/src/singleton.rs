@@ -24,7 +24,7 @@ use rivven_cluster_client::{
     Kv, LockError, LockLost, ReadError, Swap,
     kv::{Held, Holder, check_name, validity},
 };
-use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft, running::Running, status::Stage};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, running::Running, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_partition::PartitionMap;
 use rivven_raft::{Consistency, KeyRange, KvEntry, KvStore, KvUpdate, WatchFrom};
@@ -132,7 +132,7 @@ impl SingletonRun {
 #[derive(Debug)]
 pub struct JobHost {
     /// Confirms that this node holds the job.
-    pub raft: Arc<LocalRaft>,
+    pub raft: Arc<RaftHandle>,
     /// Identity, election timeout and stage of the node.
     pub context: Arc<Context>,
     /// Shows the nodes that may run a job.

@@ -16,8 +16,8 @@ use rivven_cluster_runtime::{
     BackupStatus, ClusterStatus, Phase, Problem, ProblemKind,
     catalogue::root_causes,
     context::Context,
-    local_raft::LocalRaft,
     quotas::{self, memory::MemoryWatch},
+    raft_handle::RaftHandle,
     status::Stage,
 };
 use rivven_cluster_state::{machine::ClusterState, published::Published};
@@ -52,7 +52,7 @@ const STARTING: Duration = Duration::from_secs(30);
 /// Observes this node and its connections to the others.
 #[derive(Debug)]
 pub struct Monitor {
-    pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) raft: Arc<RaftHandle>,
     pub(crate) context: Arc<Context>,
     pub(crate) published: Arc<Published>,
     /// View of all nodes.
@@ -73,7 +73,7 @@ pub struct Monitor {
 impl Monitor {
     /// Creates the monitor of a node that starts now.
     pub fn new(
-        raft: &Arc<LocalRaft>,
+        raft: &Arc<RaftHandle>,
         context: &Arc<Context>,
         published: &Arc<Published>,
         peers: &Arc<Peers>,

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{Liveness, NodeStatus, PartitionMap, PartitionState};
 use rivven_raft::RaftStatus;
@@ -28,7 +28,7 @@ use crate::{
 /// Observations of this node about the others and about itself. The tasks in `observe` keep them current.
 #[derive(Debug)]
 pub struct Peers {
-    pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) raft: Arc<RaftHandle>,
     pub(crate) context: Arc<Context>,
     pub(crate) published: Arc<Published>,
     pub(crate) contacts: Contacts,
@@ -57,7 +57,7 @@ pub struct Conclusions {
 
 impl Peers {
     /// Creates the view of a node that starts now.
-    pub fn new(raft: &Arc<LocalRaft>, context: &Arc<Context>, published: &Arc<Published>) -> Self {
+    pub fn new(raft: &Arc<RaftHandle>, context: &Arc<Context>, published: &Arc<Published>) -> Self {
         let simulated = context.machine.as_ref().map(|machine| machine.log.clone());
         Self {
             raft: Arc::clone(raft),

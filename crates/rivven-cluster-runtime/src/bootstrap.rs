@@ -24,7 +24,7 @@ use crate::{
         discovery::Discovery,
         plan::{PeerReply, Planner, Step, Wait},
     },
-    local_raft::LocalRaft,
+    raft_handle::RaftHandle,
 };
 
 pub use self::{joining::announce, starter::RaftStarter};
@@ -106,7 +106,7 @@ async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState
 
 /// Agrees on a founding with the other founders, or joins an existing cluster. Returns once this node has accepted a
 /// founding; on the node that leads the founding, once all founders have accepted.
-async fn agree(raft: &LocalRaft, context: &Context) -> Arc<Founding> {
+async fn agree(raft: &RaftHandle, context: &Context) -> Arc<Founding> {
     let founding = agree_or_join(raft, context).await;
     context.resolver.set_member();
     let founders = &context.founders;
@@ -115,7 +115,7 @@ async fn agree(raft: &LocalRaft, context: &Context) -> Arc<Founding> {
     founding
 }
 
-async fn agree_or_join(raft: &LocalRaft, context: &Context) -> Arc<Founding> {
+async fn agree_or_join(raft: &RaftHandle, context: &Context) -> Arc<Founding> {
     let founders = &context.founders;
     let (began, mut backoff) = (Instant::now(), RETRY);
     loop {

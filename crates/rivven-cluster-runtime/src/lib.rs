@@ -12,11 +12,11 @@ pub mod certificates;
 pub mod context;
 pub mod error;
 pub mod founding;
-pub mod local_raft;
 pub mod machine;
 pub mod members;
 pub mod offline;
 pub mod quotas;
+pub mod raft_handle;
 pub mod running;
 pub mod status;
 

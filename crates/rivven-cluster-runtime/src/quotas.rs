@@ -7,7 +7,7 @@ use rivven_cluster_state::{machine::kv_quotas, memory::needed, published::Publis
 use rivven_partition::Quotas;
 use rivven_raft::{KvUse, MAX_SESSIONS, RESERVED_SESSIONS, RaftNode};
 
-use crate::local_raft::LocalRaft;
+use crate::raft_handle::RaftHandle;
 
 pub use client_use::{client_use, limits_clients};
 
@@ -65,7 +65,7 @@ pub(crate) fn quotas(published: &Published) -> Quotas {
 
 /// Use and limit of the whole cluster, as this node has applied them. The limit of bytes is lower than its setting if
 /// the memory of a voter demands that.
-pub fn total(raft: &LocalRaft, published: &Published) -> TotalUse {
+pub fn total(raft: &RaftHandle, published: &Published) -> TotalUse {
     let mut total = total_by_settings(raft, published);
     if let Some((_, limit)) = published.memory().smallest() {
         let used = published.kv_use();
@@ -77,7 +77,7 @@ pub fn total(raft: &LocalRaft, published: &Published) -> TotalUse {
 }
 
 /// Use of the whole cluster, and its limit by the settings alone.
-pub fn total_by_settings(raft: &LocalRaft, published: &Published) -> TotalUse {
+pub fn total_by_settings(raft: &RaftHandle, published: &Published) -> TotalUse {
     let sessions = raft.get().map_or(0, RaftNode::session_count);
     TotalUse {
         used: Resources::new(sessions as u64, &published.kv_use()),

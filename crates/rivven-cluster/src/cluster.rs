@@ -13,8 +13,8 @@ use rivven_cluster_controller::{PartitionManager, ShutdownReport};
 use rivven_cluster_health::{ClusterWatch, Measurements, node_health};
 use rivven_cluster_runtime::{
     AuditLog, Check, ClusterStatus, Members, RotateError, TransferError,
-    local_raft::{DEFAULT_TIMEOUT, LocalRaft},
     quotas::memory,
+    raft_handle::{DEFAULT_TIMEOUT, RaftHandle},
 };
 use rivven_hashring::{HashRing, RingError, RingNode, Weight};
 use rivven_partition::{Node, NodeStatus, Start};
@@ -403,7 +403,7 @@ impl Cluster {
         self.0.kill().await;
     }
 
-    pub(crate) fn raft(&self) -> &Arc<LocalRaft> {
+    pub(crate) fn raft(&self) -> &Arc<RaftHandle> {
         &self.0.raft
     }
 }

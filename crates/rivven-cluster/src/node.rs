@@ -38,10 +38,10 @@ use rivven_cluster_runtime::{
     context::Context,
     error::discard_damaged,
     founding::{Founders, Resolver, Starts},
-    local_raft::LocalRaft,
     machine::{self, Machine},
     members::{self, PeerCheck, RingMeta, compare_foundings, watch_gossip},
     offline::{self, FOUNDING_FILE},
+    raft_handle::RaftHandle,
     running::Running,
     status::Stage,
 };
@@ -72,7 +72,7 @@ pub(crate) struct LocalNode {
     pub(crate) tasks: TaskGroup,
     pub(crate) router: Router,
     stage: watch::Sender<Stage>,
-    pub(crate) raft: Arc<LocalRaft>,
+    pub(crate) raft: Arc<RaftHandle>,
     pub(crate) context: Arc<Context>,
     pub(crate) published: Arc<Published>,
     pub(crate) peers: Arc<Peers>,
@@ -155,7 +155,7 @@ impl LocalNode {
             joins: Mutex::default(),
             machine,
         });
-        let (raft, published) = (Arc::new(LocalRaft::new(&context)), Arc::new(Published::new()));
+        let (raft, published) = (Arc::new(RaftHandle::new(&context)), Arc::new(Published::new()));
         let starter = bootstrap::RaftStarter::new(&raft, &context, &published, &router, dir);
         check.describe(&raft, &context, &published);
         client::serve(&router, Arc::clone(&published));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_state::{
     ApiTokenRefusal,
     api_tokens::{ApiTokenCommand, DAY_S},
@@ -27,7 +27,7 @@ const COLLECT: Duration = Duration::from_secs(5);
 
 /// Proposes a change of the tokens, and waits until it is applied.
 pub(crate) async fn propose(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     command: ApiTokenCommand,
 ) -> Result<Result<(), ApiTokenRefusal>, WriteError> {
     let options = ProposeOptions::within(TIMEOUT);
@@ -39,7 +39,7 @@ pub(crate) async fn propose(
 
 /// Records the days on which tokens are used: one log entry per token and day, or a few if it is used on several nodes
 /// at once. Never returns.
-pub async fn run(raft: &LocalRaft, uses: &TokenUses) {
+pub async fn run(raft: &RaftHandle, uses: &TokenUses) {
     loop {
         uses.added().await;
         sleep(COLLECT).await;

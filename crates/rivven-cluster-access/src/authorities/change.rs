@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, CallError, Transport};
 use rivven_types::NodeId;
@@ -14,7 +14,7 @@ use crate::authorities::{AskTrust, ChangeTrust, MemberTrust, TrustChange};
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks all members for their certificates and the authorities that they trust.
-pub async fn trust(raft: &LocalRaft, context: &Context) -> BTreeMap<NodeId, Result<MemberTrust, CallError>> {
+pub async fn trust(raft: &RaftHandle, context: &Context) -> BTreeMap<NodeId, Result<MemberTrust, CallError>> {
     let status = raft.get().map(RaftNode::status);
     let mut nodes = status.map_or_else(
         || context.contacts(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rivven_cluster_client::ReadError;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_state::join_tokens::TokenCommand;
 use rivven_raft::Consistency;
 use rivven_transport::join::{IssuedToken, TokenRefusal};
@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 ///
 /// # Errors
 /// The node does not run, or cannot read with the required consistency in time.
-pub async fn join_tokens(raft: &LocalRaft) -> Result<Vec<IssuedToken>, ReadError> {
+pub async fn join_tokens(raft: &RaftHandle) -> Result<Vec<IssuedToken>, ReadError> {
     let now_s = unix_ms() / 1_000;
     let read = raft.read(Consistency::Linearizable, TIMEOUT, |state| {
         let issued = state.tokens.issued();
@@ -31,7 +31,7 @@ pub async fn join_tokens(raft: &LocalRaft) -> Result<Vec<IssuedToken>, ReadError
 ///
 /// # Errors
 /// There is no such token, or no quorum has answered.
-pub async fn revoke_join_token(raft: &LocalRaft, id: &str) -> Result<(), JoinTokenError> {
+pub async fn revoke_join_token(raft: &RaftHandle, id: &str) -> Result<(), JoinTokenError> {
     let issued = join_tokens(raft)
         .await
         .map_err(|error| JoinTokenError::NotReady {

@@ -3,7 +3,7 @@
 use std::{sync::Weak, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_state::join_tokens::TokenCommand;
 use rivven_raft::Consistency;
 use rivven_transport::join::{KeyHash, MemoryLedger, TokenId, TokenLedger, TokenRefusal};
@@ -18,11 +18,11 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) struct Ledger {
     /// Tokens issued by this process before the cluster was founded, for founders.
     early: MemoryLedger,
-    raft: Weak<LocalRaft>,
+    raft: Weak<RaftHandle>,
 }
 
 impl Ledger {
-    pub(super) fn new(raft: Weak<LocalRaft>) -> Self {
+    pub(super) fn new(raft: Weak<RaftHandle>) -> Self {
         let early = MemoryLedger::default();
         Self { early, raft }
     }
@@ -53,7 +53,7 @@ impl TokenLedger for Ledger {
 }
 
 async fn replicated(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     token: TokenId,
     node: NodeId,
     key: KeyHash,

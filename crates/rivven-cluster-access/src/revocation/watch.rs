@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::{audit::own::OwnEntries as _, context::Context, local_raft::LocalRaft};
+use rivven_cluster_runtime::{audit::own::OwnEntries as _, context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::{
     RevokeRefusal, certificates::CertificateCommand, machine::OpResponse, op::Op, published::Published,
 };
@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Proposes a change of the list, and waits until it is applied.
 pub(crate) async fn propose(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     command: CertificateCommand,
 ) -> Result<Result<u64, RevokeRefusal>, WriteError> {
     let response = raft
@@ -59,7 +59,7 @@ struct Applied {
 
 /// Passes revocations to the transport as soon as they are applied, and adds presented certificates to the list.
 /// Never returns.
-pub async fn run(raft: &LocalRaft, context: &Context, published: &Published) {
+pub async fn run(raft: &RaftHandle, context: &Context, published: &Published) {
     let applied = Applied::default();
     // A revocation must not wait while certificates are recorded.
     tokio::join!(
@@ -109,7 +109,7 @@ fn presented_earlier(
     earlier.map(|presented| presented.record.clone()).collect()
 }
 
-async fn record_presented(raft: &LocalRaft, context: &Context, published: &Published, applied: &Applied) {
+async fn record_presented(raft: &RaftHandle, context: &Context, published: &Published, applied: &Applied) {
     // Nodes that start together take turns, so that the first one lists a certificate for all.
     let turn = u32::try_from(context.local.node.saturating_sub(1) % 8).unwrap_or_default();
     let mut record_at = Instant::now() + RECORD_INTERVAL / 2 + RECORD_INTERVAL / 8 * turn;
@@ -124,7 +124,7 @@ async fn record_presented(raft: &LocalRaft, context: &Context, published: &Publi
 }
 
 /// Finalised level of the feature `rivven`.
-pub(crate) async fn level(raft: &LocalRaft) -> u32 {
+pub(crate) async fn level(raft: &RaftHandle) -> u32 {
     let Ok(node) = raft.founded() else { return 0 };
     let finalized = node.finalized_features().await;
     finalized.get(RIVVEN_FEATURE).copied().unwrap_or(0)
@@ -132,7 +132,7 @@ pub(crate) async fn level(raft: &LocalRaft) -> u32 {
 
 /// Reports certificates that peers have presented to this node and that are not in the list, or whose keys must be
 /// revoked. A failure is repeated later.
-async fn record(raft: &LocalRaft, context: &Context, published: &Published, applied: &Applied) {
+async fn record(raft: &RaftHandle, context: &Context, published: &Published, applied: &Applied) {
     let (book, revoked, now_s) = (published.certificates(), lock(&applied.revoked).clone(), now_s());
     let is_unrevoked = |record: &CertificateRecord| {
         !revoked.keys.contains(&record.key) && revoked.holders.contains_key(&record.holder)
@@ -174,7 +174,7 @@ async fn record(raft: &LocalRaft, context: &Context, published: &Published, appl
 }
 
 async fn propose_record(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     context: &Context,
     published: &Published,
     seen: Vec<CertificateRecord>,

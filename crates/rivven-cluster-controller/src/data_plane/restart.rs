@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_runtime::{ProblemKind, catalogue::Problems, local_raft::LocalRaft};
+use rivven_cluster_runtime::{ProblemKind, catalogue::Problems, raft_handle::RaftHandle};
 use rivven_partition::{PartitionMap, Position, ReplicaCommand, Start};
 use rivven_raft::Consistency;
 use rivven_transport::TaskGroup;
@@ -76,7 +76,7 @@ impl Restart {
 
     /// Checks the storage, and records the last crash and the data that is missing. Must precede the registration,
     /// which lets the controller elect this process. Returns whether the node may register.
-    pub(crate) async fn record(&self, raft: &LocalRaft, problems: &Problems) -> bool {
+    pub(crate) async fn record(&self, raft: &RaftHandle, problems: &Problems) -> bool {
         if !self.finding.initialized() {
             match self.compare(raft, problems).await {
                 Ok(finding) => drop(self.finding.set(finding)),
@@ -132,7 +132,7 @@ impl Restart {
         Ok(())
     }
 
-    async fn compare(&self, raft: &LocalRaft, problems: &Problems) -> Result<Finding, String> {
+    async fn compare(&self, raft: &RaftHandle, problems: &Problems) -> Result<Finding, String> {
         // The local map and the local feature level may be outdated.
         let read = raft.read(Consistency::Linearizable, TIMEOUT, |state| {
             state.partitions.clone()

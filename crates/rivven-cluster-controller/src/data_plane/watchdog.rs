@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_partition::Partition;
 use rivven_transport_rpc::internal::lock;
 use tokio::{
@@ -49,7 +49,7 @@ pub(super) enum Outcome {
 /// Parts that all calls share.
 pub(super) struct Watchdog {
     pub(super) host: Arc<PlaneHost>,
-    pub(super) raft: Arc<LocalRaft>,
+    pub(super) raft: Arc<RaftHandle>,
     pub(super) context: Arc<Context>,
     pub(super) assignments: Arc<Assignments>,
     permits: Semaphore,

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use rivven_cluster_runtime::{local_raft::LocalRaft, status::Stage};
+use rivven_cluster_runtime::{raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{PartitionMap, Start};
 use tokio::sync::{mpsc, watch};
@@ -32,7 +32,7 @@ pub(crate) struct Assignments {
     /// Set when a shutdown asks the followers to end.
     pub(super) follows_ended: AtomicBool,
     /// Weak, because programs keep duties after the node has ended.
-    pub(super) raft: Weak<LocalRaft>,
+    pub(super) raft: Weak<RaftHandle>,
 }
 
 impl Assignments {

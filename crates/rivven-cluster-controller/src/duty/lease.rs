@@ -12,7 +12,7 @@ use arc_swap::ArcSwapOption;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_client::Lapsed;
 use rivven_cluster_peers::peers::Peers;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_state::published::Published;
 use rivven_partition::{LeaderEpoch, PartitionMap, Start};
 use rivven_raft::{Consistency, ReadError};
@@ -134,7 +134,7 @@ impl Lease {
 /// Renews the lease until the node stops. Renewals overlap, so that neither a long round trip nor a lost message leaves
 /// a gap; their time limit bounds their number.
 pub(super) async fn renew(
-    raft: Arc<LocalRaft>,
+    raft: Arc<RaftHandle>,
     published: Arc<Published>,
     peers: Arc<Peers>,
     lease: Arc<Lease>,

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_runtime::{ProblemKind, context::Context, local_raft::LocalRaft};
+use rivven_cluster_runtime::{ProblemKind, context::Context, raft_handle::RaftHandle};
 use rivven_partition::{PartitionMap, ReplicaCommand};
 use rivven_raft::RIVVEN_FEATURE;
 use rivven_transport_rpc::internal::unix_ms;
@@ -21,7 +21,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Proposes commands whenever the map differs from the conditions. Never returns.
-pub(super) async fn run(raft: Arc<LocalRaft>, context: Arc<Context>, assignments: Arc<Assignments>) {
+pub(super) async fn run(raft: Arc<RaftHandle>, context: Arc<Context>, assignments: Arc<Assignments>) {
     assignments.registered().await;
     let mut given_up = assignments.conditions.subscribe();
     let mut changes = assignments.published.subscribe();

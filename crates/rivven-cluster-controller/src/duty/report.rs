@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::local_raft::LocalRaft;
+use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_partition::{InSyncReport, LeaderEpoch, PartitionCommand, PartitionError, PartitionMap, Start};
 use rivven_raft::{Consistency, Outcome};
 use rivven_transport::Rejection;
@@ -123,7 +123,7 @@ pub(super) struct Report {
 }
 
 /// Sends reports until the node stops; those that arrive meanwhile form one batch.
-pub(super) async fn run(raft: Arc<LocalRaft>, me: Start, mut reports: mpsc::Receiver<Report>) {
+pub(super) async fn run(raft: Arc<RaftHandle>, me: Start, mut reports: mpsc::Receiver<Report>) {
     let mut batch = Vec::new();
     while reports.recv_many(&mut batch, MAX_AT_ONCE).await > 0 {
         let mut waiting = std::mem::take(&mut batch);
@@ -139,7 +139,7 @@ pub(super) async fn run(raft: Arc<LocalRaft>, me: Start, mut reports: mpsc::Rece
 }
 
 /// Proposes the reports and returns those to try again.
-async fn propose_reports(raft: &LocalRaft, me: Start, reports: Vec<Report>, last: bool) -> Vec<Report> {
+async fn propose_reports(raft: &RaftHandle, me: Start, reports: Vec<Report>, last: bool) -> Vec<Report> {
     let read = raft.read(Consistency::Linearizable, TIMEOUT, |state| {
         state.partitions.map().clone()
     });

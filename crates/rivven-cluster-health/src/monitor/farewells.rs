@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_runtime::{context::Context, local_raft::LocalRaft};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::published::Published;
 use rivven_transport::{CallCtx, PeerIdentity, Router, methods};
 use rivven_transport_rpc::internal::lock;
@@ -53,7 +53,7 @@ impl Farewells {
 }
 
 /// Tells the other members why Raft has stopped on this node, if it has.
-pub(super) async fn send(raft: &LocalRaft, context: &Context) -> Option<()> {
+pub(super) async fn send(raft: &RaftHandle, context: &Context) -> Option<()> {
     let status = raft.get()?.status();
     let reason: String = status
         .stopped

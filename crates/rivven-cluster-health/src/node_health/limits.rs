@@ -1,6 +1,6 @@
 //! Limits of the whole cluster that are nearly or wholly reached.
 
-use rivven_cluster_runtime::{Problem, ProblemKind, TotalUse, local_raft::LocalRaft, quotas};
+use rivven_cluster_runtime::{Problem, ProblemKind, TotalUse, quotas, raft_handle::RaftHandle};
 use rivven_cluster_state::{MAX_API_TOKENS, certificates::MAX_REVOCATIONS, published::Published};
 use rivven_partition::{MAX_PARTITIONS, MAX_TOPICS};
 use rivven_raft::{MAX_MEMBERS, RaftNode, internal::ClusterHooks as _};
@@ -28,7 +28,7 @@ pub(crate) struct LimitUse {
 
 impl LimitUse {
     /// Use of all limits, as this node has applied them.
-    pub(crate) fn all(raft: &LocalRaft, published: &Published, cluster: ClusterId) -> Vec<Self> {
+    pub(crate) fn all(raft: &RaftHandle, published: &Published, cluster: ClusterId) -> Vec<Self> {
         let fixed = |name, used: usize, limit: usize, remedy| Self {
             kind: ProblemKind::LimitNearlyReached,
             name,

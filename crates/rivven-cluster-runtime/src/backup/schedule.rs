@@ -21,7 +21,7 @@ use tokio::{
 use super::names::{BackupName, prefix, surplus};
 use crate::{
     AuditEntry, AuditOutcome, BackupStatus, ProblemKind, SavedBackup, context::Context,
-    local_raft::LocalRaft, status::Stage,
+    raft_handle::RaftHandle, status::Stage,
 };
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -38,7 +38,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Makes the backups of this node. Never returns.
 pub async fn run(
-    raft: Arc<LocalRaft>,
+    raft: Arc<RaftHandle>,
     context: Arc<Context>,
     config: BackupConfig,
     published: watch::Sender<Option<BackupStatus>>,

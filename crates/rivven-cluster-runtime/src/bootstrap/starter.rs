@@ -7,7 +7,7 @@ use rivven_raft::{NodeDir, RaftConfig, RaftNode};
 use rivven_transport::Router;
 use rivven_transport_rpc::internal::lock;
 
-use crate::{StartError, context::Context, founding::Founding, local_raft::LocalRaft};
+use crate::{StartError, context::Context, founding::Founding, raft_handle::RaftHandle};
 
 /// Maximum number of founders passed to Raft, besides this node. They matter only until the membership is known. A node
 /// that joins is not among them, and would exceed the limit if the maximum number of nodes had founded the cluster.
@@ -16,7 +16,7 @@ const MAX_CONTACTS: usize = 14;
 /// Start of the Raft node. Holds the data directory until Raft takes it over.
 #[derive(Debug)]
 pub struct RaftStarter {
-    pub(super) raft: Arc<LocalRaft>,
+    pub(super) raft: Arc<RaftHandle>,
     pub(super) context: Arc<Context>,
     published: Arc<Published>,
     router: Router,
@@ -26,7 +26,7 @@ pub struct RaftStarter {
 impl RaftStarter {
     /// Prepares the start of the node behind `raft`, which applies its log to `published`.
     pub fn new(
-        raft: &Arc<LocalRaft>,
+        raft: &Arc<RaftHandle>,
         context: &Arc<Context>,
         published: &Arc<Published>,
         router: &Router,

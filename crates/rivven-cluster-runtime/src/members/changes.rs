@@ -7,7 +7,7 @@ use rivven_raft::{
 };
 use rivven_types::NodeId;
 
-use crate::{context::Context, local_raft::LocalRaft};
+use crate::{context::Context, raft_handle::RaftHandle};
 
 /// Failure to read or change the membership. [`MembershipError::outcome`] tells whether anything was changed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -62,7 +62,7 @@ impl MembershipError {
 ///
 /// # Errors
 /// The node is not ready, or no leader has answered.
-pub async fn membership(raft: &LocalRaft) -> Result<MembershipView, MembershipError> {
+pub async fn membership(raft: &RaftHandle) -> Result<MembershipView, MembershipError> {
     Ok(founded(raft)?.membership().await?)
 }
 
@@ -71,7 +71,7 @@ pub async fn membership(raft: &LocalRaft) -> Result<MembershipView, MembershipEr
 /// # Errors
 /// The node is not ready, the leader refuses the change, or it would lose the last replica of a partition.
 pub async fn plan_membership(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     context: &Context,
     published: &Published,
     change: Option<MemberChange>,
@@ -90,7 +90,7 @@ pub async fn plan_membership(
 /// # Errors
 /// The node is not ready, the leader refuses the change, or it would lose the last replica of a partition.
 pub async fn change_membership(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     context: &Context,
     published: &Published,
     change: MemberChange,
@@ -101,7 +101,7 @@ pub async fn change_membership(
     Ok(node.change_membership(change, options).await?)
 }
 
-fn founded(raft: &LocalRaft) -> Result<&RaftNode<ClusterState>, MembershipError> {
+fn founded(raft: &RaftHandle) -> Result<&RaftNode<ClusterState>, MembershipError> {
     raft.founded()
         .map_err(|cause| MembershipError::NotReady { cause })
 }

@@ -29,7 +29,7 @@ use crate::{
         Founders, FoundingId, Introduce, MAX_MESSAGE, Starts, View,
         rival::{History, Summary},
     },
-    local_raft::LocalRaft,
+    raft_handle::RaftHandle,
 };
 
 /// Methods that pass between any two nodes: they change no history, and serve to find and report a difference, or to
@@ -81,7 +81,7 @@ pub struct PeerCheck {
     founders: Arc<Founders>,
     starts: Arc<Starts>,
     /// Weak, like the next two, since the node owns the router that holds this check.
-    raft: OnceLock<Weak<LocalRaft>>,
+    raft: OnceLock<Weak<RaftHandle>>,
     context: OnceLock<Weak<Context>>,
     published: OnceLock<Weak<Published>>,
     /// Founding of the latest greeted start of each node with a certificate.
@@ -125,7 +125,7 @@ impl PeerCheck {
     }
 
     /// Sets the node whose state the greetings describe.
-    pub fn describe(&self, raft: &Arc<LocalRaft>, context: &Arc<Context>, published: &Arc<Published>) {
+    pub fn describe(&self, raft: &Arc<RaftHandle>, context: &Arc<Context>, published: &Arc<Published>) {
         let _ = self.context.set(Arc::downgrade(context));
         let _ = self.published.set(Arc::downgrade(published));
         let _ = self.raft.set(Arc::downgrade(raft));
@@ -377,7 +377,7 @@ fn registered(published: &Published, node: NodeId) -> Option<(InstanceId, BootEp
 }
 
 /// Whether this start may register in the partition map: it has caught up, and knows every start that is registered.
-pub async fn may_register(raft: &LocalRaft, context: &Context, published: &Published) -> bool {
+pub async fn may_register(raft: &RaftHandle, context: &Context, published: &Published) -> bool {
     let starts = &context.starts;
     if starts.is_recorded() {
         return true;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_
 
 use super::{MAX_CALLING_MEMBERS, ring_meta::RingMeta};
 use crate::{
-    ProblemKind, bootstrap::introduce_to, context::Context, founding::Starts, local_raft::LocalRaft,
+    ProblemKind, bootstrap::introduce_to, context::Context, founding::Starts, raft_handle::RaftHandle,
 };
 
 /// Interval at which lost connections trigger gossip probes.
@@ -37,7 +37,7 @@ const PREDECESSOR_LIFE: Duration = Duration::from_secs(30);
 const COMPARE_INTERVALS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
 /// Follows the registered nodes and the membership. Never returns.
-pub async fn run(raft: &LocalRaft, context: &Context, published: &Published) {
+pub async fn run(raft: &RaftHandle, context: &Context, published: &Published) {
     let mut dialled = BTreeMap::new();
     loop {
         follow_addresses(context, published, &mut dialled);
@@ -86,7 +86,7 @@ fn follow_addresses(context: &Context, published: &Published, dialled: &mut BTre
 }
 
 /// Converts gossip that concerns this node into problems. Ends with gossip.
-pub async fn watch_gossip(raft: Arc<LocalRaft>, context: Arc<Context>) {
+pub async fn watch_gossip(raft: Arc<RaftHandle>, context: Arc<Context>) {
     let Context {
         local,
         swim,
@@ -170,14 +170,14 @@ fn other_ring(context: &Context) -> Option<String> {
 
 /// Compares the founding with that of the other nodes, so that both detect two clusters under one certificate
 /// authority. Makes this node refuse requests while its history must not be continued. Never returns.
-pub async fn compare_foundings(raft: &LocalRaft, context: &Context, published: &Published) {
+pub async fn compare_foundings(raft: &RaftHandle, context: &Context, published: &Published) {
     tokio::join!(
         introduce_regularly(raft, context, published),
         refuse_while_abandoned(raft, context)
     );
 }
 
-async fn refuse_while_abandoned(raft: &LocalRaft, context: &Context) {
+async fn refuse_while_abandoned(raft: &RaftHandle, context: &Context) {
     let (node, founders) = (raft.started().await, &context.founders);
     loop {
         let refusal = refusal(context);
@@ -210,7 +210,7 @@ fn refusal(Context { founders, starts, .. }: &Context) -> Option<Refusal> {
 }
 
 /// In a large cluster only the leader calls all nodes, and the others call the voters.
-async fn introduce_regularly(raft: &LocalRaft, context: &Context, published: &Published) {
+async fn introduce_regularly(raft: &RaftHandle, context: &Context, published: &Published) {
     let (local, founders, transport) = (&context.local, &context.founders, &context.transport);
     let mut intervals = COMPARE_INTERVALS;
     loop {

@@ -7,7 +7,7 @@ use rivven_cluster_state::{machine::kv_quotas, published::Published};
 use rivven_raft::{Consistency, RaftNode};
 
 use super::{quotas, total};
-use crate::{Resources, TotalUse, local_raft::LocalRaft};
+use crate::{Resources, TotalUse, raft_handle::RaftHandle};
 
 /// Time limit for reading the state of this node.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ pub struct ClientUse {
 
 /// Whether quotas of clients apply, which needs level 4 of the feature `rivven`.
 #[must_use]
-pub fn limits_clients(raft: &LocalRaft) -> bool {
+pub fn limits_clients(raft: &RaftHandle) -> bool {
     raft.get().is_some_and(RaftNode::limits_clients)
 }
 
@@ -34,7 +34,7 @@ pub fn limits_clients(raft: &LocalRaft) -> bool {
 ///
 /// # Errors
 /// The node does not run, or cannot read with the required consistency in time.
-pub async fn client_use(raft: &LocalRaft, published: &Published) -> Result<ClientUse, ReadError> {
+pub async fn client_use(raft: &RaftHandle, published: &Published) -> Result<ClientUse, ReadError> {
     let running = raft.running().map_err(|cause| ReadError::NotReady { cause })?;
     let sessions = running.client_sessions().await;
     let read = raft.read(Consistency::Stale, READ_TIMEOUT, |state| {

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use self::probe::{Memory, Source};
 use super::NEARLY_FULL_PERCENT;
-use crate::{ProblemKind, context::Context, local_raft::LocalRaft};
+use crate::{ProblemKind, context::Context, raft_handle::RaftHandle};
 
 pub use self::release::release;
 
@@ -38,7 +38,7 @@ pub struct MemoryWatch(Mutex<Option<Memory>>);
 
 impl MemoryWatch {
     /// Records the limit whenever the replicated one differs, and raises `memory-nearly-full`. Never returns.
-    pub async fn run(&self, raft: &LocalRaft, context: &Context, published: &Published) {
+    pub async fn run(&self, raft: &RaftHandle, context: &Context, published: &Published) {
         let node = &raft.started().await;
         let mut retry = FIRST_RETRY;
         loop {
@@ -67,7 +67,7 @@ impl MemoryWatch {
 
 /// Proposes the changes that this node is responsible for. Returns `false` if some may be left.
 async fn record(
-    raft: &LocalRaft,
+    raft: &RaftHandle,
     published: &Published,
     node: &RaftNode<ClusterState>,
     own: Option<MemoryLimit>,

@@ -7,7 +7,7 @@ use rivven_transport::TaskGroup;
 use tokio::time::{Instant, timeout};
 
 use super::probe;
-use crate::local_raft::LocalRaft;
+use crate::raft_handle::RaftHandle;
 
 /// Time after which a delete in several commands counts as ended. Also the interval of the trims.
 const PAUSE: Duration = Duration::from_secs(8);
@@ -19,7 +19,7 @@ const TRIMS: usize = 6;
 const MAX_USED_PERCENT: u64 = 80;
 
 /// Defragments the keys after each large delete, and calls `trim` on a blocking thread of `tasks`. Never returns.
-pub async fn release(raft: Arc<LocalRaft>, tasks: TaskGroup, trim: fn()) {
+pub async fn release(raft: Arc<RaftHandle>, tasks: TaskGroup, trim: fn()) {
     let (node, root) = (raft.started().await, Path::new("/"));
     let frees_more = async || timeout(PAUSE, node.memory_freed()).await.is_ok();
     node.memory_freed().await;

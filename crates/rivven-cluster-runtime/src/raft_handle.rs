@@ -1,4 +1,4 @@
-//! [`LocalRaft`]: reads and changes of the replicated state through the Raft node of this process.
+//! [`RaftHandle`]: reads and changes of the replicated state through the Raft node of this process.
 
 pub(crate) mod kv;
 
@@ -26,7 +26,7 @@ pub use self::kv::DEFAULT_TIMEOUT;
 
 /// Proposals and reads through the Raft node of this process, which starts once a founding is accepted.
 #[derive(Debug)]
-pub struct LocalRaft {
+pub struct RaftHandle {
     /// This disk takes no part in Raft before it is set.
     node: SetOnce<RaftNode<ClusterState>>,
     /// Writes that await their result.
@@ -35,7 +35,7 @@ pub struct LocalRaft {
     context: Arc<Context>,
 }
 
-impl LocalRaft {
+impl RaftHandle {
     /// Creates a handle that refuses requests until Raft has started.
     pub fn new(context: &Arc<Context>) -> Self {
         Self {

@@ -16,19 +16,19 @@ use rivven_raft::{
     internal::ClusterHooks as _,
 };
 
-use super::LocalRaft;
+use super::RaftHandle;
 
 /// Time limit of a request to this node, unless the caller sets another.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl LocalRaft {
+impl RaftHandle {
     /// Handle to the keys, which does not keep the node alive.
     pub fn kv(self: &Arc<Self>, guards: &Guards) -> Kv {
         Kv::new(Arc::<Self>::downgrade(self), guards, DEFAULT_TIMEOUT)
     }
 }
 
-impl KvNode for LocalRaft {
+impl KvNode for RaftHandle {
     fn propose(&self, op: Op, options: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>> {
         Self::propose(self, op, options).boxed()
     }
