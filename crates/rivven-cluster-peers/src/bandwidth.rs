@@ -21,7 +21,7 @@ const MAX_RATE: u64 = 16_000_000;
 /// Pause before the measurement that confirms a low rate.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
 
-/// Shortest pause between other measurements. It doubles while a symptom lasts and they find no low rate.
+/// Shortest pause between other measurements. It doubles while a symptom lasts and the link is not full.
 const MIN_PAUSE: Duration = Duration::from_secs(3);
 const MAX_PAUSE: Duration = Duration::from_secs(24);
 
@@ -31,7 +31,7 @@ const MEMORY: Duration = Duration::from_secs(60);
 /// State of the measurements of one node.
 #[derive(Debug)]
 pub(crate) struct LinkWatch {
-    /// Bytes per second that the node sends and receives.
+    /// Bytes per second that the node sends and receives: a peak that decays, since large messages come in bursts.
     traffic: u64,
     /// Number of observations in a row with traffic and a symptom.
     symptoms: u32,
@@ -61,7 +61,7 @@ impl LinkWatch {
 
     /// Records the `traffic`, and whether requests or packets are late. Returns whether a measurement is due.
     pub(crate) fn observe(&mut self, now: Instant, traffic: u64, has_symptom: bool) -> bool {
-        self.traffic = self.traffic.midpoint(traffic);
+        self.traffic = traffic.max(self.traffic / 4 * 3);
         let counts = has_symptom && self.traffic >= MIN_TRAFFIC;
         self.symptoms = if counts {
             self.symptoms.saturating_add(1)
@@ -101,6 +101,8 @@ impl LinkWatch {
             of_others: of_others.filter(|_| self.lows > 1),
         });
         self.pause = match self.lows {
+            // Other load may have slowed the measurements of the others.
+            0 if self.found.is_some() => MIN_PAUSE * 2,
             0 if self.traffic_then > 0 => (self.pause * 2).clamp(MIN_PAUSE, MAX_PAUSE),
             1 => CONFIRM_PAUSE,
             _ => MIN_PAUSE,
@@ -118,12 +120,6 @@ impl LinkWatch {
     const fn is_full(&self, own: u64) -> bool {
         self.traffic.saturating_mul(3) >= own
     }
-}
-
-/// Rate that most of the `voters` reach, from the `rates` of some; `None` if they are too few.
-pub(crate) fn usual(mut rates: Vec<u64>, voters: usize) -> Option<u64> {
-    rates.sort_unstable();
-    rates.into_iter().rev().nth(voters / 2)
 }
 
 #[cfg(test)]
@@ -173,12 +169,5 @@ mod tests {
         assert_eq!(after(&[slow, (3, MB, false, 100 * MB, 100 * MB)]).0, None);
         assert!(after(&[slow, (50, 0, false, MB, 100 * MB)]).0.is_some());
         assert_eq!(after(&[slow, (65, 0, false, MB, 100 * MB)]).0, None);
-    }
-
-    #[test]
-    fn the_usual_rate_needs_most_voters() {
-        assert_eq!(usual(vec![1, 9, 8], 3), Some(8));
-        assert_eq!(usual(vec![1, 9], 3), Some(1));
-        assert_eq!(usual(vec![9, 9], 5), None);
     }
 }

@@ -42,7 +42,7 @@ pub struct Peers {
     pub(crate) bandwidth: Mutex<Option<Bandwidth>>,
     /// Held while this node measures its link.
     pub(crate) measuring: tokio::sync::Mutex<()>,
-    /// Last time at which the controller knew of slow writes on any node.
+    /// Last time at which the controller has suspected this node because of slow writes.
     pub(crate) writes_were_slow: Mutex<Option<Instant>>,
     pub(crate) conclusions: watch::Sender<Conclusions>,
 }

@@ -11,7 +11,7 @@ use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use super::{LinkWatch, usual};
+use super::LinkWatch;
 use crate::{distance, peers::Peers};
 
 /// Interval of the observations.
@@ -72,26 +72,34 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
             if let Some(own) = own.filter(|own| watch.is_doubtful(*own)) {
                 of_most = compare(&context.transport, node, own).await;
             }
+            let node_id = context.local.node;
+            tracing::debug!(node_id, own, of_most, "measured the bytes per second of the link");
             watch.measured(Instant::now(), own, of_most);
         }
         *lock(&peers.bandwidth) = watch.bandwidth();
     }
 }
 
-/// Rate that most voters reach, if this node has the rate `own`.
+/// Rate that most voters reach, if it is at least twice `own`. They are asked in turn, so that none disturbs the
+/// measurement of another.
 async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64) -> Option<u64> {
-    let status = node.status();
-    let ask = |voter: &NodeId| {
-        let (voter, ctx) = (*voter, CallCtx::timeout(TIME_LIMIT * 2));
-        async move {
-            match voter == status.node_id {
-                true => Some(own),
-                false => transport.call::<AskBandwidth>(voter, &(), ctx).await.ok()?,
-            }
-        }
+    let (status, mut rates) = (node.status(), Vec::new());
+    let needed = status.voters.len() / 2 + 1;
+    let others = || {
+        status
+            .voters
+            .iter()
+            .copied()
+            .filter(|voter| *voter != status.node_id)
     };
-    let rates = join_all(status.voters.iter().map(ask)).await;
-    usual(rates.into_iter().flatten().collect(), status.voters.len())
+    for (asked, voter) in others().enumerate() {
+        if rates.len() == needed || rates.len() + others().count() - asked < needed {
+            break;
+        }
+        let rate = transport.call::<AskBandwidth>(voter, &(), CallCtx::timeout(TIME_LIMIT * 2));
+        rates.extend(rate.await.ok().flatten().filter(|rate| *rate / 2 >= own));
+    }
+    rates.iter().copied().min().filter(|_| rates.len() == needed)
 }
 
 /// Rate of this node to all voters except `skipped` at once; `None` if no link can be measured.
@@ -107,7 +115,7 @@ async fn rate(peers: &Peers, skipped: NodeId) -> Option<u64> {
     rates.into_iter().flatten().reduce(u64::saturating_add)
 }
 
-/// Sends ever larger bursts to `node`, until one takes `enough` beyond the round trip. `None` if the node does not
+/// Sends ever larger bursts to `node`, until one takes about `enough` beyond the round trip. `None` if the node does not
 /// answer, or is so far that a short burst says nothing about the link.
 async fn rate_to(transport: &Transport, node: NodeId, enough: Duration) -> Option<u64> {
     let deadline = Instant::now() + TIME_LIMIT;
@@ -132,14 +140,18 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration) -> Optio
     loop {
         let (answered, took) = burst(bytes, PIECES).await;
         let took = took.saturating_sub(round_trip);
+        let is_enough = took >= enough * 2 / 3;
         match answered {
-            Ok(()) if took < enough && bytes < MAX_BURST => {}
-            Ok(()) | Err(CallError::Deadline) if took >= enough || answered.is_ok() => {
-                return Some(per_second(bytes as u64, took));
-            }
-            Ok(()) | Err(_) => return None,
+            Ok(()) if !is_enough && bytes < MAX_BURST => {}
+            Ok(()) => return Some(per_second(bytes as u64, took)),
+            Err(CallError::Deadline) if is_enough => return Some(per_second(bytes as u64, took)),
+            Err(_) => return None,
         }
-        bytes = MAX_BURST.min(bytes * if took < enough / 2 { 4 } else { 3 } / 2);
+        // Every burst takes the link from entries, so there are few.
+        let needed = bytes as u128 * enough.as_micros() / took.as_micros().max(1);
+        bytes = MAX_BURST
+            .min(bytes * 4)
+            .min(needed.try_into().unwrap_or(usize::MAX));
     }
 }
 

@@ -19,17 +19,23 @@ use crate::condition::{Condition, STARVED};
 /// Time in which a score decays to 37 %.
 const DECAY: Duration = Duration::from_secs(20);
 
-/// Score from which a node is avoided. An outage adds 1, so four within 20 s reach it.
-const HIGH: f64 = 2.5;
+/// Score from which a node is avoided. An outage adds 1, so four within 12 s reach it.
+const HIGH: f64 = 3.0;
 
 /// Score below which it is no longer avoided.
 const LOW: f64 = 1.5;
 
 /// Score that a slow node gains, and keeps while it is slow.
-const SLOW: f64 = 3.0;
+const SLOW: f64 = 3.5;
 
 /// Highest score, which decays to [`LOW`] in 33 s.
 const MAX: f64 = 8.0;
+
+/// Time for which a disk or process must stand out. A fault of all nodes is not noticed by all at the same moment.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+
+/// Time for which the worst usual delay counts. Nor do all nodes notice the end of such a fault at the same moment.
+const USUAL_MEMORY: Duration = Duration::from_secs(5);
 
 /// Longest outage that counts. A node that is away for longer is down, which has a hold of its own.
 const MAX_OUTAGE: Duration = Duration::from_secs(8);
@@ -59,7 +65,7 @@ pub enum Slowness {
 pub(crate) struct Rank {
     /// Present fault.
     pub(crate) slowness: Option<Slowness>,
-    /// Whether it should lead nothing. That outlasts the fault by 14 to 33 s.
+    /// Whether it should lead nothing. That outlasts the fault by 17 to 33 s.
     pub(crate) is_avoided: bool,
     /// Whether bulk writers should wait for it.
     pub(crate) sets_pace: bool,
@@ -73,13 +79,24 @@ pub(crate) struct Seen {
     pub(crate) condition: Option<Condition>,
 }
 
+/// Time in which a node does not answer.
+#[derive(Clone, Copy, Debug)]
+struct Outage {
+    since: Instant,
+    /// Time up to its last observation.
+    length: Duration,
+    /// Whether other voters have answered throughout.
+    is_own: bool,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct History {
     score: f64,
     is_high: bool,
     was_slow: bool,
-    /// Start of the present outage, and whether it is the node's own.
-    away: Option<(Instant, bool)>,
+    /// Time since which its disk or process stands out.
+    stands_out: Option<Instant>,
+    away: Option<Outage>,
     /// End of the last outage, and the time after it for which the link counts as flapping.
     returned: Option<(Instant, Duration)>,
 }
@@ -90,12 +107,20 @@ pub(crate) struct Ranking {
     local: NodeId,
     now: Instant,
     nodes: BTreeMap<NodeId, History>,
+    /// Worst recent sync and delay that most voters kept, with their times.
+    usual: [(Duration, Instant); 2],
 }
 
 impl Ranking {
     pub(crate) const fn new(local: NodeId, now: Instant) -> Self {
         let nodes = BTreeMap::new();
-        Self { local, now, nodes }
+        let usual = [(Duration::ZERO, now); 2];
+        Self {
+            local,
+            now,
+            nodes,
+            usual,
+        }
     }
 
     /// Advances to `now`, and returns the ranks of the nodes in `seen`, which includes the controller.
@@ -111,17 +136,19 @@ impl Ranking {
         let of_voters = || voters.iter().filter_map(|voter| Some((*voter, seen.get(voter)?)));
         let answering = of_voters().filter(|(voter, seen)| *voter != self.local && seen.answers);
         let answering = answering.count();
-        let usual = |field: fn(Condition) -> Duration| {
+        let usual = |field: fn(Condition) -> Duration, worst: &mut (Duration, Instant)| {
             let mut values: Vec<_> = of_voters()
                 .filter_map(|(_, seen)| seen.condition.map(field))
                 .collect();
             values.sort_unstable();
-            values.get(voters.len() / 2).copied()
+            let value = *values.get(voters.len() / 2)?;
+            if value >= worst.0 || now > worst.1 + USUAL_MEMORY {
+                *worst = (value, now);
+            }
+            Some(worst.0)
         };
-        let usual = (
-            usual(|condition| condition.sync),
-            usual(|condition| condition.late),
-        );
+        let [sync, late] = &mut self.usual;
+        let usual = (usual(|known| known.sync, sync), usual(|known| known.late, late));
         let mut ranks = BTreeMap::new();
         for (node, seen) in seen {
             let history = self.nodes.entry(*node).or_default();
@@ -139,9 +166,9 @@ impl Ranking {
                     (limits.slow_sync() / share, STARVED / share),
                 )
             };
-            history.observe_speed(slow(1).is_some());
+            let slowness = history.observe_speed(now, slow(1));
             let rank = Rank {
-                slowness: slow(1).or(history.flaps(now).then_some(Slowness::Flapping)),
+                slowness: slowness.or(history.flaps(now).then_some(Slowness::Flapping)),
                 is_avoided: history.is_high,
                 sets_pace: !is_out && !history.is_high && slow(2).is_none(),
             };
@@ -161,17 +188,35 @@ impl Ranking {
 impl History {
     /// Adds an outage of at least `shortest` to the score when it ends. Returns whether one goes on.
     fn observe_outage(&mut self, now: Instant, (is_away, is_own): (bool, bool), shortest: Duration) -> bool {
-        let (since, was_own) = self.away.unwrap_or((now, true));
-        self.away = is_away.then_some((since, was_own && is_own));
-        if !is_away && was_own && (shortest..=MAX_OUTAGE).contains(&(now - since)) {
-            let gap = self.returned.map_or(Duration::ZERO, |(ended, _)| since - ended);
+        if is_away {
+            let length = Duration::ZERO;
+            let outage = self.away.get_or_insert(Outage {
+                since: now,
+                length,
+                is_own,
+            });
+            (outage.length, outage.is_own) = (now - outage.since, outage.is_own && is_own);
+            return outage.length >= shortest;
+        }
+        if let Some(outage) = self.away.take()
+            && outage.is_own
+            && (shortest..=MAX_OUTAGE).contains(&outage.length)
+        {
+            let gap = self
+                .returned
+                .map_or(Duration::ZERO, |(ended, _)| outage.since - ended);
             self.returned = Some((now, (gap * 2).clamp(MIN_CALM, DECAY)));
             self.score += 1.0;
         }
-        is_away && now - since >= shortest
+        false
     }
 
-    fn observe_speed(&mut self, is_slow: bool) {
+    /// Adds the `present` slowness to the score once it has lasted, and then returns it.
+    fn observe_speed(&mut self, now: Instant, present: Option<Slowness>) -> Option<Slowness> {
+        self.stands_out = present.map(|_| self.stands_out.unwrap_or(now));
+        // A node has measured its link twice before it reports it.
+        let is_slow = present == Some(Slowness::Bandwidth)
+            || self.stands_out.is_some_and(|since| now >= since + SLOW_AFTER);
         match (std::mem::replace(&mut self.was_slow, is_slow), is_slow) {
             (false, true) => self.score += SLOW,
             (true, true) => self.score = self.score.max(SLOW),
@@ -179,12 +224,13 @@ impl History {
         }
         self.score = self.score.min(MAX);
         self.is_high = self.score >= if self.is_high { LOW } else { HIGH };
+        present.filter(|_| is_slow)
     }
 
     fn flaps(&self, now: Instant) -> bool {
         // An outage that goes on counts from its start, until the node is simply down.
-        let short = self.away.filter(|(since, _)| now - *since <= MAX_OUTAGE);
-        let at = short.map_or(now, |(since, _)| since);
+        let short = self.away.filter(|outage| outage.length <= MAX_OUTAGE);
+        let at = short.map_or(now, |outage| outage.since);
         self.is_high && self.returned.is_some_and(|(ended, calm)| at < ended + calm)
     }
 }

@@ -52,7 +52,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(480);
 methods! {
     /// Request of an earlier release for the observations of a node about itself.
     AskFitness = 0x0220, "cluster.fitness", Control, 0 => 64, () => SelfReport;
-    /// Request for the observations of a node about itself. It says whether writes are slow on any node.
+    /// Request for the observations of a node about itself. It says whether writes are slow while the node is behind.
     AskCondition = 0x0223, "cluster.condition", Control, 16 => 256, bool => (SelfReport, Condition);
 }
 
@@ -187,15 +187,21 @@ impl Survey<'_> {
         if context.problems.has(ProblemKind::LinkTooSlow) {
             return Some(Reason::TooFar);
         }
-        let is_behind = |node| {
-            raft.get().is_some_and(|raft| {
-                let stored = raft.stored_indexes().get(&node).copied();
-                stored < raft.status().commit_index
-            })
+        let is_cut_off = || {
+            self.judge
+                .cut_off(|node| is_behind(peers, node))
+                .any(|node| peers.may_be_alive(node))
         };
-        let is_cut_off = || self.judge.cut_off(is_behind).any(|node| peers.may_be_alive(node));
         (is_slow.then_some(Reason::Slow)).or_else(|| is_cut_off().then_some(Reason::LinksCut))
     }
+}
+
+/// Whether `node` lacks committed entries.
+fn is_behind(peers: &Peers, node: NodeId) -> bool {
+    peers
+        .raft
+        .get()
+        .is_some_and(|raft| raft.stored_indexes().get(&node).copied() < raft.status().commit_index)
 }
 
 /// Nodes for which bulk writers wait: they have a lease to lose, and are about as fast as the others.
@@ -216,11 +222,9 @@ async fn ask(
     within: Duration,
 ) -> Option<(NodeId, Instant, (SelfReport, Condition))> {
     let (transport, asked, ctx) = (&peers.context.transport, Instant::now(), CallCtx::timeout(within));
+    let is_suspect = peers.are_writes_slow() && is_behind(peers, node);
     let is_unknown = |error: &CallError| error.code() == "unknown-method";
-    let report = match transport
-        .call::<AskCondition>(node, &peers.are_writes_slow(), ctx)
-        .await
-    {
+    let report = match transport.call::<AskCondition>(node, &is_suspect, ctx).await {
         Err(error) if is_unknown(&error) => match transport.call::<AskFitness>(node, &(), ctx).await {
             // Release 0.1.1 does not observe itself, so an answer is all that can be asked of it.
             Err(error) if is_unknown(&error) => (SelfReport::FIT, Condition::default()),

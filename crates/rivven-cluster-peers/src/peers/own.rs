@@ -46,7 +46,7 @@ impl Peers {
         lock(&self.samples).push(sample);
     }
 
-    /// Whether writes are slow on any node, as the controller has just said.
+    /// Whether the controller has just said that writes are slow, and that this node may be the cause.
     pub(crate) fn are_writes_slow(&self) -> bool {
         lock(&self.writes_were_slow).is_some_and(|at| at.elapsed() < SLOW_WRITES_NEWS)
     }

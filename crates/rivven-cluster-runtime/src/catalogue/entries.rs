@@ -201,7 +201,7 @@ catalogue! {
         impairs: Voting,
         explains: &[NoQuorum, Election, LeaseNotRenewed],
     }
-    /// A node was unreachable for a moment about four times within 20 s. It leads nothing that others can lead.
+    /// A node was unreachable for a moment four times within 12 s, or every 7 s for longer. It leads nothing that others can lead.
     LinkFlapping("link-flapping", Degraded, "its link fails again and again") {
         remedy: "check its cable, switch port and firewall, and whether its machine is paused",
         command: OnNode("ip -s link"),

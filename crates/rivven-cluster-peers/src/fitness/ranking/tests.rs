@@ -53,11 +53,11 @@ fn after(phases: &[(u64, [Node; 3])]) -> (Vec<(NodeId, Slowness)>, Vec<NodeId>) 
 #[test]
 fn a_node_is_slow_only_if_most_voters_are_much_faster() {
     assert_eq!(
-        after(&[(1, [Well, Syncs(300), Well])]),
+        after(&[(2, [Well, Syncs(300), Well])]),
         (vec![(2, Disk)], vec![2])
     );
     assert_eq!(
-        after(&[(1, [Late(80), Well, Late(10)])]),
+        after(&[(2, [Late(80), Well, Late(10)])]),
         (vec![(1, Process)], vec![1])
     );
     for nodes in [
@@ -71,11 +71,18 @@ fn a_node_is_slow_only_if_most_voters_are_much_faster() {
 }
 
 #[test]
+fn a_fault_of_all_nodes_may_begin_and_end_at_different_moments() {
+    let one = [Well, Syncs(2_000), Well];
+    let phases = [(1, one), (9, [Syncs(2_000); 3]), (4, one), (1, [Well; 3])];
+    assert_eq!(after(&phases), (vec![], vec![]));
+}
+
+#[test]
 fn short_outages_add_up_and_rare_or_tiny_ones_do_not() {
     let flapping = (vec![(2, Flapping)], vec![2]);
     assert_eq!(after(&[(6, [Well, Flaps(500, 1_400), Well])]), flapping);
-    assert_eq!(after(&[(28, [Well, Flaps(500, 6_000), Well])]), flapping);
-    for node in [Flaps(100, 1_000), Flaps(500, 15_000), Flaps(9_000, 10_000)] {
+    assert_eq!(after(&[(28, [Well, Flaps(500, 5_000), Well])]), flapping);
+    for node in [Flaps(200, 1_000), Flaps(500, 15_000), Flaps(9_000, 10_000)] {
         assert_eq!(after(&[(300, [Well, node, Well])]), (vec![], vec![]), "{node:?}");
     }
 }
@@ -92,7 +99,7 @@ fn outages_of_all_followers_at_once_count_against_the_controller() {
 
 #[test]
 fn a_finding_ends_with_its_cause_and_the_node_is_avoided_for_longer() {
-    for (sick, hold_s) in [(Syncs(300), 13), (Flaps(500, 1_400), 30)] {
+    for (sick, hold_s) in [(Syncs(300), 15), (Flaps(500, 1_400), 30)] {
         let later = |seconds| after(&[(60, [Well, sick, Well]), (seconds, [Well; 3])]);
         assert_eq!(later(4), (vec![], vec![2]), "{sick:?}");
         assert_eq!(later(hold_s).1, [2], "{sick:?}");
