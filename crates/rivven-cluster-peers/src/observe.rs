@@ -5,11 +5,13 @@ mod files;
 mod rehearsal;
 mod survey;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use rivven_cluster_runtime::{ProblemKind, founding::Founders};
+use rivven_cluster_state::machine::ClusterState;
+use rivven_raft::RaftNode;
 use rivven_transport::{Router, TaskGroup, Transport};
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 
 use crate::{bandwidth, condition::SAMPLE_INTERVAL};
 
@@ -18,6 +20,12 @@ use crate::{contacts, distance, fitness::limits::Limits, links, peers::Peers, re
 
 /// Observations of a lapsed lease in a row that are no problem: after an outage, the quorum returns before the lease.
 const LAPSES: u32 = 2;
+
+/// Intervals of the samples of a busy node, in percent of the usual one.
+const BUSY_INTERVALS: [u32; 5] = [60, 120, 80, 110, 70];
+
+/// Time after a write of its log for which a node counts as busy.
+const BUSY_FOR: Duration = Duration::from_secs(2);
 
 /// Answers the calls that check whether this node lives. They must be answered from the first packet on.
 pub fn serve_pings(router: &Router, founders: &Arc<Founders>) {
@@ -58,23 +66,30 @@ pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
             context.pause(Limits::current(published).interval()).await;
         }
     };
-    let sample = async {
-        loop {
-            let due = context.transport.ticks().after(SAMPLE_INTERVAL);
-            sleep_until(due).await;
-            peers.sample(&node, due.elapsed());
-        }
-    };
     let is_open = || {
         let status = node.status();
         status.stopped.is_none() && status.suspended.is_none()
     };
     tokio::join!(
         observe,
-        sample,
+        sample(&peers, &node),
         bandwidth::measure::watch(&peers, &node),
         files::watch(context, &tasks, is_open),
         disk.probe(|| Limits::current(published).disk, &node, &tasks),
         rehearsal::rehearse(&peers, &node)
     );
+}
+
+/// Samples the condition of this node. Never returns.
+async fn sample(peers: &Peers, node: &RaftNode<ClusterState>) {
+    for share in BUSY_INTERVALS.into_iter().cycle() {
+        let is_busy = node.log_activity().idle_for().is_some_and(|idle| idle < BUSY_FOR);
+        // A CPU quota has a period too, and may let the process run at each of the common ticks.
+        let due = match is_busy {
+            true => Instant::now() + SAMPLE_INTERVAL * share / 100,
+            false => peers.context.transport.ticks().after(SAMPLE_INTERVAL),
+        };
+        sleep_until(due).await;
+        peers.sample(node, due.elapsed());
+    }
 }

@@ -49,8 +49,8 @@ pub(crate) use self::nemesis::{etcd::Etcd, mistakes::node as records_node};
 /// Selection and settings of the scenarios.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios to run. Default: all except upgrades, `nemesis`, the mistakes, `beside-etcd` and `kafka-clients`,
-    /// which need further programs.
+    /// Scenarios to run. Default: all except upgrades, `nemesis`, the mistakes, `under-load`, those with etcd and
+    /// `kafka-clients`, which need further programs.
     #[arg(value_name = "NAME")]
     names: Vec<Scenario>,
     /// List the scenarios with their descriptions.
@@ -70,8 +70,8 @@ pub(crate) struct Args {
     /// whole run; default 60.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
     duration: Option<u64>,
-    /// For `mistakes`: make those whose names contain this text. May be repeated.
-    #[arg(long = "mistake", value_name = "TEXT")]
+    /// For `mistakes` and `under-load`: cause only those whose names contain this text. May be repeated.
+    #[arg(long = "mistake", visible_alias = "fault", value_name = "TEXT")]
     mistakes: Vec<String>,
     /// Write one JSON line per scenario to this file.
     #[arg(long, value_name = "FILE")]

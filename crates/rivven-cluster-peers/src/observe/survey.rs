@@ -177,7 +177,7 @@ impl Survey<'_> {
     }
 
     fn reason_to_give_way(&self, is_slow: bool) -> Option<Reason> {
-        let (peers, raft, context) = (self.peers, &self.peers.raft, &self.peers.context);
+        let (peers, context) = (self.peers, &self.peers.context);
         let is_hung = |(start, fitness): (&Start, &Fitness)| {
             start.node == context.local.node && *fitness == Fitness::DiskHung
         };

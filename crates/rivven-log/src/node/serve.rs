@@ -183,7 +183,7 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, S
         return append(node, request).await;
     }
     Led::find(node, &request.target, true)?;
-    let permit = node.flow.admit(bytes, lag_limit / 4).await;
+    let permit = node.flow.admit(bytes, lag_limit / 3).await;
     let mut appended = Box::pin(append(node, request));
     // A partition that is stuck must not hold up the others.
     let Ok(result) = timeout(lag_limit, &mut appended).await else {

@@ -13,7 +13,7 @@ const LARGE_BYTES: usize = 4 << 10;
 /// Size from which the proposals of one message are bulk together.
 const LARGE_MESSAGE_BYTES: usize = 256 << 10;
 
-/// Time for which bulk proposals may delay others, besides two round trips. Well below the lease of a partition leader.
+/// Time for which bulk proposals may delay others, besides the latency of their path. Well below the lease of a partition leader.
 const PERIOD: Duration = Duration::from_millis(250);
 
 /// Size of bulk proposals in bytes.
@@ -30,17 +30,10 @@ impl Proposal {
 }
 
 impl Bulk {
-    /// Waits for the turn of these proposals on a path with this `round_trip`. `None` once only a quarter of the time
+    /// Waits for the turn of these proposals on a path that needs `latency` without a queue. `None` once only a quarter of the time
     /// until `deadline` is left: they would use the path and still end with an unknown outcome.
-    pub async fn admit(
-        self,
-        flow: &FlowControl,
-        round_trip: Duration,
-        deadline: Instant,
-    ) -> Option<FlowPermit> {
+    pub async fn admit(self, flow: &FlowControl, latency: Duration, deadline: Instant) -> Option<FlowPermit> {
         let until = deadline - deadline.saturating_duration_since(Instant::now()) / 4;
-        timeout_at(until, flow.admit(self.0, PERIOD + round_trip * 2))
-            .await
-            .ok()
+        timeout_at(until, flow.admit(self.0, PERIOD + latency)).await.ok()
     }
 }

@@ -39,6 +39,12 @@ const MESSAGES_PER_ROUND_TRIP: u32 = 8;
 /// Maximum number of messages in flight on such a link. A reply takes two round trips if the followers are as far.
 const MAX_TIMED_SENDERS: usize = 24;
 
+/// Rate in bytes per second from which a link carries [`MAX_SENDERS`] full messages in a moment.
+const FAST_LINK: u64 = 16_000_000;
+
+/// Latency of the leader up to which bulk proposals on such a link are not held back here. The leader has its own limit.
+const SLOWEST_LEADER: Duration = Duration::from_secs(4);
+
 impl From<&Proposal> for WireProposal {
     fn from(proposal: &Proposal) -> Self {
         Self {
@@ -193,12 +199,11 @@ impl BatchForwarder {
         let (mut replaced, mut permit) = (pin!(replaced), None);
         let not_sent = |response| Some(Ok(vec![response; proposals.len()]));
         if let Some(bulk) = Proposal::bulk(proposals) {
+            let link = self.transport.link(node);
+            let thin = link.filter(|link| link.bytes_per_second.is_some_and(|rate| rate < FAST_LINK));
             // The leader needs another round trip to its followers.
-            let round_trip = self
-                .transport
-                .link(node)
-                .map_or(Duration::ZERO, |link| link.round_trip * 2);
-            let admitted = Box::pin(bulk.admit(&self.flow, round_trip, deadline));
+            let latency = thin.map_or(SLOWEST_LEADER, |link| link.round_trip * 4);
+            let admitted = Box::pin(bulk.admit(&self.flow, latency, deadline));
             match unless_replaced(admitted, &mut replaced).await {
                 None => return not_sent(ProposeResponse::NotLeader { leader: None }),
                 Some(None) => return not_sent(ProposeResponse::Overloaded),

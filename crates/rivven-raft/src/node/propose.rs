@@ -37,6 +37,9 @@ use crate::{
 /// turn of a task.
 const CORE_END_GRACE: Duration = Duration::from_secs(1);
 
+/// Longest sync that lets more bulk proposals be in flight. Their size may be the reason why it is slow.
+const MAX_SYNC: Duration = Duration::from_secs(1);
+
 impl<S: StateMachine> RaftNode<S> {
     /// Applies `command` on every node and returns the response.
     ///
@@ -170,10 +173,8 @@ impl Inner {
         let request = self.writes.begin(self.source.term());
         let mut admitted = None;
         if let Some(bulk) = Proposal::bulk(proposals) {
-            let followers = raft.pacing.followers().into_iter();
-            let round_trips = followers.filter_map(|node| Some(self.transport.link(node)?.round_trip));
-            let round_trip = round_trips.max().unwrap_or_default();
-            let Some(permit) = Box::pin(bulk.admit(&raft.pacing.flow, round_trip, deadline)).await else {
+            let latency = self.write_latency(&raft);
+            let Some(permit) = Box::pin(bulk.admit(&raft.pacing.flow, latency, deadline)).await else {
                 let stopped = self.no_quorum().map(|cause| ProposeResponse::Stopped { cause });
                 return vec![stopped.unwrap_or(ProposeResponse::Overloaded); proposals.len()];
             };
@@ -185,6 +186,15 @@ impl Inner {
         }
         request.end(is_answered(&responses));
         responses
+    }
+
+    /// Time that an entry may need without a queue. Disks with slow syncs still store large batches, and an entry waits
+    /// for the sync in progress and for its own.
+    fn write_latency(&self, raft: &CoreHandle) -> Duration {
+        let followers = raft.pacing.followers().into_iter();
+        let round_trips = followers.filter_map(|node| Some(self.transport.link(node)?.round_trip));
+        let sync = self.write_metrics.log().latency().unwrap_or_default();
+        round_trips.max().unwrap_or_default() * 2 + sync.min(MAX_SYNC) * 3
     }
 
     /// Passes the commands of `proposals` to the core. Returns the responses, and the index of the last applied entry.

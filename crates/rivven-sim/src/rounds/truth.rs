@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rivven_cluster::{ClusterHealth, HealthState};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     Rounds,
@@ -16,8 +16,29 @@ use crate::machine::Machine;
 /// Number of comparisons in a round, one each second.
 const SAMPLES: u32 = 20;
 
-/// Verdict at one moment, and whether the writes that began then were acknowledged in time.
-type Sample = (ClusterHealth, bool);
+/// Time within which a write counts as prompt.
+const PROMPT_TIME: Duration = Duration::from_secs(1);
+
+/// Service that writes have got, the worst last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Service {
+    Prompt,
+    Slow,
+    Late,
+}
+
+/// Verdict at the start of a second, and the worst service of the writes that began in it.
+type Sample = (ClusterHealth, Service);
+
+/// Service of writes that return `true` if they were acknowledged.
+async fn service(writes: impl Future<Output = bool>) -> Service {
+    let begun = Instant::now();
+    match (writes.await, begun.elapsed()) {
+        (true, took) if took <= PROMPT_TIME => Service::Prompt,
+        (true, took) if took <= HEALTHY_WRITE_TIME => Service::Slow,
+        _ => Service::Late,
+    }
+}
 
 impl Rounds {
     /// Writes `bytes_per_second` through the healthy nodes, and checks the verdict of each of them in turn.
@@ -27,25 +48,30 @@ impl Rounds {
         let nodes: Vec<_> = machines.iter().filter_map(Machine::cluster).collect();
         let writes = (0..SAMPLES * bytes_per_second.div_ceil(BULK_BYTES)).zip(nodes.iter().cycle());
         let writes = writes.map(async |(number, node)| {
-            sleep(Duration::from_secs(1) * number * BULK_BYTES / bytes_per_second).await;
-            self.writer.bulk(node).await;
+            let at = Duration::from_secs(1) * number * BULK_BYTES / bytes_per_second;
+            sleep(at).await;
+            (at, service(self.writer.bulk(node)).await)
         });
         let samples = (0..SAMPLES)
             .zip(nodes.iter().cycle())
             .map(async |(second, node)| {
                 sleep(Duration::from_secs(second.into())).await;
                 let targets = Target::all(&self.assignments());
-                let (verdict, late) =
-                    tokio::join!(node.health(), self.writer.late(&targets, HEALTHY_WRITE_TIME));
-                self.record(&verdict);
-                (verdict, late.is_empty())
+                let writes = async { self.writer.late(&targets, HEALTHY_WRITE_TIME).await.is_empty() };
+                let sample = tokio::join!(node.health(), service(writes));
+                self.record(&sample.0);
+                sample
             });
-        let (_, samples) = tokio::join!(join_all(writes), join_all(samples));
-        for (verdict, is_served) in steady(&samples) {
+        let (writes, mut samples) = tokio::join!(join_all(writes), join_all(samples));
+        for (second, (_, worst)) in (0..).zip(&mut samples) {
+            let bulk = writes.iter().filter(|(at, _)| at.as_secs() == second);
+            *worst = bulk.fold(*worst, |worst, (_, service)| worst.max(*service));
+        }
+        for (verdict, service) in steady(&samples) {
             self.world.trace().count("verdict-checks");
-            let got = match (verdict.state, is_served) {
-                (HealthState::Healthy, false) => "writes have been late",
-                (HealthState::Unhealthy, true) => "everything has been served",
+            let got = match (verdict.state, service) {
+                (HealthState::Healthy, Service::Late) => "writes have been late",
+                (HealthState::Unhealthy, Service::Prompt) => "everything has been served",
                 _ => continue,
             };
             let ClusterHealth { asked, summary, .. } = verdict;
@@ -71,9 +97,18 @@ mod tests {
 
     #[test]
     fn a_verdict_is_judged_after_five_equal_seconds() {
-        let sample = |served: char| (ClusterHealth::default(), served == 'y');
+        let sample = |served: char| {
+            (
+                ClusterHealth::default(),
+                if served == 'y' {
+                    Service::Prompt
+                } else {
+                    Service::Late
+                },
+            )
+        };
         let samples: Vec<Sample> = "yyyyyyynnnnnnyyyyy".chars().map(sample).collect();
-        let judged: Vec<bool> = steady(&samples).map(|sample| sample.1).collect();
-        assert_eq!(judged, [true, true, false]);
+        let judged: Vec<Service> = steady(&samples).map(|sample| sample.1).collect();
+        assert_eq!(judged, [Service::Prompt, Service::Prompt, Service::Late]);
     }
 }

@@ -60,14 +60,10 @@ impl Writer {
         late
     }
 
-    /// Writes one value of the load through `node`. It may fail.
-    pub(super) async fn bulk(&self, node: &Cluster) {
+    /// Writes one value of the load through `node`. Returns whether it was acknowledged.
+    pub(super) async fn bulk(&self, node: &Cluster) -> bool {
         let written = node.kv().put(LARGE_KEY, vec![b'x'; BULK_BYTES as usize]).await;
-        self.trace.count(if written.is_ok() {
-            "bulk-writes"
-        } else {
-            "failed-bulk-writes"
-        });
+        written.inspect(|_| self.trace.count("bulk-writes")).is_ok()
     }
 
     async fn repeat(&self, target: &Target, limit: Duration) -> Option<Late> {

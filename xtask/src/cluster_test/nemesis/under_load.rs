@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rivven_cluster::{ClusterHealth, HealthState, NodeId};
 use rivven_node::harness::until;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::{
     checker::Checker,
@@ -26,6 +26,8 @@ use crate::{
 const WINDOW: u32 = 22;
 /// Time within which a write counts as served.
 const SERVED_WITHIN: Duration = Duration::from_secs(3);
+/// Time within which it counts as prompt.
+const PROMPT_WITHIN: Duration = Duration::from_secs(1);
 /// Seconds for which clients must have got the same before a verdict is judged.
 const STEADY: usize = 5;
 /// Time within which a sick node must lead nothing, and writes must be served for good.
@@ -36,7 +38,7 @@ const RETURN_LIMIT: Duration = Duration::from_secs(120);
 const VALUE_BYTES: usize = 125_000;
 const VALUES_PER_SECOND: u32 = 4;
 /// Number of writers of an import, each of which waits for its last write.
-const IMPORTERS: usize = 8;
+const IMPORTERS: u32 = 8;
 
 /// Nodes that have a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,11 +52,12 @@ enum Sick {
 /// Name, sick nodes, their fault, and the codes or words of which the first finding must have one.
 type Row = (&'static str, Sick, Fault, &'static [&'static str]);
 
+/// Rows whose names contain one of the `wanted` texts; all without one.
 #[rustfmt::skip]
-fn rows() -> Vec<Row> {
+fn rows(wanted: &[String]) -> Vec<Row> {
     use Sick::{All, Follower, Leader};
     let thin = &["bandwidth-low"];
-    vec![
+    let mut rows: Vec<Row> = vec![
         ("leader receives 2 Mbit/s", Leader, Fault::ThinInbound { kbit: 2_000 }, thin),
         ("leader's link has 5 Mbit/s", Leader, Fault::Thin { kbit: 5_000 }, thin),
         ("follower's link has 2 Mbit/s", Follower, Fault::Thin { kbit: 2_000 }, thin),
@@ -68,16 +71,32 @@ fn rows() -> Vec<Row> {
         ("leader has an MTU of 1,220", Leader, Fault::SmallMtu, &["MTU"]),
         ("leader runs a tenth of the time", Leader, Fault::Starved, &["process-starved"]),
         ("all links reorder", All, Fault::Delayed { delay_ms: 5, jitter_ms: 4 }, &[]),
-    ]
+    ];
+    rows.retain(|row| wanted.is_empty() || wanted.iter().any(|text| row.0.contains(text)));
+    rows
 }
 
-/// Observations in one second.
-#[derive(Debug)]
-struct Sample {
-    verdict: Attempt<ClusterHealth>,
-    /// Whether a key was written and every partition was served in time.
-    is_served: bool,
+/// Service that a request has got, the worst last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Service {
+    Prompt,
+    Slow,
+    /// Later than [`SERVED_WITHIN`], or never.
+    Missing,
 }
+
+/// Service of a request that succeeds with `Ok`.
+async fn service<T>(request: impl Future<Output = Attempt<T>>) -> Service {
+    let begun = Instant::now();
+    match (request.await, begun.elapsed()) {
+        (Ok(_), took) if took <= PROMPT_WITHIN => Service::Prompt,
+        (Ok(_), took) if took <= SERVED_WITHIN => Service::Slow,
+        _ => Service::Missing,
+    }
+}
+
+/// Verdict at the start of a second, and the worst service of the requests that began in it.
+type Sample = (Option<ClusterHealth>, Service);
 
 pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let checker = Checker::build(context.root)?;
@@ -86,7 +105,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::R
     let (workload, mut faults) = (Workload::start(context).await?, Vec::new());
     say("| Fault | Served after | Leads nothing after | False verdicts | First line of `status` |");
     say("|---|---|---|---|---|");
-    for row in rows() {
+    for row in rows(&context.mistakes) {
         let found = measure(context, &row).await.context(row.0)?;
         faults.extend(found.into_iter().map(|fault| format!("{}: {fault}", row.0)));
     }
@@ -103,7 +122,7 @@ pub(in crate::cluster_test) async fn run_etcd(context: &mut Context<'_>) -> anyh
     let mut etcd = Etcd::start_all(context.network()?, &ids, program)?;
     say("| Fault | etcd: served after | etcd: members whose `/health` passes |");
     say("|---|---|---|");
-    for row in rows() {
+    for row in rows(&context.mistakes) {
         let sick = sick_nodes(&ids, etcd.healed().await?, row.1);
         let mut injected = Vec::new();
         for node in &sick {
@@ -117,7 +136,7 @@ pub(in crate::cluster_test) async fn run_etcd(context: &mut Context<'_>) -> anyh
         let mut healthy = ids.clone();
         healthy.retain(|node| row.1 == Sick::All || !sick.contains(node));
         let put = async |node| etcd.put(&[node], VALUE_BYTES).await;
-        let served = load(&row, &healthy, put).await;
+        let served = served_after(&load(&row, &healthy, put).await);
         let (passing, served) = (etcd.passing_health_checks().await, seconds(served));
         say(format_args!(
             "| {} | {served} | {passing} of {} |",
@@ -161,11 +180,14 @@ async fn measure(context: &mut Context<'_>, row: &Row) -> anyhow::Result<Vec<Str
     };
     let samples = (0..WINDOW).zip(probes.healthy.iter().cycle());
     let samples = join_all(samples.map(|(second, node)| sample(&probes, second, *node)));
-    let (served, samples) = tokio::join!(load(row, &probes.healthy, put), samples);
-    let verdicts: Vec<_> = samples
-        .iter()
-        .map(|sample| sample.verdict.as_ref().ok())
-        .collect();
+    let (writes, mut samples) = tokio::join!(load(row, &probes.healthy, put), samples);
+    for (begun, service) in &writes {
+        if let Some((_, worst)) = samples.get_mut(usize::try_from(begun.as_secs())?) {
+            *worst = (*worst).max(*service);
+        }
+    }
+    let served = served_after(&writes);
+    let verdicts: Vec<_> = samples.iter().map(|(verdict, _)| verdict.as_ref()).collect();
     let leads = |verdict: &ClusterHealth| led(verdict).iter().any(|(node, _)| sick.contains(node));
     let last_led = verdicts.iter().rposition(|verdict| verdict.is_some_and(leads));
     let gave_way = last_led.map_or(0, |at| at as u64 + 1);
@@ -246,61 +268,61 @@ fn names(verdict: &ClusterHealth, sick: &[NodeId], causes: &[&str]) -> bool {
 
 async fn sample(probes: &Probes<'_>, second: u32, asked: NodeId) -> Sample {
     sleep(Duration::from_secs(second.into())).await;
-    let served = timeout(SERVED_WITHIN, async {
-        tokio::try_join!(probes.key(), probes.partitions())
-    });
-    let (verdict, served) = tokio::join!(probes.verdict(asked), served);
-    let is_served = matches!(served, Ok(Ok(_)));
-    Sample { verdict, is_served }
+    let requests = async { tokio::try_join!(probes.key(), probes.partitions()) };
+    let (verdict, service) = tokio::join!(probes.verdict(asked), service(requests));
+    (verdict.ok(), service)
 }
 
 /// Number of verdicts in a steady state, and those of them that contradict the clients.
 fn false_verdicts(samples: &[Sample]) -> (usize, Vec<String>) {
     let steady = samples.windows(STEADY + 1).filter_map(|window| {
-        let (last, before) = window.split_last()?;
-        let is_steady = before.iter().all(|sample| sample.is_served == last.is_served);
-        Some((last.verdict.as_ref().ok().filter(|_| is_steady)?, last.is_served))
+        let ((verdict, service), before) = window.split_last()?;
+        let is_steady = before.iter().all(|(_, earlier)| earlier == service);
+        Some((verdict.as_ref().filter(|_| is_steady)?, *service))
     });
     let wrong = steady
         .clone()
-        .filter_map(|(verdict, is_served)| match (verdict.state, is_served) {
-            (HealthState::Healthy, false) => Some(format!("`{}`, but requests fail", verdict.summary)),
-            (HealthState::Unhealthy, true) => Some(format!("`{}`, but all is served", verdict.summary)),
+        .filter_map(|(verdict, service)| match (verdict.state, service) {
+            (HealthState::Healthy, Service::Missing) => {
+                Some(format!("`{}`, but requests fail", verdict.summary))
+            }
+            (HealthState::Unhealthy, Service::Prompt) => {
+                Some(format!("`{}`, but all is served", verdict.summary))
+            }
             _ => None,
         });
     (steady.count(), wrong.collect())
 }
 
-/// Writes large values through `nodes` during the window. Returns the time from which every write that began has
-/// succeeded; `None` if one in the last seconds has failed.
-async fn load(row: &Row, nodes: &[NodeId], put: impl AsyncFn(NodeId) -> Attempt) -> Option<Duration> {
-    let (begun, window) = (Instant::now(), Duration::from_secs(WINDOW.into()));
+/// Writes large values through `nodes` during the window. Returns the start and the service of each.
+async fn load(row: &Row, nodes: &[NodeId], put: impl AsyncFn(NodeId) -> Attempt) -> Vec<(Duration, Service)> {
+    let begun = Instant::now();
     let is_import = row.1 == Sick::All && matches!(row.2, Fault::Thin { .. });
-    let writers = if is_import {
-        IMPORTERS
-    } else {
-        (WINDOW * VALUES_PER_SECOND) as usize
-    };
     let writer = async |(number, node): (u32, &NodeId)| {
         if !is_import {
             sleep(Duration::from_secs(number.into()) / VALUES_PER_SECOND).await;
         }
-        let mut failed = Duration::ZERO;
-        loop {
-            let at = begun.elapsed();
-            if put(*node).await.is_err() || (!is_import && begun.elapsed() > at + SERVED_WITHIN) {
-                failed = at + Duration::from_secs(1) / VALUES_PER_SECOND;
-            }
-            if !is_import || begun.elapsed() >= window {
-                return failed;
-            }
+        let mut writes = Vec::new();
+        while writes.is_empty() || (is_import && begun.elapsed().as_secs() < WINDOW.into()) {
+            writes.push((begun.elapsed(), service(put(*node)).await));
         }
+        writes
     };
-    let failed = join_all((0..).zip(nodes.iter().cycle()).take(writers).map(writer)).await;
-    failed
-        .into_iter()
-        .max()
-        .filter(|failed| *failed + SERVED_WITHIN < window)
+    let writers = if is_import {
+        IMPORTERS
+    } else {
+        WINDOW * VALUES_PER_SECOND
+    };
+    join_all((0..writers).zip(nodes.iter().cycle()).map(writer))
+        .await
+        .concat()
+}
+
+/// Time from which all `writes` were served; `None` if one in the last seconds was not.
+fn served_after(writes: &[(Duration, Service)]) -> Option<Duration> {
+    let missed = writes.iter().filter(|(_, service)| *service == Service::Missing);
+    let after = missed.map(|(begun, _)| *begun + Duration::from_secs(1) / VALUES_PER_SECOND);
+    Some(after.max().unwrap_or_default()).filter(|after| (*after + SERVED_WITHIN).as_secs() < WINDOW.into())
 }
 
 fn seconds(time: Option<Duration>) -> String {
@@ -319,9 +341,16 @@ mod tests {
     #[test]
     fn a_verdict_is_false_if_clients_have_got_the_opposite_for_five_seconds() {
         let count = |state: &str, served: &str| {
-            let sample = |served| Sample {
-                verdict: Ok(serde_json::from_value(json!({ "state": state })).unwrap()),
-                is_served: served == 'y',
+            let verdict: Option<ClusterHealth> = serde_json::from_value(json!({ "state": state })).ok();
+            let sample = |served| {
+                (
+                    verdict.clone(),
+                    if served == 'y' {
+                        Service::Prompt
+                    } else {
+                        Service::Missing
+                    },
+                )
             };
             let (judged, wrong) = false_verdicts(&served.chars().map(sample).collect::<Vec<_>>());
             (judged, wrong.len())
