@@ -253,7 +253,11 @@ impl DutySource {
 
     pub(crate) fn assignments(&self) -> &Arc<Assignments> {
         self.assignments.get_or_init(|| {
-            let assignments = Assignments::open(self);
+            let assignments = Assignments::open(
+                (&self.raft, &self.published, &self.context),
+                &self.peers,
+                &self.tasks,
+            );
             let (raft, context) = (Arc::clone(&self.raft), Arc::clone(&self.context));
             self.tasks
                 .spawn(recorder::run(raft, context, Arc::clone(&assignments)));

@@ -5,13 +5,15 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use rivven_cluster_runtime::{raft_handle::RaftHandle, status::Stage};
+use rivven_cluster_peers::peers::Peers;
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{PartitionMap, Start};
+use rivven_transport::TaskGroup;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    DutySource, FailureCause,
+    FailureCause,
     conditions::{Conditions, Flags},
     lease::{self, Lease},
     replica::PartitionKey,
@@ -37,15 +39,18 @@ pub(crate) struct Assignments {
 
 impl Assignments {
     /// Creates the shared state and spawns the tasks that renew the lease and send reports.
-    pub(super) fn open(source: &DutySource) -> Arc<Self> {
-        let (raft, tasks) = (&source.raft, &source.tasks);
-        let me = source.context.start();
+    pub(super) fn open(
+        (raft, published, context): (&Arc<RaftHandle>, &Arc<Published>, &Context),
+        peers: &Arc<Peers>,
+        tasks: &TaskGroup,
+    ) -> Arc<Self> {
+        let me = context.start();
         let (reports, asked) = mpsc::channel(report::MAX_WAITING);
         let lease = Arc::new(Lease::new());
         tasks.spawn(lease::renew(
             Arc::clone(raft),
-            Arc::clone(&source.published),
-            Arc::clone(&source.peers),
+            Arc::clone(published),
+            Arc::clone(peers),
             Arc::clone(&lease),
             me.node,
         ));
@@ -54,8 +59,8 @@ impl Assignments {
             me,
             lease,
             reports,
-            published: Arc::clone(&source.published),
-            stage: source.context.stage.clone(),
+            published: Arc::clone(published),
+            stage: context.stage.clone(),
             conditions: watch::Sender::default(),
             follows_ended: AtomicBool::new(false),
             raft: Arc::downgrade(raft),

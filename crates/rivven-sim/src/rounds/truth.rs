@@ -82,12 +82,13 @@ impl Rounds {
     }
 }
 
-/// Samples before which the client has got the same for [`NAMING_TIME`].
-fn steady(samples: &[Sample]) -> impl Iterator<Item = &Sample> {
+/// Verdicts before which writes have been late, or not, for [`NAMING_TIME`], with the worst service in that time.
+fn steady(samples: &[Sample]) -> impl Iterator<Item = (&ClusterHealth, Service)> {
     let windows = samples.windows(usize::try_from(NAMING_TIME.as_secs()).unwrap_or(0) + 1);
     windows.filter_map(|window| {
-        let (last, before) = window.split_last()?;
-        before.iter().all(|sample| sample.1 == last.1).then_some(last)
+        let services = || window.iter().map(|(_, service)| *service);
+        let (best, worst) = services().min().zip(services().max())?;
+        ((best == Service::Late) == (worst == Service::Late)).then_some((&window.last()?.0, worst))
     })
 }
 

@@ -28,7 +28,7 @@ const WINDOW: u32 = 22;
 const SERVED_WITHIN: Duration = Duration::from_secs(3);
 /// Time within which it counts as prompt.
 const PROMPT_WITHIN: Duration = Duration::from_secs(1);
-/// Seconds for which clients must have got the same before a verdict is judged.
+/// Seconds for which clients must have been served, or not, before a verdict is judged.
 const STEADY: usize = 5;
 /// Time within which a sick node must lead nothing, and writes must be served for good.
 const GIVE_WAY_LIMIT: Duration = Duration::from_secs(12);
@@ -276,9 +276,11 @@ async fn sample(probes: &Probes<'_>, second: u32, asked: NodeId) -> Sample {
 /// Number of verdicts in a steady state, and those of them that contradict the clients.
 fn false_verdicts(samples: &[Sample]) -> (usize, Vec<String>) {
     let steady = samples.windows(STEADY + 1).filter_map(|window| {
-        let ((verdict, service), before) = window.split_last()?;
-        let is_steady = before.iter().all(|(_, earlier)| earlier == service);
-        Some((verdict.as_ref().filter(|_| is_steady)?, *service))
+        let (verdict, _) = window.last()?;
+        let services = || window.iter().map(|(_, service)| *service);
+        let (best, worst) = services().min().zip(services().max())?;
+        let is_steady = (best == Service::Missing) == (worst == Service::Missing);
+        Some((verdict.as_ref().filter(|_| is_steady)?, worst))
     });
     let wrong = steady
         .clone()
