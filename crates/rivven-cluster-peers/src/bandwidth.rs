@@ -21,9 +21,16 @@ const MAX_RATE: u64 = 16_000_000;
 /// Pause before the measurement that confirms a low rate.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
 
-/// Shortest pause between other measurements. It doubles while a symptom lasts and the link is not full.
-const MIN_PAUSE: Duration = Duration::from_secs(3);
-const MAX_PAUSE: Duration = Duration::from_secs(24);
+/// Pause between the measurements of a slow link.
+const WATCH_PAUSE: Duration = Duration::from_secs(3);
+
+/// Pauses between other measurements, which double while a symptom lasts. The first ones often fail, because a link that
+/// has just become slow loses many packets.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(16);
+
+/// Time for which the rate of the others is not measured again.
+const USUAL_MEMORY: Duration = Duration::from_secs(10);
 
 /// Time for which a slow link counts after it was last full.
 const MEMORY: Duration = Duration::from_secs(60);
@@ -41,7 +48,10 @@ pub(crate) struct LinkWatch {
     /// Number of measurements in a row that were much lower than those of the others.
     lows: u32,
     was_full: Instant,
+    /// Rate that most voters have reached, and the time of that.
+    usual: Option<(u64, Instant)>,
     next: Instant,
+    /// Pause after the next measurement that finds no low rate.
     pause: Duration,
 }
 
@@ -54,6 +64,7 @@ impl LinkWatch {
             traffic_then: 0,
             lows: 0,
             was_full: now,
+            usual: None,
             next: now,
             pause: MIN_PAUSE,
         }
@@ -75,39 +86,60 @@ impl LinkWatch {
             (self.found, self.pause) = (None, MIN_PAUSE);
         }
         // A link that has become slower does not wait for the end of a long pause.
-        let has_fallen = self.traffic < self.traffic_then / 2 && now + self.pause >= self.next + MIN_PAUSE;
-        self.symptoms >= 2 && (now >= self.next || has_fallen)
-    }
-
-    /// Whether the rate `own` needs a comparison with those of the others.
-    pub(crate) const fn is_doubtful(&self, own: u64) -> bool {
-        own < MAX_RATE && (self.is_full(own) || self.lows > 0)
-    }
-
-    /// Records a measurement, and the rate that most voters reach. A failed one ends every finding.
-    pub(crate) fn measured(&mut self, now: Instant, own: Option<u64>, usual: Option<u64>) {
-        let own = own.filter(|own| self.is_doubtful(*own));
-        if own.is_some_and(|own| self.is_full(own)) {
-            self.was_full = now;
+        if self.traffic < self.traffic_then / 2 {
+            (self.next, self.pause) = (self.next.min(now + MIN_PAUSE), MIN_PAUSE);
         }
+        self.symptoms >= 2 && now >= self.next
+    }
+
+    /// Whether the rate `own` needs a new measurement of the others.
+    pub(crate) fn needs_comparison(&self, now: Instant, own: u64) -> bool {
+        self.is_doubtful(own) && self.usual.is_none_or(|(_, at)| now >= at + USUAL_MEMORY)
+    }
+
+    /// Records the rate that most voters reach; `None` if it is unknown, or not much higher.
+    pub(crate) fn compared(&mut self, now: Instant, usual: Option<u64>) {
+        self.usual = usual.map(|usual| (usual, now));
+    }
+
+    /// Records a measurement of this node's link. A failed one changes no finding.
+    pub(crate) fn measured(&mut self, now: Instant, own: Option<u64>) {
+        if let Some(own) = own {
+            self.judge(now, own);
+        }
+        if now >= self.was_full + MEMORY {
+            (self.found, self.lows) = (None, 0);
+        }
+        let pause = match self.lows {
+            0 => self.pause,
+            1 if own.is_some() => CONFIRM_PAUSE,
+            1 => MIN_PAUSE,
+            _ => WATCH_PAUSE,
+        };
+        self.pause = if self.lows == 0 {
+            MAX_PAUSE.min(pause * 2)
+        } else {
+            MIN_PAUSE
+        };
+        (self.next, self.traffic_then) = (now + pause, self.traffic);
+    }
+
+    fn judge(&mut self, now: Instant, own: u64) {
+        let is_full = own < MAX_RATE && self.is_full(own);
+        self.was_full = if is_full { now } else { self.was_full };
         // Half the factor ends a finding, so that one near the limit does not come and go.
         let factor = u64::from(if self.lows > 1 { FASTER / 2 } else { FASTER });
-        let is_low = |usual: &u64| own.is_some_and(|own| own.saturating_mul(factor) <= *usual);
-        let of_others = usual.filter(|usual| is_low(usual) && now < self.was_full + MEMORY);
+        let usual = self.usual.map(|(usual, _)| usual);
+        let of_others = usual.filter(|usual| self.is_doubtful(own) && own.saturating_mul(factor) <= *usual);
         self.lows = of_others.map_or(0, |_| self.lows.saturating_add(1));
-        let own = own.filter(|own| of_others.is_some() || self.is_full(*own));
-        self.found = own.map(|own| Bandwidth {
+        self.found = (is_full || of_others.is_some()).then_some(Bandwidth {
             own,
             of_others: of_others.filter(|_| self.lows > 1),
         });
-        self.pause = match self.lows {
-            // Other load may have slowed the measurements of the others.
-            0 if self.found.is_some() => MIN_PAUSE * 2,
-            0 if self.traffic_then > 0 => (self.pause * 2).clamp(MIN_PAUSE, MAX_PAUSE),
-            1 => CONFIRM_PAUSE,
-            _ => MIN_PAUSE,
-        };
-        (self.next, self.traffic_then) = (now + self.pause, self.traffic);
+    }
+
+    const fn is_doubtful(&self, own: u64) -> bool {
+        own < MAX_RATE && (self.is_full(own) || self.lows > 0)
     }
 
     /// Last measurement, while the link is full or much slower than those of the others.
@@ -140,7 +172,10 @@ mod tests {
                 now += Duration::from_millis(500);
                 if watch.observe(now, traffic, has_symptom) {
                     measurements += 1;
-                    watch.measured(now, Some(own), watch.is_doubtful(own).then_some(usual));
+                    if watch.needs_comparison(now, own) {
+                        watch.compared(now, Some(usual));
+                    }
+                    watch.measured(now, Some(own));
                 }
             }
         }
@@ -151,7 +186,7 @@ mod tests {
     fn a_link_is_measured_only_with_traffic_and_a_symptom_and_ever_less_often() {
         assert_eq!(after(&[(60, 1_000, true, MB, 100 * MB)]), (None, 0));
         assert_eq!(after(&[(60, MB, false, MB, 100 * MB)]), (None, 0));
-        assert_eq!(after(&[(60, MB, true, 100 * MB, 100 * MB)]), (None, 5));
+        assert_eq!(after(&[(60, MB, true, 100 * MB, 100 * MB)]), (None, 7));
     }
 
     #[test]
@@ -160,7 +195,21 @@ mod tests {
         assert_eq!(after(&[(9, MB, true, MB, 3 * MB)]).0, Some(None));
         assert_eq!(after(&[(9, MB, true, 10 * MB, 100 * MB)]).0, None, "not full");
         let busy = (40, 50 * MB, true, 50 * MB, 50 * MB);
-        assert_eq!(after(&[busy, (5, MB, true, MB, 50 * MB)]).0, Some(Some(50 * MB)));
+        assert_eq!(after(&[busy, (4, MB, true, MB, 50 * MB)]).0, Some(Some(50 * MB)));
+    }
+
+    #[test]
+    fn a_failed_measurement_is_repeated_soon_and_ends_no_finding() {
+        let (mut watch, begun) = (LinkWatch::new(Instant::now()), Instant::now());
+        watch.compared(begun, Some(100 * MB));
+        let mut results = [None, Some(MB), None, Some(MB), None].into_iter();
+        for now in (1..=16).map(|step| begun + CONFIRM_PAUSE * step) {
+            if watch.observe(now, MB, true) {
+                watch.measured(now, results.next().flatten());
+            }
+        }
+        assert_eq!(results.len(), 0);
+        assert_eq!(watch.bandwidth().unwrap().of_others, Some(100 * MB));
     }
 
     #[test]

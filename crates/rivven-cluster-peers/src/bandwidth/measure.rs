@@ -69,12 +69,13 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
         if watch.observe(Instant::now(), per_second(bytes, begun.elapsed()), has_symptom) {
             let own = rate(peers, context.local.node).await;
             let mut of_most = None;
-            if let Some(own) = own.filter(|own| watch.is_doubtful(*own)) {
+            if let Some(own) = own.filter(|own| watch.needs_comparison(Instant::now(), *own)) {
                 of_most = compare(&context.transport, node, own).await;
+                watch.compared(Instant::now(), of_most);
             }
             let node_id = context.local.node;
             tracing::debug!(node_id, own, of_most, "measured the bytes per second of the link");
-            watch.measured(Instant::now(), own, of_most);
+            watch.measured(Instant::now(), own);
         }
         *lock(&peers.bandwidth) = watch.bandwidth();
     }

@@ -75,6 +75,7 @@ pub(crate) struct Rank {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) answers: bool,
+    pub(crate) round_trip: Duration,
     /// Its recent report.
     pub(crate) condition: Option<Condition>,
 }
@@ -149,16 +150,24 @@ impl Ranking {
         };
         let [sync, late] = &mut self.usual;
         let usual = (usual(|known| known.sync, sync), usual(|known| known.late, late));
+        // A full link of the controller delays its heartbeats, which says nothing about their receivers.
+        let own = seen.get(&self.local).and_then(|own| own.condition);
+        let is_congested = own.is_some_and(|own| own.bandwidth.is_some());
         let mut ranks = BTreeMap::new();
         for (node, seen) in seen {
             let history = self.nodes.entry(*node).or_default();
             history.score *= decay;
+            if is_congested {
+                history.forget_outages(now);
+            }
             // If no voter answers, the controller is the one that is away. It is back once most of them do.
             let (is_away, is_own) = match *node == self.local {
                 true => (answering <= history.away.map_or(0, |_| voters.len() / 2), true),
                 false => (!seen.answers, answering > 0),
             };
-            let is_out = history.observe_outage(now, (is_away, is_own), limits.interval());
+            // A distant node answers every check late.
+            let shortest = limits.interval() + seen.round_trip * 2;
+            let is_out = history.observe_outage(now, (is_away, is_own), shortest);
             let slow = |share| {
                 slowness(
                     seen.condition?,
@@ -174,14 +183,23 @@ impl Ranking {
             };
             ranks.insert(*node, rank);
         }
-        // There is no better place for the work of most voters.
+        keep_a_majority(&mut ranks, voters);
+        ranks
+    }
+}
+
+/// Avoids at most a minority of the voters, since there is no better place for the work of more. Present faults count
+/// before past ones.
+fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>) {
+    for spares_present in [false, true] {
         let avoided = ranks
             .iter()
             .filter(|(node, rank)| rank.is_avoided && voters.contains(node));
         if avoided.count() > voters.len() / 2 {
-            ranks.values_mut().for_each(|rank| rank.is_avoided = false);
+            for rank in ranks.values_mut() {
+                rank.is_avoided &= rank.slowness.is_some() && !spares_present;
+            }
         }
-        ranks
     }
 }
 
@@ -211,6 +229,14 @@ impl History {
         false
     }
 
+    /// Forgets the outages if they are recent, and so may have had the same cause as the present ones.
+    fn forget_outages(&mut self, now: Instant) {
+        self.away.iter_mut().for_each(|outage| outage.is_own = false);
+        if self.returned.take().is_some_and(|(ended, _)| now < ended + DECAY) && !self.was_slow {
+            self.score = 0.0;
+        }
+    }
+
     /// Adds the `present` slowness to the score once it has lasted, and then returns it.
     fn observe_speed(&mut self, now: Instant, present: Option<Slowness>) -> Option<Slowness> {
         self.stands_out = present.map(|_| self.stands_out.unwrap_or(now));
@@ -229,9 +255,11 @@ impl History {
 
     fn flaps(&self, now: Instant) -> bool {
         // An outage that goes on counts from its start, until the node is simply down.
-        let short = self.away.filter(|outage| outage.length <= MAX_OUTAGE);
+        let short = self.away.filter(|outage| outage.length <= MIN_CALM);
         let at = short.map_or(now, |outage| outage.since);
-        self.is_high && self.returned.is_some_and(|(ended, calm)| at < ended + calm)
+        self.is_high
+            && short.is_some() == self.away.is_some()
+            && self.returned.is_some_and(|(ended, calm)| at < ended + calm)
     }
 }
 

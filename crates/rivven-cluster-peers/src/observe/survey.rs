@@ -161,6 +161,7 @@ impl Survey<'_> {
             let reach = peers.conclusions.borrow().reach.get(&start.node).copied();
             let seen = Seen {
                 answers: reach.is_none_or(|reach| reach == Reach::Answers),
+                round_trip: peers.context.round_trip(start.node),
                 condition: self.conditions.get(&start.node).map(|(_, known)| *known),
             };
             (start.node, seen)

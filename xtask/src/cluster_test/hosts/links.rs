@@ -93,14 +93,14 @@ impl Network {
         )
     }
 
-    /// Limits each direction with a queue of two packets.
+    /// Limits the direction to `host`, with a queue of two packets.
     pub(crate) fn police(&self, host: &Host, kbit: u32) -> anyhow::Result<()> {
         // A network card splits a batch of packets, which this queue would drop as a whole.
         for sender in self.hosts() {
             sender.run("ip link set eth0 gso_max_segs 1")?;
         }
         let limit = format!("tbf rate {kbit}kbit burst 32k limit 3200");
-        self.shape(host, &limit, &limit)
+        self.shape(host, &limit, "pfifo limit 1000")
     }
 
     fn shape(&self, host: &Host, inbound: &str, outbound: &str) -> anyhow::Result<()> {

@@ -40,7 +40,7 @@ pub(super) enum Fault {
     Lossy { percent: u32 },
     /// Only the direction to the node has this bandwidth.
     ThinInbound { kbit: u32 },
-    /// Each direction drops the packets beyond this rate, without a queue.
+    /// Packets to the node beyond this rate are dropped, without a queue.
     Policed { kbit: u32 },
     /// The link is away for 0.7 s of every 1.4 s.
     Flapping,

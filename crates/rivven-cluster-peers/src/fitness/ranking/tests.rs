@@ -11,6 +11,8 @@ enum Node {
     Dead,
     Syncs(u64),
     Late(u64),
+    /// Its link is full, and slower than the others.
+    Thin,
     /// Away for the first time within each second one.
     Flaps(u64, u64),
 }
@@ -22,10 +24,15 @@ impl Node {
             Dead => return Seen::default(),
             Syncs(sync) => condition.sync = Duration::from_millis(sync),
             Late(late) => condition.late = Duration::from_millis(late),
+            Thin => {
+                let (own, of_others) = (1, Some(100));
+                condition.bandwidth = Some(crate::condition::Bandwidth { own, of_others });
+            }
             Well | Flaps(..) => {}
         }
         Seen {
             answers: !matches!(self, Flaps(away, period) if ms % period < away),
+            round_trip: Duration::ZERO,
             condition: Some(condition),
         }
     }
@@ -105,4 +112,17 @@ fn a_finding_ends_with_its_cause_and_the_node_is_avoided_for_longer() {
         assert_eq!(later(hold_s).1, [2], "{sick:?}");
         assert_eq!(later(hold_s + 5).1, [0; 0], "{sick:?}");
     }
+}
+
+#[test]
+fn a_controller_with_a_full_link_blames_no_follower_for_late_heartbeats() {
+    let flaps = Flaps(500, 1_000);
+    let phases = [(5, [Well, flaps, Well]), (9, [Thin, flaps, Well])];
+    assert_eq!(after(&phases), (vec![(1, Bandwidth)], vec![1]));
+}
+
+#[test]
+fn a_present_fault_counts_before_a_past_one() {
+    let phases = [(3, [Well, Syncs(300), Well]), (3, [Late(80), Well, Well])];
+    assert_eq!(after(&phases), (vec![(1, Process)], vec![1]));
 }
