@@ -14,7 +14,7 @@ use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
 use rivven_cluster_runtime::{TransferError, context::Context, members::membership, raft_handle::RaftHandle};
 use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionCommand, PartitionError, PartitionMap};
-use rivven_raft::{MemberInfo, MemberStanding};
+use rivven_raft::{MemberInfo, MemberStanding, Outcome};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout_at};
@@ -111,14 +111,17 @@ impl<'a> Drainer<'a> {
     }
 
     /// Drains a node that is about to be removed, and waits a few seconds until it leads nothing that another node can
-    /// lead. Returns whether this call has drained it. Does nothing if the node is not active, or no quorum answers.
+    /// lead. Returns whether this call may have drained it. Does nothing if the node is not active, or no quorum answers.
     pub async fn before_removal(&self, partitions: &PartitionManager, node: NodeId) -> bool {
         let deadline = Instant::now() + REMOVAL_WAIT;
         let is_active = self
             .published
             .read(|state| self.peers.may_lead(state.map(), node));
-        if !is_active || set_draining(partitions, node, true).await.is_err() {
+        if !is_active {
             return false;
+        }
+        if let Ok(Err(error)) = timeout_at(deadline, set_draining(partitions, node, true)).await {
+            return error.outcome() != Outcome::NotDone;
         }
         let leads = |blocker: &DrainBlocker| {
             use DrainBlocker::{Leaders, RaftLeader, Singletons};

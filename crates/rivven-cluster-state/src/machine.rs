@@ -345,6 +345,14 @@ impl StateMachine for ClusterState {
         Some(ClusterResponse { results })
     }
 
+    /// Partitions without a leader wait for these commands of the controller.
+    fn is_urgent(command: &ClusterCommand) -> bool {
+        matches!(
+            command.ops[..],
+            [Op::Partitions(PartitionCommand::ChangePartitions { .. })]
+        )
+    }
+
     fn needs_ticks(&self) -> bool {
         self.kv.needs_ticks()
     }

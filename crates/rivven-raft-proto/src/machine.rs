@@ -98,6 +98,12 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
         None
     }
 
+    /// Whether `command` must not wait behind bulk writers, even if it has 4 KiB or more. Applies on the node that
+    /// proposes it, so for the leader's own commands. Its proposer must limit their rate.
+    fn is_urgent(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Returns whether an external client with a certificate of `role` may propose `command`. Nodes may propose any
     /// command. Default: `false`.
     fn open_to(_role: Role, _command: &Self::Command) -> bool {

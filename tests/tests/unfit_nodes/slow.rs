@@ -179,7 +179,7 @@ fn a_node_whose_link_is_too_thin_for_the_load_gives_way_and_writes_succeed_again
     });
 }
 
-/// Provokes and resolves `link-full` and `requests-failing`.
+/// Provokes and resolves `link-full`.
 #[test]
 fn a_load_beyond_equal_links_is_named_moves_nothing_and_lets_small_writes_pass() {
     rivven_sim::run(0, |world| async move {
@@ -189,8 +189,8 @@ fn a_load_beyond_equal_links_is_named_moves_nothing_and_lets_small_writes_pass()
         let check = async {
             sleep(ms(15_000)).await;
             let health = says(&rig, roles[1], ("link-full", roles[0]), 1_000).await;
-            assert_eq!(health.findings[0].effects[0].code, "requests-failing");
-            assert_eq!(health.state, HealthState::Unhealthy);
+            assert_eq!(health.findings[0].effects[0].code, "writes-slow");
+            assert_eq!(health.state, HealthState::Degraded);
             for node in &roles {
                 let kv = rig.node(*node).kv().with_timeout(ms(3_000));
                 kv.put("small", "v").await.unwrap();
@@ -199,6 +199,22 @@ fn a_load_beyond_equal_links_is_named_moves_nothing_and_lets_small_writes_pass()
         during(load(&rig, &roles[1..], (50_000, 100), &failed), check).await;
         says(&rig, roles[1], ("", 0), 5_000).await;
         assert_eq!((rig.epochs(), rig.roles()), (before, roles));
+    });
+}
+
+/// Provokes and resolves `requests-failing`.
+#[test]
+fn forwarded_writes_that_fail_make_the_cluster_unhealthy() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (roles, failed) = (rig.roles(), AtomicU32::new(0));
+        rig.world.network().link(roles[1], roles[0], thin(8_000));
+        let check = says(&rig, roles[2], ("requests-failing", roles[1]), 20_000);
+        let health = during(load(&rig, &roles[1..2], (3_000, 100), &failed), check).await;
+        assert_eq!(health.state, HealthState::Unhealthy);
+        assert!(failed.load(Relaxed) > 0);
+        rig.world.network().link(roles[1], roles[0], link(2));
+        says(&rig, roles[2], ("", 0), 5_000).await;
     });
 }
 

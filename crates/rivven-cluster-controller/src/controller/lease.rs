@@ -83,7 +83,7 @@ impl LeaseKeeper {
         };
         // An earlier controller may also have had a longer election timeout.
         if current_ms > default_ms && self.fast >= if is_first { 1 } else { MIN_FAST } {
-            return shortest_ms;
+            return shortest_ms.max((answered * 8).as_millis().try_into().unwrap_or(current_ms));
         }
         // A partition leader needs a round trip to the controller besides, and two renewals may follow each other.
         self.slow = match answered {
@@ -205,7 +205,8 @@ mod tests {
         assert_eq!(leases(10, ms(200)), 1_500, "long enough");
         assert_eq!(leases(3, ms(900)), 3_000);
         assert_eq!(leases(20, ms(5_000)), 8_000, "the longest");
-        assert_eq!(leases(2, FAST), 8_000);
+        assert_eq!(leases(2, ms(400)), 8_000);
+        assert_eq!(leases(1, ms(400)), 3_200, "still long enough");
         assert_eq!(leases(1, FAST), 375, "a long lease ends soon");
         assert_eq!(leases(3, ms(200)), 750);
         assert_eq!(leases(600, FAST), 750);

@@ -59,6 +59,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     for cause in causes.iter_mut().filter(holds_leader) {
         cause.state = HealthState::Unhealthy;
     }
+    group.impaired.extend(speed::impaired(survey, group));
     group.discount(survey, &causes);
     if let Some(closing) = closing(survey, group) {
         return vec![closing];

@@ -163,7 +163,7 @@ impl Ranking {
             // If no voter answers, the controller is the one that is away. It is back once most of them do.
             let (is_away, is_own) = match *node == self.local {
                 true => (answering <= history.away.map_or(0, |_| voters.len() / 2), true),
-                false => (!seen.answers, answering > 0),
+                false => (!seen.answers, answering > 0 || voters.len() == 1),
             };
             // A distant node answers every check late.
             let shortest = limits.interval() + seen.round_trip * 2;

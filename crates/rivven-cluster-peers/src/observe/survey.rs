@@ -139,7 +139,7 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
                 biased;
                 Some(answer) = answers.next() => if let Some((node, asked, (report, condition))) = answer {
                     survey.judge.handle_report(node, (asked, Instant::now()), report);
-                    survey.conditions.insert(node, (Instant::now(), condition));
+                    survey.conditions.extend(condition.map(|known| (node, (Instant::now(), known))));
                 },
                 () = &mut giving_way, if !giving_way.is_terminated() => {}
                 () = &mut next => break,
@@ -221,17 +221,17 @@ async fn ask(
     peers: &Peers,
     node: NodeId,
     within: Duration,
-) -> Option<(NodeId, Instant, (SelfReport, Condition))> {
+) -> Option<(NodeId, Instant, (SelfReport, Option<Condition>))> {
     let (transport, asked, ctx) = (&peers.context.transport, Instant::now(), CallCtx::timeout(within));
     let is_suspect = peers.are_writes_slow() && is_behind(peers, node);
     let is_unknown = |error: &CallError| error.code() == "unknown-method";
     let report = match transport.call::<AskCondition>(node, &is_suspect, ctx).await {
         Err(error) if is_unknown(&error) => match transport.call::<AskFitness>(node, &(), ctx).await {
             // Release 0.1.1 does not observe itself, so an answer is all that can be asked of it.
-            Err(error) if is_unknown(&error) => (SelfReport::FIT, Condition::default()),
-            report => (report.ok()?, Condition::default()),
+            Err(error) if is_unknown(&error) => (SelfReport::FIT, None),
+            report => (report.ok()?, None),
         },
-        report => report.ok()?,
+        answer => answer.map(|(report, condition)| (report, Some(condition))).ok()?,
     };
     Some((node, asked, report))
 }

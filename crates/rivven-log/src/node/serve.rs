@@ -183,10 +183,20 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, S
         return append(node, request).await;
     }
     Led::find(node, &request.target, true)?;
-    let permit = node.flow.admit(bytes, lag_limit / 3).await;
+    let mut stuck = node.stuck.subscribe();
+    let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < lag_limit);
+    let permit = tokio::select! {
+        biased;
+        // Followers that are stuck are found only by appends that wait for them, so all partitions go on at once.
+        _ = stuck.wait_for(is_recent) => None,
+        permit = node.flow.admit(bytes, lag_limit / 2) => Some(permit),
+    };
     let mut appended = Box::pin(append(node, request));
-    // A partition that is stuck must not hold up the others.
+    let Some(permit) = permit else {
+        return appended.await;
+    };
     let Ok(result) = timeout(lag_limit, &mut appended).await else {
+        node.stuck.send_replace(Some(Instant::now()));
         drop(permit);
         return appended.await;
     };

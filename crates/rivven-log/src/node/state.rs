@@ -115,6 +115,8 @@ pub(super) struct Node {
     pub(super) uncommitted: Arc<Semaphore>,
     /// Large appends that are not committed.
     pub(super) flow: FlowControl,
+    /// Last time at which one of them had waited for the lag limit.
+    pub(super) stuck: watch::Sender<Option<Instant>>,
     pub(super) threads: Arc<Semaphore>,
     /// Number of calls of the store that have returned.
     pub(super) finished: AtomicU64,
@@ -195,6 +197,7 @@ impl Node {
             cluster: cluster.clone(),
             uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES)),
             flow: FlowControl::default(),
+            stuck: watch::Sender::default(),
             threads: Arc::new(Semaphore::new(MAX_THREADS)),
             finished: AtomicU64::new(0),
             serial: AtomicU64::new(1),

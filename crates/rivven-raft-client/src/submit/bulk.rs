@@ -1,4 +1,4 @@
-//! Bulk proposals: those that are large enough to fill links and disks. They wait for their turn; others never do.
+//! Bulk proposals: those that fill links and disks, alone or together in one message. Only they wait for their turn.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ pub struct Bulk(usize);
 impl Proposal {
     /// Size of `proposals`, if they are bulk.
     pub fn bulk(proposals: &[Self]) -> Option<Bulk> {
-        let sizes = || proposals.iter().map(|proposal| proposal.body.len());
+        let patient = proposals.iter().filter(|proposal| !proposal.is_urgent);
+        let sizes = || patient.clone().map(|proposal| proposal.body.len());
         let bytes = sizes().sum();
         (bytes >= LARGE_MESSAGE_BYTES || sizes().any(|size| size >= LARGE_BYTES)).then_some(Bulk(bytes))
     }

@@ -66,6 +66,8 @@ pub struct Proposal {
     pub body: Bytes,
     /// Condition under which the leader may write it.
     pub needs: Needs,
+    /// Whether it is never held back.
+    pub is_urgent: bool,
 }
 
 impl Proposal {
@@ -96,6 +98,7 @@ impl Proposal {
             namespace,
             body: body.into(),
             needs: Needs::of::<S>(command),
+            is_urgent: S::is_urgent(command),
         })
     }
 
@@ -107,6 +110,7 @@ impl Proposal {
             namespace: NAMESPACE_SYSTEM,
             body: body.into(),
             needs: Needs::of_system(command),
+            is_urgent: true,
         })
     }
 
@@ -127,7 +131,7 @@ impl Proposal {
         Self {
             namespace: NAMESPACE_CLIENT,
             body: command::encode(client, self.namespace, &self.body),
-            needs: self.needs,
+            ..self
         }
     }
 

@@ -42,6 +42,8 @@ pub struct RequestOutcomes {
     pub answered: u64,
     /// Requests that ended without an answer after at least 1 s.
     pub failed: u64,
+    /// Requests that were refused as `overloaded`.
+    pub refused: u64,
     /// Mean latency of the answered ones, in microseconds.
     pub mean_us: u64,
     /// Age of the oldest request that still waits, in milliseconds, rounded down by up to 250 ms.
@@ -61,8 +63,25 @@ struct Slots {
     term: u64,
     /// Number of waiting requests, by the slot in which they began.
     waiting: BTreeMap<u32, u64>,
-    /// Ended requests, by the slot in which they ended: those answered, their total latency, and those failed.
-    ended: BTreeMap<u32, (u64, Duration, u64)>,
+    /// Ended requests, by the slot in which they ended.
+    ended: BTreeMap<u32, Ended>,
+}
+
+#[derive(Debug, Default)]
+struct Ended {
+    answered: u64,
+    /// Total latency of those.
+    latency: Duration,
+    failed: u64,
+    refused: u64,
+}
+
+/// End of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Answered,
+    Refused,
+    Unanswered,
 }
 
 /// Request that waits. Dropped without a result, it counts as failed if it has waited for long.
@@ -71,7 +90,7 @@ pub(crate) struct Request<'a> {
     recorder: &'a Recorder,
     term: u64,
     began: Instant,
-    is_answered: bool,
+    end: End,
 }
 
 impl Default for Recorder {
@@ -98,7 +117,7 @@ impl Recorder {
             recorder: self,
             term: slots.term,
             began,
-            is_answered: false,
+            end: End::Unanswered,
         }
     }
 
@@ -109,10 +128,11 @@ impl Recorder {
         if slots.term != term {
             return outcomes;
         }
-        for (_, (answered, latency, failed)) in slots.ended.range(now.saturating_sub(SLOTS - 1)..) {
-            outcomes.answered += answered;
-            outcomes.failed += failed;
-            total += *latency;
+        for (_, ended) in slots.ended.range(now.saturating_sub(SLOTS - 1)..) {
+            outcomes.answered += ended.answered;
+            outcomes.failed += ended.failed;
+            outcomes.refused += ended.refused;
+            total += ended.latency;
         }
         let mean_us = total.as_micros().checked_div(outcomes.answered.into());
         outcomes.mean_us = mean_us.and_then(|mean| mean.try_into().ok()).unwrap_or(0);
@@ -130,8 +150,8 @@ impl Recorder {
 
 impl Request<'_> {
     /// Ends the request.
-    pub(crate) fn end(mut self, is_answered: bool) {
-        self.is_answered = is_answered;
+    pub(crate) fn end(mut self, end: End) {
+        self.end = end;
     }
 }
 
@@ -150,11 +170,11 @@ impl Drop for Request<'_> {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(slots.waiting.remove(&began)),
         }
-        let (answered, latency, failed) = slots.ended.entry(slot).or_default();
-        if self.is_answered {
-            (*answered, *latency) = (*answered + 1, *latency + (now - self.began));
-        } else {
-            *failed += u64::from(now - self.began >= MIN_WAIT);
+        let (ended, took) = (slots.ended.entry(slot).or_default(), now - self.began);
+        match self.end {
+            End::Answered => (ended.answered, ended.latency) = (ended.answered + 1, ended.latency + took),
+            End::Refused => ended.refused += 1,
+            End::Unanswered => ended.failed += u64::from(took >= MIN_WAIT),
         }
         if slots.ended.len() > SLOTS as usize {
             slots.ended.pop_first();
@@ -176,14 +196,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn requests_count_while_they_wait_and_for_three_seconds_after_their_end() {
         let recorder = Recorder::default();
-        let [quick, impatient, slow, abandoned] = [1; 4].map(|term| recorder.begin(term));
+        let [quick, impatient, slow, abandoned, refused] = [1; 5].map(|term| recorder.begin(term));
         advance(Duration::from_millis(100)).await;
-        quick.end(true);
-        impatient.end(false);
+        quick.end(End::Answered);
+        impatient.end(End::Unanswered);
         advance(Duration::from_millis(1_400)).await;
         assert_eq!(numbers(&recorder, 1), [1, 0, 100_000, 1_250]);
-        slow.end(true);
+        slow.end(End::Answered);
         drop(abandoned);
+        refused.end(End::Refused);
+        assert_eq!(recorder.outcomes(1).refused, 1);
         assert_eq!(numbers(&recorder, 1), [2, 1, 800_000, 0]);
         advance(Duration::from_secs(3)).await;
         assert_eq!(numbers(&recorder, 1), [0; 4]);
@@ -195,8 +217,8 @@ mod tests {
         let earlier = recorder.begin(1);
         advance(Duration::from_secs(2)).await;
         assert_eq!(numbers(&recorder, 2), [0; 4]);
-        recorder.begin(2).end(true);
-        earlier.end(false);
+        recorder.begin(2).end(End::Answered);
+        earlier.end(End::Unanswered);
         assert_eq!(numbers(&recorder, 2), [1, 0, 0, 0]);
     }
 }

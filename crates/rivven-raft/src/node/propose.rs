@@ -30,6 +30,7 @@ use crate::{
     node::{
         Inner,
         features::{MemberLevels, check_members},
+        outcomes::End,
     },
 };
 
@@ -147,7 +148,7 @@ impl Inner {
             .forward(leader, proposals, deadline, self.replaced(leader));
         let replaced = || Ok(vec![unknown(leader_replaced(leader)); proposals.len()]);
         let responses = call.await.unwrap_or_else(replaced);
-        request.end(responses.as_deref().is_ok_and(is_answered));
+        request.end(responses.as_deref().map_or(End::Unanswered, end_of));
         responses
     }
 
@@ -175,6 +176,7 @@ impl Inner {
         if let Some(bulk) = Proposal::bulk(proposals) {
             let latency = self.write_latency(&raft);
             let Some(permit) = Box::pin(bulk.admit(&raft.pacing.flow, latency, deadline)).await else {
+                request.end(End::Refused);
                 let stopped = self.no_quorum().map(|cause| ProposeResponse::Stopped { cause });
                 return vec![stopped.unwrap_or(ProposeResponse::Overloaded); proposals.len()];
             };
@@ -184,7 +186,7 @@ impl Inner {
         if let Some(admitted) = &mut admitted {
             admitted.index = last;
         }
-        request.end(is_answered(&responses));
+        request.end(end_of(&responses));
         responses
     }
 
@@ -310,10 +312,14 @@ impl Inner {
     }
 }
 
-/// Whether any of the proposals was applied.
-fn is_answered(responses: &[ProposeResponse]) -> bool {
-    let mut responses = responses.iter();
-    responses.any(|response| matches!(response, ProposeResponse::Done { .. }))
+/// End of the proposals of one message, for the outcomes of this node.
+fn end_of(responses: &[ProposeResponse]) -> End {
+    let end = |response: &ProposeResponse| match response {
+        ProposeResponse::Done { .. } => Some(End::Answered),
+        ProposeResponse::Overloaded => Some(End::Refused),
+        _ => None,
+    };
+    responses.iter().find_map(end).unwrap_or(End::Unanswered)
 }
 
 /// Response to a proposal that may have been applied.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{
     RaftNode,
-    node::{Inner, read_index::ReadIndexFailure},
+    node::{Inner, outcomes::End, read_index::ReadIndexFailure},
     state::erased::{ErasedMachine, typed},
     wire::Freshness,
 };
@@ -87,7 +87,11 @@ impl Inner {
             let request = self.reads.begin(self.source.term());
             let ask = move |leader, deadline| self.read_index(leader, how, deadline);
             let fresh = self.await_index(within, ask).await;
-            request.end(fresh.is_ok());
+            request.end(if fresh.is_ok() {
+                End::Answered
+            } else {
+                End::Unanswered
+            });
             fresh
         }
         .boxed()

@@ -124,6 +124,7 @@ fn check_all(
                     namespace: proposal.namespace,
                     body: proposal.body,
                     needs,
+                    is_urgent: false,
                 };
                 accepted.push(match &client {
                     Some(client) => proposal.of_client(client),

@@ -33,7 +33,7 @@ pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let controller = group.leader.and_then(|leader| survey.report(leader));
     let slowness = |node: NodeId| controller?.peers.get(&node)?.slowness;
     let suffers = group.leader.is_none()
-        || running(survey).any(|(_, report)| wait_ms(report) >= SLOW_MS || fails(report).is_some());
+        || running(survey).any(|(_, report)| is_slow(report) || fails(report).is_some());
     let mut findings = Vec::new();
     let is_starved = |node, report: &NodeReport| {
         report.condition.is_starved() && (suffers || slowness(node) == Some(Slowness::Process))
@@ -82,6 +82,20 @@ pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     findings
 }
 
+/// Nodes that are slower than others. Leaders of partitions may go on without them, so they stand in for no other node.
+pub(super) fn impaired(survey: &Survey, group: &Group) -> Vec<NodeId> {
+    let controller = group.leader.and_then(|leader| survey.report(leader));
+    let is_ranked = |node| {
+        controller
+            .and_then(|report| report.peers.get(&node)?.slowness)
+            .is_some()
+    };
+    let is_shared = running(survey).all(|(_, report)| report.is_disk_slow);
+    let slow =
+        running(survey).filter(|(node, report)| is_ranked(*node) || (report.is_disk_slow && !is_shared));
+    slow.map(|(node, _)| node).collect()
+}
+
 /// Adds a finding if requests through nodes fail or are slow, unless `findings` say so already.
 pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<HealthFinding>) {
     let has = |kinds: &[ProblemKind]| {
@@ -96,7 +110,9 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
     let failing: Vec<_> = serving()
         .filter_map(|(node, report)| Some((node, fails(report)?)))
         .collect();
-    let slowest = serving().map(|(node, report)| (wait_ms(report), node)).max();
+    let slowest = serving()
+        .filter(|(_, report)| is_slow(report))
+        .max_by_key(|(_, report)| wait_ms(report));
     let is_unexplained = findings.iter().all(|found| found.state == HealthState::Healthy);
     let is_explained = |found: &HealthFinding| {
         found
@@ -112,18 +128,22 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
         );
         let finding = survey.finding(ProblemKind::RequestsFailing, &with(through, leader));
         explain(finding.title(title), &facts)
-    } else if let Some((waited, node)) = slowest.filter(|(waited, _)| *waited >= SLOW_MS)
+    } else if let Some((node, report)) = slowest
         && (is_unexplained || findings.iter().any(is_explained))
     {
         let finding = survey.finding(ProblemKind::WritesSlow, &with(vec![node], leader));
-        let facts = format!(
-            "Leader node {leader} makes progress, but writes through node {node} wait for {} s.",
-            waited / 1_000
-        );
-        explain(
-            finding.title(format!("writes take more than {} s", SLOW_MS / 1_000)),
-            &facts,
-        )
+        let (title, what) = match wait_ms(report) {
+            waited @ SLOW_MS.. => (
+                format!("writes take more than {} s", SLOW_MS / 1_000),
+                format!("wait for {} s", waited / 1_000),
+            ),
+            _ => (
+                "writes are refused as too many".to_owned(),
+                "fail with `overloaded`".to_owned(),
+            ),
+        };
+        let facts = format!("Leader node {leader} makes progress, but writes through node {node} {what}.");
+        explain(finding.title(title), &facts)
     } else {
         return;
     };
@@ -134,6 +154,11 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
 fn running(survey: &Survey) -> impl Iterator<Item = (NodeId, &NodeReport)> {
     let reports = survey.reports();
     reports.filter(|(node, report)| survey.takes_part(*node) && !report.is_stopping())
+}
+
+/// Whether writes through a node wait for long, or are turned away.
+fn is_slow(report: &NodeReport) -> bool {
+    wait_ms(report) >= SLOW_MS || report.outcomes.writes.refused >= MIN_FAILED
 }
 
 /// Time for which the oldest write through a node has waited, whether or not its caller still does.
