@@ -26,7 +26,7 @@ pub enum WriteError {
     Partition(PartitionError),
     /// Too many writes are in flight. Not done; back off and repeat.
     #[error(
-        "too many writes are in flight (the fixed limit is {MAX_PROPOSALS} or {} MiB); back off and repeat",
+        "too many writes are in flight (the fixed limit is {MAX_PROPOSALS} or {} MiB), or more large ones than the links and disks carry in time; back off and repeat",
         MAX_PROPOSAL_BYTES >> 20
     )]
     Overloaded,

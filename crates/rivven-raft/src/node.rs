@@ -275,8 +275,8 @@ impl<S: StateMachine> RaftNode<S> {
     /// Slows proposals of 4 KiB and more to the pace of these `followers` while this node leads, so that bulk writers
     /// leave none of them behind. By default they go at the pace of a quorum.
     ///
-    /// Committed entries wait about a second for them, so one that is dead or far behind slows bulk writers to a few
-    /// hundred KiB per second. Leave those out, and call this regularly: the node forgets it when it reopens its log.
+    /// Committed entries wait about a second for them, so one that is dead or far behind slows bulk writers to about
+    /// one proposal per second. Leave those out, and call this regularly: the node forgets it when it reopens its log.
     pub fn pace_by(&self, followers: BTreeSet<NodeId>) {
         if let Some(core) = self.inner().core.get() {
             core.pacing.await_followers(followers);

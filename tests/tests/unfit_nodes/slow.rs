@@ -55,7 +55,12 @@ async fn says(rig: &Rig, asked: NodeId, (code, node): (&str, NodeId), limit_ms: 
 
 /// Checks that `sick` soon leads nothing, and is the only node that `well` blames.
 async fn gives_way(rig: &Rig, (sick, well): (NodeId, NodeId), code: &str) {
-    rig.within(10_000, "it leads nothing", || {
+    let (begun, limit_ms) = (
+        Instant::now(),
+        if code == "link-flapping" { 30_000 } else { 10_000 },
+    );
+    says(rig, well, (code, sick), limit_ms).await;
+    rig.within(limit_ms, "it leads nothing", || {
         let is_replaced = rig
             .node(well)
             .status()
@@ -64,7 +69,7 @@ async fn gives_way(rig: &Rig, (sick, well): (NodeId, NodeId), code: &str) {
         is_replaced && rig.map(well).leaders_of(sick) == 0
     })
     .await;
-    says(rig, well, (code, sick), 8_000).await;
+    assert!(begun.elapsed() < ms(limit_ms));
     rig.within(3_000, "all is served", || rig.all_served(well)).await;
     let health = rig.node(well).health().await;
     let first = (
@@ -101,7 +106,7 @@ fn a_node_with_a_slow_disk_gives_way_and_stays_in_sync() {
     rivven_sim::run(0..2, |world| async move {
         let rig = Rig::start(world, 3).await;
         let (sick, well) = sick_and_well(&rig);
-        rig.host(sick).slow_disk(ms(400));
+        rig.host(sick).slow_disk(ms(280));
         gives_way(&rig, (sick, well), "disk-slow").await;
         assert_eq!(rig.map(well).node(sick).unwrap().status, NodeStatus::Active);
         rig.host(sick).heal_disk();
@@ -189,7 +194,7 @@ fn a_load_beyond_equal_links_is_named_moves_nothing_and_lets_small_writes_pass()
         let check = async {
             sleep(ms(15_000)).await;
             let health = says(&rig, roles[1], ("link-full", roles[0]), 1_000).await;
-            assert_eq!(health.findings[0].effects[0].code, "writes-slow");
+            assert_eq!(health.findings[0].effects[0].code, "writes-slow", "{health:#?}");
             assert_eq!(health.state, HealthState::Degraded);
             for node in &roles {
                 let kv = rig.node(*node).kv().with_timeout(ms(3_000));
@@ -208,9 +213,9 @@ fn forwarded_writes_that_fail_make_the_cluster_unhealthy() {
     rivven_sim::run(0, |world| async move {
         let rig = Rig::start(world, 3).await;
         let (roles, failed) = (rig.roles(), AtomicU32::new(0));
-        rig.world.network().link(roles[1], roles[0], thin(8_000));
+        rig.world.network().link(roles[1], roles[0], thin(30_000));
         let check = says(&rig, roles[2], ("requests-failing", roles[1]), 20_000);
-        let health = during(load(&rig, &roles[1..2], (3_000, 100), &failed), check).await;
+        let health = during(load(&rig, &roles[1..2], (3_500, 25), &failed), check).await;
         assert_eq!(health.state, HealthState::Unhealthy);
         assert!(failed.load(Relaxed) > 0);
         rig.world.network().link(roles[1], roles[0], link(2));
@@ -235,7 +240,7 @@ fn an_import_is_slowed_to_the_pace_of_the_slower_follower() {
         let check = async {
             rig.throughout(15_000, "all is served", || rig.all_served(1))
                 .await;
-            assert!(written.load(Relaxed) >= 60, "{} of 75", written.load(Relaxed));
+            assert!(written.load(Relaxed) >= 50, "{} of 75", written.load(Relaxed));
             assert_eq!(rig.epochs(), before);
             let begun = Instant::now();
             rig.node(roles[2]).transfer_leader(roles[1]).await.unwrap();

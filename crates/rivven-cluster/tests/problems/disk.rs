@@ -124,11 +124,8 @@ async fn a_node_whose_files_are_deleted_is_not_counted() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_commits_too_late_is_not_healthy() {
     let lab = Lab::cluster(3).await;
-    for follower in [2, 3] {
-        let bandwidth = Some(200_000);
-        lab.network
-            .link(1, follower, LinkProfile { bandwidth, ..link(1) });
-    }
+    let bandwidth = Some(200_000);
+    lab.network.default_link(LinkProfile { bandwidth, ..link(1) });
     let kv = lab.node(1).kv();
     let writer = |at: u64| {
         let kv = &kv;
@@ -140,7 +137,12 @@ async fn a_leader_that_commits_too_late_is_not_healthy() {
     };
     let named = lab.until(2, |health| mentions(health, ProblemKind::WritesSlow));
     let (_, health) = tokio::join!(join_all((0..250).map(writer)), named);
-    assert!(health.summary.starts_with("DEGRADED · writes take more than 3 s"));
+    let summary = &health.summary;
+    assert!(
+        summary.starts_with("DEGRADED · node 1: its link is full"),
+        "{summary}"
+    );
+    assert_eq!(health.findings[0].effects[0].title, "writes take more than 3 s");
     lab.healthy().await;
 }
 

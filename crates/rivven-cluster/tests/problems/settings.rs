@@ -2,13 +2,17 @@
 
 use std::{fs, process::Command, time::Duration};
 
-use rivven_cluster::{HealthState, ProblemKind, identity, transport::methods};
+use rivven_cluster::{
+    HealthState, ProblemKind, identity,
+    transport::{Caller, methods},
+};
 use tokio::time::sleep;
 
 use crate::lab::{Lab, NAMED_WITHIN};
 
 methods! {
     Clock = 0x0206, "cluster.clock", Control, 16 => 16, () => u64;
+    PaddedClock = 0x0226, "cluster.padded-clock", Control, 2 << 10 => 16, Vec<u8> => u64;
     AskReport = 0x0209, "cluster.health", Control, 0 => 0, () => ();
 }
 
@@ -32,13 +36,15 @@ async fn the_node_with_another_time_is_named() {
     let set_behind = async |behind_ms: u64| {
         let now_ms = lab.node(1).health().await.at_s * 1_000;
         let began = tokio::time::Instant::now();
-        for node in [1, 2] {
-            lab.node(node)
-                .router()
-                .register::<Clock, _, _>(move |caller, ()| async move {
-                    let now_ms = now_ms + began.elapsed().as_secs() * 1_000;
-                    Ok(now_ms + if caller.peer.node == 3 { behind_ms } else { 0 })
-                });
+        let answer = move |caller: Caller| async move {
+            let now_ms = now_ms + began.elapsed().as_secs() * 1_000;
+            Ok(now_ms + if caller.peer.node == 3 { behind_ms } else { 0 })
+        };
+        for node in [1, 2].map(|node| lab.node(node)) {
+            node.router()
+                .register::<Clock, _, _>(move |caller, ()| answer(caller));
+            node.router()
+                .register::<PaddedClock, _, _>(move |caller, _| answer(caller));
         }
     };
     set_behind(3_600_000).await;

@@ -31,10 +31,11 @@ impl Proposal {
 }
 
 impl Bulk {
-    /// Waits for the turn of these proposals on a path that needs `latency` without a queue. `None` once only a quarter of the time
-    /// until `deadline` is left: they would use the path and still end with an unknown outcome.
+    /// Waits for the turn of these proposals on a path that needs `latency` without a queue. `None` once too little of
+    /// the time until `deadline` is left: they would use the path and still end with an unknown outcome.
     pub async fn admit(self, flow: &FlowControl, latency: Duration, deadline: Instant) -> Option<FlowPermit> {
-        let until = deadline - deadline.saturating_duration_since(Instant::now()) / 4;
+        let quarter = deadline.saturating_duration_since(Instant::now()) / 4;
+        let until = deadline - (flow.latency() * 3 / 2).clamp(quarter, quarter * 3);
         timeout_at(until, flow.admit(self.0, PERIOD + latency)).await.ok()
     }
 }

@@ -17,6 +17,10 @@ use crate::{
 /// to sync them before its election. On a slow disk another voter could become a candidate before it.
 const FULL_CATCH_UP_WAIT: Duration = Duration::from_millis(300);
 
+/// Time without progress after which the leader no longer waits for the next one to store its backlog. Its own link may
+/// be unable to carry it.
+const BACKLOG_WAIT: Duration = Duration::from_secs(1);
+
 /// Longest interval between two checks of the followers' progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -45,6 +49,7 @@ pub(crate) async fn hand_over(
     let mut metrics = raft.metrics();
     // Pause of bulk proposals, and the end of the log at its start.
     let mut paused = None;
+    let mut progress = (None, Instant::now());
     loop {
         let (caught_up, leads) = {
             let metrics = metrics.borrow_and_update();
@@ -56,7 +61,11 @@ pub(crate) async fn hand_over(
             if answered && paused.is_none() {
                 paused = Some((raft.pacing.flow.pause(), metrics.last_log_index));
             }
-            let has_backlog = paused.as_ref().is_none_or(|(_, end)| matched < *end);
+            if matched != progress.0 {
+                progress = (matched, Instant::now());
+            }
+            let is_stuck = progress.1.elapsed() >= BACKLOG_WAIT;
+            let has_backlog = paused.as_ref().is_none_or(|(_, end)| matched < *end && !is_stuck);
             let close = !has_backlog && is_close(matched, metrics.last_log_index, most);
             let leads = metrics.current_leader == Some(from);
             (close, leads)

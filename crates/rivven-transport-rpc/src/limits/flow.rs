@@ -11,7 +11,7 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::mutex::lock;
 
 /// Bytes that may be in flight before any has completed.
-const MIN_WINDOW: u64 = 256 << 10;
+const MIN_WINDOW: u64 = 64 << 10;
 
 /// Time for which a waiting message lets later ones pass, for each byte by which it is larger: 4 s for a megabyte.
 const WAIT_PER_BYTE: Duration = Duration::from_micros(4);
@@ -24,7 +24,7 @@ const PAUSE_BYTES: u64 = 1 << 44;
 
 /// Limit of the bytes in flight that follows the speed of links and disks, so that no long queue forms in front of them.
 ///
-/// The limit is 256 KiB plus the bytes that have completed within the last `period`. So a queue takes about that long
+/// The limit is 64 KiB plus the bytes that have completed within the last `period`. So a queue takes about that long
 /// to drain, and work that completes sooner is hardly limited. One message is always admitted, whatever its size.
 /// Smaller messages pass larger ones for a bounded time. The caller bounds the number of waiting messages.
 ///
@@ -48,6 +48,7 @@ pub struct FlowControl(Arc<Mutex<Window>>);
 pub struct FlowPermit {
     flow: FlowControl,
     bytes: u64,
+    admitted: Instant,
     is_complete: bool,
 }
 
@@ -58,6 +59,7 @@ type Turn = (Instant, u64);
 struct Window {
     in_flight: u64,
     period: Duration,
+    latency: Duration,
     /// Bytes completed within the period, the oldest first.
     completed: VecDeque<(Instant, u64)>,
     waiting: BTreeMap<Turn, (u64, oneshot::Sender<FlowPermit>)>,
@@ -75,7 +77,11 @@ impl Window {
         fits
     }
 
+    /// Records the completion of a message with the present latency.
     fn record(&mut self, bytes: u64, now: Instant) {
+        // A batch completes at one moment, however long it has taken. Only its share of the last period counts.
+        let share = u128::from(bytes) * self.period.as_micros() / self.latency.as_micros().max(1);
+        let bytes = bytes.min(share.try_into().unwrap_or(bytes));
         match self.completed.back_mut() {
             Some((at, sum)) if now < *at + RECORD_TIME => *sum += bytes,
             _ => self.completed.push_back((now, bytes)),
@@ -113,6 +119,12 @@ impl FlowControl {
         self.permit(PAUSE_BYTES)
     }
 
+    /// Time for which the message that has ended last was in flight.
+    #[must_use]
+    pub fn latency(&self) -> Duration {
+        lock(&self.0).latency
+    }
+
     /// Number of messages that wait.
     #[must_use]
     pub fn waiting(&self) -> usize {
@@ -123,6 +135,7 @@ impl FlowControl {
         FlowPermit {
             flow: self.clone(),
             bytes,
+            admitted: Instant::now(),
             is_complete: false,
         }
     }
@@ -166,6 +179,9 @@ impl Drop for FlowPermit {
         {
             let mut window = lock(&self.flow.0);
             window.in_flight -= self.bytes;
+            if self.bytes < PAUSE_BYTES {
+                window.latency = self.admitted.elapsed();
+            }
             if self.is_complete {
                 window.record(self.bytes, Instant::now());
             }
@@ -204,13 +220,25 @@ mod tests {
     async fn a_link_stays_busy_and_its_queue_short() {
         // Rate, delay, and bounds in ms: for all messages, and for one.
         for (bytes_per_ms, delay_ms, all, one) in [
-            (500, 1, 200_100, 800),
+            (500, 1, 201_000, 800),
             (12_500, 1, 8_100, 300),
             (12_500, 100, 9_500, 300),
             (1_000_000, 1, 130, 130),
         ] {
             let took = send(bytes_per_ms, delay_ms).await;
             assert!(took.0 <= all && took.1 <= one, "{bytes_per_ms}: {took:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn batches_that_complete_at_once_do_not_grow_on_a_slow_link() {
+        let flow = FlowControl::default();
+        for _ in 0..20 {
+            let batch: Vec<_> = std::iter::from_fn(|| flow.admit(10_000, PERIOD).now_or_never()).collect();
+            let millis = batch.len() as u64 * 100;
+            assert!(millis <= 1_000, "{millis} ms");
+            sleep(Duration::from_millis(millis)).await;
+            batch.into_iter().for_each(FlowPermit::complete);
         }
     }
 
