@@ -85,7 +85,7 @@ impl From<WireLogId> for LogId {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireVote {
-    term: u64,
+    pub(crate) term: u64,
     pub(crate) node: NodeId,
     committed: bool,
 }
