@@ -83,6 +83,7 @@ impl LeaseKeeper {
         };
         // An earlier controller may also have had a longer election timeout.
         if current_ms > default_ms && self.fast >= if is_first { 1 } else { MIN_FAST } {
+            self.slow = 0;
             return shortest_ms.max((answered * 8).as_millis().try_into().unwrap_or(current_ms));
         }
         // A partition leader needs a round trip to the controller besides, and two renewals may follow each other.
