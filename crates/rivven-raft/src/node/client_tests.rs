@@ -284,12 +284,17 @@ async fn the_bound_on_proposals_in_flight_refuses_before_anything_is_written() {
     let others: Vec<NodeId> = (1..=3).collect();
     network.partition(&[100], &others);
     let options = ProposeOptions::within(Duration::from_millis(100));
-    let puts = (0..70).map(|_| client.propose_with(KvCommand::put("k", vec![7; 1 << 20]), options));
-    let outcomes = futures_util::future::join_all(puts).await;
-    let refused = outcomes
-        .iter()
-        .filter(|outcome| matches!(outcome, Err(ProposeError::Overloaded)));
-    assert_eq!(refused.count(), 70 - 63);
+    let begun = Instant::now();
+    let refused_after = async |_| {
+        let put = KvCommand::put("k", vec![7; 1 << 20]);
+        let outcome = client.propose_with(put, options).await;
+        matches!(outcome, Err(ProposeError::Overloaded)).then(|| begun.elapsed())
+    };
+    let refused = futures_util::future::join_all((0..70).map(refused_after)).await;
+    let at_once = refused.iter().filter(|after| **after == Some(Duration::ZERO));
+    assert_eq!(at_once.count(), 70 - 63);
+    // The others have waited for their turn behind the first.
+    assert_eq!(refused.iter().flatten().count(), 70 - 1);
     assert_eq!(nodes[0].status().last_log_index, before);
 }
 

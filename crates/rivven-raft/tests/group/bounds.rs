@@ -29,6 +29,7 @@ async fn what_is_too_large_is_refused_before_it_is_proposed() {
 }
 
 /// Reaches the limit "waiting proposals of a node or `Client`".
+/// Reaches the limit "writes of 4 KiB or more in flight".
 #[tokio::test(start_paused = true)]
 async fn too_many_proposals_in_flight_are_refused_and_not_done() {
     let fabric = Fabric::new();
@@ -36,17 +37,17 @@ async fn too_many_proposals_in_flight_are_refused_and_not_done() {
     let leader = agreed_leader(&nodes).await;
     isolate(&fabric, leader, &[1, 2, 3]);
     let options = ProposeOptions::within(Duration::from_millis(50));
-    let proposals = (0..70).map(|i| {
+    let begun = tokio::time::Instant::now();
+    let propose = async |i: u32| {
         let command = KvCommand::put(i.to_string(), vec![7; MAX_VALUE_BYTES]);
-        node(&nodes, leader).propose_with(command, options)
-    });
-    let errors: Vec<_> = futures_util::future::join_all(proposals)
-        .await
-        .into_iter()
-        .map(|outcome| outcome.unwrap_err().code())
-        .collect();
-    let refused = errors.iter().filter(|code| **code == "overloaded").count();
-    assert_eq!(refused, 70 - 63, "{errors:?}");
+        let outcome = node(&nodes, leader).propose_with(command, options).await;
+        (outcome.unwrap_err().code(), begun.elapsed().is_zero())
+    };
+    let errors = futures_util::future::join_all((0..70).map(propose)).await;
+    let count = |error| errors.iter().filter(|other| **other == error).count();
+    assert_eq!(count(("overloaded", true)), 70 - 63, "{errors:?}");
+    // The others have waited for their turn behind the first.
+    assert_eq!(count(("overloaded", false)), 63 - 1, "{errors:?}");
 }
 
 /// Reaches the limit "waiting proposals of a node or `Client`".

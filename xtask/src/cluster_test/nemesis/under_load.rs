@@ -181,14 +181,17 @@ async fn measure(context: &mut Context<'_>, row: &Row) -> anyhow::Result<Vec<Str
     let samples = (0..WINDOW).zip(probes.healthy.iter().cycle());
     let samples = join_all(samples.map(|(second, node)| sample(&probes, second, *node)));
     let (writes, mut samples) = tokio::join!(load(row, &probes.healthy, put), samples);
-    for (begun, service) in &writes {
-        if let Some((_, worst)) = samples.get_mut(usize::try_from(begun.as_secs())?) {
-            *worst = (*worst).max(*service);
+    let served = served_after(&writes);
+    let leads = |verdict: &ClusterHealth| led(verdict).iter().any(|(node, _)| sick.contains(node));
+    for (second, (verdict, service)) in (0..).zip(&mut samples) {
+        let begun = writes.iter().filter(|(begun, _)| begun.as_secs() == second);
+        *service = begun.fold(*service, |worst, (_, service)| worst.max(*service));
+        // What a flapping node leads is cut off half of the time, even if a request gets through within a second.
+        if matches!(row.2, Fault::Flapping) && verdict.as_ref().is_some_and(leads) {
+            *service = (*service).max(Service::Slow);
         }
     }
-    let served = served_after(&writes);
     let verdicts: Vec<_> = samples.iter().map(|(verdict, _)| verdict.as_ref()).collect();
-    let leads = |verdict: &ClusterHealth| led(verdict).iter().any(|(node, _)| sick.contains(node));
     let last_led = verdicts.iter().rposition(|verdict| verdict.is_some_and(leads));
     let gave_way = last_led.map_or(0, |at| at as u64 + 1);
     let gave_way = (gave_way < WINDOW.into()).then(|| Duration::from_secs(gave_way));
