@@ -282,7 +282,8 @@ fn a_dead_member_expires_although_the_coordinator_restarts_within_each_session()
             node.pause();
             sleep(2 * SECOND).await;
             node.resume();
-            sleep(3 * SECOND).await;
+            // A member keeps a quarter of its session after each start, which takes half a second.
+            sleep(3 * SECOND + SECOND / 4).await;
             seen = group.heartbeat(&alive, seen.epoch, None, None).await.unwrap();
         }
         assert_eq!(seen.partitions.len(), 2, "{:?}", group.describe().await);
