@@ -36,6 +36,10 @@ const RELEASE_MS: u64 = 10_000;
 /// Maximum number of consecutive rounds before the task yields; each round moves tens of thousands of leaders.
 const MAX_ROUNDS: usize = 16;
 
+/// Time for which a new controller gives no leaders back to its predecessor. That node may have given way because it is
+/// slow, which the new controller has yet to observe.
+const PREDECESSOR_HOLD: Duration = Duration::from_secs(3);
+
 /// Liveness entry for this process if the map holds another data directory under its node id. No node has id 0.
 const THIS_PROCESS: NodeId = 0;
 
@@ -55,7 +59,7 @@ async fn decide(raft: &RaftHandle, context: &Context, published: &Published, pee
     let mut events = context.swim.events();
     let mut leading: Option<(u64, Instant)> = None;
     let (mut reconciler, mut leases) = (Reconciler::default(), LeaseKeeper::default());
-    let mut term = 0;
+    let (mut term, mut predecessor) = (0, None);
     loop {
         concluded.mark_unchanged();
         let now = status.leadership();
@@ -63,6 +67,7 @@ async fn decide(raft: &RaftHandle, context: &Context, published: &Published, pee
         if mem::replace(&mut term, now.term) != now.term {
             leases = LeaseKeeper::default();
         }
+        predecessor = now.leader.filter(|id| *id != context.local.node).or(predecessor);
         if now.role == Role::Leader {
             let since = match leading {
                 Some((term, since)) if term == now.term => since,
@@ -85,6 +90,7 @@ async fn decide(raft: &RaftHandle, context: &Context, published: &Published, pee
                 peers,
                 term: now.term,
                 grace_end: since + 2 * context.config.suspect_timeout,
+                predecessor: predecessor.filter(|_| since.elapsed() < PREDECESSOR_HOLD),
             };
             let mut pace = Pace::new();
             for _ in 0..MAX_ROUNDS {
@@ -117,6 +123,8 @@ struct Controller<'a> {
     term: u64,
     /// Time from which a member that gossip has never seen counts as dead, not as late.
     grace_end: Instant,
+    /// Previous controller, during [`PREDECESSOR_HOLD`].
+    predecessor: Option<NodeId>,
 }
 
 impl Controller<'_> {
@@ -191,7 +199,9 @@ impl Controller<'_> {
         if reconciler.policy() != policy {
             *reconciler = Reconciler::new(policy);
         }
-        reconciler.set_slow(self.peers.avoided());
+        let mut slow = self.peers.avoided();
+        slow.extend(self.predecessor.filter(|node| state.map().leaders_of(*node) == 0));
+        reconciler.set_slow(slow);
         let (liveness, now_ms) = (self.liveness(state), unix_ms());
         let (mut moved, state) = (mem::take(reconciler), state.clone());
         let work = move || (moved.reconcile(&state, &liveness, now_ms), moved);

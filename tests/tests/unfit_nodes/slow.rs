@@ -71,7 +71,8 @@ async fn gives_way(rig: &Rig, (sick, well): (NodeId, NodeId), code: &str) {
     .await;
     assert!(begun.elapsed() < ms(limit_ms));
     rig.within(3_000, "all is served", || rig.all_served(well)).await;
-    let health = rig.node(well).health().await;
+    // A new controller observes the fault anew.
+    let health = says(rig, well, (code, sick), 3_000).await;
     let first = (
         health.state,
         &*health.findings[0].code,
