@@ -126,12 +126,17 @@ impl SimulatedDisk {
         *self.0.hung.borrow()
     }
 
-    /// Waits until the disk does not [hang](Self::hang), and then for the time of a sync.
+    /// Waits until the disk does not [hang](Self::hang).
     pub async fn responds(&self) {
         if self.is_hung() {
             // Cannot fail: `self` owns the sender.
             let _ = self.0.hung.subscribe().wait_for(|hung| !*hung).await;
         }
+    }
+
+    /// Waits for as long as a sync would, without writing.
+    pub async fn probe(&self) {
+        self.responds().await;
         let sync = self.state().pace.sync;
         if !sync.is_zero() {
             tokio::time::sleep(sync).await;

@@ -42,7 +42,7 @@ impl DiskWatch {
             self.begin_probe();
             let mut error = None;
             if let Some(disk) = &self.simulated {
-                disk.responds().await;
+                disk.probe().await;
             } else {
                 let (dir, open) = (self.dir.clone(), file.take());
                 match tasks.blocking(move || write(&dir, open)).await {
