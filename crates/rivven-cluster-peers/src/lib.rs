@@ -1,4 +1,4 @@
-//! What a cluster node knows about every node: whether it answers, and whether it can serve.
+//! Reports about the nodes of a cluster: whether each answers, and whether it can serve.
 //!
 //! Part of `rivven-cluster`. The modules serve the other crates of that family, which require exactly this version, and
 //! may change in any release.

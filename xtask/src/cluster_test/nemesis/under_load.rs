@@ -186,7 +186,7 @@ async fn measure(context: &mut Context<'_>, row: &Row) -> anyhow::Result<Vec<Str
     for (second, (verdict, service)) in (0..).zip(&mut samples) {
         let begun = writes.iter().filter(|(begun, _)| begun.as_secs() == second);
         *service = begun.fold(*service, |worst, (_, service)| worst.max(*service));
-        // What a flapping node leads is cut off half of the time, even if a request gets through within a second.
+        // The partitions of a flapping leader are unreachable half of the time, so they do not count as prompt.
         if matches!(row.2, Fault::Flapping) && verdict.as_ref().is_some_and(leads) {
             *service = (*service).max(Service::Slow);
         }
