@@ -4,6 +4,8 @@
 //! replicas moves on to the node with the deficit. If that replica was going to move anyway, the detour costs no
 //! additional copy (an augmenting path of a bipartite matching); otherwise it costs one.
 
+use std::collections::{BTreeSet, VecDeque};
+
 use super::layout::{Layout, VACANT};
 use crate::cell::Slot;
 
@@ -22,6 +24,9 @@ const TRIES: usize = 256;
 
 /// Maximum number of replicas of a node with a surplus to try.
 const TRIES_OF_SURPLUS: usize = 4_096;
+
+/// Maximum number of surplus replicas that move along chains of more than one third node. One or two are left for them.
+const MAX_CHAINS: usize = 8;
 
 impl Detours {
     pub(super) fn new(layout: &Layout, lacks: Vec<u64>, surplus: Vec<u64>) -> Self {
@@ -65,7 +70,52 @@ impl Detours {
         for slot in 0..Slot::try_from(self.surplus.len()).unwrap_or(Slot::MAX) {
             self.level(layout, slot);
         }
+        for _ in 0..MAX_CHAINS {
+            if !self.surplus.iter().any(|more| *more > 0) || self.move_along_chain(layout).is_none() {
+                break;
+            }
+        }
         stuck
+    }
+
+    /// Reduces a surplus that no single detour reduces: each node of a chain gives a replica to the next.
+    fn move_along_chain(&mut self, layout: &mut Layout) -> Option<()> {
+        self.list_stayed(layout);
+        let chain = self.shortest_chain(layout)?;
+        for (to, from) in chain.iter().zip(chain.iter().skip(1)) {
+            // An earlier move of the chain may have changed the partition that the search has seen.
+            let replica = self.replica_for(layout, *from, *to)?;
+            self.move_to(layout, replica, *to);
+        }
+        self.served(*chain.first()?);
+        *self.surplus.get_mut(usize::from(*chain.last()?))? -= 1;
+        Some(())
+    }
+
+    /// Nodes from one with a deficit to one with a surplus, of which each can take a replica of the next.
+    fn shortest_chain(&self, layout: &Layout) -> Option<Vec<Slot>> {
+        let mut seen: BTreeSet<Slot> = self.lacking().into_iter().collect();
+        let mut chains: VecDeque<_> = seen.iter().map(|slot| vec![*slot]).collect();
+        while let Some(chain) = chains.pop_front() {
+            for (from, surplus) in (0..).zip(&self.surplus) {
+                let is_new = layout.is_recipient(from) && !seen.contains(&from);
+                if is_new && self.replica_for(layout, from, *chain.last()?).is_some() {
+                    let longer = [chain.as_slice(), &[from]].concat();
+                    if *surplus > 0 {
+                        return Some(longer);
+                    }
+                    seen.insert(from);
+                    chains.push_back(longer);
+                }
+            }
+        }
+        None
+    }
+
+    /// Replica of `from` that can move to `to`, at best one that moves anyway.
+    fn replica_for(&self, layout: &Layout, from: Slot, to: Slot) -> Option<(usize, usize)> {
+        let found = |free| self.makes_room(layout, from, (to, usize::MAX), free, TRIES);
+        found(true).or_else(|| found(false))
     }
 
     /// Finds a node for a vacant position, directly or by a detour.

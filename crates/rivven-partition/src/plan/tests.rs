@@ -356,6 +356,13 @@ fn a_node_that_needs_a_replica_of_every_partition_gets_them_at_once() {
 }
 
 #[test]
+fn the_last_deficit_is_filled_although_no_single_detour_leads_there() {
+    check_change(&[0, 1, 0, 1, 0, 1, 0], (54, 3), &[(0, 1), (0, 1)], 0).unwrap();
+    check_change(&[1, 1, 3, 3, 1, 1, 1], (17, 3), &[(3, 1), (1, 2)], 1).unwrap();
+    check_change(&[2, 3, 3, 2, 2, 3, 3], (38, 3), &[(3, 2)], 0).unwrap();
+}
+
+#[test]
 fn a_full_zone_is_left_by_the_replica_of_the_fullest_node() {
     let (mut state, members) = cluster(&["a", "a", "b", "b"]);
     let assignment = vec![vec![3, 1], vec![1, 3], vec![1, 2], vec![3, 4]];
