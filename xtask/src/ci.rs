@@ -10,7 +10,7 @@ use std::{
     process::Command,
     sync::{Mutex, MutexGuard, OnceLock, PoisonError},
     thread,
-    time::Instant,
+    time::{Instant, UNIX_EPOCH},
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -223,7 +223,10 @@ impl<'a> Run<'a> {
             Mode::Lint => shell
                 .env("CARGO_TARGET_DIR", &self.dir)
                 .env("CARGO_INCREMENTAL", "0"),
-            Mode::Sweep | Mode::Bench => shell.env("RIVVEN_SWEEPS", "1"),
+            Mode::Bench => shell.env("RIVVEN_SWEEPS", "1"),
+            Mode::Sweep => shell
+                .env("RIVVEN_SWEEPS", "1")
+                .env("PROPTEST_RNG_SEED", UNIX_EPOCH.elapsed()?.as_secs().to_string()),
         };
         if step.command.starts_with("doc ") {
             shell.env("RUSTDOCFLAGS", "--deny warnings");
