@@ -38,7 +38,7 @@ use openraft::{
 };
 use rivven_raft_store::LogMonitor;
 use rivven_transport_rpc::TaskGroup;
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::{
     core::{
@@ -68,8 +68,6 @@ pub(crate) struct CoreHandle {
     calls: Arc<Semaphore>,
     refill: Arc<Refill>,
     pub(crate) pacing: Arc<Pacing>,
-    /// Latest term in which the leader has handed over to another node than this one.
-    pub(crate) passed_over: watch::Sender<u64>,
     /// Held while the core installs a snapshot.
     installing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -85,7 +83,6 @@ impl CoreHandle {
             scope,
             calls,
             refill,
-            passed_over: watch::Sender::default(),
             installing: Arc::default(),
         }
     }

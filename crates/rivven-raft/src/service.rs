@@ -241,11 +241,8 @@ async fn transfer_leader(
 ) -> Result<WireTransferResponse, Rejection> {
     own_vote(&caller, request.from)?;
     let last_log_id = request.last_log_id.map(Into::into);
-    let raft = node.raft().map_err(stopped)?;
-    if request.to != node.node_id {
-        raft.passed_over.send_replace(request.from.term);
-    }
     let request = TransferLeaderRequest::new(request.from.into(), request.to, last_log_id);
+    let raft = node.raft().map_err(stopped)?;
     let asked = raft.call(|raft| async move { raft.handle_transfer_leader(request).await });
     let response = asked.await.map_err(stopped)?;
     Ok(match response {

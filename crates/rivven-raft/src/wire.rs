@@ -85,7 +85,7 @@ impl From<WireLogId> for LogId {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireVote {
-    pub(crate) term: u64,
+    term: u64,
     pub(crate) node: NodeId,
     committed: bool,
 }

@@ -3,7 +3,7 @@
 //! A candidate can only win a term if its votes are on disk before another node starts the next term (Raft, section
 //! 5.6: broadcast time ≪ election timeout). On a stalled disk this can take longer than the election timeout, and
 //! an early candidate would end a term that was about to be won. So a node that has just granted its vote waits for
-//! a leader as long as it would wait for one that it follows. In a hand-over, the other voters wait for the target.
+//! a leader as long as it would wait for one that it follows.
 
 use std::time::Duration;
 
@@ -74,13 +74,10 @@ impl Terms {
 
 /// Delay before the next candidacy; `None` for the usual election timeout.
 fn candidacy_delay(lost: Leaderless, timeout: Duration, random: u64) -> Option<Duration> {
-    let granted = lost.granted.then(|| wait_for_other(timeout, random));
+    let granted = lost
+        .granted
+        .then(|| random_between(timeout * 3 / 2, timeout * 2, random));
     backoff(lost.terms, timeout, random).max(granted)
-}
-
-/// Time for which a node lets another one try to win.
-fn wait_for_other(timeout: Duration, random: u64) -> Duration {
-    random_between(timeout * 3 / 2, timeout * 2, random)
 }
 
 /// Delay after `lost` terms without a leader: a random part of a range that doubles with each term, so that one
@@ -114,9 +111,6 @@ pub(crate) async fn pace_elections(
     sleep(first).await;
     raft.set_elections_enabled(true);
     let mut until: Option<Instant> = None;
-    let mut passed_over = raft.passed_over.subscribe();
-    // The target of a hand-over has just answered, so it is more likely slow than dead.
-    let patient = timeout * 4 / 3;
     loop {
         let (number, term) = {
             let server = servers.borrow_and_update();
@@ -128,12 +122,9 @@ pub(crate) async fn pace_elections(
             (server.vote.leader_id.term, term)
         };
         let lost = terms.observe(number, term);
-        let hands_over = *passed_over.borrow() == number;
-        if matches!(term, Term::HasLeader) && !hands_over && until.take().is_some() {
+        if matches!(term, Term::HasLeader) && until.take().is_some() {
             raft.set_elections_enabled(true);
         }
-        let is_targets_term = number > 1 && *passed_over.borrow() == number - 1;
-        let timeout = if is_targets_term { patient } else { timeout };
         if let Some(wait) = lost.and_then(|lost| candidacy_delay(lost, timeout, scope.next_u64())) {
             raft.set_elections_enabled(false);
             until = Some(Instant::now() + wait);
@@ -143,12 +134,6 @@ pub(crate) async fn pace_elections(
             changed = servers.changed() => {
                 if changed.is_err() {
                     return;
-                }
-            }
-            Ok(()) = passed_over.changed() => {
-                if *passed_over.borrow() == number {
-                    raft.set_elections_enabled(false);
-                    until = Some(Instant::now() + wait_for_other(patient, scope.next_u64()));
                 }
             }
             () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {

@@ -81,8 +81,6 @@ pub(crate) async fn hand_over(
             return Err("the node was stopped".into());
         }
     }
-    raft.passed_over
-        .send_replace(metrics.borrow_watched().current_term);
     let (core, group) = (raft.clone(), raft.scope.group().clone());
     let triggered = raft.call(move |raft| async move {
         raft.trigger().transfer_leader(to).await?;
