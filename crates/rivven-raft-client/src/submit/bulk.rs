@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rivven_transport_rpc::{FlowControl, FlowPermit};
+use rivven_types::NodeId;
 use tokio::time::{Instant, timeout_at};
 
 use super::Proposal;
@@ -31,11 +32,19 @@ impl Proposal {
 }
 
 impl Bulk {
-    /// Waits for the turn of these proposals on a path that needs `latency` without a queue. `None` once too little of
-    /// the time until `deadline` is left: they would use the path and still end with an unknown outcome.
-    pub async fn admit(self, flow: &FlowControl, latency: Duration, deadline: Instant) -> Option<FlowPermit> {
+    /// Waits for the turn of the proposals of `sender` on a path that needs `latency` without a queue. `None` once too
+    /// little of the time until `deadline` is left: they would use the path and still end with an unknown outcome.
+    pub async fn admit(
+        self,
+        flow: &FlowControl,
+        sender: NodeId,
+        latency: Duration,
+        deadline: Instant,
+    ) -> Option<FlowPermit> {
         let quarter = deadline.saturating_duration_since(Instant::now()) / 4;
         let until = deadline - (flow.latency() * 3 / 2).clamp(quarter, quarter * 3);
-        timeout_at(until, flow.admit(self.0, PERIOD + latency)).await.ok()
+        timeout_at(until, flow.admit_from(sender, self.0, PERIOD + latency))
+            .await
+            .ok()
     }
 }

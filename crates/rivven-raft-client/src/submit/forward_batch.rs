@@ -203,7 +203,7 @@ impl BatchForwarder {
             let thin = link.filter(|link| link.bytes_per_second.is_some_and(|rate| rate < FAST_LINK));
             // The leader needs another round trip to its followers.
             let latency = thin.map_or(SLOWEST_LEADER, |link| link.round_trip * 4);
-            let admitted = Box::pin(bulk.admit(&self.flow, latency, deadline));
+            let admitted = Box::pin(bulk.admit(&self.flow, self.transport.local().node, latency, deadline));
             match unless_replaced(admitted, &mut replaced).await {
                 None => return not_sent(ProposeResponse::NotLeader { leader: None }),
                 Some(None) => return not_sent(ProposeResponse::Overloaded),

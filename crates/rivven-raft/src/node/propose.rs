@@ -137,7 +137,7 @@ impl Inner {
         deadline: Instant,
     ) -> Result<Vec<ProposeResponse>, CallError> {
         if leader == self.node_id {
-            return Ok(self.propose_here(proposals, deadline).await);
+            return Ok(self.propose_here(leader, proposals, deadline).await);
         }
         if let Err(cause) = self.reach(leader).await {
             return Ok(vec![ProposeResponse::Stopped { cause }; proposals.len()]);
@@ -160,10 +160,11 @@ impl Inner {
         tokio::time::sleep(self.transport.patience(leader, SUPERSEDED_GRACE)).await;
     }
 
-    /// Proposes commands as the leader, and returns the response to each. Those that reach the log are adjacent there,
-    /// in this order.
+    /// Proposes the commands of `sender` as the leader, and returns the response to each. Those that reach the log are
+    /// adjacent there, in this order.
     pub(crate) async fn propose_here(
         &self,
+        sender: NodeId,
         proposals: &[Proposal],
         deadline: Instant,
     ) -> Vec<ProposeResponse> {
@@ -175,7 +176,8 @@ impl Inner {
         let mut admitted = None;
         if let Some(bulk) = Proposal::bulk(proposals) {
             let latency = self.write_latency(&raft);
-            let Some(permit) = Box::pin(bulk.admit(&raft.pacing.flow, latency, deadline)).await else {
+            let Some(permit) = Box::pin(bulk.admit(&raft.pacing.flow, sender, latency, deadline)).await
+            else {
                 request.end(End::Refused);
                 let stopped = self.no_quorum().map(|cause| ProposeResponse::Stopped { cause });
                 return vec![stopped.unwrap_or(ProposeResponse::Overloaded); proposals.len()];

@@ -84,7 +84,10 @@ pub(super) async fn propose_many(
         .and_then(|observer| observer.remember(&proposals));
     let (accepted, refused) = check_all(&node, caller.role, proposals, observer.as_ref());
     let responses = match via {
-        Via::Leader => node.propose_here(&accepted, caller.deadline).await,
+        Via::Leader => {
+            node.propose_here(caller.peer.node, &accepted, caller.deadline)
+                .await
+        }
         Via::Relay => relay::propose(&node, &accepted, caller.deadline).boxed().await,
     };
     node.charge_replies(&responses);

@@ -124,7 +124,7 @@ const SLOW: DiskPace = DiskPace {
 };
 
 #[tokio::test(start_paused = true)]
-async fn leadership_reaches_a_slow_disk_although_others_could_be_elected_first() {
+async fn leadership_reaches_a_slow_disk_although_others_are_elected_first() {
     let (fabric, root) = (Fabric::new(), TempDir::new().unwrap());
     let disks = calm_disks();
     let nodes = group_on(&disks, &fabric, &root, |id| config(id, 3)).await;

@@ -19,6 +19,9 @@ const WAIT_PER_BYTE: Duration = Duration::from_micros(4);
 /// Time within which completions share one record, which bounds their number.
 const RECORD_TIME: Duration = Duration::from_millis(10);
 
+/// Number of queues. Senders whose numbers differ by a multiple of it share one.
+const QUEUES: u64 = 61;
+
 /// Size of a pause, which no window holds.
 const PAUSE_BYTES: u64 = 1 << 44;
 
@@ -26,7 +29,8 @@ const PAUSE_BYTES: u64 = 1 << 44;
 ///
 /// The limit is 64 KiB plus the bytes that have completed within the last `period`. So a queue takes about that long
 /// to drain, and work that completes sooner is hardly limited. One message is always admitted, whatever its size.
-/// Smaller messages pass larger ones for a bounded time. The caller bounds the number of waiting messages.
+/// Smaller messages pass larger ones for a bounded time, and [senders](Self::admit_from) take turns. The caller bounds
+/// the number of waiting messages.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -62,11 +66,44 @@ struct Window {
     latency: Duration,
     /// Bytes completed within the period, the oldest first.
     completed: VecDeque<(Instant, u64)>,
-    waiting: BTreeMap<Turn, (u64, oneshot::Sender<FlowPermit>)>,
+    /// Queues that are not empty.
+    queues: BTreeMap<u64, Queue>,
     serial: u64,
 }
 
+/// Waiting messages of one sender.
+#[derive(Debug, Default)]
+struct Queue {
+    waiting: BTreeMap<Turn, (u32, oneshot::Sender<FlowPermit>)>,
+    /// Time at which its last admitted message will probably end. The next one counts as arrived no earlier.
+    busy_until: Option<Instant>,
+}
+
 impl Window {
+    /// Takes the message whose turn it is, if the limit allows that.
+    fn next(&mut self, now: Instant) -> Option<(u32, oneshot::Sender<FlowPermit>)> {
+        let first = |(number, queue): (&u64, &Queue)| {
+            let (turn, (bytes, _)) = queue.waiting.first_key_value()?;
+            let earliest = queue.busy_until.map(|until| until + WAIT_PER_BYTE * *bytes);
+            Some((earliest.max(Some(turn.0)), *turn, *number, *bytes))
+        };
+        let (_, turn, number, bytes) = self.queues.iter().filter_map(first).min()?;
+        if !self.take(bytes.into(), now) {
+            return None;
+        }
+        self.queues.get_mut(&number)?.busy_until = Some(now + self.latency);
+        self.remove(number, turn)
+    }
+
+    fn remove(&mut self, number: u64, turn: Turn) -> Option<(u32, oneshot::Sender<FlowPermit>)> {
+        let waiting = &mut self.queues.get_mut(&number)?.waiting;
+        let removed = waiting.remove(&turn);
+        if waiting.is_empty() {
+            self.queues.remove(&number);
+        }
+        removed
+    }
+
     /// Counts `bytes` as in flight if the limit allows that.
     fn take(&mut self, bytes: u64, now: Instant) -> bool {
         let ended = self.completed.partition_point(|(at, _)| *at + self.period < now);
@@ -94,20 +131,27 @@ impl FlowControl {
     ///
     /// Cancel safe: a dropped call gives up its turn.
     pub async fn admit(&self, bytes: usize, period: Duration) -> FlowPermit {
+        self.admit_from(0, bytes, period).await
+    }
+
+    /// [`Self::admit`] for one of several senders. The backlog of one `sender` does not delay the others.
+    pub async fn admit_from(&self, sender: u64, bytes: usize, period: Duration) -> FlowPermit {
+        let number = sender % QUEUES;
         let (now, size) = (Instant::now(), u32::try_from(bytes).unwrap_or(u32::MAX));
         let (admit, admitted) = oneshot::channel();
         let turn = {
             let mut window = lock(&self.0);
             window.period = period;
-            if window.waiting.is_empty() && window.take(size.into(), now) {
+            if window.queues.is_empty() && window.take(size.into(), now) {
                 return self.permit(size.into());
             }
             window.serial += 1;
             let turn = (now + WAIT_PER_BYTE * size, window.serial);
-            window.waiting.insert(turn, (size.into(), admit));
+            let queue = window.queues.entry(number).or_default();
+            queue.waiting.insert(turn, (size, admit));
             turn
         };
-        let _waiting = Waiting(self, turn);
+        let _waiting = Waiting(self, number, turn);
         self.admit_waiting();
         // The sender is removed only to send a permit, or by `Waiting`.
         admitted.await.unwrap_or_else(|_| self.permit(0))
@@ -128,7 +172,11 @@ impl FlowControl {
     /// Number of messages that wait.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        lock(&self.0).waiting.len()
+        lock(&self.0)
+            .queues
+            .values()
+            .map(|queue| queue.waiting.len())
+            .sum()
     }
 
     fn permit(&self, bytes: u64) -> FlowPermit {
@@ -141,26 +189,20 @@ impl FlowControl {
     }
 
     fn admit_waiting(&self) {
-        let next = || {
-            let mut window = lock(&self.0);
-            let bytes = window.waiting.first_key_value()?.1.0;
-            window
-                .take(bytes, Instant::now())
-                .then(|| window.waiting.pop_first())?
-        };
+        let next = || lock(&self.0).next(Instant::now());
         // Sent without the lock, because a permit that nobody receives is dropped here.
-        while let Some((_, (bytes, admit))) = next() {
-            drop(admit.send(self.permit(bytes)));
+        while let Some((bytes, admit)) = next() {
+            drop(admit.send(self.permit(bytes.into())));
         }
     }
 }
 
 /// Removes a message from the queue when its caller stops waiting.
-struct Waiting<'a>(&'a FlowControl, Turn);
+struct Waiting<'a>(&'a FlowControl, u64, Turn);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let removed = lock(&self.0.0).waiting.remove(&self.1);
+        let removed = lock(&self.0.0).remove(self.1, self.2);
         if removed.is_some() {
             self.0.admit_waiting();
         }
@@ -257,6 +299,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn senders_take_turns_however_long_their_backlogs_are() {
+        let (flow, order) = (FlowControl::default(), Mutex::new(String::new()));
+        let one = async |sender: u8| {
+            let _permit = flow.admit_from(sender.into(), 100_000, PERIOD).await;
+            lock(&order).push(sender.into());
+            sleep(PERIOD).await;
+        };
+        join_all(b"aaaaaabbc".map(one)).await;
+        assert_eq!(*lock(&order), "aabcabaaa");
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_pause_admits_nothing_and_cancelled_calls_leave_nothing_behind() {
         let flow = FlowControl::default();
         let pause = flow.pause();
@@ -269,7 +323,7 @@ mod tests {
         drop(admitted_late);
         let window = lock(&flow.0);
         assert_eq!(
-            (window.in_flight, window.waiting.len(), window.completed.len()),
+            (window.in_flight, window.queues.len(), window.completed.len()),
             (0, 0, 0)
         );
     }
