@@ -48,7 +48,7 @@ pub(crate) struct LinkWatch {
     /// Number of measurements in a row that were much lower than those of the others.
     lows: u32,
     was_full: Instant,
-    /// Rate that most voters have reached, and the time of that.
+    /// Rate that most voters have reached since this link became slow, and the time of that.
     usual: Option<(u64, Instant)>,
     next: Instant,
     /// Pause after the next measurement that finds no low rate.
@@ -110,6 +110,7 @@ impl LinkWatch {
         if now >= self.was_full + MEMORY {
             (self.found, self.lows) = (None, 0);
         }
+        self.usual = self.usual.filter(|_| self.lows > 0);
         let pause = match self.lows {
             0 => self.pause,
             1 if own.is_some() => CONFIRM_PAUSE,
@@ -199,13 +200,22 @@ mod tests {
     }
 
     #[test]
+    fn the_rate_of_the_others_is_not_carried_over_to_a_later_fault() {
+        let (slow, healed) = ((2, MB, true, MB, 100 * MB), (3, MB, false, 100 * MB, 100 * MB));
+        assert_eq!(after(&[slow, healed, (3, MB, true, MB, MB)]).0, Some(None));
+    }
+
+    #[test]
     fn a_failed_measurement_is_repeated_soon_and_ends_no_finding() {
         let (mut watch, begun) = (LinkWatch::new(Instant::now()), Instant::now());
-        watch.compared(begun, Some(100 * MB));
         let mut results = [None, Some(MB), None, Some(MB), None].into_iter();
         for now in (1..=16).map(|step| begun + CONFIRM_PAUSE * step) {
             if watch.observe(now, MB, true) {
-                watch.measured(now, results.next().flatten());
+                let own = results.next().flatten();
+                if own.is_some_and(|own| watch.needs_comparison(now, own)) {
+                    watch.compared(now, Some(100 * MB));
+                }
+                watch.measured(now, own);
             }
         }
         assert_eq!(results.len(), 0);

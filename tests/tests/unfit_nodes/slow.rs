@@ -155,6 +155,33 @@ fn a_node_whose_link_flaps_gives_way() {
     });
 }
 
+#[test]
+fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
+    rivven_sim::run(0..2, |world| async move {
+        let rig = Rig::start(world, 5).await;
+        let (roles, begun) = (rig.roles(), Instant::now());
+        for other in &roles[1..] {
+            let lossy = LinkProfile { loss: 0.6, ..link(2) };
+            rig.world.network().link(*other, roles[0], lossy);
+        }
+        while rig
+            .node(roles[1])
+            .status()
+            .controller
+            .is_none_or(|node| node == roles[0])
+        {
+            let health = rig.node(roles[1]).health().await;
+            let mut flapping = health
+                .findings
+                .iter()
+                .filter(|found| found.code == "link-flapping");
+            assert!(flapping.all(|found| found.nodes == roles[..1]), "{health:#?}");
+            assert!(begun.elapsed() < ms(15_000), "it still leads");
+            sleep(ms(250)).await;
+        }
+    });
+}
+
 /// Provokes and resolves `bandwidth-low`.
 #[test]
 fn a_node_whose_link_is_too_thin_for_the_load_gives_way_and_writes_succeed_again() {
@@ -205,6 +232,19 @@ fn a_load_beyond_equal_links_is_named_moves_nothing_and_lets_small_writes_pass()
         during(load(&rig, &roles[1..], (50_000, 100), &failed), check).await;
         says(&rig, roles[1], ("", 0), 5_000).await;
         assert_eq!((rig.epochs(), rig.roles()), (before, roles));
+    });
+}
+
+#[test]
+fn bulk_writers_on_the_leader_leave_a_share_of_its_full_link_to_others() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(world, 3).await;
+        let (roles, failed) = (rig.roles(), [0, 0].map(AtomicU32::new));
+        rig.world.network().default_link(thin(125_000));
+        let write = |at: usize| load(&rig, &roles[at..=at], (50_000, 250), &failed[at]);
+        tokio::join!(write(0), write(1));
+        let written = failed.map(|failed| 240 - failed.into_inner());
+        assert!(written.iter().all(|count| *count >= 30), "{written:?}");
     });
 }
 

@@ -40,6 +40,13 @@ const USUAL_MEMORY: Duration = Duration::from_secs(5);
 /// Longest outage that counts. A node that is away for longer is down, which has a hold of its own.
 const MAX_OUTAGE: Duration = Duration::from_secs(8);
 
+/// Length from which an outage adds [`LONG_WEIGHT`], because it costs the node its partitions.
+const LONG_OUTAGE: Duration = Duration::from_secs(1);
+const LONG_WEIGHT: f64 = 1.5;
+
+/// Time within which the outages of several followers count as one of the controller.
+const SAME_OUTAGE: Duration = Duration::from_secs(1);
+
 /// Shortest time without an outage after which a link has stopped flapping; otherwise twice the last such time.
 const MIN_CALM: Duration = Duration::from_secs(3);
 
@@ -80,6 +87,13 @@ pub(crate) struct Seen {
     pub(crate) condition: Option<Condition>,
 }
 
+impl Seen {
+    /// Shortest gap in its answers that counts as an outage. A distant node answers every check late.
+    fn shortest_outage(&self, limits: Limits) -> Duration {
+        limits.interval() + self.round_trip * 2
+    }
+}
+
 /// Time in which a node does not answer.
 #[derive(Clone, Copy, Debug)]
 struct Outage {
@@ -100,6 +114,8 @@ struct History {
     away: Option<Outage>,
     /// End of the last outage, and the time after it for which the link counts as flapping.
     returned: Option<(Instant, Duration)>,
+    /// End of the last gap in its answers, even of one that is too short to count as an outage.
+    last_gap: Option<Instant>,
 }
 
 /// Ranking of the controller. Starts empty with each term.
@@ -135,8 +151,6 @@ impl Ranking {
         let decay = DECAY.div_duration_f64(DECAY + passed);
         self.nodes.retain(|node, _| seen.contains_key(node));
         let of_voters = || voters.iter().filter_map(|voter| Some((*voter, seen.get(voter)?)));
-        let answering = of_voters().filter(|(voter, seen)| *voter != self.local && seen.answers);
-        let answering = answering.count();
         let usual = |field: fn(Condition) -> Duration, worst: &mut (Duration, Instant)| {
             let mut values: Vec<_> = of_voters()
                 .filter_map(|(_, seen)| seen.condition.map(field))
@@ -150,24 +164,14 @@ impl Ranking {
         };
         let [sync, late] = &mut self.usual;
         let usual = (usual(|known| known.sync, sync), usual(|known| known.late, late));
-        // A full link of the controller delays its heartbeats, which says nothing about their receivers.
-        let own = seen.get(&self.local).and_then(|own| own.condition);
-        let is_congested = own.is_some_and(|own| own.bandwidth.is_some());
+        self.nodes.values_mut().for_each(|history| history.score *= decay);
+        self.observe_outages(limits, voters, seen);
         let mut ranks = BTreeMap::new();
         for (node, seen) in seen {
             let history = self.nodes.entry(*node).or_default();
-            history.score *= decay;
-            if is_congested {
-                history.forget_outages(now);
-            }
-            // If no voter answers, the controller is the one that is away. It is back once most of them do.
-            let (is_away, is_own) = match *node == self.local {
-                true => (answering <= history.away.map_or(0, |_| voters.len() / 2), true),
-                false => (!seen.answers, answering > 0 || voters.len() == 1),
-            };
-            // A distant node answers every check late.
-            let shortest = limits.interval() + seen.round_trip * 2;
-            let is_out = history.observe_outage(now, (is_away, is_own), shortest);
+            let is_out = history
+                .away
+                .is_some_and(|outage| outage.length >= seen.shortest_outage(limits));
             let slow = |share| {
                 slowness(
                     seen.condition?,
@@ -185,6 +189,43 @@ impl Ranking {
         }
         keep_a_majority(&mut ranks, voters);
         ranks
+    }
+
+    /// Adds each outage that has ended to the score of the node that has caused it.
+    fn observe_outages(&mut self, limits: Limits, voters: &BTreeSet<NodeId>, seen: &BTreeMap<NodeId, Seen>) {
+        let (local, now, minority) = (self.local, self.now, voters.len() / 2);
+        let followers = || voters.iter().filter(|voter| **voter != local);
+        let answering = followers().filter(|voter| seen.get(voter).is_some_and(|seen| seen.answers));
+        let answering = answering.count();
+        // A full link of the controller delays its heartbeats, which says nothing about their receivers.
+        let own = seen.get(&local).and_then(|own| own.condition);
+        let is_congested = own.is_some_and(|own| own.bandwidth.is_some());
+        let mut ended = Vec::new();
+        for (node, seen) in seen {
+            let history = self.nodes.entry(*node).or_default();
+            if is_congested {
+                history.forget_outages(now);
+            }
+            // If no voter answers, the controller is the one that is away. It is back once most of them do.
+            let (is_away, is_own) = match *node == local {
+                true => (answering <= history.away.map_or(0, |_| minority), true),
+                false => (!seen.answers, answering > 0 || voters.len() == 1),
+            };
+            let gap = history.observe_gap(now, (is_away, is_own), seen.round_trip);
+            let outage = gap.filter(|gap| gap.is_own && gap.length >= seen.shortest_outage(limits));
+            ended.extend(outage.map(|outage| (*node, outage)));
+        }
+        // If most voters have just had a gap, each at its own time, the controller loses their answers.
+        let gaps = followers().filter_map(|voter| self.nodes.get(voter)?.last_gap);
+        let is_shared = gaps.filter(|at| now < *at + MIN_CALM).count() > minority;
+        for (node, outage) in ended {
+            let is_known = self.nodes.get(&node).is_some_and(|history| history.is_high);
+            let cause = if is_shared && !is_known { local } else { node };
+            let history = self.nodes.entry(cause).or_default();
+            if cause == node || history.returned.is_none_or(|(at, _)| now >= at + SAME_OUTAGE) {
+                history.add_outage(now, outage);
+            }
+        }
     }
 }
 
@@ -204,8 +245,13 @@ fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>
 }
 
 impl History {
-    /// Adds an outage of at least `shortest` to the score when it ends. Returns whether one goes on.
-    fn observe_outage(&mut self, now: Instant, (is_away, is_own): (bool, bool), shortest: Duration) -> bool {
+    /// Follows the gaps in the answers of the node. Returns one that has just ended, unless the node was down.
+    fn observe_gap(
+        &mut self,
+        now: Instant,
+        (is_away, is_own): (bool, bool),
+        round_trip: Duration,
+    ) -> Option<Outage> {
         if is_away {
             let length = Duration::ZERO;
             let outage = self.away.get_or_insert(Outage {
@@ -214,19 +260,26 @@ impl History {
                 is_own,
             });
             (outage.length, outage.is_own) = (now - outage.since, outage.is_own && is_own);
-            return outage.length >= shortest;
+            return None;
         }
-        if let Some(outage) = self.away.take()
-            && outage.is_own
-            && (shortest..=MAX_OUTAGE).contains(&outage.length)
-        {
-            let gap = self
-                .returned
-                .map_or(Duration::ZERO, |(ended, _)| outage.since - ended);
-            self.returned = Some((now, (gap * 2).clamp(MIN_CALM, DECAY)));
-            self.score += 1.0;
-        }
-        false
+        let gap = self
+            .away
+            .take()
+            .filter(|gap| (round_trip * 2..=MAX_OUTAGE).contains(&gap.length))?;
+        self.last_gap = Some(now);
+        Some(gap)
+    }
+
+    fn add_outage(&mut self, now: Instant, outage: Outage) {
+        let calm = self
+            .returned
+            .map_or(Duration::ZERO, |(ended, _)| outage.since - ended);
+        self.returned = Some((now, (calm * 2).clamp(MIN_CALM, DECAY)));
+        self.score += if outage.length >= LONG_OUTAGE {
+            LONG_WEIGHT
+        } else {
+            1.0
+        };
     }
 
     /// Forgets the outages if they are recent, and so may have had the same cause as the present ones.

@@ -50,6 +50,8 @@ pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
             explain(finding, &format!("A sync in {dir} takes {sync} ms."))
         }),
     );
+    // Writers wait for a follower with a thin link, and its backlog comes in bursts.
+    let is_one_thin = running(survey).any(|(node, _)| slowness(node) == Some(Slowness::Bandwidth));
     for (node, report) in running(survey) {
         let Some(Bandwidth { own, of_others }) = report.condition.bandwidth else {
             continue;
@@ -62,7 +64,7 @@ pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
                     format!("It carries about {own}, and those of most voters {usual}. {GIVES_WAY}"),
                 )
             }
-            None if suffers && group.leader == Some(node) => (
+            None if suffers && !is_one_thin && group.leader == Some(node) => (
                 ProblemKind::LinkFull,
                 format!(
                     "It carries about {}, and the leader sends every write to each member.",
@@ -142,7 +144,15 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
                 "fail with `overloaded`".to_owned(),
             ),
         };
-        let facts = format!("Leader node {leader} makes progress, but writes through node {node} {what}.");
+        let refused: u64 = serving()
+            .map(|(_, report)| report.outcomes.writes.refused)
+            .max()
+            .unwrap_or(0);
+        let mut facts =
+            format!("Leader node {leader} makes progress, but writes through node {node} {what}.");
+        if refused >= MIN_FAILED && wait_ms(report) >= SLOW_MS {
+            facts += &format!(" At least {refused} were refused as `overloaded` in the last 3 s.");
+        }
         explain(finding.title(title), &facts)
     } else {
         return;

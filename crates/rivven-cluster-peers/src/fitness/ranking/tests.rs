@@ -89,6 +89,7 @@ fn short_outages_add_up_and_rare_or_tiny_ones_do_not() {
     let flapping = (vec![(2, Flapping)], vec![2]);
     assert_eq!(after(&[(6, [Well, Flaps(500, 1_400), Well])]), flapping);
     assert_eq!(after(&[(28, [Well, Flaps(500, 5_000), Well])]), flapping);
+    assert_eq!(after(&[(45, [Well, Flaps(2_000, 10_000), Well])]), flapping);
     for node in [Flaps(200, 1_000), Flaps(500, 15_000), Flaps(9_000, 10_000)] {
         assert_eq!(after(&[(300, [Well, node, Well])]), (vec![], vec![]), "{node:?}");
     }
@@ -102,6 +103,14 @@ fn outages_of_all_followers_at_once_count_against_the_controller() {
         (vec![(1, Flapping)], vec![1])
     );
     assert_eq!(after(&[(9, [Well, flaps, Dead])]), (vec![], vec![]));
+}
+
+#[test]
+fn outages_of_most_followers_in_turn_count_against_the_controller() {
+    let (one, other) = (Flaps(400, 1_300), Flaps(400, 1_900));
+    assert_eq!(after(&[(7, [Well, one, other])]), (vec![(1, Flapping)], vec![1]));
+    let phases = [(6, [Well, one, Well]), (60, [Well, one, Flaps(200, 4_000)])];
+    assert_eq!(after(&phases), (vec![(2, Flapping)], vec![2]));
 }
 
 #[test]
