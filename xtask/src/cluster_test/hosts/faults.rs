@@ -48,20 +48,29 @@ impl Network {
 
     /// Drops `percent` of the packets from and to `host`, at random.
     pub(crate) fn lose(&self, host: &Host, percent: u32) -> anyhow::Result<()> {
+        self.lose_at_port(host, percent, &["ingress", "egress"])
+    }
+
+    /// Drops `percent` of the packets to `host`.
+    pub(crate) fn lose_inbound(&self, host: &Host, percent: u32) -> anyhow::Result<()> {
+        self.lose_at_port(host, percent, &["egress"])
+    }
+
+    fn lose_at_port(&self, host: &Host, percent: u32, directions: &[&str]) -> anyhow::Result<()> {
         // Program for the kernel's packet filter: a random number below the threshold drops the packet (2), others
         // pass it (-1).
         let threshold = u32::MAX / 100 * percent;
         let program = format!("4,32 0 0 4294963256,53 1 0 {threshold},6 0 0 2,6 0 0 4294967295");
         let port = host.port();
         self.switch(&format!("tc qdisc add dev {port} clsact"))?;
-        for direction in ["ingress", "egress"] {
+        for direction in directions {
             let filter = format!("tc filter add dev {port} {direction} bpf da bytecode");
             self.0.switch.run(command(&filter).arg(&program))?;
         }
         Ok(())
     }
 
-    /// Ends [`Self::lose`].
+    /// Ends [`Self::lose`] or [`Self::lose_inbound`].
     pub(crate) fn stop_losing(&self, host: &Host) -> anyhow::Result<()> {
         self.switch(&format!("tc qdisc del dev {} clsact", host.port()))
             .map(drop)

@@ -38,6 +38,8 @@ pub(super) enum Fault {
     Thin { kbit: u32 },
     /// Each direction loses packets.
     Lossy { percent: u32 },
+    /// Only the direction to the node loses packets.
+    LossyInbound { percent: u32 },
     /// Only the direction to the node has this bandwidth.
     ThinInbound { kbit: u32 },
     /// Packets to the node beyond this rate are dropped, without a queue.
@@ -83,6 +85,8 @@ impl Fault {
             Self::Killed | Self::Suspended | Self::Cut { .. } | Self::Rejected => &["member-unreachable"],
             Self::HungDisk => &["disk-hung"],
             Self::LostDisk => &["instance-differs"],
+            Self::SlowDisk => &["disk-slow"],
+            Self::ReadOnlyDisk => &["disk-hung", "stopped", "member-unreachable"],
             // Half of the longest round trip that the default profile allows.
             Self::Delayed { delay_ms, .. } if *delay_ms > 150 => &["link-too-slow", "member-unreachable"],
             _ => &[],
@@ -138,6 +142,7 @@ impl Fault {
             }
             Self::Thin { kbit } => network.throttle(&host, *kbit)?,
             Self::Lossy { percent } => network.lose(&host, *percent)?,
+            Self::LossyInbound { percent } => network.lose_inbound(&host, *percent)?,
             Self::ThinInbound { kbit } => network.throttle_inbound(&host, *kbit)?,
             Self::Policed { kbit } => network.police(&host, *kbit)?,
             Self::Flapping => shell = Some(network.flap(&host)?),
@@ -199,7 +204,7 @@ impl Injected {
             Fault::Thin { .. } | Fault::ThinInbound { .. } | Fault::Policed { .. } => {
                 network.unthrottle(&host)?
             }
-            Fault::Lossy { .. } => network.stop_losing(&host)?,
+            Fault::Lossy { .. } | Fault::LossyInbound { .. } => network.stop_losing(&host)?,
             Fault::SmallMtu => network.set_mtu(&host, None)?,
             Fault::ReadOnlyDisk => host.disk.mount_again()?,
             _ => drop((self.shell, self.delay_line)),

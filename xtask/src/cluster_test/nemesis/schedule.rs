@@ -11,7 +11,7 @@ use rivven_cluster::{NodeId, Profile};
 use super::fault::{Damage, Fault};
 
 /// Number of kinds of [`Fault`] of a sick node.
-const SICKNESSES: usize = 9;
+const SICKNESSES: usize = 11;
 /// Number of kinds of [`Event`].
 const EVENTS: usize = 4;
 /// Number of kinds of links between healthy nodes.
@@ -133,6 +133,11 @@ impl Schedule {
                 let (to, from) = take(random, &mut vec![(nodes.clone(), none.clone()), (none, nodes)]);
                 Fault::Cut { to, from }
             }
+            8 => take(random, &mut vec![Fault::SlowDisk, Fault::ReadOnlyDisk]),
+            9 => take(
+                random,
+                &mut vec![Fault::Flapping, Fault::Starved, Fault::SmallMtu],
+            ),
             _ => Fault::Delayed {
                 delay_ms: take(random, &mut vec![100, 400]),
                 jitter_ms: 20,
@@ -199,7 +204,7 @@ mod tests {
 
     fn rounds(seed: u64, nodes: NodeId) -> Vec<Round> {
         let mut schedule = Schedule::new(seed, (1..=nodes).collect());
-        (0..40).map(|_| schedule.round(1)).collect()
+        (0..400).map(|_| schedule.round(1)).collect()
     }
 
     #[test]
@@ -220,7 +225,7 @@ mod tests {
                 let faults = round.sick.iter().map(|(_, fault)| fault);
                 kinds.extend(faults.chain(&round.links).map(discriminant));
             }
-            assert_eq!(kinds.len(), 10, "seed {seed}");
+            assert_eq!(kinds.len(), 15, "seed {seed}");
         }
     }
 }

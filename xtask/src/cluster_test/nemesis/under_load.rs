@@ -65,6 +65,7 @@ fn rows(wanted: &[String]) -> Vec<Row> {
         ("import fills equal links of 20 Mbit/s", All, Fault::Thin { kbit: 20_000 }, &[]),
         ("follower's link flaps", Follower, Fault::Flapping, &["link-flapping"]),
         ("leader's link flaps", Leader, Fault::Flapping, &["link-flapping"]),
+        ("leader loses 60 % of what it receives", Leader, Fault::LossyInbound { percent: 60 }, &["link-flapping", "bandwidth-low"]),
         ("leader's syncs take 0.6 s", Leader, Fault::SlowDisk, &["disk-slow"]),
         ("all syncs take 0.6 s", All, Fault::SlowDisk, &["disk-slow"]),
         ("follower's disk is read-only", Follower, Fault::ReadOnlyDisk, &["disk-hung", "stopped"]),
