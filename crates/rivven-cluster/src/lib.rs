@@ -57,6 +57,7 @@ mod cluster;
 mod data_plane;
 mod node;
 pub mod offline;
+#[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulation;
 

@@ -29,9 +29,14 @@ pub fn observe(data_dir: &Path) -> Arc<Observed> {
     observed
 }
 
-/// Handles to fill for a node that starts in `data_dir`, if it is simulated.
-pub(crate) fn observed(data_dir: &Path) -> Option<Arc<Observed>> {
-    lock(&OBSERVED).get(data_dir).cloned()
+/// Receiver of each leadership that the data plane is given.
+type LeadObserver = Box<dyn Fn(&Lead) + Send + Sync>;
+
+/// Fills the handles of a node that has started, if it is simulated.
+pub(crate) fn started(cluster: &Cluster) -> Option<LeadObserver> {
+    let observed = lock(&OBSERVED).get(&cluster.0.context.config.data_dir).cloned()?;
+    *lock(&observed.cluster) = Some(cluster.downgrade());
+    Some(Box::new(move |lead| observed.leads_now(lead)))
 }
 
 /// Handles of a simulated node.
@@ -54,11 +59,7 @@ impl Observed {
         lock(&self.leads).clone()
     }
 
-    pub(crate) fn started(&self, cluster: WeakCluster) {
-        *lock(&self.cluster) = Some(cluster);
-    }
-
-    pub(crate) fn leads_now(&self, lead: &Lead) {
+    fn leads_now(&self, lead: &Lead) {
         let mut leads = lock(&self.leads);
         // One that was replaced is never valid again.
         leads.retain(|known| known.replica() != lead.replica());

@@ -67,6 +67,7 @@ mod tls_client;
 mod tls_server;
 mod transfer;
 mod trust;
+#[cfg(feature = "fuzzing")]
 mod unfinished;
 mod version_probe;
 mod write;
@@ -103,13 +104,17 @@ use shared::Shared;
 use standby::Standby;
 
 pub use buffers::UdpBuffers;
+#[cfg(feature = "fuzzing")]
 pub(crate) use control_message::count_messages;
+#[cfg(feature = "fuzzing")]
 pub(crate) use frame::count_frames;
+#[cfg(feature = "fuzzing")]
 pub(crate) use hello::read_hello_again;
 pub(crate) use join_client::{JoinCallError, call_issuer};
 pub use keys::{QuicKeys, QuicKeysError};
 pub(crate) use lookup::Lookups;
 pub use tls_client::TlsClient;
+#[cfg(feature = "fuzzing")]
 pub use unfinished::begin_handshake;
 
 /// Network over QUIC. Start one with [`QuicTransport::builder`], use it through [`Transport`].

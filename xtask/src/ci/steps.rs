@@ -74,6 +74,7 @@ const LINTS: &[Row] = &[
     ("swim-no-std", "check -p rivven-swim --no-default-features"),
     ("hashring-no-std", "check -p rivven-hashring --no-default-features"),
     ("raft-no-signatures", "check -p rivven-raft --no-default-features"),
+    ("cluster-alone", "clippy -p rivven-cluster -- --deny warnings"),
     ("swim-no-tls", "check -p rivven-swim"),
     ("porcupine-format", "fmt --manifest-path xtask/porcupine/Cargo.toml --check"),
     ("porcupine-test", "test --manifest-path xtask/porcupine/Cargo.toml --target-dir target/porcupine"),

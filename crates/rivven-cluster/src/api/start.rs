@@ -9,7 +9,7 @@ use rivven_cluster_controller::{
 };
 use rivven_cluster_runtime::StartError;
 
-use crate::{Cluster, DataPlane, MetadataOnly, data_plane::Erased, node::LocalNode, simulation};
+use crate::{Cluster, DataPlane, MetadataOnly, data_plane::Erased, node::LocalNode};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::start";
@@ -42,12 +42,11 @@ impl Cluster {
         let node = LocalNode::start(config, plane_kind, erased).await?;
         let cluster = Self(Arc::new(node));
         let (node, node_id) = (&cluster.0, cluster.node_id());
-        let observed = simulation::observed(&node.context.config.data_dir);
-        if let Some(observed) = &observed {
-            observed.started(cluster.downgrade());
-        }
+        #[cfg(feature = "simulation")]
+        let observer = crate::simulation::started(&cluster);
+        #[cfg(not(feature = "simulation"))]
+        let observer = None;
         if let Some(host) = node.plane() {
-            let observer = observed.map(|observed| Box::new(move |lead: &_| observed.leads_now(lead)) as _);
             let driver = Driver::new(host, &node.duties, observer);
             plane.started(&cluster.downgrade()).await;
             node.tasks.spawn(driver.run());

@@ -62,6 +62,7 @@ impl Message {
 }
 
 /// Number of messages at the start of `bytes`, for the fuzzer.
+#[cfg(feature = "fuzzing")]
 pub(crate) fn count_messages(bytes: &[u8]) -> usize {
     let (messages, _) = bytes.as_chunks::<LEN>();
     messages

@@ -326,6 +326,7 @@ fn take_head(partial: &mut BytesMut, input: &mut Bytes, limit: usize) -> Result<
 }
 
 /// Implementation of [`crate::fuzzing::frames`].
+#[cfg(feature = "fuzzing")]
 pub(crate) fn count_frames(bytes: &[u8]) -> usize {
     let mut decoder = Decoder::new(max_frame(Class::Client));
     let mut frames = 0;

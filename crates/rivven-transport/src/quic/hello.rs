@@ -331,6 +331,7 @@ pub(super) async fn read_hello(stream: &mut RecvStream) -> io::Result<Vec<u8>> {
 }
 
 /// Implementation of [`crate::fuzzing::hello`].
+#[cfg(feature = "fuzzing")]
 pub(crate) fn read_hello_again(bytes: &[u8]) -> Option<Vec<u8>> {
     Hello::decode(bytes, VERSIONS).ok().map(|hello| hello.encode())
 }
