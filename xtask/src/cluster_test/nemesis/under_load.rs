@@ -37,8 +37,8 @@ const RETURN_LIMIT: Duration = Duration::from_secs(120);
 /// Size of the values of the load, and their number per second: 500 kB/s.
 const VALUE_BYTES: usize = 125_000;
 const VALUES_PER_SECOND: u32 = 4;
-/// Number of writers of an import, each of which waits for its last write.
-const IMPORTERS: u32 = 8;
+/// Number of values that the writers of an import keep on their way to the followers. Each waits for its last write.
+const IMPORT_COPIES: u32 = 16;
 
 /// Nodes that have a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -315,7 +315,7 @@ async fn load(row: &Row, nodes: &[NodeId], put: impl AsyncFn(NodeId) -> Attempt)
         writes
     };
     let writers = if is_import {
-        IMPORTERS
+        IMPORT_COPIES / u32::try_from(nodes.len() - 1).unwrap_or(1)
     } else {
         WINDOW * VALUES_PER_SECOND
     };
