@@ -63,6 +63,8 @@ pub struct LinkEstimate {
     pub bytes_per_second: Option<u64>,
     /// Largest UDP payload that is known to pass, in bytes; `None` if it is not measured.
     pub packet_bytes: Option<u16>,
+    /// Time for which a call may wait at the peer if all its clients call at once; zero if it has few, or does not say.
+    pub queue: Duration,
 }
 
 impl LinkEstimate {
@@ -76,6 +78,7 @@ impl LinkEstimate {
             round_trip,
             bytes_per_second,
             packet_bytes: None,
+            queue: Duration::ZERO,
         }
     }
 

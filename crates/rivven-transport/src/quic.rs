@@ -29,6 +29,7 @@ mod connect;
 mod connection_limits;
 mod control;
 mod control_message;
+mod crowd;
 mod dial;
 mod discover;
 mod driver;
@@ -386,6 +387,7 @@ impl QuicTransportBuilder {
             endpoint: Mutex::new(Some(endpoint.clone())),
             closing: CancellationToken::new(),
             inbound: TaskTracker::new(),
+            crowd: crowd::Crowd::default(),
             version_probes: Semaphore::new(limits::MAX_VERSION_PROBES),
             silence: self.silence,
             pace,

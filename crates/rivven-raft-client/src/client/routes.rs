@@ -146,6 +146,8 @@ pub(super) struct Routes {
     refoundings: u64,
     /// Shortest round trip to any member.
     round_trip: Option<Duration>,
+    /// Time that the last leader may need if all its clients call at once.
+    queue: Duration,
     /// Latest refusal of the client's certificate as revoked.
     pub(super) revoked: Option<(Instant, String)>,
 }
@@ -164,7 +166,7 @@ impl Routes {
             return Vec::new();
         }
         self.last_round = Some(now);
-        match (self.route, self.doubt.due(self.round_trip(), now)) {
+        match (self.route, self.doubt.due(self.slack(), now)) {
             (None, _) => {}
             (Some(route), _) if route.is_relayed() => return self.ask_members(now, MAX_PAUSE),
             (Some(_), Due::Nothing { .. }) => return Vec::new(),
@@ -181,12 +183,12 @@ impl Routes {
 
     /// Time after which a request that has just been sent is late.
     pub(super) fn late_after(&self) -> Duration {
-        self.doubt.patience(self.round_trip())
+        self.doubt.patience(self.slack())
     }
 
     /// Time at which a late request looks for due [questions](Self::questions) again.
     pub(super) fn next_check(&self, now: Instant) -> Instant {
-        match self.route.map(|_| self.doubt.due(self.round_trip(), now)) {
+        match self.route.map(|_| self.doubt.due(self.slack(), now)) {
             Some(Due::Nothing { until }) => until,
             Some(Due::AskOthers { pause }) => now + pause / 2,
             Some(Due::AskLeader) | None => now + MIN_PAUSE,
@@ -421,6 +423,17 @@ impl Routes {
         self.round_trip.unwrap_or_default()
     }
 
+    /// Sets the time that the leader may need if all its clients call at once. The client doubts it later and asks less
+    /// often, so that the questions of all clients together have about the same rate however many there are.
+    pub(super) const fn expect_queue(&mut self, queue: Duration) {
+        self.queue = queue;
+    }
+
+    /// Time that the leader gets for an answer, beyond that of its recent answers. It gets two before others are asked.
+    fn slack(&self) -> Duration {
+        2 * self.round_trip() + self.queue / 2
+    }
+
     fn patience(&self) -> Duration {
         PATIENCE + 4 * self.round_trip()
     }
@@ -468,6 +481,7 @@ impl Routes {
 
     /// Asks the most promising members and the leaders that they name. The node in use is left out.
     fn ask_members(&mut self, now: Instant, pause: Duration) -> Vec<Question> {
+        let pause = pause.max(self.queue / 8);
         let (patience, route) = (self.patience(), self.route);
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
         let mut order: Vec<_> = self.members.iter().filter(|(node, _)| is_other(node)).collect();

@@ -296,6 +296,9 @@ impl Search {
     {
         let mut questions = Vec::new();
         self.routes.send_if_modified(|routes| {
+            if let Some(link) = routes.route().and_then(|route| self.transport.link(route.node)) {
+                routes.expect_queue(link.queue);
+            }
             questions.extend(due(routes, Instant::now()));
             false
         });

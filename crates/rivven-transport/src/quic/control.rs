@@ -3,10 +3,11 @@
 //! The dialling node pings a silent peer. The accepting node answers, and asks the dialling node to
 //! leave the connection when its certificate changes or it shuts down.
 
-use std::{future::pending, sync::Arc};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError};
 use rivven_transport_pki::internal::TlsCredentials as _;
+use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::{
     sync::mpsc,
@@ -16,6 +17,7 @@ use tracing::{debug, warn};
 
 use super::{
     control_message::{GoAway, LEN, Message},
+    crowd::queue_of,
     frame::FrameError,
     limits::{DRAIN_TIME, PING_INTERVAL},
     outbound::{Leave, Outbound},
@@ -42,9 +44,16 @@ pub(super) async fn control_outbound(
     (mut send, recv): Streams,
 ) {
     let connection = &outbound.connection;
+    *lock(&route.queue) = Duration::ZERO;
     let receive = |message| match message {
         // Any packet of the peer counts as a sign of life.
-        Message::Pong(_) => Ok(()),
+        Message::Pong(number) => {
+            // Members must find a dead peer in time, and are few.
+            if let Some(queue) = queue_of(number).filter(|_| !shared.is_member()) {
+                *lock(&route.queue) = queue;
+            }
+            Ok(())
+        }
         Message::GoAway(reason) => {
             route.go_away(outbound, reason);
             Ok(())
@@ -110,6 +119,7 @@ async fn send_pings(
         }
         let stats = connection.stats();
         let tolerated = tolerated_pings(shared.silence, stats.path.rtt);
+        check.expect_queue(*lock(&route.queue));
         let counts = Counts {
             received: stats.udp_rx.datagrams,
             started: outbound.started_calls(),
@@ -159,6 +169,8 @@ pub(super) async fn control_inbound(
     let (pongs, mut queued) = mpsc::channel(MAX_QUEUED_PONGS);
     // A shutdown waits until the peer has all answers.
     let mut unfinished = Some(shared.inbound.token());
+    shared.crowd.count(shared.inbound.len());
+    let mut notices = shared.crowd.notices();
     let receive = move |message| match message {
         Message::Ping(number) => {
             // A peer that does not read its pongs gets no more of them.
@@ -185,6 +197,7 @@ pub(super) async fn control_inbound(
                     Message::GoAway(GoAway::Renew)
                 }
                 Some(pong) = queued.recv() => pong,
+                Some(number) = notices.next() => Message::Pong(number),
             };
             if let Err(error) = send.write_all(&message.encode()).await {
                 return error;
@@ -197,6 +210,7 @@ pub(super) async fn control_inbound(
         error = receive_messages(recv, receive) => violated(&connection, peer, &error),
         error = writing => violated(&connection, peer, &error.to_string()),
     }
+    shared.crowd.count(shared.inbound.len());
 }
 
 /// Waits until this node's certificate or authorities differ from `own`.

@@ -149,6 +149,7 @@ impl Peer {
         let rate = u128::from(path.cwnd) * 1_000_000 / path.rtt.as_micros().max(1);
         let mut link = LinkEstimate::new(path.rtt, u64::try_from(rate).ok());
         link.packet_bytes = Some(path.current_mtu);
+        link.queue = *lock(&self.main.queue);
         Some(link)
     }
 

@@ -45,6 +45,10 @@ pub(super) struct PingCheck {
     used: Instant,
     /// Last tick that found more waiting calls than the one before.
     waits_since: Instant,
+    /// Silence that the load of the peer may explain. It is not pinged meanwhile.
+    queue: Duration,
+    /// First tick of the present silence at which something was expected of the peer.
+    expected_since: Option<Instant>,
 }
 
 /// Result of a tick.
@@ -71,7 +75,14 @@ impl PingCheck {
             heard: now,
             used: now,
             waits_since: now,
+            queue: Duration::ZERO,
+            expected_since: None,
         }
+    }
+
+    /// Sets the time for which a peer with many clients may be silent before it is pinged.
+    pub(super) const fn expect_queue(&mut self, queue: Duration) {
+        self.queue = queue;
     }
 
     /// Number of calls started until the last tick.
@@ -93,7 +104,7 @@ impl PingCheck {
             self.used = now;
         }
         if is_alive {
-            (self.heard, self.pings) = (now, 0);
+            (self.heard, self.pings, self.expected_since) = (now, 0, None);
         } else if self.pings >= tolerated {
             return PingAction::Dead;
         }
@@ -105,7 +116,10 @@ impl PingCheck {
             _ => Duration::ZERO,
         };
         let left = (self.heard + allowed).saturating_duration_since(now);
-        if !is_alive && (self.pings > 0 || has_started || left.is_zero()) {
+        if !is_alive && (self.expected_since.is_some() || has_started || left.is_zero()) {
+            if now < *self.expected_since.get_or_insert(now) + self.queue {
+                return PingAction::Wait;
+            }
             self.pings += 1;
             PingAction::Ping
         } else if now - self.used >= self.pace.max_unused {
@@ -185,6 +199,25 @@ mod tests {
         // A further call is watched closely again.
         let second = |ms| if ms > 20_000 { (2, 2) } else { (1, 1) };
         assert!(run(CLIENT_PACE, 20_150, second).2 <= 20_600);
+    }
+
+    #[test]
+    fn a_peer_with_many_clients_is_neither_pinged_nor_given_up_while_its_queue_may_last() {
+        let began = Instant::now();
+        let mut check = PingCheck::new(CLIENT_PACE, began);
+        check.expect_queue(PING_INTERVAL * 20);
+        let counts = Counts {
+            received: 0,
+            started: 1,
+            waiting: 1,
+        };
+        let actions = (1..=25).map(|tick| check.tick(began + PING_INTERVAL * tick, counts, MAX_MISSED_PINGS));
+        let actions: Vec<_> = actions.collect();
+        assert!(actions[..20].iter().all(|action| *action == PingAction::Wait));
+        assert_eq!(
+            (&actions[20], &actions[24]),
+            (&PingAction::Ping, &PingAction::Dead)
+        );
     }
 
     #[test]

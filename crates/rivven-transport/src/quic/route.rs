@@ -1,8 +1,11 @@
 //! Route to a peer for one purpose: the connection that this node's calls use, and the calls that wait for one.
 
-use std::sync::{
-    Arc, Weak,
-    atomic::{AtomicBool, AtomicUsize, Ordering},
+use std::{
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::Duration,
 };
 
 use rivven_transport_rpc::{CallError, internal::Waiting};
@@ -29,6 +32,8 @@ pub(super) struct Route {
     pub(super) retry: Notify,
     /// True once the task that dials was started.
     started: AtomicBool,
+    /// Queue that the peer has [told of](super::crowd) on the newest connection.
+    pub(super) queue: Mutex<Duration>,
 }
 
 /// State of a [`Route`].
@@ -94,6 +99,7 @@ impl Route {
             wanted: Notify::new(),
             retry: Notify::new(),
             started: AtomicBool::new(false),
+            queue: Mutex::default(),
         }
     }
 

@@ -60,6 +60,7 @@ pub(super) struct Shared {
     pub(super) closing: CancellationToken,
     /// Inbound connections whose peer may still wait for answers. A shutdown waits for them.
     pub(super) inbound: TaskTracker,
+    pub(super) crowd: super::crowd::Crowd,
     /// Permits for concurrent version probes.
     pub(super) version_probes: Semaphore,
     /// See [`QuicTransportBuilder::tolerate_silence`](super::QuicTransportBuilder::tolerate_silence).

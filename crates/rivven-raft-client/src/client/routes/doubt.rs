@@ -55,14 +55,14 @@ impl Doubt {
         }
     }
 
-    /// Time that the leader has for an answer.
-    pub(super) fn patience(&self, round_trip: Duration) -> Duration {
-        self.pause() + 2 * round_trip
+    /// Time that the leader has for an answer, of which `slack` is for the path and for other clients.
+    pub(super) fn patience(&self, slack: Duration) -> Duration {
+        self.pause() + slack
     }
 
-    pub(super) fn due(&self, round_trip: Duration, now: Instant) -> Due {
+    pub(super) fn due(&self, slack: Duration, now: Instant) -> Due {
         let since = self.silent_since.or(self.answered);
-        let until = since.map_or(now, |since| since + self.patience(round_trip));
+        let until = since.map_or(now, |since| since + self.patience(slack));
         match self.silent_since {
             _ if now < until => Due::Nothing { until },
             None => Due::AskLeader,

@@ -47,6 +47,20 @@ fn a_large_cluster_is_known_whole_and_asked_in_part() {
 }
 
 #[test]
+fn the_more_clients_a_leader_has_the_later_each_doubts_it() {
+    for (queue, patience) in [(0, 25), (256, 153), (2_000, 1_025)] {
+        let (mut routes, now) = (Routes::new(&[]), Instant::now());
+        routes.answered(1, names(Some(1), 3), ms(0), now);
+        routes.expect_queue(ms(queue));
+        let due = now + ms(patience);
+        assert_eq!(routes.questions(due - MIN_PAUSE), []);
+        assert_eq!(routes.questions(due), [Question::StillLeads(1)]);
+        assert_eq!(routes.questions(due + ms(patience) - MIN_PAUSE), []);
+        assert_eq!(routes.questions(due + ms(patience)), [2, 3].map(Question::Leader));
+    }
+}
+
+#[test]
 fn a_name_whose_first_node_is_of_no_use_is_asked_at_all_its_addresses() {
     let (mut routes, now) = (Routes::new(&[addr(1)]), Instant::now());
     let seed = |all| Question::Seed { addr: addr(1), all };

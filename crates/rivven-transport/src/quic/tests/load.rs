@@ -162,3 +162,24 @@ async fn heartbeats_are_answered_during_transfers_and_calls() {
     // At least one at the start, one that ends after the load, and some in between.
     assert!(forth >= 5 && back >= 5, "{forth} forth, {back} back");
 }
+
+#[tokio::test]
+async fn the_first_client_learns_that_many_have_come_and_a_member_does_not() {
+    let ca = authority();
+    let (one, two) = (start(identity(&ca, 1)), start(identity(&ca, 2)));
+    let (addr, mut clients) = (one.local_addr().unwrap(), Vec::new());
+    introduce(&two, &one);
+    echo(&two, 1, ctx(30_000)).await.unwrap();
+    for _ in 0..40 {
+        let client = quic(identity_of(&ca, &client("many")));
+        let client = client.runtime(tokio::runtime::Handle::current()).start().unwrap();
+        client.discover(addr.into(), ctx(30_000)).await.unwrap();
+        clients.push(client);
+    }
+    let queue = |of: &Transport| of.link(1).unwrap().queue.as_millis();
+    until("the notice", || {
+        queue(&clients[0]) == 64 && queue(&clients[39]) == 64
+    })
+    .await;
+    assert_eq!(queue(&two), 0);
+}
