@@ -16,6 +16,7 @@ pub(crate) mod network;
 pub(crate) mod node_log;
 pub(crate) mod pacing;
 pub(crate) mod refill;
+mod rounds;
 pub(crate) mod snapshot_install;
 pub(crate) mod snapshot_repair;
 pub(crate) mod snapshot_schedule;
@@ -45,6 +46,7 @@ use crate::{
         adapter::{FaultCell, StateMachineAdapter},
         pacing::Pacing,
         refill::{LogEnd, Refill},
+        rounds::Rounds,
     },
     runtime::scope::NodeScope,
     types::{LogId, RaftMetrics, RaftServerMetrics, TypeConfig},
@@ -68,6 +70,7 @@ pub(crate) struct CoreHandle {
     calls: Arc<Semaphore>,
     refill: Arc<Refill>,
     pub(crate) pacing: Arc<Pacing>,
+    pub(crate) rounds: Rounds,
     /// Held while the core installs a snapshot.
     installing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -79,6 +82,7 @@ impl CoreHandle {
         let refill = Arc::new(refill);
         Self {
             pacing: Pacing::new(raft.metrics(), scope.group().clone()),
+            rounds: Rounds::start(raft.clone(), &scope),
             raft,
             scope,
             calls,

@@ -18,6 +18,7 @@ use rivven_transport_rpc::{CallCtx, CallError, FlowControl, PeerStatus, TaskGrou
 use rivven_types::NodeId;
 use tokio::{
     sync::oneshot,
+    task::yield_now,
     time::{Instant, sleep, timeout_at},
 };
 
@@ -299,7 +300,18 @@ impl BatchForwarder {
     /// Sends batch after batch until the queue is empty, or another sender handles the rest.
     async fn run_sender(self: Arc<Self>, to: Destination) {
         while let Some(batch) = self.next(to) {
+            let is_shared = batch.len() > 1;
             self.deliver(to.node, batch).await;
+            // Callers that propose again at once join those that wait. They would otherwise form two groups for ever,
+            // each of which waits for the other's reply.
+            if is_shared
+                || self
+                    .queues()
+                    .get(&to)
+                    .is_some_and(|queue| !queue.waiting.is_empty())
+            {
+                yield_now().await;
+            }
         }
     }
 

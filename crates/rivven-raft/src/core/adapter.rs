@@ -1,13 +1,13 @@
 //! Adapter between the consensus core and the replicated state: applies entries, builds and installs snapshots.
 
 use std::{
-    io,
+    io, iter,
     sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt as _, Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
@@ -149,8 +149,11 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut batches = entries.ready_chunks(APPLY_BATCH);
-        while let Some(batch) = batches.next().await {
+        let mut entries = entries.fuse();
+        while let Some(first) = entries.next().await {
+            // `ready_chunks` would allocate a whole batch for each entry.
+            let ready = iter::from_fn(|| entries.next().now_or_never()?);
+            let batch: Vec<_> = iter::once(first).chain(ready).take(APPLY_BATCH).collect();
             for (entry, _) in batch.iter().flatten() {
                 self.at.advance(entry);
             }

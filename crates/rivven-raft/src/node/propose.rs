@@ -1,11 +1,8 @@
 //! Proposals of a node: forwarded to the leader, which checks them and passes their commands to the core.
-//!
-//! The core groups commands by itself: messages that arrive while it is busy are appended to the log together.
 
 use std::time::Duration;
 
-use futures_util::{FutureExt, StreamExt, stream};
-use openraft::errors::ClientWriteError;
+use futures_util::FutureExt;
 use rivven_raft_client::{
     ProposeOptions,
     submit::{
@@ -37,6 +34,9 @@ use crate::{
 /// Time that a proposal waits for the node's status after the core has ended, to report the reason. Usually one
 /// turn of a task.
 const CORE_END_GRACE: Duration = Duration::from_secs(1);
+
+/// Cause of an unknown outcome: the core may have written the entry before it ended.
+const CORE_ENDED: &str = "the node stopped before a quorum had stored the command";
 
 /// Longest sync that lets more bulk proposals be in flight. Their size may be the reason why it is slow.
 const MAX_SYNC: Duration = Duration::from_secs(1);
@@ -222,32 +222,20 @@ impl Inner {
         }
         await_renewal(&self.source, self.timing.lease(), deadline).await;
         let proposed = Instant::now();
-        let written = raft.call(|raft| async move { raft.client_write_many(commands).await });
-        let written = match timeout_at(deadline, written).await {
-            Ok(Ok(written)) => written,
-            Ok(Err(fatal)) => stream::iter([Err(fatal)]).boxed(),
-            Err(_late) => stream::pending().boxed(),
+        let (written, last, cause) = match timeout_at(deadline, raft.rounds.write(commands)).await {
+            Ok(Some(written)) => (written.responses, written.last, CORE_ENDED),
+            Ok(None) => (Vec::new(), None, CORE_ENDED),
+            Err(_late) => (
+                Vec::new(),
+                None,
+                "the deadline passed before a quorum had stored the command",
+            ),
         };
-        // The results arrive in the order of the proposals, and nearly at the same time.
-        let (mut written, mut last, mut core_ended) = (written.fuse(), None, false);
+        let (mut written, mut core_ended) = (written.into_iter(), false);
         for response in responses.iter_mut().filter(|response| response.is_none()) {
-            *response = Some(match timeout_at(deadline, written.next()).await {
-                Ok(Some(Ok(Ok(done)))) => {
-                    last = Some(done.log_id.index);
-                    ProposeResponse::Done {
-                        reply: done.response.0,
-                    }
-                }
-                Ok(Some(Ok(Err(ClientWriteError::ForwardToLeader(forward))))) => ProposeResponse::NotLeader {
-                    leader: forward.leader_id,
-                },
-                Ok(Some(Ok(Err(error)))) => unknown(error),
-                // The core may have written the entry before it ended.
-                Ok(Some(Err(_)) | None) => {
-                    core_ended = true;
-                    unknown("the node stopped before a quorum had stored the command")
-                }
-                Err(_late) => unknown("the deadline passed before a quorum had stored the command"),
+            *response = written.next().or_else(|| {
+                core_ended = cause == CORE_ENDED;
+                Some(unknown(cause))
             });
         }
         // The entries are written together, so the time of the last one stands for all.

@@ -178,3 +178,29 @@ async fn a_lease_read_relies_on_the_leases_of_the_followers_and_not_on_that_of_t
         assert!(read().await.is_err());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn proposals_that_arrive_during_a_round_share_the_next_and_wait_only_briefly() {
+    let fabric = Fabric::new();
+    let (nodes, leader) = start_group(&fabric, 3, LAN).await;
+    let write_each_ms = async |round_trip_ms| {
+        fabric.network().default_link(link(round_trip_ms, None));
+        let write = async |ms| {
+            sleep(Duration::from_millis(ms)).await;
+            let begun = Instant::now();
+            put(node(&nodes, leader), "a", "1").await;
+            begun.elapsed().as_millis()
+        };
+        let before = fabric.network().stats().sent;
+        let times = futures_util::future::join_all((0..200).map(write)).await;
+        (
+            fabric.network().stats().sent - before,
+            times.into_iter().max().unwrap(),
+        )
+    };
+    // A round for each proposal would take 800 messages.
+    let (sent, _) = write_each_ms(6).await;
+    assert!(sent < 400, "{sent}");
+    let (_, longest_ms) = write_each_ms(30).await;
+    assert!(longest_ms < 45, "{longest_ms}");
+}

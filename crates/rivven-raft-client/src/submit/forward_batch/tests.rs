@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rivven_transport_rpc::{Caller, LocalIdentity, MemoryNetwork, Router};
+use rivven_types::{BootEpoch, ClusterId, InstanceId};
 
 use super::*;
 
@@ -79,41 +81,66 @@ fn what_is_taken_back_makes_no_message_full() {
     assert_eq!(queue.bytes, 0);
 }
 
-#[tokio::test]
-async fn a_message_carries_the_first_sampled_trace_among_its_proposals() {
-    use rivven_transport_rpc::{LocalIdentity, MemoryNetwork, Router};
-    use rivven_types::{BootEpoch, ClusterId, InstanceId};
-
-    let network = MemoryNetwork::new();
+/// Forwarder to node 2, which calls `seen` with each message and answers after 1 ms; and that node.
+fn forwarder(seen: impl Fn(Caller, usize) + Send + Sync + 'static) -> (Arc<BatchForwarder>, Transport) {
+    let (network, router) = (MemoryNetwork::new(), Router::new());
     let identity = |node| LocalIdentity {
         cluster: ClusterId::from_bytes([1; 16]),
         node,
         instance: InstanceId::from_bytes([2; 16]),
         boot_epoch: BootEpoch(1),
     };
-    let (router, seen) = (Router::new(), Arc::<Mutex<Vec<Option<TraceContext>>>>::default());
-    let seeing = Arc::clone(&seen);
     router.register::<ProposeMany, _, _>(move |caller, proposals: Vec<WireProposal>| {
-        seeing.lock().unwrap().push(caller.trace);
-        async move { Ok(proposals.iter().map(|_| ProposeResponse::Overloaded).collect()) }
+        seen(caller, proposals.len());
+        async move {
+            sleep(Duration::from_millis(1)).await;
+            Ok(proposals.iter().map(|_| ProposeResponse::Overloaded).collect())
+        }
     });
-    let _leader = network.join(identity(2), router).unwrap();
+    let leader = network.join(identity(2), router).unwrap();
     let transport = network.join(identity(1), Router::new()).unwrap();
-    let forwarder = Arc::new(BatchForwarder::new(transport, TaskGroup::current()));
-    let forward = || {
-        let proposal = WireProposal {
-            namespace: 1,
-            body: Bytes::new(),
-        };
-        forwarder.forward_one(
-            Destination {
-                node: 2,
-                is_bulk: false,
-            },
-            proposal,
-            Instant::now() + Duration::from_secs(5),
-        )
+    (
+        Arc::new(BatchForwarder::new(transport, TaskGroup::current())),
+        leader,
+    )
+}
+
+async fn forward(forwarder: &Arc<BatchForwarder>) -> Forwarded {
+    let to = Destination {
+        node: 2,
+        is_bulk: false,
     };
+    let proposal = WireProposal {
+        namespace: 1,
+        body: Bytes::new(),
+    };
+    forwarder
+        .forward_one(to, proposal, Instant::now() + Duration::from_secs(5))
+        .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_propose_again_at_once_end_up_in_one_message() {
+    let sizes = Arc::<Mutex<Vec<usize>>>::default();
+    let seen = Arc::clone(&sizes);
+    let (forwarder, _leader) = forwarder(move |_, size| seen.lock().unwrap().push(size));
+    let caller = async |late_ms| {
+        sleep(Duration::from_millis(late_ms)).await;
+        for _ in 0..20 {
+            forward(&forwarder).await.unwrap();
+        }
+    };
+    futures_util::future::join_all([0, 0, 3, 3].map(caller)).await;
+    let sizes = sizes.lock().unwrap();
+    assert!(sizes.iter().filter(|size| **size == 4).count() >= 15, "{sizes:?}");
+}
+
+#[tokio::test]
+async fn a_message_carries_the_first_sampled_trace_among_its_proposals() {
+    let seen = Arc::<Mutex<Vec<Option<TraceContext>>>>::default();
+    let seeing = Arc::clone(&seen);
+    let (forwarder, _leader) = forwarder(move |caller, _| seeing.lock().unwrap().push(caller.trace));
+    let forward = || forward(&forwarder);
     let trace = |id, flags| TraceContext::new([id; 16], [1; 8], flags).unwrap();
     forward().await.unwrap();
     trace(1, 0).scope(forward()).await.unwrap();
