@@ -14,6 +14,8 @@ pub(super) struct Cost {
     pub(super) cpu_us: f64,
     /// CPU time of this process, in microseconds.
     pub(super) client_cpu_us: f64,
+    /// Context switches of the servers.
+    pub(super) switches: f64,
     pub(super) seconds: f64,
 }
 
@@ -28,8 +30,9 @@ impl Cost {
         let read = || {
             let traffic = usage::received("lo").filter(|_| is_isolated);
             let cpu_ns: Option<u64> = pids.iter().map(|id| usage::cpu_ns_of(*id)).sum();
+            let switches = pids.iter().map(|id| usage::switches_of(*id)).sum();
             let (packets, bytes) = traffic.unzip();
-            [packets, bytes, cpu_ns, usage::cpu_ns()]
+            [packets, bytes, cpu_ns, usage::cpu_ns(), switches]
                 .map(|counter| counter.map_or(f64::NAN, |count| count as f64))
         };
         let (before, began) = (read(), Instant::now());
@@ -40,6 +43,7 @@ impl Cost {
             bytes: after[1] - before[1],
             cpu_us: (after[2] - before[2]) / 1e3,
             client_cpu_us: (after[3] - before[3]) / 1e3,
+            switches: after[4] - before[4],
             seconds: began.elapsed().as_secs_f64(),
         };
         Ok((result, cost))

@@ -8,10 +8,19 @@ use std::{
 
 use anyhow::{Result, bail};
 use rivven_transport::TaskGroup;
-use tokio::time::Instant;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, interval},
+};
 
 /// The warm-up of a load takes the duration of the load divided by this number.
 pub(super) const WARM_UP: u32 = 4;
+
+/// Interval at which requests begin at a fixed rate.
+const TICK: Duration = Duration::from_millis(1);
+
+/// Most requests that wait at a fixed rate.
+const MAX_WAITING: usize = 16_384;
 
 /// Results of a load.
 #[derive(Clone, Debug, Default)]
@@ -80,8 +89,17 @@ where
     F: Fn() -> Fut + Clone + Send + 'static,
     Fut: Future<Output = Result<()>> + Send,
 {
+    run_each(vec![request; at_a_time], duration).await
+}
+
+/// Like [`run`], with one request in flight for each of the `clients`.
+pub(super) async fn run_each<F, Fut>(clients: Vec<F>, duration: Duration) -> Result<LoadResults>
+where
+    F: Fn() -> Fut + Clone + Send + 'static,
+    Fut: Future<Output = Result<()>> + Send,
+{
     for duration in [duration, duration * 8, duration * 64] {
-        let times = latencies(at_a_time, duration, request.clone()).await?;
+        let times = latencies(clients.clone(), duration).await?;
         if !times.is_empty() {
             return Ok(LoadResults::new(times, duration));
         }
@@ -90,7 +108,7 @@ where
 }
 
 /// Latencies of the requests that begin after the warm-up.
-async fn latencies<F, Fut>(at_a_time: usize, duration: Duration, request: F) -> Result<Vec<Duration>>
+async fn latencies<F, Fut>(clients: Vec<F>, duration: Duration) -> Result<Vec<Duration>>
 where
     F: Fn() -> Fut + Clone + Send + 'static,
     Fut: Future<Output = Result<()>> + Send,
@@ -99,9 +117,10 @@ where
     let from = Instant::now() + duration / WARM_UP;
     let until = from + duration;
     let all = Arc::new(Mutex::new(Vec::new()));
-    let workers: Vec<_> = (0..at_a_time)
-        .map(|_| {
-            let (request, all) = (request.clone(), Arc::clone(&all));
+    let workers: Vec<_> = clients
+        .into_iter()
+        .map(|request| {
+            let all = Arc::clone(&all);
             tasks.spawn(async move {
                 let mut times = Vec::new();
                 loop {
@@ -129,6 +148,52 @@ where
     ))
 }
 
+/// Begins `per_second` requests each second for `duration`, after a warm-up of a quarter of it, whatever their answers.
+///
+/// Returns the requests that succeed within that time, each timed from the moment at which it was due; and the number
+/// that fail, or do not begin because [`MAX_WAITING`] wait.
+pub(super) async fn at_rate<Fut>(
+    per_second: f64,
+    duration: Duration,
+    request: impl Fn() -> Fut,
+) -> (LoadResults, u64)
+where
+    Fut: Future<Output = Result<()>> + Send + 'static,
+{
+    let (tasks, begun) = (TaskGroup::current(), Instant::now());
+    let counted = begun + duration / WARM_UP..begun + duration / WARM_UP + duration;
+    let (ended, mut results) = mpsc::unbounded_channel();
+    let (mut ticks, mut owed) = (interval(TICK), 0.0);
+    let (mut times, mut waiting, mut failed) = (Vec::new(), 0_usize, 0);
+    while Instant::now() < counted.end {
+        let due = ticks.tick().await;
+        while let Ok((is_done, due, at)) = results.try_recv() {
+            waiting -= 1;
+            match is_done {
+                true => times.extend(counted.contains(&at).then(|| at - due)),
+                false => failed += 1,
+            }
+        }
+        owed += per_second * TICK.as_secs_f64();
+        while owed >= 1.0 {
+            owed -= 1.0;
+            if waiting == MAX_WAITING {
+                failed += 1;
+                continue;
+            }
+            waiting += 1;
+            let (request, ended) = (request(), ended.clone());
+            tasks.spawn(async move { ended.send((request.await.is_ok(), due, Instant::now())).ok() });
+        }
+    }
+    drop(ended);
+    // Waiting requests would load the next measurement.
+    while let Some((is_done, ..)) = results.recv().await {
+        failed += u64::from(!is_done);
+    }
+    (LoadResults::new(times, duration), failed)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,5 +206,22 @@ mod tests {
         };
         let results = run(4, Duration::from_millis(400), request).await.unwrap();
         assert!((1.9e6..2.1e6).contains(&results.max_us()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_at_a_fixed_rate_is_timed_from_when_it_was_due() {
+        // The server needs 2 ms for each of 1,000 requests a second.
+        let server = Arc::new(tokio::sync::Mutex::new(()));
+        let request = || {
+            let server = Arc::clone(&server);
+            async move {
+                let _busy = server.lock().await;
+                tokio::time::sleep(Duration::from_millis(2)).await;
+                Ok(())
+            }
+        };
+        let (results, failed) = at_rate(1_000.0, Duration::from_secs(4), request).await;
+        assert!((490.0..510.0).contains(&results.per_second()));
+        assert!(results.max_us() > 2.4e6 && failed == 0);
     }
 }

@@ -27,11 +27,22 @@ fn time_ns(clock: ClockId) -> Option<u64> {
 
 /// Number of times that a live thread of this process went to sleep, each of which needed a wake-up.
 pub(super) fn sleeps() -> Option<u64> {
-    let threads = std::fs::read_dir("/proc/self/task").ok()?;
-    let of_thread = |thread: std::io::Result<std::fs::DirEntry>| {
-        field(&thread.ok()?.path().join("status"), "voluntary_ctxt_switches:")
-    };
-    threads.map(of_thread).sum()
+    sum_of_threads("self", "voluntary_ctxt_switches:")
+}
+
+/// Number of context switches of the live threads of process `id`.
+pub(super) fn switches_of(id: u32) -> Option<u64> {
+    let kinds = ["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"];
+    kinds
+        .iter()
+        .map(|name| sum_of_threads(&id.to_string(), name))
+        .sum()
+}
+
+fn sum_of_threads(id: &str, name: &str) -> Option<u64> {
+    let threads = std::fs::read_dir(Path::new("/proc").join(id).join("task")).ok()?;
+    let counts = threads.filter_map(|thread| field(&thread.ok()?.path().join("status"), name));
+    Some(counts.sum())
 }
 
 /// Resident memory of this process, in bytes.

@@ -76,6 +76,12 @@ impl Client {
         self.call("etcdserverpb.KV/Put", Message::put(key)).await
     }
 
+    /// Reads a value; without a quorum if the read `is_local`, which is field 7 of `RangeRequest`.
+    pub(in crate::bench) async fn get(self, key: &str, is_local: bool) -> Result<()> {
+        let range = Message::default().bytes(1, key).number(7, is_local.into());
+        self.call("etcdserverpb.KV/Range", range).await
+    }
+
     /// Calls a method, and checks the status of its answer.
     pub(in crate::bench) async fn call(self, method: &str, request: Message) -> Result<()> {
         let (_, mut answer) = self.begin(method, request, true).await?;

@@ -7,7 +7,7 @@ mod group;
 pub(super) mod node;
 pub(super) mod reference;
 mod slow;
-mod zookeeper;
+pub(super) mod zookeeper;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -34,7 +34,7 @@ use super::{
 pub(super) const VALUE_BYTES: usize = 256;
 
 /// Number of keys, which are written in turn.
-const KEYS: u64 = 10_000;
+pub(super) const KEYS: u64 = 10_000;
 
 /// Interval of new writes while there is no leader.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);

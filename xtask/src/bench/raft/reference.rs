@@ -3,6 +3,7 @@
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
+    process::Command,
     sync::Arc,
     time::Duration,
 };
@@ -30,10 +31,11 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Selection of the references.
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::bench) struct ReferenceArgs {
-    /// Program of etcd. Default: `etcd` in PATH.
+    /// Program of etcd. Default: that of Debian's unstable suite if `apt-get` can fetch it, else `etcd` in PATH.
     #[arg(long, value_name = "PATH")]
     etcd: Option<PathBuf>,
-    /// Directory with the jar files of ZooKeeper. Default: that of `zkServer.sh` in PATH, or of Debian's package.
+    /// Directory with the jar files of ZooKeeper. Default: likewise, else that of `zkServer.sh` in PATH, or of Debian's
+    /// installed package.
     #[arg(long, value_name = "DIR")]
     zookeeper: Option<PathBuf>,
     /// Number of connections to etcd and ZooKeeper. More than one favours them: ZooKeeper reads one request of each at
@@ -92,6 +94,34 @@ pub(in crate::bench) struct Installed {
 }
 
 impl ReferenceArgs {
+    /// Fills in the newest etcd and ZooKeeper, which are fetched into `target` once. Without them, installed ones count.
+    pub(in crate::bench) fn with_newest(mut self, target: &Path) -> Self {
+        let dir = target.join("newest-peers");
+        if !dir.is_dir() && (self.etcd.is_none() || self.zookeeper.is_none()) {
+            let mut fetch = Command::new("sh");
+            let fetched = fetch
+                .args(["-c", include_str!("newest.sh"), "newest.sh"])
+                .arg(&dir)
+                .output();
+            if !dir.is_dir() {
+                let cause = fetched.map_or_else(
+                    |error| error.to_string(),
+                    |output| String::from_utf8_lossy(&output.stderr).into(),
+                );
+                println!(
+                    "the newest etcd and ZooKeeper cannot be fetched: {}",
+                    cause.trim()
+                );
+                return self;
+            }
+        }
+        self.etcd.get_or_insert(dir.join("etcd"));
+        self.zookeeper = self
+            .zookeeper
+            .or_else(|| zookeeper::installed().map(|_| dir.join("zookeeper")));
+        self
+    }
+
     /// Finds etcd and ZooKeeper, and prints which of them is missing.
     pub(in crate::bench) fn installed(&self) -> Vec<Installed> {
         let mut found = Vec::new();
@@ -104,10 +134,7 @@ impl ReferenceArgs {
             None => println!("ZooKeeper: not measured; install it, or name its directory with --zookeeper"),
         }
         if !found.is_empty() {
-            println!(
-                "etcd, ZooKeeper: defaults, no TLS and up to {} connections to the leader, which favours them",
-                self.connections
-            );
+            println!("etcd, ZooKeeper: defaults and no TLS, which favours them");
         }
         let installed = |(system, path)| Installed {
             system,
@@ -241,6 +268,20 @@ impl Reference {
             "{} has no leader; its last output, newest first: {lines:#?}",
             self.name()
         )
+    }
+
+    /// Version that a member names.
+    pub(in crate::bench) async fn version(&self) -> Result<String> {
+        let (question, before) = match self.system {
+            System::ZooKeeper => ("srvr\n", "version: "),
+            System::Etcd | System::Floor => ("GET /version HTTP/1.0\r\n\r\n", "\"etcdserver\":\""),
+        };
+        let answer = ask(self.leader().await?, question).await?;
+        let (_, rest) = answer.split_once(before).context("the answer has no version")?;
+        Ok(rest
+            .chars()
+            .take_while(|char| char.is_ascii_digit() || *char == '.')
+            .collect())
     }
 
     /// CPU time of all processes.

@@ -22,6 +22,7 @@ use crate::program::in_path;
 
 /// Request types.
 const CREATE: i32 = 1;
+const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
 
 /// Session timeout in milliseconds.
@@ -57,9 +58,9 @@ pub(super) fn start(dir: &Path, jars: &Path) -> Result<Reference> {
         fs::create_dir(&data)?;
         fs::write(data.join("myid"), format!("{id}"))?;
         let config = data.join("zoo.cfg");
-        // The settings of its sample file, on loopback.
+        // The settings of its sample file, on loopback, where all clients have one address.
         let text = format!(
-            "tickTime=2000\ninitLimit=10\nsyncLimit=5\nforceSync=yes\nadmin.enableServer=false\ndataDir={}\n\
+            "tickTime=2000\ninitLimit=10\nsyncLimit=5\nforceSync=yes\nadmin.enableServer=false\nmaxClientCnxns=0\ndataDir={}\n\
              clientPortAddress={host}\nclientPort={client}\n{servers}",
             data.display()
         );
@@ -83,11 +84,11 @@ pub(super) fn start(dir: &Path, jars: &Path) -> Result<Reference> {
 
 /// Session. The requests have the frames of the TCP reference, and are answered in order.
 #[derive(Clone)]
-pub(super) struct Client(tcp::Client);
+pub(in crate::bench) struct Client(tcp::Client);
 
 impl Client {
     /// Starts a session.
-    pub(super) async fn connect(addr: SocketAddr, tasks: &TaskGroup) -> Result<Self> {
+    pub(in crate::bench) async fn connect(addr: SocketAddr, tasks: &TaskGroup) -> Result<Self> {
         let client = tcp::Client::connect(addr, tasks).await?;
         let mut connect = BytesMut::new();
         // Version, last transaction seen, timeout, session (none), password, not read-only.
@@ -128,9 +129,18 @@ impl Client {
     }
 
     /// Writes a value, and waits for the answer.
-    pub(super) async fn put(self, key: &str) -> Result<()> {
+    pub(in crate::bench) async fn put(self, key: &str) -> Result<()> {
         let error = self.call(&set_data(key)?).await?;
         ensure!(error == 0, "ZooKeeper refused a write: {error}");
+        Ok(())
+    }
+
+    /// Reads a value from the member of this session, without a watch.
+    pub(in crate::bench) async fn get(&self, key: &str) -> Result<()> {
+        let mut request = head(GET_DATA, key)?;
+        request.put_u8(0);
+        let error = self.call(&request).await?;
+        ensure!(error == 0, "ZooKeeper refused a read: {error}");
         Ok(())
     }
 
@@ -150,13 +160,18 @@ fn set_data(key: &str) -> Result<BytesMut> {
     Ok(request)
 }
 
-/// Beginning of a request: its number, type, key and value. Answers have the order of the requests, so all have the
-/// same number.
-fn request(kind: i32, key: &str) -> Result<BytesMut> {
+/// Beginning of a request: its number, type and key. Answers have the order of the requests, so all have the same number.
+fn head(kind: i32, key: &str) -> Result<BytesMut> {
     let mut request = BytesMut::with_capacity(VALUE_BYTES + 64);
     request.put_i32(1);
     request.put_i32(kind);
     put_buffer(&mut request, format!("/{key}").as_bytes())?;
+    Ok(request)
+}
+
+/// The same, and the value.
+fn request(kind: i32, key: &str) -> Result<BytesMut> {
+    let mut request = head(kind, key)?;
     put_buffer(&mut request, &[7; VALUE_BYTES])?;
     Ok(request)
 }

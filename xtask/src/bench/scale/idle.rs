@@ -6,12 +6,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     nodes::FOUNDERS,
-    servers::Servers,
+    servers::{CLIENTS_PER_CERTIFICATE, Servers},
     trial::{STEP_LIMIT, Trial, ended},
 };
-
-/// Number of clients that share a certificate, and so its quotas.
-const CLIENTS_PER_CERTIFICATE: u32 = 500;
 
 /// Number of clients that connect or write at a time.
 const BUSY_CLIENTS: usize = 16;

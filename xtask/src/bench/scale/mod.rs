@@ -1,10 +1,11 @@
-//! `cargo xtask bench scale`: cost by size on `rivven-node` processes, beside etcd.
+//! `cargo xtask bench scale`: cost by size on `rivven-node` processes, beside etcd and ZooKeeper.
 
 mod connection;
 mod delete;
 mod idle;
 mod nodes;
 mod partitions;
+mod requests;
 mod servers;
 mod trial;
 mod wan;
@@ -15,11 +16,14 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use clap::ValueEnum as _;
 use tokio::time::timeout;
 
-use self::trial::{Figures, Setup, Trial};
+use self::{
+    requests::{Comparison, Pace, Requests, Shape},
+    trial::{Figures, Setup, Trial},
+};
 use super::{
     raft::reference::{Installed, ReferenceArgs, System},
     report::{CommonArgs, Report},
@@ -29,6 +33,9 @@ use crate::{cluster_test::hosts, program};
 
 /// Time limit for one size of a row on one system, beyond the time in which nothing happens.
 const TRIAL_LIMIT: Duration = Duration::from_secs(420);
+
+/// Number of clients, each with a connection, that send requests at a fixed rate.
+const PACED_CLIENTS: u32 = 64;
 
 /// Selection of the measurements, and output.
 #[derive(Clone, Debug, clap::Args)]
@@ -45,6 +52,15 @@ pub(crate) struct Args {
     /// Path of the `rivven-node` program. Default: build it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Another `rivven-node` program, which gets the same puts and reads in turn.
+    #[arg(long, value_name = "FILE")]
+    beside: Option<PathBuf>,
+    /// Measure neither etcd nor ZooKeeper.
+    #[arg(long)]
+    no_peers: bool,
+    /// Number of measurements of puts and reads, whose median counts. With 1, nothing is warmed. Default: 3.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
+    rounds: Option<u32>,
     /// Duration for which idle members and clients are measured. Default: 15.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     idle_seconds: Option<u64>,
@@ -73,8 +89,22 @@ enum Row {
     FailOver,
     /// N writers and a fresh `kv put`, with round trips of 60 ms.
     Wan,
-    /// Puts of N clients, over as many connections as etcd and ZooKeeper get.
+    /// Puts of N clients that share a few connections.
     Puts,
+    /// Puts of N clients with a connection each.
+    Connections,
+    /// The same over HTTP.
+    Http,
+    /// Linearizable reads of N clients.
+    Reads,
+    /// Local reads of N clients.
+    LocalReads,
+    /// Nine local reads to one put, of N clients.
+    Mix,
+    /// Latency of N puts per second.
+    Paced,
+    /// Three times as many puts as are served, over N connections.
+    Overload,
     /// Memory and disk of a node with N keys, and after they are deleted.
     Delete,
     /// The same if every tenth key stays.
@@ -93,23 +123,46 @@ impl Row {
             Self::LeaderChange => (160, &[1_600, 16_000], "partitions"),
             Self::FailOver => (100, &[100_000, 1_000_000], "partitions"),
             Self::Wan => (4, &[16, 64, 160], "writers"),
-            Self::Puts => (16, &[1, 64, 256], "clients"),
+            Self::Puts | Self::Reads => (16, &[1, 64, 256], "clients"),
+            Self::Connections => (16, &[256, 2_000], "clients"),
+            Self::Http | Self::LocalReads | Self::Mix => (16, &[64], "clients"),
+            Self::Paced => (200, &[2_000], "per second"),
+            Self::Overload => (4, &[256], "clients"),
             Self::Delete | Self::DeleteScattered => (1_000, &[100_000, 1_000_000], "keys"),
         }
     }
 
-    /// Whether `system` has the feature, and is made for the size.
-    fn applies_to(self, system: System, size: u32) -> bool {
+    /// Load of a row of puts and reads.
+    const fn shape(self, size: u32) -> Option<Shape> {
+        let (requests, clients, is_shared, pace) = match self {
+            Self::Puts => (Requests::Puts, size, true, Pace::OneEach),
+            Self::Connections => (Requests::Puts, size, false, Pace::OneEach),
+            Self::Http => (Requests::HttpPuts, size, false, Pace::OneEach),
+            Self::Reads => (Requests::Reads, size, true, Pace::OneEach),
+            Self::LocalReads => (Requests::LocalReads, size, true, Pace::OneEach),
+            Self::Mix => (Requests::Mix(9), size, true, Pace::OneEach),
+            Self::Paced => (Requests::Puts, PACED_CLIENTS, false, Pace::PerSecond(size)),
+            Self::Overload => (Requests::Puts, size, false, Pace::Overload),
+            _ => return None,
+        };
+        Some(Shape {
+            requests,
+            clients,
+            is_shared,
+            pace,
+        })
+    }
+
+    /// Whether etcd has the feature of another row, and is made for the size.
+    const fn applies_to_etcd(self, size: u32) -> bool {
         match self {
-            Self::Puts => true,
-            Self::LeaderChange | Self::FailOver | Self::Delete | Self::DeleteScattered => false,
-            Self::Idle => system == System::Etcd && size == 3,
-            Self::Watches | Self::Clients | Self::Leases | Self::KeepAlive | Self::Locks | Self::Wan => {
-                system == System::Etcd
-            }
+            Self::Idle => size == 3,
+            Self::Watches | Self::Clients | Self::Leases | Self::KeepAlive | Self::Locks | Self::Wan => true,
+            _ => false,
         }
     }
 
+    /// Measures a row without a [shape](Self::shape).
     async fn measure(self, trial: &mut Trial<'_>) -> Result<()> {
         match self {
             Self::Idle => idle::members(trial).await,
@@ -121,9 +174,9 @@ impl Row {
             Self::LeaderChange => partitions::leader_change(trial).await,
             Self::FailOver => partitions::fail_over(trial).await,
             Self::Wan => wan::writes(trial).await,
-            Self::Puts => work::puts(trial).await,
             Self::Delete => delete::delete(trial, |_| false).await,
             Self::DeleteScattered => delete::delete(trial, |key| key % 10 == 0).await,
+            _ => bail!("{self:?} is measured on all systems in turn"),
         }
     }
 }
@@ -139,6 +192,16 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
     ensure!(binary.is_file(), "there is no program {}", binary.display());
     println!("scale: {} with default settings", binary.display());
     println!("conditions: {}", usage::conditions());
+    // Fetched before the network is left.
+    let peers = match (args.no_peers, args.common.quick) {
+        (true, _) => Vec::new(),
+        (false, true) => args.references.installed(),
+        (false, false) => args
+            .references
+            .clone()
+            .with_newest(&program::target_directory(root)?)
+            .installed(),
+    };
     let isolated = hosts::isolate();
     if let Err(reason) = &isolated {
         println!("packets and bytes are not counted without a network namespace: {reason:#}");
@@ -146,11 +209,13 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
     let (settle_ms, idle_s, load_ms, reclaim_s) = if args.common.quick {
         (500, 1, 500, 1)
     } else {
-        (8_000, 15, 3_000, 60)
+        (8_000, 15, 2_000, 60)
     };
     let mut bench = Bench {
         setup: Setup {
             binary,
+            beside: args.beside.as_ref().map(std::path::absolute).transpose()?,
+            rounds: args.rounds.unwrap_or(if args.common.quick { 1 } else { 3 }),
             is_isolated: isolated.is_ok(),
             connections: args.references.connections,
             settle: Duration::from_millis(settle_ms),
@@ -158,7 +223,8 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
             load: Duration::from_millis(load_ms),
             reclaim: Duration::from_secs(reclaim_s),
         },
-        peers: args.references.installed(),
+        peers,
+        comparison: None,
         report: Report::new("scale"),
         failed: 0,
     };
@@ -186,13 +252,15 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
 struct Bench {
     setup: Setup,
     peers: Vec<Installed>,
+    /// Systems that run from one row of puts and reads to the next.
+    comparison: Option<Comparison>,
     report: Report,
     /// Number of failed trials of the nodes.
     failed: u32,
 }
 
 impl Bench {
-    /// Reports each size beside the peers, and beside the first size.
+    /// Reports each size of a row.
     async fn row(&mut self, row: Row, sizes: &[u32]) {
         let name = row.to_possible_value().map(|value| value.get_name().to_owned());
         let name = name.unwrap_or_default();
@@ -203,30 +271,69 @@ impl Bench {
         let mut first: Option<Figures> = None;
         for &size in sizes {
             let case = format!("{name}, {size} {}", row.sizes().2);
-            let (ours, ended) = trial(&self.setup, None, row, size).await;
-            let mut beside = Vec::new();
-            for peer in self.peers.iter().filter(|peer| row.applies_to(peer.system, size)) {
-                let (theirs, ended) = trial(&self.setup, Some(peer), row, size).await;
-                if let Err(error) = ended {
-                    self.report
-                        .add_failure(format!("{case}, {}", peer.system.name()), &error);
-                }
-                beside.push((peer.system.name(), theirs));
-            }
-            beside.extend(first.clone().map(|figures| ("first size", figures)));
-            for (metric, value) in &ours {
-                let same = beside.iter().filter_map(|(name, figures)| {
-                    let (_, (value, _)) = figures.iter().find(|(other, _)| other == metric)?;
-                    Some((*name, *value))
-                });
-                self.report.add(&case, metric, *value, &same.collect::<Vec<_>>());
-            }
+            let ended = match row.shape(size) {
+                Some(shape) => self.in_turn(shape, &case).await,
+                None => self.on_new_processes((row, size), &case, &mut first).await,
+            };
             if let Err(error) = ended {
                 self.report.add_failure(case, &error);
                 self.failed += 1;
             }
-            first.get_or_insert(ours);
         }
+    }
+
+    /// Reports puts or reads. After a failure, the next row gets new processes.
+    async fn in_turn(&mut self, shape: Shape, case: &str) -> Result<()> {
+        let measured = async {
+            let comparison = match self.comparison.take() {
+                Some(comparison) => comparison,
+                None => Comparison::start(&self.setup, &self.peers).await?,
+            };
+            comparison
+                .measure(&self.setup, shape, case, &mut self.report)
+                .await?;
+            self.comparison = Some(comparison);
+            Ok(())
+        };
+        let limit = TRIAL_LIMIT * self.setup.rounds;
+        timeout(limit, Box::pin(measured))
+            .await
+            .unwrap_or_else(|_| Err(anyhow!("not finished after {limit:?}")))
+    }
+
+    /// Reports another row beside etcd, and beside the figures of its `first` size.
+    async fn on_new_processes(
+        &mut self,
+        (row, size): (Row, u32),
+        case: &str,
+        first: &mut Option<Figures>,
+    ) -> Result<()> {
+        self.comparison = None;
+        let (ours, ended) = trial(&self.setup, None, row, size).await;
+        let mut beside = Vec::new();
+        let mut peers = self.peers.iter().filter(|_| row.applies_to_etcd(size));
+        if let Some(etcd) = peers.find(|peer| peer.system == System::Etcd) {
+            let (theirs, ended) = trial(&self.setup, Some(etcd), row, size).await;
+            if let Err(error) = ended {
+                self.report.add_failure(format!("{case}, etcd"), &error);
+            }
+            beside.push((etcd.system.name(), theirs));
+        }
+        beside.extend(first.clone().map(|figures| ("first size", figures)));
+        report_beside(&mut self.report, case, &ours, &beside);
+        first.get_or_insert(ours);
+        ended
+    }
+}
+
+/// Reports each of `ours` beside the same metric of the others.
+fn report_beside(report: &mut Report, case: &str, ours: &Figures, others: &[(&'static str, Figures)]) {
+    for (metric, value) in ours {
+        let same = others.iter().filter_map(|(name, figures)| {
+            let (_, (value, _)) = figures.iter().find(|(other, _)| other == metric)?;
+            Some((*name, *value))
+        });
+        report.add(case, metric, *value, &same.collect::<Vec<_>>());
     }
 }
 

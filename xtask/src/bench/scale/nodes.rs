@@ -7,9 +7,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use rivven_cluster::{ClientConfig, NodeId, PeerAddr, Profile};
+use rivven_cluster::{Client, ClientConfig, NodeId, PeerAddr, Profile};
 use rivven_node::harness::{Harness, HarnessOptions};
-use tokio::time::sleep;
+use rivven_transport::{BootEpoch, InstanceId, LocalIdentity, QuicTransport, random_bytes};
+use tokio::{runtime::Handle, time::sleep};
 
 use super::trial::STEP_LIMIT;
 use crate::cluster_test::hosts::Network;
@@ -107,6 +108,20 @@ impl Nodes {
     pub(super) fn client_config(&self, certificate: u32) -> Result<ClientConfig> {
         let tls_dir = self.certificate("client", &format!("bench-{certificate}"))?;
         Ok(ClientConfig::new(tls_dir, self.seeds.clone()))
+    }
+
+    /// Connects a client that stands for a program of its own. It has no thread, and so one open file instead of six.
+    pub(super) async fn connect_threadless(&self, certificate: u32) -> Result<Client> {
+        let config = self.client_config(certificate)?;
+        let identity = config.identity()?;
+        let local = LocalIdentity {
+            cluster: identity.cluster(),
+            node: identity.node(),
+            instance: InstanceId::from_random(random_bytes()?),
+            boot_epoch: BootEpoch(1),
+        };
+        let transport = QuicTransport::builder(identity, local).runtime(Handle::current());
+        Ok(Client::over(transport.start()?, &config.nodes, config.connect_timeout).await?)
     }
 
     /// Directory of a certificate, which is issued at its first use.

@@ -5,9 +5,8 @@ use std::net::SocketAddr;
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
 use rivven_cluster::{Client, HealthState};
-use rivven_transport::{BootEpoch, InstanceId, LocalIdentity, QuicTransport, TaskGroup, random_bytes};
+use rivven_transport::TaskGroup;
 use tempfile::TempDir;
-use tokio::runtime::Handle;
 
 use super::{
     connection::Connection,
@@ -18,6 +17,9 @@ use crate::bench::{
     process::Process,
     raft::{etcd, reference::Reference},
 };
+
+/// Number of clients that share a certificate, and so its quotas.
+pub(super) const CLIENTS_PER_CERTIFICATE: u32 = 500;
 
 /// Running servers, killed on drop.
 pub(super) enum Servers {
@@ -87,6 +89,14 @@ impl Servers {
         Ok(())
     }
 
+    /// Version of a peer, or the program of the nodes.
+    pub(super) async fn version(&self) -> Result<String> {
+        match self {
+            Self::Nodes(nodes) => Ok(nodes.harness.binary().display().to_string()),
+            Self::Peer { reference, .. } => reference.version().await,
+        }
+    }
+
     pub(super) fn pids(&self) -> Vec<u32> {
         match self {
             Self::Nodes(nodes) => nodes.pids(),
@@ -105,23 +115,14 @@ impl Servers {
         })
     }
 
-    /// Like [`Self::connect`], for a client that stands for a program of its own. It has no thread, and so one open
-    /// file instead of six.
+    /// Like [`Self::connect`], with [`Nodes::connect_threadless`].
     pub(super) async fn connect_threadless(&self, certificate: u32, tasks: &TaskGroup) -> Result<Connection> {
-        let Self::Nodes(nodes) = self else {
-            return self.connect(certificate, tasks).await;
-        };
-        let config = nodes.client_config(certificate)?;
-        let identity = config.identity()?;
-        let local = LocalIdentity {
-            cluster: identity.cluster(),
-            node: identity.node(),
-            instance: InstanceId::from_random(random_bytes()?),
-            boot_epoch: BootEpoch(1),
-        };
-        let transport = QuicTransport::builder(identity, local).runtime(Handle::current());
-        let client = Client::over(transport.start()?, &config.nodes, config.connect_timeout);
-        Ok(Connection::Nodes(Box::new(client.await?)))
+        match self {
+            Self::Nodes(nodes) => Ok(Connection::Nodes(Box::new(
+                nodes.connect_threadless(certificate).await?,
+            ))),
+            Self::Peer { .. } => self.connect(certificate, tasks).await,
+        }
     }
 
     /// Connects `count` clients, each with a certificate of its own.

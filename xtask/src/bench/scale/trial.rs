@@ -25,9 +25,13 @@ pub(super) async fn ended(task: &mut Task) -> Result<()> {
 /// Settings of a whole run.
 pub(super) struct Setup {
     pub(super) binary: PathBuf,
+    /// Another build, which gets the same puts and reads.
+    pub(super) beside: Option<PathBuf>,
+    /// Number of measurements of puts and reads on each system.
+    pub(super) rounds: u32,
     /// Whether the run has a network namespace of its own.
     pub(super) is_isolated: bool,
-    /// Maximum number of connections that carry the puts.
+    /// Maximum number of connections that clients share.
     pub(super) connections: usize,
     /// Time for connections to become idle after their last call.
     pub(super) settle: Duration,
@@ -81,6 +85,7 @@ impl<'a> Trial<'a> {
         self.add("packets", cost.packets / count, "each");
         self.add("bytes", cost.bytes / count, "B each");
         self.add("cpu", cost.cpu_us / count, "us each");
+        self.add("switches", cost.switches / count, "each");
         self.add("client cpu", cost.client_cpu_us / count, "us each");
     }
 

@@ -1,4 +1,4 @@
-//! Rows under load: puts, puts beside watches, lease renewals and locks.
+//! Rows under load: puts beside watches, lease renewals and locks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,8 +14,8 @@ use super::{
 };
 use crate::bench::{
     cost::Cost,
-    load::{self, LoadResults, WARM_UP},
-    raft::{Counter, key, reference::System},
+    load::{self, LoadResults},
+    raft::{Counter, key},
 };
 
 /// Number of clients that share the watches, leases or contenders.
@@ -28,36 +28,6 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of leases that are granted at a time.
 const GRANTS: usize = 64;
-
-/// Measures puts of concurrent clients, which share as many connections as those of the peers.
-pub(super) async fn puts(trial: &mut Trial<'_>) -> Result<()> {
-    let servers = Servers::start(trial, FOUNDERS).await?;
-    let (clients, duration) = (usize::try_from(trial.size)?, trial.setup.load);
-    let zookeeper = match &servers {
-        Servers::Peer { reference, .. } if reference.system == System::ZooKeeper => Some(reference),
-        Servers::Peer { .. } | Servers::Nodes(_) => None,
-    };
-    let count = match zookeeper {
-        Some(_) => 0,
-        None => u32::try_from(trial.setup.connections.clamp(1, clients))?,
-    };
-    let connections: Arc<[_]> = servers.connect_all(count, &trial.tasks).await?.into();
-    let load = async |clients| match zookeeper {
-        Some(reference) => reference.load(clients, duration).await,
-        None => put_load(Arc::clone(&connections), clients, duration).await,
-    };
-    // Java compiles during the first load.
-    load(64).await?;
-    let (results, cost) = trial.cost(&servers.pids(), load(clients)).await?;
-    trial.add_each(
-        cost,
-        results.per_second() * (duration + duration / WARM_UP).as_secs_f64(),
-    );
-    trial.add("rate", results.per_second(), "1/s");
-    trial.add("p50", results.percentile_us(50), "us");
-    trial.add("p99", results.percentile_us(99), "us");
-    Ok(())
-}
 
 /// Writes with `clients` concurrent clients, through each connection in turn.
 pub(super) async fn put_load(

@@ -1,0 +1,147 @@
+//! Connections that put and read keys, with the same requests to every system.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
+use rivven_cluster::{Client, Consistency};
+use rivven_node::client::AdminClient;
+use rivven_transport::TaskGroup;
+use tokio::sync::Mutex;
+
+use super::{Requests, Shape};
+use crate::bench::{
+    raft::{Counter, KEYS, etcd, key, reference::System, zookeeper},
+    scale::{
+        connection::VALUE,
+        servers::{CLIENTS_PER_CERTIFICATE, Servers},
+    },
+};
+
+/// Number of clients that connect, or write the first values, at a time.
+const BUSY_CLIENTS: usize = 16;
+
+enum Session {
+    Nodes(Box<Client>),
+    Http(Box<Mutex<AdminClient>>),
+    Etcd(etcd::Client),
+    ZooKeeper(zookeeper::Client),
+}
+
+/// Connections of a load, closed on drop.
+pub(super) struct Sessions {
+    all: Arc<[Session]>,
+    /// Number of the next request.
+    counter: Counter,
+    tasks: TaskGroup,
+}
+
+impl Drop for Sessions {
+    fn drop(&mut self) {
+        self.tasks.abort();
+    }
+}
+
+impl Sessions {
+    /// Connects the clients of `shape`, over at most `shared` connections if they share them. Each has been used once.
+    pub(super) async fn open(servers: &Servers, shape: Shape, shared: usize) -> Result<Self> {
+        let limit = if shape.is_shared {
+            shared.max(1)
+        } else {
+            usize::MAX
+        };
+        let (tasks, leader) = (TaskGroup::current(), servers.leader().await?);
+        let opened = stream::iter((0..shape.clients).take(limit)).map(async |number| {
+            let session = Session::open(servers, (shape.requests, number), leader, &tasks).await?;
+            session.put(&key(0)).await.map(|()| session)
+        });
+        let all: Vec<_> = opened.buffered(BUSY_CLIENTS).try_collect().await?;
+        let (all, counter) = (all.into(), Counter::default());
+        Ok(Self { all, counter, tasks })
+    }
+
+    pub(super) async fn write_all_keys(&self) -> Result<()> {
+        let put = self.requests(Requests::Puts, None);
+        let puts = stream::iter(0..KEYS).map(|_| put());
+        puts.buffer_unordered(BUSY_CLIENTS * 4).try_collect().await
+    }
+
+    /// Source of requests, each for the next key. They use the connection of `client`, or else each in turn.
+    pub(super) fn requests(
+        &self,
+        kind: Requests,
+        client: Option<u32>,
+    ) -> impl Fn() -> BoxFuture<'static, Result<()>> + Clone + Send + use<> {
+        let (all, counter) = (Arc::clone(&self.all), self.counter.clone());
+        move || {
+            let (all, n) = (Arc::clone(&all), counter.next());
+            async move {
+                let session = all
+                    .get(usize::try_from(client.map_or(n, u64::from))? % all.len())
+                    .context("no connection")?;
+                match kind {
+                    Requests::Reads => session.get(&key(n), Consistency::Linearizable).await,
+                    // Scattered, so that all connections carry puts.
+                    Requests::Mix(reads) if (n.wrapping_mul(0x9e37_79b9) >> 16) % (reads + 1) == 0 => {
+                        session.put(&key(n)).await
+                    }
+                    Requests::LocalReads | Requests::Mix(_) => session.get(&key(n), Consistency::Stale).await,
+                    Requests::Puts | Requests::HttpPuts => session.put(&key(n)).await,
+                }
+            }
+            .boxed()
+        }
+    }
+}
+
+impl Session {
+    async fn open(
+        servers: &Servers,
+        (kind, number): (Requests, u32),
+        leader: u64,
+        tasks: &TaskGroup,
+    ) -> Result<Self> {
+        let reference = match servers {
+            Servers::Nodes(nodes) if kind == Requests::HttpPuts => {
+                return Ok(Self::Http(Box::new(nodes.harness.node(leader)?.client().into())));
+            }
+            Servers::Nodes(nodes) => {
+                let client = nodes.connect_threadless(number / CLIENTS_PER_CERTIFICATE).await?;
+                return Ok(Self::Nodes(Box::new(client)));
+            }
+            Servers::Peer { reference, .. } => reference,
+        };
+        let is_spread = matches!(kind, Requests::LocalReads | Requests::Mix(_));
+        let member = leader + if is_spread { number.into() } else { 0 };
+        let member = reference.members.iter().cycle().nth(member.try_into()?);
+        let member = *member.context("there is no member")?;
+        Ok(match reference.system {
+            System::ZooKeeper => Self::ZooKeeper(zookeeper::Client::connect(member, tasks).await?),
+            System::Etcd | System::Floor => Self::Etcd(etcd::Client::connect(member, tasks).await?),
+        })
+    }
+
+    async fn put(&self, key: &str) -> Result<()> {
+        match self {
+            Self::Nodes(client) => Ok(client.kv().put(key, VALUE).await.map(drop)?),
+            Self::Http(client) => Ok(client.lock().await.put(key, VALUE).await.map(drop)?),
+            Self::Etcd(client) => client.clone().put(key).await,
+            Self::ZooKeeper(client) => client.clone().put(key).await,
+        }
+    }
+
+    async fn get(&self, key: &str, consistency: Consistency) -> Result<()> {
+        match self {
+            Self::Nodes(client) => {
+                ensure!(
+                    client.kv().get(key, consistency).await?.is_some(),
+                    "{key} is missing"
+                );
+                Ok(())
+            }
+            Self::Http(_) => anyhow::bail!("no row reads over HTTP"),
+            Self::Etcd(client) => client.clone().get(key, consistency == Consistency::Stale).await,
+            Self::ZooKeeper(client) => client.get(key).await,
+        }
+    }
+}
