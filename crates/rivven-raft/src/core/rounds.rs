@@ -7,6 +7,7 @@ use std::{pin::pin, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
+    Raft,
     base::BoxStream,
     errors::{ClientWriteError, Fatal},
     raft::WriteResult,
@@ -17,7 +18,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::RaftHandle;
+use super::adapter::StateMachineAdapter;
 use crate::{runtime::scope::NodeScope, types::TypeConfig};
 
 /// Longest time from the start of a round to that of the next. Slow disks and long links get several rounds at once.
@@ -50,7 +51,7 @@ pub(crate) struct Written {
 
 impl Rounds {
     /// Starts the task that calls `raft`. It ends with the last clone.
-    pub(crate) fn start(raft: RaftHandle, scope: &NodeScope) -> Self {
+    pub(crate) fn start(raft: Raft<TypeConfig, StateMachineAdapter>, scope: &NodeScope) -> Self {
         let (queue, waiting) = mpsc::channel(MAX_MESSAGES);
         let own = scope.clone();
         drop(
@@ -74,7 +75,7 @@ impl Rounds {
     }
 }
 
-async fn run(raft: RaftHandle, mut waiting: mpsc::Receiver<Message>) {
+async fn run(raft: Raft<TypeConfig, StateMachineAdapter>, mut waiting: mpsc::Receiver<Message>) {
     let (mut rounds, mut unanswered) = (FuturesUnordered::new(), 0);
     let (mut next, mut began) = (Vec::new(), Instant::now());
     loop {

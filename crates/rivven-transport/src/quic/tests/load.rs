@@ -172,7 +172,7 @@ async fn the_first_client_learns_that_many_have_come_and_a_member_does_not() {
     echo(&two, 1, ctx(30_000)).await.unwrap();
     for _ in 0..40 {
         let client = quic(identity_of(&ca, &client("many")));
-        let client = client.runtime(tokio::runtime::Handle::current()).start().unwrap();
+        let client = client.runtime(Handle::current()).start().unwrap();
         client.discover(addr.into(), ctx(30_000)).await.unwrap();
         clients.push(client);
     }
