@@ -9,6 +9,8 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::RaftNode;
 
+pub use crate::node::membership::contacts::ask_in_turn;
+
 /// Parts of a [`RaftNode`] that only `rivven-cluster` uses.
 pub trait ClusterHooks {
     /// Submitter of the commands of sessions, with a time limit for each.

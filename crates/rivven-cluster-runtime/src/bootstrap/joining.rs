@@ -4,7 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_partition::NodeStatus;
-use rivven_raft::{JoinAs, JoinRequest, MemberError, MemberRefusal, RaftNode, ask_to_join};
+use rivven_raft::{
+    JoinAs, JoinRequest, MemberError, MemberRefusal, RaftNode, ask_to_join, internal::ask_in_turn,
+};
 use rivven_types::{Backoff, NodeId};
 use tokio::time::sleep;
 
@@ -36,10 +38,17 @@ const REFUSALS: [ProblemKind; 5] = [
 
 /// Asks the contacts to admit this node, which has an empty disk. Returns the founding of the cluster once it is
 /// admitted.
-pub(crate) async fn join(context: &Context, contacts: Vec<(NodeId, Founding)>) -> Option<Arc<Founding>> {
-    for (contact, founding) in contacts {
-        context.wait_to_join(contact, "it has not answered yet");
-        let asked = ask_to_join(&context.transport, contact, request(context).await).await;
+pub(crate) async fn join(context: &Context, mut contacts: Vec<(NodeId, Founding)>) -> Option<Arc<Founding>> {
+    while let Some((_, founding)) = contacts.first().cloned() {
+        // Two clusters are never asked at once, because both might admit the node.
+        let same = contacts.extract_if(.., |(_, other)| *other == founding);
+        let same = same.map(|(contact, _)| contact).collect();
+        let request = request(context).await;
+        let ask = |contact| {
+            context.wait_to_join(contact, "it has not answered yet");
+            ask_to_join(&context.transport, contact, request.clone())
+        };
+        let (contact, asked) = ask_in_turn(same, ask).await?;
         note(&context.problems, asked.as_ref().err());
         if let Err(error) = asked {
             context.wait_to_join(contact, &error);
@@ -125,18 +134,14 @@ async fn request(context: &Context) -> JoinRequest {
 async fn ask_any(context: &Context, request: &JoinRequest) -> Result<(), MemberError> {
     let mut contacts = context.contacts();
     contacts.remove(&request.node);
-    let mut last = MemberError::NoLeader {
+    let ask = |contact| ask_to_join(&context.transport, contact, request.clone());
+    let nobody = MemberError::NoLeader {
         waited: Duration::ZERO,
         cause: "no other node has been reached yet".into(),
     };
-    for contact in contacts {
-        match ask_to_join(&context.transport, contact, request.clone()).await {
-            Ok(()) => return Ok(()),
-            Err(error @ MemberError::Refused(_)) => return Err(error),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
+    ask_in_turn(contacts.into_iter().collect(), ask)
+        .await
+        .map_or(Err(nobody), |(_, answer)| answer)
 }
 
 /// Records or clears the problem that this node's announcement was refused.

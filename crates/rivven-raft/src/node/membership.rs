@@ -2,6 +2,7 @@
 //! carries them out.
 
 mod api;
+pub(crate) mod contacts;
 mod driver;
 mod joining;
 mod lead;

@@ -14,7 +14,10 @@ use rivven_transport_rpc::LocalIdentity;
 use rivven_types::{Backoff, NodeId, PeerAddr};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::api::{ask_to_join_as, joined};
+use super::{
+    api::{ask_to_join_as, joined},
+    contacts::ask_in_turn,
+};
 use crate::{
     RaftNode,
     fabric::fabric_addr,
@@ -156,20 +159,21 @@ pub(crate) async fn announce_until_known(node: Weak<Inner>, contacts: Vec<NodeId
 
 /// Asks the contacts in order until one accepts or refuses.
 async fn ask_any(inner: &Arc<Inner>, contacts: &[NodeId], request: &JoinRequest) -> Result<(), MemberError> {
-    let mut last = MemberError::NoLeader {
+    let ask = |contact| {
+        ask_to_join_as(
+            Joiner::of_node(&inner.supported),
+            &inner.transport,
+            contact,
+            request.clone(),
+        )
+    };
+    let nobody = MemberError::NoLeader {
         waited: Duration::ZERO,
         cause: "no member is known".into(),
     };
-    for contact in contacts {
-        let joiner = Joiner::of_node(&inner.supported);
-        match ask_to_join_as(joiner, &inner.transport, *contact, request.clone()).await {
-            Ok(()) => return Ok(()),
-            // A refusal comes from replicated state, so other members would refuse as well.
-            Err(error @ MemberError::Refused(_)) => return Err(error),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
+    ask_in_turn(contacts.to_vec(), ask)
+        .await
+        .map_or(Err(nobody), |(_, answer)| answer)
 }
 
 impl<S: StateMachine> RaftNode<S> {
