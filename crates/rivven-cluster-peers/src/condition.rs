@@ -28,6 +28,8 @@ pub struct Condition {
     pub bandwidth: Option<Bandwidth>,
     /// Whether writes through the node wait for a second, or are held back.
     pub are_writes_slow: bool,
+    /// Whether the node has just found, as the controller, that its own link flaps. Its successor has seen none of that.
+    pub has_flapped: bool,
 }
 
 /// Rates of the link of a node, in bytes per second.
@@ -85,6 +87,7 @@ impl Samples {
             sync: sorted(|sample| sample.sync).nth(SAMPLES / 4).unwrap_or_default(),
             late: late / u32::try_from(SAMPLES - PAUSES).unwrap_or(1),
             bandwidth,
+            has_flapped: false,
             are_writes_slow: latest.filter(|sample| sample.are_writes_slow).count() > SAMPLES / 6,
         }
     }
@@ -128,10 +131,11 @@ mod tests {
                 of_others: Some(4),
             }),
             are_writes_slow: true,
+            has_flapped: false,
         };
         assert_eq!(
             postcard::to_allocvec(&condition).unwrap(),
-            [1, 0, 0, 2, 1, 3, 1, 4, 1]
+            [1, 0, 0, 2, 1, 3, 1, 4, 1, 0]
         );
     }
 }

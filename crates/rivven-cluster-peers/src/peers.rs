@@ -44,6 +44,8 @@ pub struct Peers {
     pub(crate) measuring: tokio::sync::Mutex<()>,
     /// Last time at which the controller has suspected this node because of slow writes.
     pub(crate) writes_were_slow: Mutex<Option<Instant>>,
+    /// Last time at which this node has found its own link flapping, as the controller.
+    pub(crate) flapped: Mutex<Option<Instant>>,
     pub(crate) conclusions: watch::Sender<Conclusions>,
 }
 
@@ -70,6 +72,7 @@ impl Peers {
             bandwidth: Mutex::default(),
             measuring: tokio::sync::Mutex::default(),
             writes_were_slow: Mutex::default(),
+            flapped: Mutex::default(),
             conclusions: watch::Sender::default(),
         }
     }

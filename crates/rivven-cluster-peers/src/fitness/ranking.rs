@@ -211,6 +211,9 @@ impl Ranking {
                 true => (answering <= history.away.map_or(0, |_| minority), true),
                 false => (!seen.answers, answering > 0 || voters.len() == 1),
             };
+            if *node != local && !history.is_high && seen.condition.is_some_and(|own| own.has_flapped) {
+                (history.score, history.returned) = (SLOW, Some((now, MIN_CALM)));
+            }
             let gap = history.observe_gap(now, (is_away, is_own), seen.round_trip);
             let outage = gap.filter(|gap| gap.is_own && gap.length >= seen.shortest_outage(limits));
             ended.extend(outage.map(|outage| (*node, outage)));

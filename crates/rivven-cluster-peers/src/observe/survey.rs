@@ -27,7 +27,7 @@ use crate::{
     fitness::{
         judge::{Fitness, Fitnesses, Judge, SelfReport},
         limits::Limits,
-        ranking::{Rank, Ranking, Seen},
+        ranking::{Rank, Ranking, Seen, Slowness},
     },
     hand_over::Reason,
     links::registered,
@@ -173,6 +173,9 @@ impl Survey<'_> {
         let fitness = self.judge.verdicts();
         node.pace_by(pace_setters(&fitness, &ranks));
         let own = ranks.get(&local).copied().unwrap_or_default();
+        if own.slowness == Some(Slowness::Flapping) {
+            *lock(&peers.flapped) = Some(now);
+        }
         publish(peers, fitness, ranks);
         own.is_avoided && own.slowness.is_some()
     }

@@ -22,11 +22,17 @@ const SLOW_WRITE_MS: u64 = 1_000;
 /// Time for which the controller's news of slow writes counts.
 const SLOW_WRITES_NEWS: Duration = Duration::from_secs(1);
 
+/// Time for which a former controller says that its link has flapped: an election, and an outage before it is asked.
+const FLAPPING_NEWS: Duration = Duration::from_secs(4);
+
 impl Peers {
     /// Speed of this node's disk, process and link.
     pub fn condition(&self) -> Condition {
         let bandwidth = *lock(&self.bandwidth);
-        lock(&self.samples).condition(bandwidth)
+        Condition {
+            has_flapped: lock(&self.flapped).is_some_and(|at| at.elapsed() < FLAPPING_NEWS),
+            ..lock(&self.samples).condition(bandwidth)
+        }
     }
 
     /// Lasting latency from which a disk is too slow for the timeouts of this node.

@@ -13,6 +13,8 @@ enum Node {
     Late(u64),
     /// Its link is full, and slower than the others.
     Thin,
+    /// It says that it has flapped as the controller.
+    Flapped,
     /// Away for the first time within each second one.
     Flaps(u64, u64),
 }
@@ -28,6 +30,7 @@ impl Node {
                 let (own, of_others) = (1, Some(100));
                 condition.bandwidth = Some(crate::condition::Bandwidth { own, of_others });
             }
+            Flapped => condition.has_flapped = true,
             Well | Flaps(..) => {}
         }
         Seen {
@@ -111,6 +114,13 @@ fn outages_of_most_followers_in_turn_count_against_the_controller() {
     assert_eq!(after(&[(7, [Well, one, other])]), (vec![(1, Flapping)], vec![1]));
     let phases = [(6, [Well, one, Well]), (60, [Well, one, Flaps(200, 4_000)])];
     assert_eq!(after(&phases), (vec![(2, Flapping)], vec![2]));
+}
+
+#[test]
+fn a_controller_believes_its_predecessor_that_it_flaps() {
+    let told = (1, [Well, Flapped, Well]);
+    assert_eq!(after(&[told]), (vec![(2, Flapping)], vec![2]));
+    assert_eq!(after(&[told, (3, [Well; 3])]), (vec![], vec![2]));
 }
 
 #[test]
