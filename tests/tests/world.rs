@@ -11,7 +11,10 @@ use std::time::Duration;
 
 use rivven_sim::Faults;
 use rivven_tests::sim::{
-    broker::{append_through_short_outage, no_acknowledged_record_is_lost},
+    broker::{
+        append_through_short_outage, large_records_are_slowed_and_cost_no_replica,
+        no_acknowledged_record_is_lost,
+    },
     operator::{Mistake, no_mistake_mixes_destroys_or_hides},
 };
 
@@ -20,6 +23,11 @@ fn the_log_loses_no_acknowledged_record() {
     rivven_sim::run(0..2, |world| {
         no_acknowledged_record_is_lost(world, 3, Duration::from_secs(15), Faults::everything())
     });
+}
+
+#[test]
+fn the_log_slows_large_records_before_a_healthy_follower_falls_behind() {
+    rivven_sim::run(0, large_records_are_slowed_and_cost_no_replica);
 }
 
 #[test]

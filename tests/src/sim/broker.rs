@@ -13,7 +13,7 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -21,7 +21,8 @@ use std::{
 use rivven_cluster::{Client, Cluster, NodeId, Profile, Topic, TopicSpec};
 use rivven_log::{Log, LogClient, LogObserver, LogOptions, SegmentStore};
 use rivven_sim::{Fault, Faults, Host, Node, World};
-use tokio::time::sleep;
+use rivven_transport::LinkProfile;
+use tokio::{task::JoinSet, time::sleep};
 
 use self::{
     records::{Records, TIMEOUT},
@@ -213,6 +214,56 @@ pub async fn append_through_short_outage(world: World) {
     };
     tokio::join!(biased; outage, records.append(&log, 0)).1.unwrap();
     records.check(&world, 1).await;
+}
+
+/// Appends large records far faster than the links carry them, of which one is slower than the others.
+///
+/// # Panics
+/// A replica leaves the in-sync set, a leader changes, or the links stay idle.
+pub async fn large_records_are_slowed_and_cost_no_replica(world: World) {
+    world.set_profile(Profile::default());
+    found(&world, 3, 3).await;
+    let link = |rate| LinkProfile {
+        bandwidth: Some(rate),
+        ..LinkProfile::default()
+    };
+    for (from, to, rate) in [
+        (1, 2, 800_000),
+        (1, 3, 500_000),
+        (2, 1, 800_000),
+        (2, 3, 500_000),
+        (3, 1, 800_000),
+        (3, 2, 800_000),
+    ] {
+        world.network().link(from, to, link(rate));
+    }
+    let (written, mut writers) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
+    for partition in (0..3).cycle().take(36) {
+        let logs = LogClient::from(&world.client().await).with_timeout(ROUND_TIME);
+        let (log, written) = (
+            logs.partition("log", partition).await.unwrap(),
+            Arc::clone(&written),
+        );
+        writers.spawn(async move {
+            while log.append(vec![7; 100_000]).await.is_ok() {
+                written.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+    let partitions = world.hosts::<Broker>()[0].cluster().unwrap().partitions();
+    let replicas = || {
+        let map = partitions.assignments();
+        let all = [0, 1, 2].map(|number| map.partition("log", number).unwrap());
+        all.map(|partition| (partition.leader(), partition.in_sync().count()))
+    };
+    let before = replicas();
+    for _ in 0..100 {
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(replicas(), before);
+    }
+    assert!(writers.try_join_next().is_none(), "an append has failed");
+    // The links carry 180.
+    assert!(written.load(Ordering::Relaxed) >= 90, "{written:?}");
 }
 
 /// Faults of the kinds in a list such as `HungDisk,Outage`; `None` if one is unknown.
