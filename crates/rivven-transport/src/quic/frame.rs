@@ -4,7 +4,7 @@
 mod tests;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use rivven_transport_rpc::{Class, TraceContext, internal::max_frame};
+use rivven_transport_rpc::TraceContext;
 
 /// Size of the common header in bytes: length, kind, flags, method, call number.
 pub(super) const PREFIX_LEN: usize = 4 + 1 + 1 + 2 + 8;
@@ -328,6 +328,8 @@ fn take_head(partial: &mut BytesMut, input: &mut Bytes, limit: usize) -> Result<
 /// Implementation of [`crate::fuzzing::frames`].
 #[cfg(feature = "fuzzing")]
 pub(crate) fn count_frames(bytes: &[u8]) -> usize {
+    use rivven_transport_rpc::{Class, internal::max_frame};
+
     let mut decoder = Decoder::new(max_frame(Class::Client));
     let mut frames = 0;
     // Small chunks split headers and bodies at every position.
