@@ -202,8 +202,6 @@ async fn measure(context: &mut Context<'_>, row: &Row) -> anyhow::Result<Vec<Str
         .last()
         .context("no node has given a verdict")?;
     let (judged, wrong) = false_verdicts(&samples);
-    context.facts.count("judged verdicts", judged);
-    context.facts.count("false verdicts", wrong.len());
     let moved = if row.1 == Sick::All {
         "-".into()
     } else {
