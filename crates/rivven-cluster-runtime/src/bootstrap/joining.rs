@@ -48,7 +48,11 @@ pub(crate) async fn join(context: &Context, mut contacts: Vec<(NodeId, Founding)
             context.wait_to_join(contact, "it has not answered yet");
             ask_to_join(&context.transport, contact, request.clone())
         };
-        let (contact, asked) = ask_in_turn(same, ask).await?;
+        let (contact, asked) = tokio::select! {
+            biased;
+            answer = ask_in_turn(same, ask) => answer?,
+            () = further_node_found(context) => return None,
+        };
         note(&context.problems, asked.as_ref().err());
         if let Err(error) = asked {
             context.wait_to_join(contact, &error);
@@ -63,6 +67,15 @@ pub(crate) async fn join(context: &Context, mut contacts: Vec<(NodeId, Founding)
         }
     }
     None
+}
+
+/// Completes when a further node has answered, which the next attempt can ask too. The first contact may be cut off from
+/// the leader.
+async fn further_node_found(context: &Context) {
+    let known = context.resolver.found().len();
+    while context.resolver.found().len() <= known {
+        sleep(LOOK_INTERVAL).await;
+    }
 }
 
 /// Announces this node to the group until it is a member, and again when the announced data changes. Never returns.
