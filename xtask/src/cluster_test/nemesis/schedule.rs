@@ -12,6 +12,8 @@ use super::fault::{Damage, Fault};
 
 /// Number of kinds of [`Fault`] of a sick node.
 const SICKNESSES: usize = 11;
+/// Number of those that come first. The slow faults follow them, so a seed keeps its first rounds.
+const HARD_SICKNESSES: usize = 9;
 /// Number of kinds of [`Event`].
 const EVENTS: usize = 4;
 /// Number of kinds of links between healthy nodes.
@@ -80,7 +82,7 @@ impl Schedule {
         Self {
             random: Pcg64::seed_from_u64(seed),
             nodes,
-            sicknesses: Vec::new(),
+            sicknesses: (0..HARD_SICKNESSES).collect(),
             events: Vec::new(),
             links: Vec::new(),
         }
@@ -133,7 +135,7 @@ impl Schedule {
                 let (to, from) = take(random, &mut vec![(nodes.clone(), none.clone()), (none, nodes)]);
                 Fault::Cut { to, from }
             }
-            8 => take(random, &mut vec![Fault::SlowDisk, Fault::ReadOnlyDisk]),
+            10 => take(random, &mut vec![Fault::SlowDisk, Fault::ReadOnlyDisk]),
             9 => take(
                 random,
                 &mut vec![Fault::Flapping, Fault::Starved, Fault::SmallMtu],
