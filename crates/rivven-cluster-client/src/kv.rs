@@ -33,7 +33,6 @@ use rivven_transport::identity::Principal;
 
 use crate::{ReadError, WriteError};
 
-#[doc(hidden)]
 pub use rivven_raft_client::session::Submitter;
 
 pub use self::guards::Guards;
@@ -156,12 +155,14 @@ pub struct KvListing {
     pub more: bool,
 }
 
-impl Kv {
-    #[doc(hidden)]
-    pub fn new(node: Weak<dyn KvNode>, guards: &Guards, timeout: Duration) -> Self {
-        Self::by(Backend::Node(node), guards, timeout)
+impl Guards {
+    /// Keys of the local `node`, whose locks and elections these guards release.
+    pub fn kv(&self, node: Weak<dyn KvNode>, timeout: Duration) -> Kv {
+        Kv::by(Backend::Node(node), self, timeout)
     }
+}
 
+impl Kv {
     pub(crate) fn remote(client: Client<ClusterState>, guards: &Guards, timeout: Duration) -> Self {
         Self::by(Backend::Client(client), guards, timeout)
     }

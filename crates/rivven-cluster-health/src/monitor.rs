@@ -14,7 +14,6 @@ use std::{
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
     BackupStatus, ClusterStatus, Phase, Problem, ProblemKind,
-    catalogue::root_causes,
     context::Context,
     quotas::{self, memory::MemoryWatch},
     raft_handle::RaftHandle,
@@ -137,15 +136,16 @@ impl Monitor {
         self.memory.review(context, &self.published);
         let mut problems = context.problems();
         problems.extend(node_health::problems(&facts));
-        let mut status = ClusterStatus::new(&context.local, self.phase(), problems);
+        let is_fenced = self.raft.get().is_some_and(RaftNode::is_fenced);
+        let mut status = context.status(
+            self.phase(),
+            problems,
+            self.raft_status().map(|raft| (raft, is_fenced)),
+        );
         status.founding_id = founding.map(|founding| founding.id.to_string());
         status.generation = self.published.read(PartitionState::generation);
         status.backup = self.backups.borrow().clone();
         status.gossip_key_epoch = self.keyring.keys().ring().map(|ring| ring.current().epoch());
-        if let Some(raft) = self.raft_status() {
-            status = status.with_raft(raft, self.raft.get().is_some_and(RaftNode::is_fenced));
-        }
-        status.problems = root_causes(status.problems);
         status
     }
 

@@ -27,7 +27,7 @@ pub fn liveness(raft: Option<RaftStatus>) -> Vec<Check> {
     let failure = raft
         .filter(|status| !status.removed)
         .and_then(|status| status.stopped);
-    vec![Check::absent("raft_running", failure, "not failed")]
+    vec![absent("raft_running", failure, "not failed")]
 }
 
 /// Evaluates the readiness checks.
@@ -52,10 +52,10 @@ pub fn readiness(facts: &Facts) -> Vec<Check> {
             Ok(founding) => Check::new("founded", true, format!("founding {founding}")),
             Err(awaited) => Check::new("founded", false, awaited),
         },
-        Check::absent("raft_running", down, "running"),
-        Check::absent("disk", facts.hung_disk.clone(), "answers"),
-        Check::absent("lease", facts.lapsed_lease.clone(), "renewed"),
-        Check::absent(
+        absent("raft_running", down, "running"),
+        absent("disk", facts.hung_disk.clone(), "answers"),
+        absent("lease", facts.lapsed_lease.clone(), "renewed"),
+        absent(
             "raft_leader",
             no_quorum,
             leader.map_or_else(
@@ -71,7 +71,7 @@ pub fn readiness(facts: &Facts) -> Vec<Check> {
             ),
             None => Check::new("raft_lag", false, "Raft has not started"),
         },
-        Check::absent(
+        absent(
             "registered",
             (facts.foreign_store.clone()).or_else(|| {
                 (!facts.registered)
@@ -92,6 +92,11 @@ pub fn readiness(facts: &Facts) -> Vec<Check> {
             ),
         },
     ]
+}
+
+/// Check that passes with `detail` if there is no `failure`.
+fn absent(name: &'static str, failure: Option<String>, detail: impl Into<String>) -> Check {
+    Check::new(name, failure.is_none(), failure.unwrap_or_else(|| detail.into()))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use rivven_cluster_runtime::{ProblemKind, context::Context};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, PeerStatus, methods};
+use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};

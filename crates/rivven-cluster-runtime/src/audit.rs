@@ -72,8 +72,7 @@ impl fmt::Debug for Shared {
 impl AuditLog {
     /// Audit log of a running node, which also records the refusals of its transport. A simulated node has no threads,
     /// and so records nothing.
-    #[doc(hidden)]
-    pub fn of_node(config: &CheckedConfig, router: &Router, is_simulated: bool) -> Self {
+    pub(crate) fn of_node(config: &CheckedConfig, router: &Router, is_simulated: bool) -> Self {
         let mut audit = config.audit.clone();
         if is_simulated {
             audit.output = AuditOutput::Off;
@@ -164,7 +163,6 @@ impl AuditLog {
     }
 
     /// Waits until everything recorded so far is written, at most a second.
-    #[doc(hidden)]
     pub async fn flush(&self) {
         let Some(Some(queue)) = self.0.queue.get() else {
             return;

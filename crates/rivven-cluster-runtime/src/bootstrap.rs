@@ -10,7 +10,7 @@ use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{FinalizeError, InitializeError, RIVVEN_FEATURE, RIVVEN_LEVEL, RaftNode};
 use rivven_transport::{CallCtx, CallError, Transport, random_bytes};
 use rivven_transport_rpc::internal::unix_ms;
-use rivven_types::{Backoff, NodeId};
+use rivven_types::{NodeId, internal::Backoff};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

@@ -82,7 +82,7 @@ impl ProblemKind {
 }
 
 /// Keeps those of a node's problems that no other one explains.
-pub fn root_causes(mut problems: Vec<Problem>) -> Vec<Problem> {
+pub(crate) fn root_causes(mut problems: Vec<Problem>) -> Vec<Problem> {
     // A lost quorum concerns other nodes, and the problems that it explains say why each of them is missing.
     let own = problems.iter().filter_map(Problem::kind);
     let own: Vec<ProblemKind> = own.filter(|kind| *kind != ProblemKind::NoQuorum).collect();

@@ -14,13 +14,14 @@ use std::{
 
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_partition::Start;
+use rivven_raft::RaftStatus;
 use rivven_swim::SwimNode;
-use rivven_transport::{LocalIdentity, Transport, identity::IdentityWatch};
-use rivven_transport_rpc::internal::lock;
+use rivven_transport::{LocalIdentity, Router, Transport, identity::IdentityWatch};
+use rivven_transport_rpc::internal::{TransportParts as _, lock};
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Sleep};
 
-use crate::machine::Machine;
+use crate::{ClusterStatus, Phase, catalogue::root_causes, machine::Machine};
 
 pub(crate) use self::own_address::OBSERVE_INTERVAL;
 use crate::{
@@ -65,6 +66,27 @@ pub struct Context {
 }
 
 impl Context {
+    /// Opens the audit log of a node, which also records the refusals of `router`.
+    pub fn open_audit(config: &CheckedConfig, router: &Router, machine: Option<&Machine>) -> AuditLog {
+        AuditLog::of_node(config, router, machine.is_some())
+    }
+
+    /// Status of this node with the root causes of its `problems`. The flag beside the status of `raft` tells that the
+    /// members refuse the data directory, and not the id.
+    pub fn status(
+        &self,
+        phase: Phase,
+        problems: Vec<Problem>,
+        raft: Option<(RaftStatus, bool)>,
+    ) -> ClusterStatus {
+        let mut status = ClusterStatus::new(&self.local, phase, problems);
+        if let Some((raft, is_fenced)) = raft {
+            status = status.with_raft(raft, is_fenced);
+        }
+        status.problems = root_causes(status.problems);
+        status
+    }
+
     /// Pause of a periodic check: about `time`, so that it ends together with those of this node's other checks.
     pub fn pause(&self, time: Duration) -> Sleep {
         self.transport.ticks().sleep(time)

@@ -5,6 +5,7 @@ mod peer_check;
 mod ring_meta;
 mod watch;
 
+use crate::context::Context;
 use rivven_swim::{MemberState, MemberView, SwimNode};
 use rivven_types::NodeId;
 use serde::Serialize;
@@ -44,12 +45,14 @@ pub struct Member {
     pub incarnation: u64,
 }
 
-impl Members {
-    #[doc(hidden)]
-    pub const fn new(swim: SwimNode) -> Self {
-        Self(swim)
+impl Context {
+    /// Members as the gossip of this node sees them.
+    pub fn members(&self) -> Members {
+        Members(self.swim.clone())
     }
+}
 
+impl Members {
     /// All known members, including this node, sorted by node id.
     #[must_use]
     pub fn list(&self) -> Vec<Member> {

@@ -100,9 +100,7 @@ pub struct ClusterStatus {
 
 impl ClusterStatus {
     /// Status of a node that knows nothing of a cluster yet.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn new(local: &LocalIdentity, phase: Phase, problems: Vec<Problem>) -> Self {
+    pub(crate) fn new(local: &LocalIdentity, phase: Phase, problems: Vec<Problem>) -> Self {
         Self {
             cluster_id: local.cluster.to_string(),
             node_id: local.node,
@@ -126,8 +124,7 @@ impl ClusterStatus {
     }
 
     /// Adds the Raft status. `is_fenced` tells that the members refuse the data directory, and not the id.
-    #[doc(hidden)]
-    pub fn with_raft(mut self, raft: RaftStatus, is_fenced: bool) -> Self {
+    pub(crate) fn with_raft(mut self, raft: RaftStatus, is_fenced: bool) -> Self {
         self.controller = raft.leader;
         self.term = raft.term;
         self.role = raft.role;
@@ -175,15 +172,6 @@ impl Check {
             name,
             ok,
             detail: detail.into(),
-        }
-    }
-
-    /// Passes with `detail` if there is no `failure`.
-    #[doc(hidden)]
-    pub fn absent(name: &'static str, failure: Option<String>, detail: impl Into<String>) -> Self {
-        match failure {
-            None => Self::new(name, true, detail),
-            Some(failure) => Self::new(name, false, failure),
         }
     }
 }

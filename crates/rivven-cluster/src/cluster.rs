@@ -235,7 +235,7 @@ impl Cluster {
     /// Watches [`Self::status`]: leader, term, role, indexes, membership, problems.
     #[must_use]
     pub fn watch(&self) -> ClusterWatch {
-        ClusterWatch::new(&self.0.monitor)
+        self.0.monitor.cluster_watch()
     }
 
     /// The replicated key-value map.
@@ -265,7 +265,7 @@ impl Cluster {
     /// Cluster members as seen by gossip.
     #[must_use]
     pub fn members(&self) -> Members {
-        Members::new(self.0.context.swim.clone())
+        self.0.context.members()
     }
 
     /// Hash ring of the active nodes, built from their ids, weights and zones and the configured number of virtual

@@ -32,7 +32,7 @@ use rivven_cluster_health::{
 };
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
-    AuditLog, StartError, backup, bootstrap,
+    StartError, backup, bootstrap,
     catalogue::Problems,
     certificates,
     context::Context,
@@ -140,7 +140,7 @@ impl LocalNode {
         observe::serve_probes(&router, &transport, &founders);
         let stage = watch::Sender::new(Stage::Up);
         let context = Arc::new(Context {
-            audit: AuditLog::of_node(&config, &router, machine.is_some()),
+            audit: Context::open_audit(&config, &router, machine.as_ref()),
             resolver: Resolver::new(transport.clone(), config.peers.clone()),
             problems: Problems::new(local.node),
             bound: transport.local_addr().unwrap_or(config.bind_address),

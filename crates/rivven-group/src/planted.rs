@@ -1,7 +1,7 @@
 //! Defects that a test plants, to check that a simulation finds them.
 
 #[cfg(not(test))]
-pub(crate) use rivven_types::is_planted;
+pub(crate) use rivven_types::internal::is_planted;
 
 #[cfg(test)]
 thread_local! {

@@ -30,13 +30,21 @@ pub use history::{MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS};
 pub use lease::{MAX_LEASE_KEYS, MAX_LEASE_TTL_MS, MAX_LEASES, MIN_LEASE_TTL_MS};
 pub use owner::{KEY_OVERHEAD_BYTES, KvUse, MAX_OWNERS, OTHERS};
 pub use query::key_use::KeyUse;
-#[doc(hidden)]
-pub use query::predecessor::{Predecessor, PredecessorQuery};
 pub use query::{KvAnswer, KvPage, KvQuery};
 pub use quota::KvQuotas;
 pub use range::KeyRange;
 pub use read::{ChangePosition, KvChanges, KvEvent, KvLease, KvReadError};
 pub use refusal::Refusal;
 pub use store::KvStore;
+
+/// Parts for the other crates of this workspace. They may change in any release.
 #[doc(hidden)]
-pub use store::defragment::Defragmenter;
+pub mod internal {
+    pub use crate::{
+        query::{
+            Answers,
+            predecessor::{Predecessor, PredecessorQuery},
+        },
+        store::defragment::Defragmenter,
+    };
+}

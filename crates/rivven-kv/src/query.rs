@@ -112,13 +112,6 @@ impl KvStore {
         };
         answer.map_err(|error| Refusal::new("malformed-response", error.to_string()))
     }
-
-    /// Answers a query.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn evaluate(&self, query: KvQuery) -> KvAnswer {
-        evaluate(self, query).unwrap_or_else(KvAnswer::NotAt)
-    }
 }
 
 fn evaluate(store: &KvStore, query: KvQuery) -> Result<KvAnswer, KvReadError> {
@@ -168,6 +161,25 @@ fn page<'a>(entries: impl Iterator<Item = (&'a str, &'a KvEntry)>, revision: u64
         page.entries.push((key.to_owned(), entry.clone()));
     }
     page
+}
+
+/// Reads with which a node serves queries and watches.
+pub trait Answers {
+    /// Answers a query.
+    fn evaluate(&self, query: KvQuery) -> KvAnswer;
+
+    /// Keys that the current revision has changed, if it was too large for the history.
+    fn oversized_revision(&self) -> Option<impl Iterator<Item = &str>>;
+}
+
+impl Answers for KvStore {
+    fn evaluate(&self, query: KvQuery) -> KvAnswer {
+        evaluate(self, query).unwrap_or_else(KvAnswer::NotAt)
+    }
+
+    fn oversized_revision(&self) -> Option<impl Iterator<Item = &str>> {
+        Some(self.history.oversized(self.revision)?.iter().map(|key| &**key))
+    }
 }
 
 #[cfg(test)]

@@ -236,12 +236,6 @@ impl KvStore {
         Ok((events, position))
     }
 
-    /// Keys that the current revision has changed, if it was too large for the history.
-    #[doc(hidden)]
-    pub fn oversized_revision(&self) -> Option<impl Iterator<Item = &str>> {
-        Some(self.history.oversized(self.revision)?.iter().map(|key| &**key))
-    }
-
     /// Returns the state of a lease, unless it has ended.
     #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<KvLease> {

@@ -14,7 +14,7 @@ pub(crate) mod operation;
 use std::{fmt, io};
 
 use rivven_cluster::TopicId;
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use self::{
     model::{Checked, Model, require},

@@ -27,5 +27,5 @@ fn is_planted(defect: &str) -> bool {
     if model::PLANTED.get() == defect {
         return true;
     }
-    rivven_types::is_planted(defect)
+    rivven_types::internal::is_planted(defect)
 }

@@ -31,8 +31,6 @@ pub use ids::position::Position;
 pub use ids::{LeaderEpoch, PartitionEpoch, TopicId};
 pub use limits::*;
 pub use map::history::{Changes, Compacted};
-#[doc(hidden)]
-pub use map::leader_history::LeaderChanges;
 pub use map::partition::Partition;
 pub use map::{PartitionMap, TopicRef};
 pub use node::level2::LeaderLease;
@@ -58,3 +56,9 @@ pub type Goal = PlanOptions;
 /// Former name of [`Imbalance`].
 #[deprecated(note = "renamed to `Imbalance`")]
 pub type Spread = Imbalance;
+
+/// Parts for the other crates of this workspace. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::map::{Routing, leader_history::LeaderChanges};
+}

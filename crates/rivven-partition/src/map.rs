@@ -237,19 +237,6 @@ impl PartitionMap {
         self.history.changes(generation, self.generation)
     }
 
-    /// Changes since a generation that matter for routing to `topics`, which are ascending.
-    ///
-    /// # Errors
-    /// [`Compacted`]: they are no longer known.
-    #[doc(hidden)]
-    pub fn leader_changes_since(
-        &self,
-        generation: u64,
-        topics: &[TopicId],
-    ) -> Result<LeaderChanges, Compacted> {
-        self.leader_history.changes(generation, topics)
-    }
-
     /// Number of partitions that a node leads.
     #[must_use]
     pub fn leaders_of(&self, node: NodeId) -> u32 {
@@ -341,5 +328,20 @@ impl<'a> TopicRef<'a> {
             topic: Some(&self.topic.settings),
             cluster: &self.map.settings,
         }
+    }
+}
+
+/// Reads with which a node tells clients of new leaders.
+pub trait Routing {
+    /// Changes since a generation that matter for routing to `topics`, which are ascending.
+    ///
+    /// # Errors
+    /// [`Compacted`]: they are no longer known.
+    fn leader_changes_since(&self, generation: u64, topics: &[TopicId]) -> Result<LeaderChanges, Compacted>;
+}
+
+impl Routing for PartitionMap {
+    fn leader_changes_since(&self, generation: u64, topics: &[TopicId]) -> Result<LeaderChanges, Compacted> {
+        self.leader_history.changes(generation, topics)
     }
 }

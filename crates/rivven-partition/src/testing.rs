@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use rivven_types::{BootEpoch, InstanceId, NodeId};
 
 use crate::{
-    LeaderChanges, NodeAddrs, NodeStatus, PartitionCommand, PartitionMap, PartitionState, Registration,
-    TopicRef, TopicSpec, map::history::ordered, place, reconcile, settings::policy::Liveness,
+    NodeAddrs, NodeStatus, PartitionCommand, PartitionMap, PartitionState, Registration, TopicRef, TopicSpec,
+    internal::{LeaderChanges, Routing as _},
+    map::history::ordered,
+    place, reconcile,
+    settings::policy::Liveness,
 };
 
 pub(crate) type Members = BTreeMap<NodeId, Liveness>;

@@ -18,7 +18,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     Client, ProposalId,
-    submit::{Proposer, proposal::ProposeOptions, propose, submit_system, unexpected},
+    submit::{Proposer, proposal::ProposeOptions, unexpected},
 };
 
 /// Maximum number of attempts to open a session while the outcome is unknown.
@@ -96,7 +96,8 @@ impl Submitter {
         })
     }
 
-    fn proposer(&self) -> &dyn Proposer {
+    /// Node or client behind it.
+    pub fn proposer(&self) -> &dyn Proposer {
         &*self.proposer
     }
 
@@ -107,7 +108,7 @@ impl Submitter {
         command: SystemCommand,
     ) -> BoxFuture<'_, Result<(), ProposeError>> {
         async move {
-            let response = submit_system(self.proposer(), &command, self.timeout).await?;
+            let response = self.proposer().submit_system(&command, self.timeout).await?;
             found(session, &response)
         }
         .boxed()
@@ -191,7 +192,7 @@ impl<S: StateMachine> Session<S> {
                 seq: numbered.seq,
             }),
         };
-        propose::<S>(self.submitter.proposer(), command, options).await
+        self.submitter.proposer().propose::<S>(command, options).await
     }
 
     /// Restarts the session's time to live. Every proposal does so too.
@@ -262,7 +263,10 @@ async fn open(proposer: &dyn Proposer, ttl: Duration, within: Duration) -> Resul
     let opened = loop {
         attempts += 1;
         let left = deadline.saturating_duration_since(Instant::now());
-        match submit_system(proposer, &SystemCommand::OpenSession { ttl_ms }, left).await {
+        match proposer
+            .submit_system(&SystemCommand::OpenSession { ttl_ms }, left)
+            .await
+        {
             // A session that was opened without an answer expires by itself.
             Err(error)
                 if error.outcome() == Outcome::Unknown

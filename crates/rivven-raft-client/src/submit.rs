@@ -45,9 +45,6 @@ pub async fn may_retry(deadline: Instant) -> bool {
     true
 }
 
-/// Time limit of a node for opening, renewing and closing a session, and for finalising a feature level.
-pub const SYSTEM_DEADLINE: Duration = Duration::from_secs(5);
-
 /// Permits that a waiting proposal holds: one for its number, one for its bytes.
 pub(crate) type Permits<'a> = (SemaphorePermit<'a>, SemaphorePermit<'a>);
 
@@ -107,33 +104,49 @@ pub trait Proposer: Sync {
     fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a>;
 }
 
-/// Submits a command of the application and returns the response.
-///
-/// # Errors
-/// [`ProposeError`], which says whether the command may have been applied.
-pub async fn propose<S: StateMachine>(
-    proposer: &dyn Proposer,
-    command: S::Command,
-    options: ProposeOptions,
-) -> Result<S::Response, ProposeError> {
-    let proposal = Proposal::of::<S>(&command, options.id)?;
-    drop(command);
-    let reply = submit(proposer, proposal, options.deadline).await?;
-    response(&reply, options.id)
-}
+impl dyn Proposer + '_ {
+    /// Submits a command of the application and returns the response.
+    ///
+    /// # Errors
+    /// [`ProposeError`], which says whether the command may have been applied.
+    pub async fn propose<S: StateMachine>(
+        &self,
+        command: S::Command,
+        options: ProposeOptions,
+    ) -> Result<S::Response, ProposeError> {
+        let proposal = Proposal::of::<S>(&command, options.id)?;
+        drop(command);
+        let reply = submit(self, proposal, options.deadline).await?;
+        response(&reply, options.id)
+    }
 
-/// Submits several commands of the application and returns the outcome of each.
-pub async fn propose_many<S: StateMachine>(
-    proposer: &dyn Proposer,
-    commands: impl IntoIterator<Item = S::Command>,
-    within: Duration,
-) -> Vec<Result<S::Response, ProposeError>> {
-    let proposals = commands
-        .into_iter()
-        .map(|command| Proposal::of::<S>(&command, None));
-    let outcomes = submit_many(proposer, proposals.collect(), within).await;
-    let outcomes = outcomes.into_iter();
-    outcomes.map(|outcome| response(&outcome?, None)).collect()
+    /// Submits several commands of the application and returns the outcome of each.
+    pub async fn propose_many<S: StateMachine>(
+        &self,
+        commands: impl IntoIterator<Item = S::Command>,
+        within: Duration,
+    ) -> Vec<Result<S::Response, ProposeError>> {
+        let proposals = commands
+            .into_iter()
+            .map(|command| Proposal::of::<S>(&command, None));
+        let outcomes = submit_many(self, proposals.collect(), within).await;
+        let outcomes = outcomes.into_iter();
+        outcomes.map(|outcome| response(&outcome?, None)).collect()
+    }
+
+    /// Submits a command of the system state and returns the response.
+    pub fn submit_system<'a>(
+        &'a self,
+        command: &'a SystemCommand,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<SystemResponse, ProposeError>> {
+        async move {
+            let proposal = Proposal::of_system(command)?;
+            let reply = submit(self, proposal, within).await?;
+            system_response(&reply)
+        }
+        .boxed()
+    }
 }
 
 /// Submits a proposal and returns its outcome.
@@ -160,20 +173,6 @@ fn lost() -> ProposeError {
     ProposeError::Unknown {
         cause: "the outcome was lost".into(),
     }
-}
-
-/// Submits a command of the system state and returns the response.
-pub fn submit_system<'a>(
-    proposer: &'a dyn Proposer,
-    command: &'a SystemCommand,
-    within: Duration,
-) -> BoxFuture<'a, Result<SystemResponse, ProposeError>> {
-    async move {
-        let proposal = Proposal::of_system(command)?;
-        let reply = submit(proposer, proposal, within).await?;
-        system_response(&reply)
-    }
-    .boxed()
 }
 
 /// Error for a response that does not belong to the command, which was applied.
@@ -303,44 +302,39 @@ pub(crate) fn replaced(leader: NodeId, count: usize) -> Attempt {
     Attempt::Ended(vec![Err(ProposeError::Unknown { cause }); count])
 }
 
-/// Converts the responses of node `leader` to `count` proposals into the result of the attempt.
-pub fn answered(leader: NodeId, count: usize, responses: Result<Vec<ProposeResponse>, CallError>) -> Attempt {
-    let responses = match responses {
-        Ok(responses) => responses,
-        Err(error @ CallError::Revoked { .. }) => {
-            let refusal = Refusal::new(error.code(), error.to_string());
-            return Attempt::Ended(vec![Err(ProposeError::Refused(refusal)); count]);
+impl Attempt {
+    /// Converts the responses of node `leader` to `count` proposals into the result of the attempt.
+    pub fn answered(
+        leader: NodeId,
+        count: usize,
+        responses: Result<Vec<ProposeResponse>, CallError>,
+    ) -> Self {
+        let responses = match responses {
+            Ok(responses) => responses,
+            Err(error @ CallError::Revoked { .. }) => {
+                let refusal = Refusal::new(error.code(), error.to_string());
+                return Self::Ended(vec![Err(ProposeError::Refused(refusal)); count]);
+            }
+            Err(error) if error.outcome() == Outcome::NotDone => return Self::Retry(error.to_string()),
+            Err(error) => {
+                let cause = error.to_string();
+                return Self::Ended(vec![Err(ProposeError::Unknown { cause }); count]);
+            }
+        };
+        let none_done = ProposeResponse::none_done(&responses);
+        match responses.first() {
+            Some(ProposeResponse::NotLeader { leader: hint }) if none_done => {
+                Self::Retry(not_leader(leader, *hint))
+            }
+            Some(ProposeResponse::Stopped { cause }) if none_done => Self::Retry(cause.clone()),
+            _ => Self::Ended(
+                responses
+                    .into_iter()
+                    .map(|response| outcome(leader, response))
+                    .collect(),
+            ),
         }
-        Err(error) if error.outcome() == Outcome::NotDone => return Attempt::Retry(error.to_string()),
-        Err(error) => {
-            let cause = error.to_string();
-            return Attempt::Ended(vec![Err(ProposeError::Unknown { cause }); count]);
-        }
-    };
-    let none_done = none_done(&responses);
-    match responses.first() {
-        Some(ProposeResponse::NotLeader { leader: hint }) if none_done => {
-            Attempt::Retry(not_leader(leader, *hint))
-        }
-        Some(ProposeResponse::Stopped { cause }) if none_done => Attempt::Retry(cause.clone()),
-        _ => Attempt::Ended(
-            responses
-                .into_iter()
-                .map(|response| outcome(leader, response))
-                .collect(),
-        ),
     }
-}
-
-/// Whether no proposal has reached a leader, so that all are sent again.
-pub fn none_done(responses: &[ProposeResponse]) -> bool {
-    let mut responses = responses.iter();
-    responses.all(|response| {
-        matches!(
-            response,
-            ProposeResponse::NotLeader { .. } | ProposeResponse::Stopped { .. }
-        )
-    })
 }
 
 fn outcome(leader: NodeId, response: ProposeResponse) -> ProposeResult {

@@ -53,29 +53,7 @@ impl RaftConfig {
     /// [`StartError::InvalidTiming`] or [`StartError::InvalidPeers`], with a remedy.
     pub fn validate(&self) -> Result<(), StartError> {
         Timing::of(self)?;
-        self.voters().map(drop)
-    }
-
-    /// Ids from `node_id` and `peers`, without duplicates.
-    #[doc(hidden)]
-    pub fn voters(&self) -> Result<BTreeSet<NodeId>, StartError> {
-        let others: BTreeSet<NodeId> = self.peers.iter().copied().collect();
-        if others.len() != self.peers.len() {
-            return Err(StartError::InvalidPeers {
-                reason: "a peer is listed twice; list each node id once".into(),
-            });
-        }
-        let mut voters = others;
-        voters.insert(self.node_id);
-        if voters.len() > MAX_VOTERS {
-            return Err(StartError::InvalidPeers {
-                reason: format!(
-                    "{} voters; use at most {MAX_VOTERS} and add the rest as learners",
-                    voters.len()
-                ),
-            });
-        }
-        Ok(voters)
+        voters(self).map(drop)
     }
 }
 
@@ -167,10 +145,28 @@ impl Timing {
     }
 }
 
-/// Number of heartbeats that are left out after each one that a learner has answered, in a group of `members`. No lease
-/// and no election depends on a learner, and many of them would keep the leader busy.
-pub const fn skipped_heartbeats(members: usize) -> u32 {
-    if members < 10 { 1 } else { 2 }
+/// Ids from `node_id` and `peers`.
+///
+/// # Errors
+/// An id is listed twice, or there are too many.
+pub fn voters(config: &RaftConfig) -> Result<BTreeSet<NodeId>, StartError> {
+    let others: BTreeSet<NodeId> = config.peers.iter().copied().collect();
+    if others.len() != config.peers.len() {
+        return Err(StartError::InvalidPeers {
+            reason: "a peer is listed twice; list each node id once".into(),
+        });
+    }
+    let mut voters = others;
+    voters.insert(config.node_id);
+    if voters.len() > MAX_VOTERS {
+        return Err(StartError::InvalidPeers {
+            reason: format!(
+                "{} voters; use at most {MAX_VOTERS} and add the rest as learners",
+                voters.len()
+            ),
+        });
+    }
+    Ok(voters)
 }
 
 #[cfg(test)]
@@ -229,7 +225,7 @@ mod tests {
     fn a_peer_listed_twice_is_refused_and_oneself_is_tolerated() {
         let mut listed = config(150..300, 50);
         listed.peers = vec![1, 2, 3];
-        assert_eq!(listed.voters().unwrap(), BTreeSet::from([1, 2, 3]));
+        assert_eq!(voters(&listed).unwrap(), BTreeSet::from([1, 2, 3]));
         listed.peers = vec![2, 2];
         assert_eq!(listed.validate().unwrap_err().code(), "invalid-peers");
     }

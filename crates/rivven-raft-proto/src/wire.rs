@@ -184,6 +184,14 @@ pub enum ProposeResponse {
     },
 }
 
+impl ProposeResponse {
+    /// Whether no proposal has reached a leader, so that all are sent again.
+    pub fn none_done(responses: &[Self]) -> bool {
+        let mut responses = responses.iter();
+        responses.all(|response| matches!(response, Self::NotLeader { .. } | Self::Stopped { .. }))
+    }
+}
+
 impl From<Down> for ProposeResponse {
     fn from(down: Down) -> Self {
         match down {

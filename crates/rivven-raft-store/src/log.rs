@@ -293,7 +293,7 @@ where
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<C>) -> Result<(), io::Error> {
-        if rivven_types::is_planted("forgotten-vote") {
+        if rivven_types::internal::is_planted("forgotten-vote") {
             return Ok(());
         }
         let bytes = record::sealed(Record::Vote, |out| K::encode_vote(vote, out));
@@ -345,7 +345,9 @@ where
     async fn truncate_after(&mut self, last_log_id: Option<LogIdOf<C>>) -> Result<(), io::Error> {
         let keep = last_log_id.as_ref().map(|id| id.index);
         let permit = self.reserve(0).await?;
-        if !rivven_types::is_planted("kept-suffix") && self.shared.state().cache.truncate_after(last_log_id) {
+        if !rivven_types::internal::is_planted("kept-suffix")
+            && self.shared.state().cache.truncate_after(last_log_id)
+        {
             permit.submit(Change::Truncate { keep }, Completion::None);
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::{
 };
 
 use rivven_disk::SimulatedFiles;
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 use tokio::sync::watch;
 
 /// Simulated disk with the files of one log. Clones share the disk.

@@ -9,7 +9,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::RaftNode;
 
-pub use crate::node::membership::contacts::ask_in_turn;
+pub use crate::{core::network::heartbeat::skipped_heartbeats, node::membership::contacts::ask_in_turn};
 
 /// Parts of a [`RaftNode`] that only `rivven-cluster` uses.
 pub trait ClusterHooks {

@@ -46,8 +46,6 @@ pub use offline::{
     BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MemberEntry, OfflineError, RecoveryPlan,
     RestoreAs, check_dir, plan_recovery, recover, restore_backup, verify_backup, verify_log,
 };
-#[doc(hidden)]
-pub use rivven_raft_proto::config::skipped_heartbeats;
 pub use snapshots::rate::MIN_SNAPSHOT_RATE;
 pub use status::{Leadership, NoLeader, RaftStatus, RaftWatch, Role, StatusChange, StatusUpdate};
 

@@ -60,11 +60,11 @@ pub use rng::Chance;
 pub use trace::Trace;
 pub use world::World;
 
-#[doc(hidden)]
-pub use process::entropy::{fill, take_over};
-
-/// Model of machines and faults, for the simulation of consensus in this repository. It may change in any release.
+/// Model of machines and faults, and the seeded entropy, for the macros and simulations of this repository. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::model::{Boot, Computer, Site, System, inflict};
+    pub use crate::{
+        model::{Boot, Computer, Site, System, inflict},
+        process::entropy::{fill, take_over},
+    };
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 /// Generator of random numbers. Equal seeds give equal numbers.
 #[derive(Clone, Debug)]

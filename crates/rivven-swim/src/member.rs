@@ -5,7 +5,7 @@ mod addr;
 use alloc::vec::Vec;
 use core::{net::SocketAddr, time::Duration};
 
-use rivven_types::{BootEpoch, InstanceId, NodeId, SplitMix64};
+use rivven_types::{BootEpoch, InstanceId, NodeId, internal::SplitMix64};
 use serde::{Deserialize, Serialize};
 
 use self::addr::CompactAddr;

@@ -3,7 +3,7 @@
 
 use alloc::{boxed::Box, vec::Vec};
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 use serde::{Deserialize, Serialize};
 
 /// Upper limit for the metadata of a member, in bytes.

@@ -1,6 +1,6 @@
 //! Deterministic random number generator with an explicit seed.
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 /// Generator of random numbers. Good enough to distribute probes and gossip, not for secrets.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@
 //! buckets.
 
 use alloc::{boxed::Box, vec, vec::Vec};
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use rivven_types::NodeId;
 

@@ -12,7 +12,7 @@ mod check;
 mod company_tests;
 pub(crate) mod credentials;
 mod error;
-mod expiry;
+pub(crate) mod expiry;
 mod explain;
 mod files;
 pub(crate) mod holder;
@@ -52,8 +52,6 @@ use files::{Files, private_key};
 pub use api_secret::{ApiSecret, ApiSecretHash};
 pub use authority::CertificateAuthority;
 pub use error::{BadNodes, IdentityError, clock_says};
-#[doc(hidden)]
-pub use expiry::AuthorityRecord;
 pub use files::{CA_FILE, CA_KEY_FILE, CERT_FILE, GOSSIP_KEY_FILE, KEY_FILE, read_key};
 pub use issued::IssuedIdentity;
 pub use layout::{
@@ -313,13 +311,6 @@ impl NodeIdentity {
     #[must_use]
     pub fn record(&self) -> Option<CertificateRecord> {
         record_of(&self.0.name.subject, self.0.chain.first()?)
-    }
-
-    /// Role and keys that the certificate gives its holder; `None` for a member.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn access(&self) -> Option<Access> {
-        holder::access_of(&self.0.name.subject, self.0.chain.first()?)
     }
 
     /// Whether the certificate has expired.

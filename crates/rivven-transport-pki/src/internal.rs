@@ -5,6 +5,7 @@ pub use crate::{
     identity::{
         authority::sections,
         credentials::TlsCredentials,
+        expiry::{AuthorityRecord, IdentityDetails},
         holder::{principal_of, record_of},
         request::make,
         unchecked::unchecked,

@@ -12,10 +12,10 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use rivven_crypto::random_bytes;
 use rivven_transport_rpc::{
-    CallCtx, CallError, Caller, Class, Method, Rejection, Router, TaskGroup, Transport,
+    CallCtx, CallError, Caller, Class, Method, Rejection, Router, TaskGroup, Transport, internal::failures,
 };
 use rivven_transport_seal::datagram::GossipKey;
-use rivven_types::{Backoff, NodeId};
+use rivven_types::{NodeId, internal::Backoff};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
@@ -365,7 +365,7 @@ impl Renewer {
                         TaskGroup::current().blocking(move || identity.install(&answer.certificate));
                     let stopped = |_| RenewError::NoIssuer {
                         node,
-                        source: CallError::shut_down(),
+                        source: failures::shut_down(),
                     };
                     return Ok(installed.await.map_err(stopped)??);
                 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod check;
 pub(crate) mod deadline;
+pub mod failures;
 pub(crate) mod limits;
 pub(crate) mod long_polls;
 pub(crate) mod trace;
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use self::deadline::after;
-use crate::{PeerIdentity, TraceContext, identity::Role, limits::MAX_REJECTION_TEXT};
+use crate::{PeerIdentity, TraceContext, identity::Role};
 
 /// Deadline and trace context of a call.
 #[derive(Clone, Copy, Debug)]
@@ -119,26 +120,6 @@ impl Rejection {
     /// outcome [`Outcome::Unknown`], whereas other rejections tell it that the call can be repeated.
     pub fn maybe_executed(cause: impl std::fmt::Display) -> Self {
         Self::new(MAYBE_EXECUTED, cause.to_string())
-    }
-
-    /// Rejection of calls during a shutdown.
-    #[doc(hidden)]
-    pub fn shutting_down() -> Self {
-        Self::new("shutting-down", "this node is shutting down; call another one")
-    }
-
-    /// Encodes the rejection, with both texts cut to [`MAX_REJECTION_TEXT`] bytes. `None` if encoding fails,
-    /// which no text can cause.
-    #[doc(hidden)]
-    pub fn encode(mut self) -> Option<Bytes> {
-        for text in [&mut self.code, &mut self.message] {
-            let mut end = MAX_REJECTION_TEXT.min(text.len());
-            while !text.is_char_boundary(end) {
-                end -= 1;
-            }
-            text.truncate(end);
-        }
-        Some(postcard::to_allocvec(&self).ok()?.into())
     }
 
     /// Whether the handler has acted.
@@ -252,22 +233,6 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Error after the shutdown of this node.
-    #[doc(hidden)]
-    pub fn shut_down() -> Self {
-        Self::NotSent {
-            cause: "this node is shut down".into(),
-        }
-    }
-
-    /// Error for a deadline that passed before any byte of the request was written.
-    #[doc(hidden)]
-    pub fn unsent_in_time() -> Self {
-        Self::NotSent {
-            cause: "its deadline passed before it could leave this node".into(),
-        }
-    }
-
     /// Whether the peer may have acted on the call.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
@@ -308,17 +273,18 @@ impl CallError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::MAX_REJECTION_TEXT;
 
     #[test]
     fn long_texts_are_truncated_between_two_characters() {
         let long = Rejection::new("c".repeat(5_000), "ä".repeat(5_000));
-        let cut: Rejection = postcard::from_bytes(&long.encode().unwrap()).unwrap();
+        let cut: Rejection = postcard::from_bytes(&failures::encode(long).unwrap()).unwrap();
         assert_eq!(
             (cut.code.len(), cut.message.len()),
             (MAX_REJECTION_TEXT, MAX_REJECTION_TEXT)
         );
         let odd = Rejection::new("code", format!("a{}", "ä".repeat(5_000)));
-        let cut: Rejection = postcard::from_bytes(&odd.encode().unwrap()).unwrap();
+        let cut: Rejection = postcard::from_bytes(&failures::encode(odd).unwrap()).unwrap();
         assert_eq!(
             (cut.code.as_str(), cut.message.len()),
             ("code", MAX_REJECTION_TEXT - 1)

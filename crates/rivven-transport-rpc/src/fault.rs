@@ -19,7 +19,7 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, Either, join_all, select},
 };
-use rivven_types::{NodeId, PeerAddr, SplitMix64};
+use rivven_types::{NodeId, PeerAddr, internal::SplitMix64};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{

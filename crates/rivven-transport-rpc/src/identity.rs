@@ -1,6 +1,6 @@
 //! Senders of requests: subject, role and permissions, and the certificates that are revoked.
 
-mod access;
+pub(crate) mod access;
 mod key_grants;
 mod principal;
 mod revocation;

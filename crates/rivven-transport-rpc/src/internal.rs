@@ -3,18 +3,20 @@
 pub use crate::{
     call::{
         deadline::after,
+        failures,
         limits::{CallLimits, Waiting},
     },
+    identity::access::InCertificate,
     limits::{
         IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING, RESERVED_IN_FLIGHT, keyed::KeyedLimits,
     },
     method::max_frame,
     metrics::{
         CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics,
-        events::{Connected, Dialler, handshake_failed, refused},
+        events::{Dialler, refused},
     },
     mutex::lock,
-    network::tls::AcceptTls,
+    network::{TransportParts, tls::AcceptTls},
     router::{Dispatch, NOT_ALLOWED},
     stream::{
         frame::Frame,

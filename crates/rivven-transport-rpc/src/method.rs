@@ -2,7 +2,7 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{Rejection, identity::Roles};
+use crate::identity::Roles;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_transport::method";
@@ -206,14 +206,5 @@ impl MethodSpec {
             after_expiry: M::AFTER_EXPIRY,
             strangers: M::WITHOUT_CERTIFICATE,
         }
-    }
-
-    /// Rejection of a request of `len` bytes, if that is too long.
-    #[doc(hidden)]
-    pub fn refuse_len(&self, len: usize) -> Option<Rejection> {
-        (len > self.max_request).then(|| {
-            let text = format!("{}: {len} bytes, the limit is {}", self.name, self.max_request);
-            Rejection::new("request-too-large", text)
-        })
     }
 }

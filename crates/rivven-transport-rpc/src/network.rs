@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::{
     CallCtx, CallError, Class, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
     PeerIdentity, PeerVerdict, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
-    call::long_polls::LongPolls,
+    call::{failures, long_polls::LongPolls},
     identity::{PresentedCertificate, Revocations},
     metrics::{CallMetrics, CallSide},
     mutex::lock,
@@ -258,26 +258,6 @@ impl Transport {
         Ok(response)
     }
 
-    /// Common times for the periodic checks of the node that uses this transport.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn ticks(&self) -> Ticks {
-        self.ticks
-    }
-
-    /// Network behind this handle.
-    #[doc(hidden)]
-    pub fn network(&self) -> &dyn Network {
-        &*self.network
-    }
-
-    /// Time at which `node` last answered a call of the class `Control`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn last_answer(&self, node: NodeId) -> Option<Instant> {
-        lock(&self.answers).get(&node).copied()
-    }
-
     /// Limits of concurrent transfers.
     pub(crate) fn transfer_permits(&self) -> &TransferPermits {
         &self.transfer_permits
@@ -349,7 +329,7 @@ impl Transport {
         body: Vec<u8>,
         ctx: CallCtx,
     ) -> Result<Bytes, CallError> {
-        if let Some(Rejection { message: cause, .. }) = spec.refuse_len(body.len()) {
+        if let Some(Rejection { message: cause, .. }) = failures::refuse_len(&spec, body.len()) {
             return Err(CallError::NotSent { cause });
         }
         let ctx = CallCtx {
@@ -484,5 +464,31 @@ impl Transport {
     /// See [`Network::shutdown`].
     pub async fn shutdown(&self, grace: Duration) {
         self.network.shutdown(grace).await;
+    }
+}
+
+/// Parts of a [`Transport`] that only the crates of this workspace use.
+pub trait TransportParts {
+    /// Common times for the periodic checks of the node that uses this transport.
+    fn ticks(&self) -> Ticks;
+
+    /// Network behind this handle.
+    fn network(&self) -> &dyn Network;
+
+    /// Time at which `node` last answered a call of the class `Control`.
+    fn last_answer(&self, node: NodeId) -> Option<Instant>;
+}
+
+impl TransportParts for Transport {
+    fn ticks(&self) -> Ticks {
+        self.ticks
+    }
+
+    fn network(&self) -> &dyn Network {
+        &*self.network
+    }
+
+    fn last_answer(&self, node: NodeId) -> Option<Instant> {
+        lock(&self.answers).get(&node).copied()
     }
 }

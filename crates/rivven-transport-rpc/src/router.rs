@@ -24,7 +24,7 @@ use self::{claim::Claims, refused::RefusalObserver};
 use crate::{
     CallError, Caller, Class, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection, Transfer,
     TransferPipe,
-    call::{check::CallerCheck, encode_answer},
+    call::{check::CallerCheck, encode_answer, failures},
     identity::Role,
     method::is_taken,
     metrics::{CallInProgress, CallMetrics, CallSide},
@@ -249,7 +249,7 @@ impl Dispatch for Router {
             let text = "the caller's certificate has expired; renew it, nothing else is answered until then";
             return Some(Rejection::new("certificate-expired", text));
         }
-        spec.refuse_len(len)
+        failures::refuse_len(&spec, len)
     }
 
     fn report_refusal(&self, who: Option<&str>, from: Option<SocketAddr>, method: Option<&str>, code: &str) {

@@ -10,6 +10,12 @@ mod quic;
 #[cfg(test)]
 mod tests;
 
+/// Parts for the crates of `rivven-cluster`. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use rivven_transport_pki::internal::{AuthorityRecord, IdentityDetails};
+}
+
 pub use quic::{
     BindError, QuicKeys, QuicKeysError, QuicTransport, QuicTransportBuilder, TlsClient, UdpBuffers,
 };

@@ -14,15 +14,15 @@ mod random;
 mod scope;
 
 pub use addr::{ParsePeerAddrError, PeerAddr};
-#[doc(hidden)]
-pub use backoff::Backoff;
 pub use id::{BootEpoch, ClusterId, InstanceId, NodeId, ParseIdError};
 pub use metric::{Metric, MetricKind};
-#[doc(hidden)]
-pub use planted::is_planted;
-#[doc(hidden)]
-pub use random::SplitMix64;
 pub use scope::AddrScope;
+
+/// Parts for the other crates of this workspace. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{backoff::Backoff, planted::is_planted, random::SplitMix64};
+}
 
 /// Version that a node reports: that of these crates, with the commit if cargo has fetched them from git, as in
 /// `0.1.3+5f2c81d`. The variable `RIVVEN_VERSION` replaces it when they are compiled.

@@ -1,6 +1,6 @@
 //! State of a running scenario: the cluster, seeded random numbers, and the collected measurements.
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 use std::{
     path::{Path, PathBuf},
     sync::Arc,

@@ -1,6 +1,6 @@
 //! Mutation of valid input: flips bits, and overwrites, inserts, removes, truncates and splices bytes.
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 /// Maximum length of an input, in bytes: longer than every datagram.
 const MAX_LEN: usize = 4_096;

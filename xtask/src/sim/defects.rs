@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::{NOT_OVER, Sweep};
 use crate::program;
 
-/// Defects, and the scenario that finds them soonest. The code calls `rivven_types::is_planted` with their names.
+/// Defects, and the scenario that finds them soonest. The code calls `rivven_types::internal::is_planted` with their names.
 const DEFECTS: &[(&str, &str)] = &[
     // The lease of a partition leader never expires.
     ("endless-lease", "cluster"),

@@ -2,7 +2,10 @@
 //!
 //! The key with the lowest creation revision is first. Guards and the HTTP API share the queues through this type.
 
-use rivven_kv::{KeyRange, KvEntry, Predecessor, PredecessorQuery};
+use rivven_kv::{
+    KeyRange, KvEntry,
+    internal::{Predecessor, PredecessorQuery},
+};
 use rivven_raft_proto::Consistency;
 
 use super::{

@@ -145,7 +145,7 @@ mod tests {
         let ended = WriteError::Refused(Refusal::new("lease-not-found", "it has ended"));
         let node: Arc<dyn KvNode> = Arc::new(Failing(Mutex::new(vec![ended, unknown(), unknown()])));
         let timeout = Duration::from_secs(10);
-        let kv = Kv::new(Arc::downgrade(&node), &Guards::default(), timeout);
+        let kv = Guards::default().kv(Arc::downgrade(&node), timeout);
         assert_eq!(kv.keep_alive(LeaseId(1)).await.code(), "lease-not-found");
         let began = Instant::now();
         assert_eq!(kv.keep_alive(LeaseId(1)).await.code(), "unknown-outcome");

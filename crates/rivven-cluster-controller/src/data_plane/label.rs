@@ -121,7 +121,7 @@ impl Store {
         };
         match &self.found {
             // Nothing can be mixed.
-            _ if positions.is_empty() || rivven_types::is_planted("any-store") => return None,
+            _ if positions.is_empty() || rivven_types::internal::is_planted("any-store") => return None,
             Some(found) if !found.data_directories.iter().any(is_known) => {
                 let dir = self.dir.join(FILE);
                 let refusal = self.refusal(format_args!("belongs to {found}"));

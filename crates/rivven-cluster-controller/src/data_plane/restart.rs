@@ -199,7 +199,7 @@ impl Restart {
         };
         // A plane that names no storage and no extent may keep its data in memory, and expects to lead without it.
         let is_tracked = self.positions.is_some() && (self.store.is_some() || holdings.has_extents());
-        let is_tracked = is_tracked && !rivven_types::is_planted("missing-as-empty");
+        let is_tracked = is_tracked && !rivven_types::internal::is_planted("missing-as-empty");
         holdings.settle(|key| in_sync_under(map, key, self.me));
         let held = held(map, self.me.node).filter(|_| is_tracked && registered.is_some());
         let has_changed = holdings.start(found, held);

@@ -144,7 +144,7 @@ impl Lead {
     pub fn check(&self) -> Result<Fence, Lapsed> {
         let lead = &*self.0;
         if lead.flags.released_epoch.load(Ordering::Acquire) >= lead.epoch.0
-            && !rivven_types::is_planted("acts-after-release")
+            && !rivven_types::internal::is_planted("acts-after-release")
         {
             return Err(Lapsed::Released);
         }
@@ -175,7 +175,7 @@ impl Lead {
     pub fn acknowledge(&self, have: &[Start]) -> Result<Fence, Lapsed> {
         self.check()?;
         let lacks = |start: &Start| *start != self.me() && !have.contains(start);
-        if self.in_sync().iter().any(lacks) && !rivven_types::is_planted("early-acknowledgement") {
+        if self.in_sync().iter().any(lacks) && !rivven_types::internal::is_planted("early-acknowledgement") {
             return Err(Lapsed::NotReplicated);
         }
         let (topic, partition) = self.0.replica.key();
@@ -183,7 +183,10 @@ impl Lead {
             let map = state.map();
             let needed = map.topic_of(topic)?.effective().min_in_sync();
             let found = map.partition_of(topic, partition)?;
-            Some(found.in_sync_starts().count() >= needed || rivven_types::is_planted("below-minimum"))
+            Some(
+                found.in_sync_starts().count() >= needed
+                    || rivven_types::internal::is_planted("below-minimum"),
+            )
         });
         match enough {
             Some(true) => self.check(),
@@ -224,7 +227,7 @@ impl Lead {
             let more = pending.into_iter().filter(|start| !starts.contains(start));
             let more: Vec<Start> = more.collect();
             starts.extend(more);
-            if rivven_types::is_planted("forgotten-replica") {
+            if rivven_types::internal::is_planted("forgotten-replica") {
                 starts.truncate(2);
             }
             starts

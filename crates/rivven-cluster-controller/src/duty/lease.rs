@@ -97,9 +97,9 @@ impl Lease {
         let found = granted.map.partition_of(topic, partition);
         let leads = found
             .is_some_and(|found| found.leader_epoch() == epoch && found.leader_start() == Some(me))
-            || rivven_types::is_planted("ignored-successor");
+            || rivven_types::internal::is_planted("ignored-successor");
         match leads {
-            true if Instant::now() < granted.until || rivven_types::is_planted("endless-lease") => {
+            true if Instant::now() < granted.until || rivven_types::internal::is_planted("endless-lease") => {
                 Ok(granted.until)
             }
             // The map that was read is newer than the leadership, and names another leader or none.

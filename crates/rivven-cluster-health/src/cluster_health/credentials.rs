@@ -4,7 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster_runtime::{HealthState, ProblemKind};
-use rivven_transport::identity::{AuthorityRecord, CertificateRecord, Subject};
+use rivven_transport::{
+    identity::{CertificateRecord, Subject},
+    internal::AuthorityRecord,
+};
 use rivven_types::NodeId;
 
 use super::{

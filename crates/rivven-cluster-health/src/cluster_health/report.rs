@@ -12,10 +12,14 @@ use rivven_cluster_config::{
     validate::CheckedConfig,
 };
 use rivven_cluster_peers::{condition::Condition, report::PeerSummary};
-use rivven_cluster_runtime::{Members, context::Context, founding::Sides};
+use rivven_cluster_runtime::{context::Context, founding::Sides};
 use rivven_partition::PartitionState;
 use rivven_raft::{Outcomes, RaftNode, RaftStatus};
-use rivven_transport::{Rejection, Router, identity::AuthorityRecord, methods};
+use rivven_transport::{
+    Rejection, Router,
+    internal::{AuthorityRecord, IdentityDetails as _},
+    methods,
+};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -246,7 +250,7 @@ impl Reporter {
             raft.suspended = Some("its data directory is an old copy".to_owned());
         }
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
-        let members = Members::new(context.swim.clone()).list().into_iter();
+        let members = context.members().list().into_iter();
         let condition = monitor.peers.condition();
         NodeReport {
             version: rivven_types::VERSION.to_owned(),

@@ -13,7 +13,8 @@ use futures_util::future::join_all;
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_cluster_peers::contacts::Clock;
 use rivven_transport::{
-    CallCtx, CallError, Rejection, Router, TaskGroup, Transport, UdpBuffers, identity::AuthorityRecord,
+    CallCtx, CallError, Rejection, Router, TaskGroup, Transport, UdpBuffers,
+    internal::{AuthorityRecord, IdentityDetails as _},
     methods,
 };
 use rivven_transport_rpc::internal::unix_ms;

@@ -33,17 +33,19 @@ impl fmt::Debug for ClusterWatch {
     }
 }
 
-impl ClusterWatch {
-    #[doc(hidden)]
-    pub fn new(monitor: &Arc<Monitor>) -> Self {
-        Self {
-            monitor: Arc::downgrade(monitor),
-            stage: monitor.context.stage.clone(),
+impl Monitor {
+    /// Watch of the status of this node.
+    pub fn cluster_watch(self: &Arc<Self>) -> ClusterWatch {
+        ClusterWatch {
+            monitor: Arc::downgrade(self),
+            stage: self.context.stage.clone(),
             raft: None,
             last: None,
         }
     }
+}
 
+impl ClusterWatch {
     /// Returns the current status at the first call, then waits for one that differs from the last. Returns `None`
     /// after the status of the stopped node.
     ///

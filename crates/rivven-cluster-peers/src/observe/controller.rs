@@ -6,7 +6,7 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_runtime::context::Context;
 use rivven_cluster_state::published::Published;
 use rivven_partition::NodeStatus;
-use rivven_raft::{Leadership, RaftWatch, Role, skipped_heartbeats};
+use rivven_raft::{Leadership, RaftWatch, Role, internal::skipped_heartbeats};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};
 

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::RaftNode;
+use rivven_transport_rpc::internal::TransportParts as _;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_types::{NodeId, SplitMix64};
+use rivven_types::{NodeId, internal::SplitMix64};
 use tokio::time::Instant;
 
 use super::{Check, FailureDetector, Finding, PINGS, ProbeResult, Reach, Tally, Timing};

@@ -7,7 +7,7 @@ use rivven_partition::NodeStatus;
 use rivven_raft::{
     JoinAs, JoinRequest, MemberError, MemberRefusal, RaftNode, ask_to_join, internal::ask_in_turn,
 };
-use rivven_types::{Backoff, NodeId};
+use rivven_types::{NodeId, internal::Backoff};
 use tokio::time::sleep;
 
 use crate::{

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::join_all;
 use rivven_transport::{CallCtx, CallError, PeerIdentity, Transport};
 use rivven_transport_rpc::internal::lock;
-use rivven_types::{Backoff, NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::Backoff};
 use tokio::{
     sync::SetOnce,
     time::{Instant, sleep, timeout},

@@ -11,7 +11,7 @@ use std::{
 
 use rivven_cluster_config::settings::Rule;
 use rivven_transport::{LocalIdentity, PeerIdentity};
-use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr, SplitMix64};
+use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr, internal::SplitMix64};
 use tokio::time::Instant;
 
 use super::{

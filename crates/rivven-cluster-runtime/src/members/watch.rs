@@ -12,7 +12,8 @@ use rivven_cluster_state::published::Published;
 use rivven_raft::{RaftNode, internal::ClusterHooks as _};
 use rivven_swim::{MemberEvent, MemberState, MemberView};
 use rivven_transport::{LocalIdentity, PeerStatus, Transport};
-use rivven_types::{Backoff, InstanceId, NodeId, PeerAddr};
+use rivven_transport_rpc::internal::TransportParts as _;
+use rivven_types::{InstanceId, NodeId, PeerAddr, internal::Backoff};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 
 use super::{MAX_CALLING_MEMBERS, ring_meta::RingMeta};

@@ -24,7 +24,7 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 impl RaftHandle {
     /// Handle to the keys, which does not keep the node alive.
     pub fn kv(self: &Arc<Self>, guards: &Guards) -> Kv {
-        Kv::new(Arc::<Self>::downgrade(self), guards, DEFAULT_TIMEOUT)
+        guards.kv(Arc::<Self>::downgrade(self), DEFAULT_TIMEOUT)
     }
 }
 

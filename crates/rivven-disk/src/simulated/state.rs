@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::guard::Guard;
 use crate::{Pages, unreadable::UNREADABLE};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rivven_cluster::TopicId;
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use crate::{
     assign::{Share, Topics, assign},

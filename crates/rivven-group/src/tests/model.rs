@@ -8,7 +8,7 @@ mod workers;
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster::{KvStore, KvTxn, TopicId};
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 
 use self::{coordinators::Run, workers::Process};

@@ -2,7 +2,7 @@
 
 use std::{io, ops::Range};
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::operation::{Operation, below};
 use crate::{Batch, Retention, StoredLog};

@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 use bytes::BytesMut;
 use rivven_cluster::{LeaderEpoch, TopicId};
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use crate::{
     Batch, LogStore, MAX_RECORD_BYTES, Retention, StoredLog,

@@ -24,7 +24,7 @@ impl Node {
 
     /// Determines the time of the cluster. Returns the time by which records expire, if a majority has told theirs.
     pub(super) async fn read_clocks(&self) -> Option<u64> {
-        if rivven_types::is_planted("own-clock") {
+        if rivven_types::internal::is_planted("own-clock") {
             return Some(unix_ms());
         }
         let agreed = self.cluster.agreed_time_ms().await;

@@ -201,7 +201,7 @@ impl Node {
             .replicas
             .store
             .dir()
-            .filter(|_| limit > 0 && !rivven_types::is_planted("nothing-set-aside"))
+            .filter(|_| limit > 0 && !rivven_types::internal::is_planted("nothing-set-aside"))
         else {
             tracing::warn!(
                 topic = name,

@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use bytes::BytesMut;
 use rivven_cluster::{LeaderEpoch, PartitionEpoch, Start};
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 
 use super::{

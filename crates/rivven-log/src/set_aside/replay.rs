@@ -2,7 +2,7 @@
 
 use std::{io, ops::Range};
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use crate::{Batch, LogError, PartitionLog, Sequence};
 

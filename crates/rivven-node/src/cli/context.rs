@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, Subcommand};
 use rivven_cluster::{ClientConfig, PeerAddr};
-use rivven_transport::identity::{Access, KeyGrant, NodeIdentity, SanTemplate};
+use rivven_transport::{
+    identity::{Access, KeyGrant, NodeIdentity, SanTemplate},
+    internal::IdentityDetails as _,
+};
 use serde::Serialize;
 
 pub(crate) use self::file::{Context, Contexts};

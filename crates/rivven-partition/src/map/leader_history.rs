@@ -11,8 +11,7 @@ use crate::{TopicId, ids::PartitionKey};
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderHistory(History);
 
-/// Changes that matter for routing to some topics. For `rivven-cluster`; not covered by the promises of the public API.
-#[doc(hidden)]
+/// Changes that matter for routing to some topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaderChanges {

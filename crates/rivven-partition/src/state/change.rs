@@ -131,7 +131,7 @@ impl PartitionState {
         // already.
         let called_off = change.step == Step::Stay && cell.hand_over().is_some() && next == *cell;
         if next.leader() != was || called_off {
-            if !rivven_types::is_planted("lost-fence") {
+            if !rivven_types::internal::is_planted("lost-fence") {
                 next.leader_epoch = next.leader_epoch.next();
             }
             next.cleared = self.no_earlier_leader(cell, next.leader());

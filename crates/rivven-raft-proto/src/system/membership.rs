@@ -30,7 +30,7 @@ mod view;
 pub(crate) mod wire;
 
 pub(crate) use self::record::MemberRecord;
-pub use events::{MAX_MEMBERSHIP_EVENTS, MembershipEvent, MembershipEventKind};
+pub use events::{MAX_MEMBERSHIP_EVENTS, MembershipEvent, MembershipEventKind, Recorded};
 pub use plan::Next;
 pub use priority::{MAX_LAG, Preference};
 pub use quorum::QuorumState;

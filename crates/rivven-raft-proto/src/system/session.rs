@@ -200,7 +200,10 @@ impl Sessions {
         if tag.seq == 0 || window.highest.saturating_sub(tag.seq) >= SESSION_WINDOW {
             return Admission::Passed;
         }
-        if tag.seq > window.highest || !window.applied(tag.seq) || rivven_types::is_planted("applied-twice") {
+        if tag.seq > window.highest
+            || !window.applied(tag.seq)
+            || rivven_types::internal::is_planted("applied-twice")
+        {
             return Admission::New;
         }
         match self.replies.get((tag.session.0, tag.seq)) {

@@ -1,6 +1,6 @@
 //! Raft type configuration and codec for the tests, and helpers.
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 use std::{fmt, io, path::Path, pin::Pin};
 
 use openraft::{

@@ -10,7 +10,7 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use rivven_raft_proto::{
     InitializeError, RaftConfig, StartError,
-    config::Timing,
+    config::{Timing, voters},
     system::membership::{Policy, Replace},
 };
 use rivven_raft_store::{MemLogStore, NodeDir, SimulatedDisk, WriterMode};
@@ -126,7 +126,7 @@ impl Settings {
         async move {
             let timing = Timing::of(&self.config)?;
             let node_id = self.config.node_id;
-            let mut voters = self.config.voters()?;
+            let mut voters = voters(&self.config)?;
             if self.joining.is_some() {
                 voters.remove(&node_id);
             }

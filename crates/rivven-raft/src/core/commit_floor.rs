@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use rivven_transport_rpc::{CallCtx, Transport, methods};
-use rivven_types::{Backoff, NodeId};
+use rivven_types::{NodeId, internal::Backoff};
 use tokio::time::sleep;
 
 use crate::{core::CoreHandle, state::sender_check::SenderCheck, types::LogId, wire::WireLogId};

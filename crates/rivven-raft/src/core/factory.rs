@@ -12,7 +12,7 @@ use std::{
 use openraft::{Config, Raft, RaftLogReader, SnapshotPolicy, storage::RaftLogStorage};
 use rivven_raft_proto::{StartError, config::Timing, system::membership::Policy};
 use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
-use rivven_transport_rpc::Transport;
+use rivven_transport_rpc::{Transport, internal::TransportParts as _};
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
 

@@ -1,7 +1,7 @@
 //! Connection of the consensus core to its peers through the transport.
 
 mod append;
-mod heartbeat;
+pub(crate) mod heartbeat;
 mod link;
 mod overlap;
 mod pipeline;

@@ -8,7 +8,7 @@ use openraft::{
     raft::{AppendEntriesRequest, VoteRequest},
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
-use rivven_raft_proto::{RaftConfig, system::System};
+use rivven_raft_proto::{RaftConfig, config::voters, system::System};
 use rivven_raft_store::{MemLogStore, NodeDir, SimulatedDisk};
 use rivven_transport_rpc::{LinkProfile, Router, Transport};
 use rivven_types::{ClusterId, NodeId};
@@ -115,7 +115,7 @@ async fn a_commit_index_of_a_later_term_is_not_sent() {
     });
     let builder = RaftNode::builder(config(1, 2)).fabric(&fabric);
     let node = builder.state_machine(KvStore::new()).start().await.unwrap();
-    let voters = config(1, 2).voters().unwrap();
+    let voters = voters(&config(1, 2)).unwrap();
     let _follower = fabric.join((2, "test"), None, Some(&voters), router).unwrap();
     let inner = node.inner();
     let mut peers = PeerFactory {
@@ -143,7 +143,7 @@ async fn a_late_hand_over_does_not_end_the_lease_of_the_next_leader() {
     let fabric = Fabric::new();
     let builder = RaftNode::builder(config(1, 3)).fabric(&fabric);
     let node = builder.state_machine(KvStore::new()).start().await.unwrap();
-    let voters = config(1, 3).voters().unwrap();
+    let voters = voters(&config(1, 3)).unwrap();
     let [leader, target] = [2, 3].map(|id| {
         let joined = fabric.join((id, "test"), None, Some(&voters), Router::new());
         joined.unwrap()

@@ -6,7 +6,7 @@ mod watch_cost;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use rivven_raft_client::{Client, ProposeOptions, submit::submit_system};
+use rivven_raft_client::{Client, ProposeOptions, session::Submitter};
 use rivven_raft_proto::{Consistency, ProposeError, RIVVEN_FEATURE, RaftConfig, system::SystemCommand};
 use rivven_transport_rpc::{
     LocalIdentity, MemoryNetwork, Outcome, Router,
@@ -240,7 +240,10 @@ async fn the_role_in_the_certificate_decides_what_may_be_asked() {
         level: 1,
         checked: false,
     };
-    let asked = submit_system(&**client.inner(), &finalize, Duration::from_secs(1));
+    let submitter = Submitter::of_client(&client, Duration::from_secs(1));
+    let asked = submitter
+        .proposer()
+        .submit_system(&finalize, Duration::from_secs(1));
     let error = asked.await.unwrap_err();
     let ProposeError::Refused(refusal) = error else {
         panic!("{error}");

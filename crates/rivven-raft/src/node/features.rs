@@ -14,7 +14,7 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, join_all},
 };
-use rivven_raft_client::submit::{SYSTEM_DEADLINE, submit_system, unexpected};
+use rivven_raft_client::submit::{Proposer, unexpected};
 use rivven_raft_proto::{
     FinalizeError, StateMachine,
     system::{Levels, SystemCommand, SystemResponse},
@@ -22,7 +22,11 @@ use rivven_raft_proto::{
 use rivven_transport_rpc::CallCtx;
 use rivven_types::NodeId;
 
-use crate::{RaftNode, node::Inner, wire::SupportedLevels};
+use crate::{
+    RaftNode,
+    node::{Inner, sessions::SYSTEM_DEADLINE},
+    wire::SupportedLevels,
+};
 
 pub(crate) use self::auto::finalize_when_agreed;
 
@@ -138,7 +142,7 @@ impl Inner {
                 level,
                 checked: false,
             };
-            match submit_system(&**self, &command, SYSTEM_DEADLINE).await? {
+            match <dyn Proposer>::submit_system(&**self, &command, SYSTEM_DEADLINE).await? {
                 SystemResponse::Finalized { level } => Ok(level),
                 other => Err(unexpected(&other).into()),
             }

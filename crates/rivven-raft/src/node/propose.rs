@@ -5,10 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rivven_raft_client::{
     ProposeOptions,
-    submit::{
-        Attempt, Attempting, Proposal, ProposalLimits, Proposer, SUPERSEDED_GRACE, answered, propose,
-        propose_many,
-    },
+    submit::{Attempt, Attempting, Proposal, ProposalLimits, Proposer, SUPERSEDED_GRACE},
 };
 use rivven_raft_proto::{
     FinalizeError, ProposeError, StateMachine,
@@ -64,7 +61,7 @@ impl<S: StateMachine> RaftNode<S> {
         command: S::Command,
         options: ProposeOptions,
     ) -> Result<S::Response, ProposeError> {
-        propose::<S>(&**self.inner(), command, options).await
+        <dyn Proposer>::propose::<S>(&**self.inner(), command, options).await
     }
 
     /// Applies `commands` in order and returns the outcome of each, in the same order.
@@ -83,7 +80,7 @@ impl<S: StateMachine> RaftNode<S> {
         commands: impl IntoIterator<Item = S::Command>,
         within: Duration,
     ) -> Vec<Result<S::Response, ProposeError>> {
-        propose_many::<S>(&**self.inner(), commands, within).await
+        <dyn Proposer>::propose_many::<S>(&**self.inner(), commands, within).await
     }
 }
 
@@ -102,7 +99,7 @@ impl Proposer for Inner {
         async move {
             let count = proposals.len();
             if let Some(refused) = self.abandoned.refusal() {
-                return Ok(answered(self.node_id, count, Ok(vec![refused; count])));
+                return Ok(Attempt::answered(self.node_id, count, Ok(vec![refused; count])));
             }
             let Some(leader) = self.leader()? else {
                 let cause = self.no_quorum().unwrap_or_else(|| "no leader is known".into());
@@ -111,10 +108,10 @@ impl Proposer for Inner {
             let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
             let load = match self.admit_proposals((count, bytes), deadline).await {
                 Ok(load) => load,
-                Err(response) => return Ok(answered(leader, count, Ok(vec![response; count]))),
+                Err(response) => return Ok(Attempt::answered(leader, count, Ok(vec![response; count]))),
             };
             let responses = self.propose_at(leader, proposals, deadline).await;
-            Ok(match answered(leader, count, responses) {
+            Ok(match Attempt::answered(leader, count, responses) {
                 Attempt::Retry(cause) => {
                     if let Some(load) = load {
                         load.refund();

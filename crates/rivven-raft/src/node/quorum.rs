@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::{CallCtx, CallError};
+use rivven_transport_rpc::{CallCtx, CallError, internal::TransportParts as _};
 use tokio::time::Instant;
 
 use crate::{

@@ -10,7 +10,8 @@ use openraft::{
 };
 use rivven_raft_client::submit::RETRY_INTERVAL;
 use rivven_raft_proto::{Consistency, Read, ReadError, StateMachine, error::not_leader};
-use rivven_types::{Backoff, NodeId};
+use rivven_transport_rpc::internal::TransportParts as _;
+use rivven_types::{NodeId, internal::Backoff};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -107,7 +108,7 @@ impl Inner {
         F: Future<Output = Result<u64, ReadIndexFailure>> + Send + 'a,
     {
         async move {
-            if rivven_types::is_planted("stale-read") {
+            if rivven_types::internal::is_planted("stale-read") {
                 return Ok(());
             }
             let deadline = Instant::now() + within;

@@ -5,12 +5,15 @@ use std::time::Duration;
 use rivven_raft_client::{
     Session,
     session::Submitter,
-    submit::{Attempting, Proposal, ProposalLimits, Proposer, SYSTEM_DEADLINE},
+    submit::{Attempting, Proposal, ProposalLimits, Proposer},
 };
 use rivven_raft_proto::{Digest, ProposeError, SessionId, StateMachine, command::Sender};
 use tokio::time::Instant;
 
 use super::{Owner, RaftNode};
+
+/// Time limit of a node for opening, renewing and closing a session, and for finalising a feature level.
+pub(super) const SYSTEM_DEADLINE: Duration = Duration::from_secs(5);
 
 impl<S: StateMachine> RaftNode<S> {
     /// Opens a session that expires when it was not used for `ttl` of log time. `ttl` must be from

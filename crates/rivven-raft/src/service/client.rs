@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use rivven_raft_client::submit::{Proposal, Proposer, none_done};
+use rivven_raft_client::submit::{Proposal, Proposer};
 use rivven_raft_proto::{
     Consistency, ReadError,
     command::{
@@ -100,7 +100,7 @@ pub(super) async fn propose_many(
         .into_iter()
         .filter_map(|refused| refused.or_else(|| responses.next()));
     let all: Vec<_> = all.collect();
-    if let Some(load) = load.filter(|_| none_done(&all)) {
+    if let Some(load) = load.filter(|_| ProposeResponse::none_done(&all)) {
         load.refund();
     }
     if let Some(unanswered) = unanswered {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_types::Backoff;
+use rivven_types::internal::Backoff;
 use tokio::time::Instant;
 
 /// First delay before a snapshot is retried for lack of disk space. Doubles with each failure.

@@ -7,7 +7,7 @@ use openraft::{
     EntryPayload,
     storage::{ApplyResponder, EntryResponder},
 };
-use rivven_kv::Defragmenter;
+use rivven_kv::internal::Defragmenter;
 use rivven_raft_proto::{
     ApplyCtx, StateMachine,
     command::{

@@ -7,7 +7,7 @@ use std::{
 
 use metrics::{counter, gauge};
 use rivven_raft_proto::system::membership::{
-    MAX_MEMBERSHIP_EVENTS, MemberCommand, MembershipEvent, MembershipEventKind,
+    MAX_MEMBERSHIP_EVENTS, MemberCommand, MembershipEvent, MembershipEventKind, Recorded as _,
 };
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
@@ -30,7 +30,7 @@ impl Journal {
     fn add(&self, index: u64, node: NodeId, change: MembershipEventKind) {
         count_change(&change);
         let mut events = lock(&self.0);
-        events.push_back(MembershipEvent::new(index, node, change));
+        events.push_back(change.at(index, node));
         if events.len() > MAX_MEMBERSHIP_EVENTS {
             events.pop_front();
         }

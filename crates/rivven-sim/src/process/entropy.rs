@@ -7,7 +7,7 @@ use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 static TAKEN: AtomicBool = AtomicBool::new(false);
 static STATE: AtomicU64 = AtomicU64::new(0);
@@ -32,7 +32,7 @@ macro_rules! seeded_entropy {
         unsafe extern "C" fn getrandom(out: *mut u8, len: usize, _flags: u32) -> isize {
             // SAFETY: the caller's promise is that of the C function; bytes may hold any value.
             let out = unsafe { ::std::slice::from_raw_parts_mut(out, len) };
-            if $crate::fill(out) {
+            if $crate::internal::fill(out) {
                 len.cast_signed()
             } else {
                 -1

@@ -10,7 +10,7 @@ use std::{
 };
 
 use rivven_transport_rpc::TaskGroup;
-use rivven_types::{Backoff, PeerAddr};
+use rivven_types::{PeerAddr, internal::Backoff};
 use tokio::{
     net::lookup_host,
     time::{Instant, sleep},

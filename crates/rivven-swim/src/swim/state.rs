@@ -3,7 +3,7 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{net::SocketAddr, time::Duration};
 
-use rivven_types::{Backoff, NodeId};
+use rivven_types::{NodeId, internal::Backoff};
 
 use crate::{Health, Identity, Incarnation, MemberState, Settings, Time, meta::MetaDigest};
 

@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::{net::SocketAddr, time::Duration};
 
-use rivven_types::{Backoff, NodeId};
+use rivven_types::{NodeId, internal::Backoff};
 
 use super::{
     Incoming, Reply, Swim, Transmit,

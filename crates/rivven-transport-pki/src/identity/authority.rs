@@ -9,6 +9,7 @@ use rcgen::{
 use rivven_crypto::{
     KeyKind, Provider, SigningKey, boundaries_on_lines, certificate_pem, random_bytes, sha256,
 };
+use rivven_transport_rpc::{identity::Access, internal::InCertificate as _};
 use rivven_types::{ClusterId, NodeId};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use zeroize::Zeroizing;
@@ -354,14 +355,10 @@ impl CertificateAuthority {
 
     /// URIs that state role and keys of `subject`, unless they are the usual ones.
     fn access_uris(&self, subject: &Subject) -> Vec<String> {
-        let usual = AccessRole::default_of(subject);
-        let role = self.role.filter(|role| usual.is_some_and(|usual| usual != *role));
+        let role = self.role.and_then(|role| Access::role_uri(subject, role));
         let is_restricted = role.is_some() || matches!(subject, Subject::Client(_));
         let grants = self.grants.list().iter().filter(|_| is_restricted);
-        role.map(AccessRole::uri)
-            .into_iter()
-            .chain(grants.map(ToString::to_string))
-            .collect()
+        role.into_iter().chain(grants.map(ToString::to_string)).collect()
     }
 
     /// Cluster of this authority.

@@ -5,6 +5,7 @@ use std::{fs, path::PathBuf, process::Command, time::Duration};
 use tempfile::TempDir;
 
 use super::{IdentityError, Label, NodeIdentity, Rotation, SanTemplate, Subject, create_own, issue_to};
+use crate::internal::IdentityDetails as _;
 
 const CLUSTER: &str = "subjectAltName=URI:rivven://7d1f7a52-6f0e-4c1e-9b1d-0c7f6f5a1b11/ca";
 const NODE: &str = "subjectAltName=URI:rivven://7d1f7a52-6f0e-4c1e-9b1d-0c7f6f5a1b11/node/1";

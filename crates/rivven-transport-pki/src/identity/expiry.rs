@@ -3,8 +3,9 @@
 use rivven_crypto::sha256;
 
 use super::{
-    NodeIdentity,
+    Access, NodeIdentity,
     authority::NODE_LIFE,
+    holder::access_of,
     name::COMMON_NAME,
     path,
     validity::validity,
@@ -31,41 +32,6 @@ pub struct AuthorityRecord {
 }
 
 impl NodeIdentity {
-    /// Trusted authorities, and the intermediate ones between them and this node.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn authority_records(&self) -> Vec<AuthorityRecord> {
-        let (chain, anchors) = (path::read(&self.0.chain), path::read(self.anchors()));
-        let (intermediates, top) = path::above(&chain, &anchors);
-        let record = |authority: &Certificate<'_>, is_trusted, is_above_node| AuthorityRecord {
-            name: authority.subject_name(),
-            id: hex(&sha256(&[authority.subject(), authority.key.bytes].concat())),
-            from_s: authority.not_before.unix_duration().as_secs(),
-            until_s: authority.not_after.unix_duration().as_secs(),
-            is_trusted,
-            is_above_node,
-        };
-        let trusted = anchors
-            .iter()
-            .map(|anchor| record(anchor, true, top.is_some_and(|top| std::ptr::eq(top, anchor))));
-        let intermediates = intermediates
-            .into_iter()
-            .map(|authority| record(authority, false, true));
-        trusted.chain(intermediates).collect()
-    }
-
-    /// Name of an authority above this node whose key usage forbids signing certificates. `webpki` does not check that.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn authority_without_cert_sign(&self) -> Option<String> {
-        let (chain, anchors) = (path::read(&self.0.chain), path::read(self.anchors()));
-        let (intermediates, top) = path::above(&chain, &anchors);
-        let mut above = intermediates.into_iter().chain(top);
-        above
-            .find(|authority| !authority.may_sign_certificates())
-            .map(Certificate::subject_name)
-    }
-
     /// Time until which a certificate can be valid that was issued up to `issued_s`; both in seconds since 1 January 1970.
     /// 0 if all trusted authorities are newer.
     ///
@@ -104,6 +70,53 @@ impl NodeIdentity {
 /// Whether `rivven-node cert init` has created the authority with this name.
 fn is_own(name: &str) -> bool {
     name.starts_with(COMMON_NAME)
+}
+
+/// Permissions and authorities of a [`NodeIdentity`], for the health of a cluster and for the program.
+pub trait IdentityDetails {
+    /// Role and keys that the certificate gives its holder; `None` for a member.
+    fn access(&self) -> Option<Access>;
+
+    /// Trusted authorities, and the intermediate ones between them and this node.
+    fn authority_records(&self) -> Vec<AuthorityRecord>;
+
+    /// Name of an authority above this node whose key usage forbids signing certificates. `webpki` does not check that.
+    fn authority_without_cert_sign(&self) -> Option<String>;
+}
+
+impl IdentityDetails for NodeIdentity {
+    fn access(&self) -> Option<Access> {
+        access_of(&self.0.name.subject, self.0.chain.first()?)
+    }
+
+    fn authority_records(&self) -> Vec<AuthorityRecord> {
+        let (chain, anchors) = (path::read(&self.0.chain), path::read(self.anchors()));
+        let (intermediates, top) = path::above(&chain, &anchors);
+        let record = |authority: &Certificate<'_>, is_trusted, is_above_node| AuthorityRecord {
+            name: authority.subject_name(),
+            id: hex(&sha256(&[authority.subject(), authority.key.bytes].concat())),
+            from_s: authority.not_before.unix_duration().as_secs(),
+            until_s: authority.not_after.unix_duration().as_secs(),
+            is_trusted,
+            is_above_node,
+        };
+        let trusted = anchors
+            .iter()
+            .map(|anchor| record(anchor, true, top.is_some_and(|top| std::ptr::eq(top, anchor))));
+        let intermediates = intermediates
+            .into_iter()
+            .map(|authority| record(authority, false, true));
+        trusted.chain(intermediates).collect()
+    }
+
+    fn authority_without_cert_sign(&self) -> Option<String> {
+        let (chain, anchors) = (path::read(&self.0.chain), path::read(self.anchors()));
+        let (intermediates, top) = path::above(&chain, &anchors);
+        let mut above = intermediates.into_iter().chain(top);
+        above
+            .find(|authority| !authority.may_sign_certificates())
+            .map(Certificate::subject_name)
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,10 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use rivven_crypto::sha256;
-use rivven_transport_rpc::identity::{Access, CertificateRecord, Principal, Subject};
+use rivven_transport_rpc::{
+    identity::{Access, CertificateRecord, Principal, Subject},
+    internal::InCertificate as _,
+};
 use rustls_pki_types::CertificateDer;
 
 use super::{

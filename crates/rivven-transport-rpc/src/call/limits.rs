@@ -10,6 +10,7 @@ use tokio::{
 
 use crate::{
     CallError,
+    call::failures,
     limits::{FIRST_PROGRAM_METHOD, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING, RESERVED_IN_FLIGHT},
 };
 
@@ -65,7 +66,7 @@ impl CallLimits {
             let in_time = Instant::now() < deadline;
             return in_time
                 .then_some(Some(permits))
-                .ok_or_else(CallError::unsent_in_time);
+                .ok_or_else(failures::unsent_in_time);
         }
         let _waiting = Waiting::enter(&self.waiting).ok_or_else(overloaded)?;
         let permits = async {

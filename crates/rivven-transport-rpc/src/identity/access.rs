@@ -42,22 +42,6 @@ impl AccessRole {
             Self::Admin => "admin",
         }
     }
-
-    /// Role of a certificate that states none; `None` for members, which use no API.
-    #[doc(hidden)]
-    pub const fn default_of(subject: &Subject) -> Option<Self> {
-        match subject {
-            Subject::Operator(_) => Some(Self::Admin),
-            Subject::Client(_) => Some(Self::Client),
-            Subject::Node(_) | Subject::Observer(_) => None,
-        }
-    }
-
-    /// URI that states the role in a certificate.
-    #[doc(hidden)]
-    pub fn uri(self) -> String {
-        format!("{ROLE_PREFIX}{}", self.as_str())
-    }
 }
 
 impl fmt::Display for AccessRole {
@@ -116,29 +100,6 @@ impl Access {
         Ok(Self { role, keys })
     }
 
-    /// Permissions that a certificate with these `uris` gives `subject`; `None` for members, which use no API.
-    ///
-    /// A role that this release does not know, or a second one, allows nothing but the granted keys.
-    #[doc(hidden)]
-    pub fn from_uris<'a>(subject: &Subject, uris: impl Iterator<Item = &'a str>) -> Option<Self> {
-        let default = AccessRole::default_of(subject)?;
-        let uris = own_uris(uris);
-        let mut stated = uris.iter().filter_map(|uri| uri.strip_prefix(ROLE_PREFIX));
-        let role = match (stated.next(), stated.next()) {
-            (None, _) => Some(default),
-            (Some(role), None) => role.parse().ok(),
-            (Some(_), Some(_)) => None,
-        };
-        let keys = KeyGrants::from_uris(&uris);
-        Some(match role {
-            Some(role @ (AccessRole::Client | AccessRole::Admin)) => Self { role, keys },
-            role => Self {
-                role: role.unwrap_or(AccessRole::Client),
-                keys: Some(keys.unwrap_or_default()),
-            },
-        })
-    }
-
     /// Role of the holder.
     #[must_use]
     pub const fn role(&self) -> AccessRole {
@@ -149,15 +110,6 @@ impl Access {
     #[must_use]
     pub const fn keys(&self) -> Option<&KeyGrants> {
         self.keys.as_ref()
-    }
-
-    /// Role of the holder for calls over QUIC. Only an admin may call what administers the cluster.
-    #[doc(hidden)]
-    pub const fn transport_role(&self) -> Role {
-        match self.role {
-            AccessRole::Admin => Role::Operator,
-            AccessRole::Client | AccessRole::Viewer | AccessRole::Manager => Role::Client,
-        }
     }
 
     /// Whether the holder may read all keys that begin with `prefix`, or change them too if `is_write`.
@@ -193,6 +145,61 @@ impl fmt::Display for Access {
             Some(keys) if !keys.list().is_empty() => write!(f, ", {keys}"),
             _ => Ok(()),
         }
+    }
+}
+
+/// Meaning of the permissions in a certificate.
+pub trait InCertificate: Sized {
+    /// Permissions that a certificate with these `uris` gives `subject`; `None` for members, which use no API.
+    ///
+    /// A role that this release does not know, or a second one, allows nothing but the granted keys.
+    fn from_uris<'a>(subject: &Subject, uris: impl Iterator<Item = &'a str>) -> Option<Self>;
+
+    /// Role of the holder for calls over QUIC. Only an admin may call what administers the cluster.
+    fn transport_role(&self) -> Role;
+
+    /// URI that states `role`, unless `subject` has it without one, or is a member.
+    fn role_uri(subject: &Subject, role: AccessRole) -> Option<String>;
+}
+
+impl InCertificate for Access {
+    fn from_uris<'a>(subject: &Subject, uris: impl Iterator<Item = &'a str>) -> Option<Self> {
+        let default = usual_role(subject)?;
+        let uris = own_uris(uris);
+        let mut stated = uris.iter().filter_map(|uri| uri.strip_prefix(ROLE_PREFIX));
+        let role = match (stated.next(), stated.next()) {
+            (None, _) => Some(default),
+            (Some(role), None) => role.parse().ok(),
+            (Some(_), Some(_)) => None,
+        };
+        let keys = KeyGrants::from_uris(&uris);
+        Some(match role {
+            Some(role @ (AccessRole::Client | AccessRole::Admin)) => Self { role, keys },
+            role => Self {
+                role: role.unwrap_or(AccessRole::Client),
+                keys: Some(keys.unwrap_or_default()),
+            },
+        })
+    }
+
+    fn transport_role(&self) -> Role {
+        match self.role {
+            AccessRole::Admin => Role::Operator,
+            AccessRole::Client | AccessRole::Viewer | AccessRole::Manager => Role::Client,
+        }
+    }
+
+    fn role_uri(subject: &Subject, role: AccessRole) -> Option<String> {
+        (usual_role(subject)? != role).then(|| format!("{ROLE_PREFIX}{role}"))
+    }
+}
+
+/// Role of a certificate that states none; `None` for members, which use no API.
+const fn usual_role(subject: &Subject) -> Option<AccessRole> {
+    match subject {
+        Subject::Operator(_) => Some(AccessRole::Admin),
+        Subject::Client(_) => Some(AccessRole::Client),
+        Subject::Node(_) | Subject::Observer(_) => None,
     }
 }
 

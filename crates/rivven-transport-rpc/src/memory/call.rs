@@ -26,7 +26,10 @@ use super::{
 };
 use crate::{
     CallCtx, CallError, Caller, Class, LinkEstimate, LocalIdentity, MethodSpec, Network, PeerIdentity,
-    PeerStatus, TransferPipe, TransferSpec, call::limits::CallLimits, mutex::lock, router::Dispatch as _,
+    PeerStatus, TransferPipe, TransferSpec,
+    call::{failures, limits::CallLimits},
+    mutex::lock,
+    router::Dispatch as _,
 };
 
 /// Handle of a node to its endpoint. The node leaves the network when it is dropped.
@@ -111,7 +114,7 @@ impl MemoryTransport {
             }
             tokio::select! {
                 biased;
-                () = self.endpoint.closing.cancelled() => return Err(CallError::shut_down()),
+                () = self.endpoint.closing.cancelled() => return Err(failures::shut_down()),
                 () = sleep_until(deadline.min(now + RECONNECT)) => {}
             }
         }
@@ -324,7 +327,7 @@ impl Network for MemoryTransport {
         async move {
             let _in_flight = self.endpoint.in_flight.token();
             if self.endpoint.closing.is_cancelled() {
-                return Err(CallError::shut_down());
+                return Err(failures::shut_down());
             }
             if body.len().saturating_add(FRAME_OVERHEAD) > max_frame(method.class) {
                 let cause = format!("{}: {} bytes are too long for its class", method.name, body.len());

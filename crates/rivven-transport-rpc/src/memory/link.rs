@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_types::{NodeId, SplitMix64};
+use rivven_types::{NodeId, internal::SplitMix64};
 use tokio::time::Instant;
 
 use super::limits::FRAME_OVERHEAD;

@@ -12,7 +12,7 @@ use super::{
     hub::SharedHub,
     link::{Frame, Kind, SendResult},
 };
-use crate::{MethodSpec, Rejection, metrics::refused, mutex::lock, router::Dispatch as _};
+use crate::{MethodSpec, call::failures, metrics::refused, mutex::lock, router::Dispatch as _};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_transport::memory::serve";
@@ -74,7 +74,7 @@ fn deliver(network: &SharedHub, from: NodeId, to: &Arc<Endpoint>, delivery: Deli
 fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
     let served = endpoint.in_flight.token();
     let refusal = if endpoint.closing.is_cancelled() {
-        Some(Rejection::shutting_down())
+        Some(failures::shutting_down())
     } else {
         let MethodSpec { id, class, .. } = request.method;
         let caller = (request.endpoint.role, false);

@@ -23,25 +23,22 @@ impl Dialler {
             Self::Peer => "accepted",
         }
     }
-}
 
-/// Counts a failed handshake. `reason` is one of a fixed set of words.
-pub fn handshake_failed(dialler: Dialler, reason: &'static str) {
-    counter!(HANDSHAKE_FAILURES, "side" => dialler.label(), "reason" => reason).increment(1);
+    /// Counts a failed handshake. `reason` is one of a fixed set of words.
+    pub fn handshake_failed(self, reason: &'static str) {
+        counter!(HANDSHAKE_FAILURES, "side" => self.label(), "reason" => reason).increment(1);
+    }
+
+    /// Counts a connection until the result is dropped.
+    pub fn connected(self, purpose: &'static str) -> impl Send + use<> {
+        let gauge = gauge!(CONNECTIONS, "side" => self.label(), "purpose" => purpose);
+        gauge.increment(1);
+        Connected(gauge)
+    }
 }
 
 /// Counts a connection as up until it is dropped.
-#[derive(Debug)]
-pub struct Connected(Gauge);
-
-impl Connected {
-    /// Counts a connection until the result is dropped.
-    pub fn new(dialler: Dialler, purpose: &'static str) -> Self {
-        let gauge = gauge!(CONNECTIONS, "side" => dialler.label(), "purpose" => purpose);
-        gauge.increment(1);
-        Self(gauge)
-    }
-}
+struct Connected(Gauge);
 
 impl Drop for Connected {
     fn drop(&mut self) {

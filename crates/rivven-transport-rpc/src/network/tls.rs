@@ -35,14 +35,17 @@ pub trait AcceptTls: Send + Sync {
         stream: Box<dyn ByteStream>,
         remote: SocketAddr,
     ) -> BoxFuture<'_, io::Result<TlsAccepted>>;
+
+    /// Handle that programs get.
+    fn into_server(self) -> TlsServer
+    where
+        Self: Sized + 'static,
+    {
+        TlsServer(Arc::new(self))
+    }
 }
 
 impl TlsServer {
-    #[doc(hidden)]
-    pub fn new(server: impl AcceptTls + 'static) -> Self {
-        Self(Arc::new(server))
-    }
-
     /// Performs the handshake on `stream`, which comes from `remote`, within [`TLS_HANDSHAKE_TIMEOUT`].
     ///
     /// # Errors

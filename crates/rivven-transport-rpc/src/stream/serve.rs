@@ -12,7 +12,7 @@ use tracing::{debug, error};
 use super::{Broken, Frame, FrameReader, FrameWriter, Transfer, TransferPipe, TransferSpec};
 use crate::{
     Caller, Class, Rejection,
-    call::{check::CallerCheck, encode_answer},
+    call::{check::CallerCheck, encode_answer, failures},
     identity::Role,
     method::is_taken,
     metrics::{CallMetrics, Direction, TransferMetrics, refused},
@@ -127,7 +127,7 @@ impl Handlers {
         };
         let final_frame = match answer {
             Ok(Ok(receipt)) => Frame::Receipt(receipt),
-            Ok(Err(rejection)) => rejection.encode().map_or(Frame::Lost, Frame::Rejected),
+            Ok(Err(rejection)) => failures::encode(rejection).map_or(Frame::Lost, Frame::Rejected),
             Err(_panic) => {
                 error!(target: LOG_TARGET, transfer = id, peer = from, "handler panicked");
                 Frame::Lost

@@ -3,11 +3,7 @@
 use std::sync::Arc;
 
 use quinn::{Connection, Endpoint, Incoming, VarInt};
-use rivven_transport_rpc::{
-    FairPermit, Source,
-    internal::{Dialler, handshake_failed},
-    plain_addr,
-};
+use rivven_transport_rpc::{FairPermit, Source, internal::Dialler, plain_addr};
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -37,7 +33,7 @@ pub(super) async fn accept_loop(shared: Arc<Shared>, endpoint: Endpoint) {
         }
         let source = Source::from(incoming.remote_address().ip());
         let Some(permit) = shared.incoming.handshakes.try_acquire(source) else {
-            handshake_failed(Dialler::Peer, "too-many-handshakes");
+            Dialler::Peer.handshake_failed("too-many-handshakes");
             incoming.refuse();
             continue;
         };
@@ -77,7 +73,7 @@ async fn accept(shared: &Arc<Shared>, incoming: Incoming, permit: &FairPermit) -
             report(shared, (Dialler::Peer, remote), begun.connection.as_ref(), &error);
         }
         Err((reason, text)) => {
-            handshake_failed(Dialler::Peer, reason);
+            Dialler::Peer.handshake_failed(reason);
             debug!(%remote, text, "closed a connection");
             // The task that monitors the peer's certificate holds another handle, which would keep it open.
             if let Some(connection) = &begun.connection {

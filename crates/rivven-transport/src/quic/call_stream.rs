@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use rivven_transport_rpc::{
     CallCtx, CallError, Class, MethodSpec, Rejection, TaskGroup,
-    internal::{CallLimits, Ticks, lock, max_frame},
+    internal::{CallLimits, Ticks, failures, lock, max_frame},
 };
 use rivven_types::NodeId;
 use tokio::{
@@ -179,7 +179,7 @@ impl CallStream {
                 node,
                 cause: "the handler ended without an answer; see the peer's log".into(),
             },
-            Answer::Expired if self.outbox.take_back(in_flight.call).is_some() => CallError::unsent_in_time(),
+            Answer::Expired if self.outbox.take_back(in_flight.call).is_some() => failures::unsent_in_time(),
             Answer::Expired => {
                 in_flight.cancel();
                 CallError::Deadline

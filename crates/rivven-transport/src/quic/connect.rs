@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use quinn::Connection;
-use rivven_transport_rpc::internal::{Dialler, handshake_failed, lock};
+use rivven_transport_rpc::internal::{Dialler, lock};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -207,7 +207,7 @@ pub(super) async fn resolve(
         .lookups
         .addresses(addr, &shared.tasks, shared.local_addr.ip());
     let Ok(found) = timeout_at(until, found).await else {
-        handshake_failed(Dialler::Us, "timeout");
+        Dialler::Us.handshake_failed("timeout");
         let cause = format!("the resolver did not answer for {addr}");
         return Err(DialError::Unreachable(cause));
     };

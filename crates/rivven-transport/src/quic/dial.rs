@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quinn::{Connection, ConnectionError, VarInt};
 use rivven_crypto::random_bytes;
-use rivven_transport_rpc::internal::{Connected, Dialler};
+use rivven_transport_rpc::internal::Dialler;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
@@ -178,7 +178,7 @@ async fn run(
         registration: _registration,
     } = dialled;
     info!(peer = %subject, ?purpose, dialled = true, "connected");
-    let _counted = Connected::new(Dialler::Us, purpose.label());
+    let _counted = Dialler::Us.connected(purpose.label());
     let _failing = FailOnDrop(&outbound);
     let route = peer.route(purpose);
     control_outbound(&shared, &outbound, (peer.node, route), control).await;

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc};
 use quinn::{Connection, ConnectionError, RecvStream, VarInt};
 use rivven_transport_rpc::{
     PeerIdentity,
-    internal::{Dialler, Dispatch as _, handshake_failed},
+    internal::{Dialler, Dispatch as _},
     plain_addr,
 };
 use tokio::time::{Instant, timeout_at};
@@ -148,7 +148,7 @@ pub(super) fn report(
 ) {
     match error {
         HelloError::Refused(refusal) => {
-            handshake_failed(dialler, refusal.reason());
+            dialler.handshake_failed(refusal.reason());
             shared.warn_refused(remote, refusal);
             if dialler == Dialler::Peer {
                 report_refused(shared, remote, refusal);
@@ -159,7 +159,7 @@ pub(super) fn report(
         }
         HelloError::Lost(error) => {
             let reason = explain(error);
-            handshake_failed(dialler, reason.label);
+            dialler.handshake_failed(reason.label);
             if reason.is_refusal {
                 shared.warn_explained(remote, &reason);
                 if dialler == Dialler::Peer {
@@ -223,7 +223,7 @@ pub(super) fn failed(
 }
 
 pub(super) fn unanswered(shared: &Shared, remote: SocketAddr) -> DialError {
-    handshake_failed(Dialler::Us, "timeout");
+    Dialler::Us.handshake_failed("timeout");
     let local = shared.local_addr.ip();
     let hint = if local.is_loopback() && !remote.ip().is_loopback() {
         "; this node is bound to loopback, from where it reaches its own machine alone"

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quinn::{Connection, ConnectionError, VarInt};
 use rivven_transport_rpc::{
     MAX_TRANSFERS, PeerIdentity, TaskGroup,
-    internal::{Connected, Dialler},
+    internal::{Dialler, InCertificate as _},
 };
 use tokio::{io::AsyncReadExt, sync::Semaphore};
 use tracing::{info, warn};
@@ -67,7 +67,7 @@ pub(super) async fn run(shared: Arc<Shared>, inbound: Inbound) {
     if is_logged {
         info!(peer = %subject, ?purpose, dialled = false, "connected");
     }
-    let _counted = Connected::new(Dialler::Peer, purpose.label());
+    let _counted = Dialler::Peer.connected(purpose.label());
     let tasks = AbortOnDrop(TaskGroup::current());
     let handlers = AbortOnDrop(shared.callers.sibling());
     tasks.0.spawn(control_inbound(

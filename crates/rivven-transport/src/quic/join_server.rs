@@ -12,7 +12,7 @@ use rivven_crypto::Negotiated;
 use rivven_transport_pki::internal::{JOINS_FROM, UNAVAILABLE};
 use rivven_transport_rpc::{
     Caller, FairPermit, PeerIdentity, Rejection,
-    internal::{Dialler, handshake_failed, lock, refused},
+    internal::{Dialler, failures, lock, refused},
     plain_addr,
 };
 use rivven_types::{BootEpoch, InstanceId};
@@ -42,7 +42,7 @@ pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
     let remote = plain_addr(connection.remote_address());
     let refuse = |refusal: Refusal| {
         shared.warn_refused(remote, &refusal);
-        handshake_failed(Dialler::Peer, refusal.reason());
+        Dialler::Peer.handshake_failed(refusal.reason());
         connection.close(refusal.close_code(), refusal.to_string().as_bytes());
     };
     if !lock(&shared.incoming.join_attempts).try_begin(remote.ip(), Instant::now()) {
@@ -118,14 +118,14 @@ async fn one_call(
 /// Reason to refuse a request before its body is read.
 fn refuse(shared: &Shared, method: u16, len: usize) -> Option<Rejection> {
     if shared.is_closing() {
-        return Some(Rejection::shutting_down());
+        return Some(failures::shutting_down());
     }
     let spec = shared.router.spec(method).filter(|spec| spec.strangers);
     let Some(spec) = spec else {
         let text = format!("method {method:#06x} is not for callers without a certificate; join first");
         return Some(Rejection::new("certificate-required", text));
     };
-    spec.refuse_len(len)
+    failures::refuse_len(&spec, len)
 }
 
 /// Runs the handler on the runtime for handlers. `None` if it ended without an answer; it may have acted.
@@ -168,7 +168,7 @@ async fn write_answer(
 ) -> Result<(), StreamError> {
     let (kind, body) = match answer {
         Some(Ok(body)) => (Kind::Response, body),
-        Some(Err(rejection)) => (Kind::Rejection, rejection.encode().unwrap_or_default()),
+        Some(Err(rejection)) => (Kind::Rejection, failures::encode(rejection).unwrap_or_default()),
         None => (Kind::Lost, Bytes::new()),
     };
     let len = body.len();

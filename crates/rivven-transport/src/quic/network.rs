@@ -12,7 +12,7 @@ use quinn::VarInt;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
     PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    internal::{Dispatch as _, lock, max_frame},
+    internal::{AcceptTls as _, Dispatch as _, failures, lock, max_frame},
 };
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -111,7 +111,7 @@ impl QuicNetwork {
         keep_connected(&self.shared, peer, purpose);
         tokio::select! {
             biased;
-            () = self.shared.closing.cancelled() => Err(CallError::shut_down()),
+            () = self.shared.closing.cancelled() => Err(failures::shut_down()),
             outbound = peer.route(purpose).connection(gone, until) => {
                 outbound.map_err(|error| error.into_call_error(peer.node))
             }
@@ -178,7 +178,7 @@ impl Network for QuicNetwork {
         async move {
             let _in_flight = self.shared.in_flight.token();
             if self.shared.is_closing() {
-                return Err(CallError::shut_down());
+                return Err(failures::shut_down());
             }
             if body.len() + Head::request_len(ctx.trace.is_some()) > max_frame(method.class) {
                 let cause = format!("{}: {} bytes are too many for its class", method.name, body.len());
@@ -201,7 +201,7 @@ impl Network for QuicNetwork {
     ) -> BoxFuture<'_, Result<TransferPipe, CallError>> {
         async move {
             if self.shared.is_closing() {
-                return Err(CallError::shut_down());
+                return Err(failures::shut_down());
             }
             let peer = self.dialable(to)?;
             let mut gone = None;
@@ -321,7 +321,7 @@ impl Network for QuicNetwork {
     }
 
     fn tls_server(&self) -> Option<TlsServer> {
-        Some(TlsServer::new(EndpointTls(Arc::clone(&self.shared))))
+        Some(EndpointTls(Arc::clone(&self.shared)).into_server())
     }
 
     fn observed_ip(&self) -> Option<IpAddr> {

@@ -14,7 +14,7 @@ use futures_util::{FutureExt, future::Either};
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use rivven_transport_rpc::{
     Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
-    internal::{Dispatch as _, NOT_ALLOWED, lock, max_frame, refused},
+    internal::{Dispatch as _, NOT_ALLOWED, failures, lock, max_frame, refused},
 };
 use tokio::{
     task::AbortHandle,
@@ -201,7 +201,7 @@ impl ServedStream {
     /// Checks a request before its body is read. Returns the reason if it must be rejected.
     fn refuse(&self, method: u16, len: usize) -> Option<Rejection> {
         if self.shared.is_closing() {
-            return Some(Rejection::shutting_down());
+            return Some(failures::shutting_down());
         }
         // The connection of a removed peer is closed by another thread, perhaps after this request.
         if self.shared.is_denied(self.peer.node) {
@@ -310,7 +310,7 @@ type Handled = thread::Result<Result<Bytes, Rejection>>;
 fn answer(outbox: &Outbox, head: Head, handled: Handled, mut permit: ServedPermit) {
     let (kind, body) = match handled {
         Ok(Ok(response)) => (Kind::Response, response),
-        Ok(Err(rejection)) => match rejection.encode() {
+        Ok(Err(rejection)) => match failures::encode(rejection) {
             Some(body) => (Kind::Rejection, body),
             None => (Kind::Lost, Bytes::new()),
         },

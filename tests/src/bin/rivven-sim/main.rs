@@ -169,7 +169,7 @@ fn simulate(plan: Plan, trace: Option<String>) -> std::io::Result<bool> {
             .unwrap_or_else(std::sync::PoisonError::into_inner)
             .push(panic.to_string());
     }));
-    rivven_sim::take_over(plan.seed);
+    rivven_sim::internal::take_over(plan.seed);
     // A thread obtains its hash seeds when it first needs them, so the simulation runs in a new thread.
     let path = root.path().to_path_buf();
     let seed = plan.seed;

@@ -7,7 +7,7 @@ use rivven_partition::{
     Liveness, NORMAL_WEIGHT, NodeAddrs, NodeStatus, PartitionCommand, PartitionState, PlanOptions,
     Registration, plan,
 };
-use rivven_types::{BootEpoch, InstanceId, NodeId, SplitMix64};
+use rivven_types::{BootEpoch, InstanceId, NodeId, internal::SplitMix64};
 
 /// Number of partitions per topic.
 pub(super) const PARTITIONS: usize = 1_000;

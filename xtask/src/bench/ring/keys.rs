@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 
 /// Number of topics, and of partitions per topic.

@@ -9,7 +9,7 @@ use rivven_node::{
     client::{AdminClient, ReadLevel},
     harness::{Harness, HarnessOptions},
 };
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 use tokio::time::{Instant, sleep};
 
 /// Time limit of a step. Unoptimised code is slow in an emulator.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rivven_partition::{PartitionMap, TopicId, TopicRef};
+use rivven_partition::{PartitionMap, TopicId, TopicRef, internal::Routing as _};
 use rivven_transport::Rejection;
 use rivven_types::NodeId;
 

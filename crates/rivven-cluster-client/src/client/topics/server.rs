@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use rivven_cluster_state::published::Published;
-use rivven_partition::{LeaderChanges, PartitionMap};
+use rivven_partition::{
+    PartitionMap,
+    internal::{LeaderChanges, Routing as _},
+};
 use rivven_transport::{Rejection, Router};
 use tokio::time::{Instant, timeout, timeout_at};
 

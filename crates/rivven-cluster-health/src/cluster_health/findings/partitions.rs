@@ -242,7 +242,7 @@ fn too_few_nodes(example: &ReplicaReport, members: u64) -> String {
     if example.minimum > members {
         lower = format!("{lower} --set min-in-sync-replicas={members}");
     }
-    if rivven_types::is_planted("fewer-replicas") {
+    if rivven_types::internal::is_planted("fewer-replicas") {
         return format!("`{lower}`.");
     }
     format!("The cluster has too few nodes: start or add some. Only if it is to stay this small: `{lower}`.")

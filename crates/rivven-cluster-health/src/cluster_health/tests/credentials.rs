@@ -1,7 +1,7 @@
 //! Authorities, and certificates of clients.
 
 use rivven_cluster_state::certificates::CertificateRegistry;
-use rivven_transport::identity::{AuthorityRecord, CertificateRecord};
+use rivven_transport::{identity::CertificateRecord, internal::AuthorityRecord};
 
 use super::{DAY_S, NOW_S, Survey, check};
 use crate::cluster_health::Users;

@@ -1,7 +1,7 @@
 //! Tests of the verdicts on the fitness of nodes.
 
 use Node::*;
-use rivven_types::{BootEpoch, InstanceId, SplitMix64};
+use rivven_types::{BootEpoch, InstanceId, internal::SplitMix64};
 
 use super::{Fitness::*, *};
 use crate::fitness::renewals::REHEARSALS;

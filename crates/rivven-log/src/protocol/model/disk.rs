@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use crate::{Batch, Retention, StoredLog};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use rivven_cluster::{LeaderEpoch, NodeId};
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::disk::Disk;
 use crate::{

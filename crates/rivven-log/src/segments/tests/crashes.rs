@@ -9,7 +9,7 @@ use std::{
 };
 
 use rivven_cluster::disk::{self, SimulatedFiles};
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::REPLICA;
 use crate::{

@@ -3,7 +3,7 @@
 use std::{io::ErrorKind, ops::Range};
 
 use rivven_cluster::disk::SimulatedFiles;
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::{KEEP_ALL, REPLICA, content, disk_with, files, fill, open, sized};
 use crate::{

@@ -1,7 +1,7 @@
 //! Model test of eligible replicas: after random kills, lost disks, reports and elections, each leader has every
 //! acknowledged record.
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::*;
 use crate::{

@@ -18,14 +18,6 @@ pub struct MembershipEvent {
     pub change: MembershipEventKind,
 }
 
-impl MembershipEvent {
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn new(index: u64, node: NodeId, change: MembershipEventKind) -> Self {
-        Self { index, node, change }
-    }
-}
-
 /// Kind of a [`MembershipEvent`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -51,10 +43,17 @@ pub enum MembershipEventKind {
     Forgotten,
 }
 
-impl MembershipEventKind {
+/// Forms in which a node keeps and counts changes.
+pub trait Recorded {
     /// Label of the metric that counts changes.
-    #[doc(hidden)]
-    pub const fn name(&self) -> &'static str {
+    fn name(&self) -> &'static str;
+
+    /// This change of `node`, by the entry at `index`.
+    fn at(self, index: u64, node: NodeId) -> MembershipEvent;
+}
+
+impl Recorded for MembershipEventKind {
+    fn name(&self) -> &'static str {
         match self {
             Self::Joins => "joins",
             Self::Welcome => "welcome",
@@ -65,6 +64,14 @@ impl MembershipEventKind {
             Self::Demoted => "demoted",
             Self::Removed => "removed",
             Self::Forgotten => "forgotten",
+        }
+    }
+
+    fn at(self, index: u64, node: NodeId) -> MembershipEvent {
+        MembershipEvent {
+            index,
+            node,
+            change: self,
         }
     }
 }

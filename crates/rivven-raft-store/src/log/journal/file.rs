@@ -154,7 +154,7 @@ impl JournalFile {
         let header = self.header(at.sequence, changes);
         self.file
             .write_all_at(batch.with_header(header), at.block.saturating_mul(BLOCK))?;
-        if rivven_types::is_planted("no-sync") {
+        if rivven_types::internal::is_planted("no-sync") {
             return Ok(());
         }
         self.file.sync_data()

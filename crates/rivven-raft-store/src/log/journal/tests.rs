@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use rivven_disk::SimulatedFiles;
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::*;
 use crate::log::queue::Change;

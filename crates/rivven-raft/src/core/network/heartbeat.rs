@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{RPCTypes, async_runtime::watch::WatchReceiver as _, errors::NetworkError};
-use rivven_raft_proto::config::skipped_heartbeats;
 use rivven_transport_rpc::{CallError, internal::lock};
 use tokio::time::{Instant, sleep_until};
 
@@ -79,4 +78,10 @@ impl Peer {
         }
         self.exchange::<Heartbeat>(request, deadline).await
     }
+}
+
+/// Number of heartbeats that are left out after each one that a learner has answered, in a group of `members`. No lease
+/// and no election depends on a learner, and many of them would keep the leader busy.
+pub const fn skipped_heartbeats(members: usize) -> u32 {
+    if members < 10 { 1 } else { 2 }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft_client::Client;
+use rivven_raft_client::{Client, session::Submitter};
 use rivven_raft_proto::{
     Consistency, MemberError, ProposeError, RIVVEN_LEVEL, RaftConfig,
     command::{LogCommand, NAMESPACE_SYSTEM},
@@ -10,7 +10,9 @@ use rivven_raft_proto::{
 use rivven_transport_rpc::{LocalIdentity, Router, identity::Role};
 
 use super::*;
-use crate::{Fabric, JoinAs, KvCommand, KvStore, RaftBuilder, fabric::fabric_addr};
+use crate::{
+    Fabric, JoinAs, KvCommand, KvStore, RaftBuilder, fabric::fabric_addr, node::sessions::SYSTEM_DEADLINE,
+};
 
 const WAIT: Duration = Duration::from_secs(10);
 
@@ -70,7 +72,8 @@ async fn finalize(operator: &Client<KvStore>, feature: &str, level: u32) -> Resu
         level,
         checked: false,
     };
-    let asked = submit_system(&**operator.inner(), &finalize, SYSTEM_DEADLINE);
+    let submitter = Submitter::of_client(operator, SYSTEM_DEADLINE);
+    let asked = submitter.proposer().submit_system(&finalize, SYSTEM_DEADLINE);
     asked.await.map_err(|error| match error {
         ProposeError::Refused(refusal) => refusal.code,
         error => panic!("{error}"),

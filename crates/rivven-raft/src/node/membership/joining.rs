@@ -11,7 +11,7 @@ use rivven_raft_proto::{
     system::membership::{DEFAULT_PRIORITY, JoinRequest, MemberRole},
 };
 use rivven_transport_rpc::LocalIdentity;
-use rivven_types::{Backoff, NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::Backoff};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{

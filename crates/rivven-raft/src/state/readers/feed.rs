@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use rivven_kv::{KeyRange, KvEvent, KvStore};
+use rivven_kv::{KeyRange, KvEvent, KvStore, internal::Answers as _};
 use rivven_transport_rpc::internal::lock;
 use tokio::sync::Notify;
 

@@ -10,7 +10,7 @@ mod world;
 
 use std::time::Duration;
 
-use rivven_types::{NodeId, SplitMix64};
+use rivven_types::{NodeId, internal::SplitMix64};
 use tokio::time::sleep;
 
 use self::{

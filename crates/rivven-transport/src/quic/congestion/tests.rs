@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::*;
 

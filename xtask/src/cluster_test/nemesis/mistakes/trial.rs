@@ -7,7 +7,7 @@ use std::{fs, time::Duration};
 use anyhow::{Context as _, Result};
 use rivven_cluster::{ClusterConfig, NodeId};
 use rivven_node::harness::until;
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 use tokio::time::sleep;
 
 use super::{

@@ -1,7 +1,7 @@
 //! Random clusters whose controllers may misjudge liveness, and whose leases change: no two processes ever lead the
 //! same partition.
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::*;
 use crate::controller::lease::{LeaseKeeper, shortest_ms};

@@ -1,6 +1,6 @@
 //! Model test: processes crash at random, and one disk loses data or fails. Every leader has all acknowledged records.
 
-use rivven_types::SplitMix64;
+use rivven_types::internal::SplitMix64;
 
 use super::*;
 

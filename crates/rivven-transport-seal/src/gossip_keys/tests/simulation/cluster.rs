@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_transport_rpc::{LinkProfile, MemoryNetwork, Router, TaskGroup, Transport, internal::lock};
-use rivven_types::{NodeId, SplitMix64};
+use rivven_types::{NodeId, internal::SplitMix64};
 use tokio::time::{Instant, sleep};
 
 use super::{

@@ -1,0 +1,46 @@
+//! Rejections and errors that every network reports alike.
+
+use bytes::Bytes;
+
+use super::{CallError, Rejection};
+use crate::{MethodSpec, limits::MAX_REJECTION_TEXT};
+
+/// Rejection of calls during a shutdown.
+pub fn shutting_down() -> Rejection {
+    Rejection::new("shutting-down", "this node is shutting down; call another one")
+}
+
+/// Rejection of a request of `len` bytes, if that is too long.
+pub fn refuse_len(spec: &MethodSpec, len: usize) -> Option<Rejection> {
+    (len > spec.max_request).then(|| {
+        let text = format!("{}: {len} bytes, the limit is {}", spec.name, spec.max_request);
+        Rejection::new("request-too-large", text)
+    })
+}
+
+/// Encodes a rejection, with both texts cut to 4,096 bytes. `None` if encoding fails,
+/// which no text can cause.
+pub fn encode(mut rejection: Rejection) -> Option<Bytes> {
+    for text in [&mut rejection.code, &mut rejection.message] {
+        let mut end = MAX_REJECTION_TEXT.min(text.len());
+        while !text.is_char_boundary(end) {
+            end -= 1;
+        }
+        text.truncate(end);
+    }
+    Some(postcard::to_allocvec(&rejection).ok()?.into())
+}
+
+/// Error after the shutdown of this node.
+pub fn shut_down() -> CallError {
+    CallError::NotSent {
+        cause: "this node is shut down".into(),
+    }
+}
+
+/// Error for a deadline that passed before any byte of the request was written.
+pub fn unsent_in_time() -> CallError {
+    CallError::NotSent {
+        cause: "its deadline passed before it could leave this node".into(),
+    }
+}
