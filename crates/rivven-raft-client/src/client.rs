@@ -2,35 +2,36 @@
 
 mod kv;
 mod kv_watch;
+mod query;
 mod routes;
 mod search;
+mod spread;
 mod watches;
 
 use std::{collections::BTreeMap, fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{FutureExt, future::BoxFuture};
-use rivven_kv::Refusal;
+use futures_util::FutureExt;
 use rivven_raft_proto::{
     Consistency, ProposeError, Read, ReadError, StateMachine,
-    error::{leader_replaced, not_leader, read_error},
-    wire::{ProposeResponse, Query, RelayQuery, WireQuery, WireQueryResponse, WireWait},
+    error::not_leader,
+    wire::{ProposeResponse, WireQuery, WireWait},
 };
 use rivven_transport_rpc::{CallCtx, CallError, Method, TaskGroup, Transport};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
 use self::{
-    routes::{Need, Route},
+    routes::Need,
     search::{NoRoute, Search},
     watches::Watches,
 };
 use crate::submit::{
-    Attempt, Attempting, ProposalLimits, Proposer, answered,
+    Attempt, Attempting, ProposalLimits, Proposer,
     forward_batch::BatchForwarder,
     may_retry,
     proposal::{Proposal, ProposeOptions},
-    propose, propose_many, replaced, unless_replaced,
+    replaced, unless_replaced,
 };
 
 pub use self::kv_watch::KvClientWatch;
@@ -71,7 +72,7 @@ pub struct Client<S: StateMachine> {
 }
 
 /// State that the clones of a [`Client`] share.
-pub struct Inner {
+pub(crate) struct Inner {
     transport: Transport,
     group: TaskGroup,
     forwarder: Arc<BatchForwarder>,
@@ -211,7 +212,7 @@ impl<S: StateMachine> Client<S> {
         command: S::Command,
         options: ProposeOptions,
     ) -> Result<S::Response, ProposeError> {
-        propose::<S>(&*self.inner, command, options).await
+        <dyn Proposer>::propose::<S>(&*self.inner, command, options).await
     }
 
     /// Applies `commands` in order and returns the outcome of each, like
@@ -224,7 +225,7 @@ impl<S: StateMachine> Client<S> {
         commands: impl IntoIterator<Item = S::Command>,
         within: Duration,
     ) -> Vec<Result<S::Response, ProposeError>> {
-        propose_many::<S>(&*self.inner, commands, within).await
+        <dyn Proposer>::propose_many::<S>(&*self.inner, commands, within).await
     }
 
     /// Sends `query` to the state machine; see [`StateMachine::query`].
@@ -319,8 +320,7 @@ impl<S: StateMachine> Client<S> {
     }
 
     /// Connection that submits proposals to the leader.
-    #[doc(hidden)]
-    pub const fn inner(&self) -> &Arc<Inner> {
+    pub(crate) const fn inner(&self) -> &Arc<Inner> {
         &self.inner
     }
 }
@@ -362,97 +362,6 @@ impl Inner {
             is_full,
         })
     }
-
-    /// Sends a query to the leader, or to any member if it may be stale. The time for which a node may delay its answer
-    /// does not count towards `within`.
-    fn query(&self, query: WireQuery, within: Duration) -> BoxFuture<'_, Result<Read<Bytes>, ReadError>> {
-        async move {
-            let need = match (query.consistency, query.wait) {
-                (Consistency::Linearizable | Consistency::Lease, _) => Need::Leader,
-                (Consistency::Stale, Some(_)) => Need::Changes,
-                (Consistency::Stale, None) => Need::Member,
-            };
-            let delay = Duration::from_millis(query.wait.map_or(0, |wait| wait.at_most_ms.into()));
-            let latest = Instant::now() + within + delay;
-            let mut deadline = Instant::now() + within;
-            let cause = loop {
-                let route = match self.search.find(need, deadline).await {
-                    Ok(route) => route,
-                    Err(NoRoute::Late(cause)) => break cause,
-                    Err(revoked) => return Err(refused(&revoked.into())),
-                };
-                let sent = Instant::now();
-                let cause = match self.query_at(route, &query, deadline + delay).await {
-                    Attempt::Ended(read) => return read,
-                    Attempt::Retry(cause) => cause,
-                };
-                deadline = latest.min(deadline + sent.elapsed());
-                if !may_retry(deadline).await {
-                    break cause;
-                }
-            };
-            Err(match self.search.abandonment() {
-                Some(refusal) => read_error(refusal),
-                None => ReadError::NoLeader {
-                    waited: within,
-                    cause,
-                },
-            })
-        }
-        .boxed()
-    }
-
-    async fn query_at(
-        &self,
-        route: Route,
-        query: &WireQuery,
-        deadline: Instant,
-    ) -> Attempt<Result<Read<Bytes>, ReadError>> {
-        let (node, ctx, sent) = (route.node, CallCtx::until(deadline), Instant::now());
-        let call = async {
-            if route.is_relayed() {
-                self.transport.call::<RelayQuery>(node, query, ctx).await
-            } else {
-                self.transport.call::<Query>(node, query, ctx).await
-            }
-        };
-        let abandoned = async {
-            if query.wait.is_some() {
-                return self.search.lost(node).await;
-            }
-            self.search.replaced(route).await;
-            leader_replaced(node)
-        };
-        let answer = tokio::select! {
-            biased;
-            answer = call => answer,
-            cause = abandoned => return Attempt::Retry(cause),
-        };
-        let cause = match answer {
-            Ok(WireQueryResponse::Answer { applied_index, body }) => {
-                if query.consistency != Consistency::Stale {
-                    self.search.served(node, sent);
-                }
-                return Attempt::Ended(Ok(Read::new(body, applied_index)));
-            }
-            Ok(WireQueryResponse::Refused(refusal)) => {
-                return Attempt::Ended(Err(ReadError::Refused(refusal)));
-            }
-            Ok(WireQueryResponse::NotLeader { leader }) => not_leader(node, leader),
-            Ok(WireQueryResponse::Failed { cause }) => format!("node {node}: {cause}"),
-            Err(error @ CallError::Revoked { .. }) => return Attempt::Ended(Err(refused(&error))),
-            Err(error) => {
-                self.search.call_failed(node, &error);
-                return Attempt::Retry(error.to_string());
-            }
-        };
-        self.search.failed(node, cause.clone());
-        Attempt::Retry(cause)
-    }
-}
-
-fn refused(error: &CallError) -> ReadError {
-    ReadError::Refused(Refusal::new(error.code(), error.to_string()))
 }
 
 impl Proposer for Inner {
@@ -473,7 +382,7 @@ impl Proposer for Inner {
                             Attempt::Ended(vec![Err(refused); proposals.len()])
                         }));
                 }
-                Err(revoked) => return Ok(answered(0, proposals.len(), Err(revoked.into()))),
+                Err(revoked) => return Ok(Attempt::answered(0, proposals.len(), Err(revoked.into()))),
             };
             let node = route.node;
             let forwarder = if route.is_relayed() {
@@ -483,7 +392,9 @@ impl Proposer for Inner {
             };
             let sent = Instant::now();
             let call = forwarder.forward(node, proposals, deadline, self.search.replaced(route));
-            let Some(responses) = call.await else {
+            let responses = call.await;
+            self.search.spread().note_change();
+            let Some(responses) = responses else {
                 return Ok(replaced(node, proposals.len()));
             };
             match responses.as_deref() {
@@ -497,7 +408,7 @@ impl Proposer for Inner {
                 Ok(_) => {}
                 Err(error) => self.search.call_failed(node, error),
             }
-            Ok(answered(node, proposals.len(), responses))
+            Ok(Attempt::answered(node, proposals.len(), responses))
         }
         .boxed()
     }

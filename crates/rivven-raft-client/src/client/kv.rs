@@ -1,5 +1,7 @@
 //! Reads of a [`KvStore`] by a client.
 
+use bytes::Bytes;
+use futures_util::FutureExt as _;
 use rivven_kv::{KeyRange, KvAnswer, KvEntry, KvLease, KvPage, KvQuery, KvStore, LeaseId, Refusal};
 use rivven_raft_proto::{Consistency, Read, ReadError, StateMachine};
 use serde::{Serialize, de::DeserializeOwned};
@@ -11,6 +13,10 @@ use super::Client;
 impl<S: StateMachine + AsRef<KvStore>> Client<S> {
     /// Value of `key`.
     ///
+    /// A client that makes 40 stale reads a second or more sends them to a member of its own, if that is about as near
+    /// as the leader. They then see what the leader had 100 ms earlier, and all that this client has written or got
+    /// from a watch.
+    ///
     /// # Errors
     /// Like [`Self::query`].
     pub async fn get(&self, key: &str, consistency: Consistency) -> Result<Read<Option<KvEntry>>, ReadError> {
@@ -18,8 +24,16 @@ impl<S: StateMachine + AsRef<KvStore>> Client<S> {
             key: key.to_owned(),
             revision: None,
         };
-        let read = self.ask_kv(consistency, &query).await?;
-        match read.value {
+        let query = Bytes::from(encode(&query)?);
+        let spread = match consistency {
+            Consistency::Stale => self.inner.query_follower(&query, self.timeout).boxed().await,
+            Consistency::Linearizable | Consistency::Lease => None,
+        };
+        let read = match spread {
+            Some(read) => read,
+            None => self.query(consistency, query, self.timeout).await?,
+        };
+        match decode(&read.value)? {
             KvAnswer::Value { entry, .. } => Ok(Read::new(entry, read.applied_index)),
             other => Err(unexpected(&other)),
         }

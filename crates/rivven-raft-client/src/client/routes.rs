@@ -5,6 +5,8 @@
 //! earlier history.
 
 mod doubt;
+mod explain;
+mod follower;
 mod history;
 mod question;
 mod seeds;
@@ -31,9 +33,6 @@ const MAX_MEMBERS: usize = 10_000;
 
 /// Number of members asked in one round, besides the leaders that they name.
 const ASKED_PER_ROUND: usize = 8;
-
-/// Maximum number of members named in an error.
-const MAX_EXPLAINED: usize = 5;
 
 /// Longest pause between two questions to a member during a search.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
@@ -386,32 +385,6 @@ impl Routes {
     /// Whether every seed has refused the client because of its limit of connections.
     pub(super) fn seeds_are_full(&self) -> bool {
         self.seeds.are_full()
-    }
-
-    /// Reason why `node` receives no changes, or cannot be used.
-    pub(super) fn trouble(&self, node: NodeId) -> Option<String> {
-        match self.members.get(&node) {
-            Some(member) => member.trouble().map(str::to_owned),
-            None => Some(format!("node {node} is no longer a member")),
-        }
-    }
-
-    /// Reason why there is no route: the latest answers of members, or else of the seeds.
-    pub(super) fn explain(&self) -> String {
-        let members = self.members.iter().map(|(node, member)| match &member.standing {
-            Standing::Unknown => format!("node {node} does not answer"),
-            Standing::Names(leader) => format!("node {node} follows node {leader}"),
-            Standing::Leaderless(cause) | Standing::Unusable(cause) => cause.clone(),
-        });
-        let has_members = self.members.values().any(|member| member.addr.is_some());
-        let seeds = self.seeds.failures().filter(|_| !has_members);
-        let causes: Vec<String> = members.chain(seeds).take(MAX_EXPLAINED).collect();
-        match causes.as_slice() {
-            [] => "no address is given".into(),
-            [only] => only.clone(),
-            // A semicolon separates a cause from its remedy.
-            causes => causes.join(", ").replace("; ", ", "),
-        }
     }
 
     /// Whether an answer has changed something since the last round of questions.

@@ -1,16 +1,23 @@
 //! Sends the questions of [`Routes`], and lets requests wait for the route that their answers give.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
 
 use rivven_raft_proto::wire::{CheckRelay, Members};
-use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, Transport};
+use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, Transport, internal::lock};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
 };
 
-use super::routes::{MIN_PAUSE, Need, Question, Route, Routes};
+use super::{
+    routes::{MIN_PAUSE, Need, Question, Route, Routes},
+    spread::Spread,
+};
 use crate::submit::SUPERSEDED_GRACE;
 
 /// Time limit of a question, a new connection included. Other members are asked meanwhile, so it costs no request any
@@ -34,6 +41,12 @@ const RELAY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval at which a client asks for the members without a reason, so that an idle one learns of added nodes too.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Interval at which a follower that gets stale reads must name the leader again.
+const FOLLOWER_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time by which the round trip to such a follower may exceed twice that to the leader.
+const FOLLOWER_SLACK: Duration = Duration::from_millis(2);
 
 /// Reason why a request was not sent.
 #[derive(Clone, Debug)]
@@ -63,6 +76,7 @@ pub(super) struct Search {
     group: TaskGroup,
     /// Receivers are notified of answers that change something.
     routes: watch::Sender<Routes>,
+    spread: Mutex<Spread>,
 }
 
 impl Search {
@@ -81,6 +95,7 @@ impl Search {
             transport,
             group,
             routes: watch::Sender::new(routes),
+            spread: Mutex::default(),
         });
         drop(search.group.spawn(Arc::clone(&search).keep_current()));
         search
@@ -105,6 +120,26 @@ impl Search {
             return Ok(route);
         }
         Box::pin(self.until(deadline, |routes, now| routes.pick(need, now))).await
+    }
+
+    /// Member of this client for stale reads, if it follows `leader`, is connected and is about as near.
+    pub(super) fn follower_of(self: &Arc<Self>, leader: NodeId, now: Instant) -> Option<NodeId> {
+        let [.., high, low] = self.transport.local().instance.to_bytes();
+        let own = self
+            .routes
+            .borrow()
+            .own_member(leader, u16::from_be_bytes([high, low]).into())?;
+        if own.asked.is_none_or(|asked| now >= asked + FOLLOWER_INTERVAL) {
+            self.send(|routes, now| routes.ask(own.node, now, FOLLOWER_INTERVAL));
+        }
+        let round_trip = |node| Some(self.transport.link(node)?.round_trip);
+        let is_near = round_trip(own.node)? <= 2 * round_trip(leader)? + FOLLOWER_SLACK;
+        (own.follows && is_near).then_some(own.node)
+    }
+
+    /// State of the stale reads.
+    pub(super) fn spread(&self) -> MutexGuard<'_, Spread> {
+        lock(&self.spread)
     }
 
     /// Connects to `node`, and asks for its address if that is unknown or does not answer.

@@ -269,7 +269,12 @@ impl Watches {
     ) -> Result<WatchResults, End> {
         let is_unknown = matches!(&answer, Err(error) if error.code() == "unknown-method");
         match answer {
-            Ok(WatchAnswer::Results(results)) => Ok(results),
+            Ok(WatchAnswer::Results(results)) => {
+                if !results.results.is_empty() {
+                    search.spread().note_change();
+                }
+                Ok(results)
+            }
             Ok(WatchAnswer::Elsewhere(node)) => Err(End::Elsewhere(node)),
             Ok(WatchAnswer::Closed) => Err(End::Closed),
             Ok(WatchAnswer::Failed(cause)) => {

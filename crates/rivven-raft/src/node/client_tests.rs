@@ -1,6 +1,7 @@
 //! Tests of clients with real nodes over an in-memory network.
 
 mod sick;
+mod spread;
 mod watch;
 mod watch_cost;
 

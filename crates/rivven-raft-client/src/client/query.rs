@@ -1,0 +1,159 @@
+//! Sends the queries of a client to the node that can answer them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_kv::Refusal;
+use rivven_raft_proto::{
+    Consistency, Read, ReadError,
+    error::{leader_replaced, not_leader, read_error},
+    wire::{Query, RelayQuery, WireQuery, WireQueryResponse, WireWait},
+};
+use rivven_transport_rpc::{CallCtx, CallError};
+use tokio::time::Instant;
+
+use super::{
+    Inner,
+    routes::{Need, Route},
+    search::NoRoute,
+};
+use crate::submit::{Attempt, may_retry};
+
+/// Time that a follower has for a stale read, before the leader gets it.
+const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(150);
+
+/// Part of that time for which it may wait for the entries that the read must see.
+const CATCH_UP_MS: u32 = 50;
+
+impl Inner {
+    /// Answers a stale query at the follower of this client. `None` if the leader should get it.
+    pub(super) async fn query_follower(&self, body: &Bytes, within: Duration) -> Option<Read<Bytes>> {
+        let now = Instant::now();
+        let (leader, floor) = self.search.spread().plan(now)?;
+        let node = self.search.follower_of(leader, now)?;
+        let ctx = CallCtx::until(now + FOLLOWER_TIMEOUT.min(within / 2));
+        let catch_up = WireWait {
+            beyond: floor.checked_sub(1),
+            at_most_ms: CATCH_UP_MS,
+        };
+        // A query that may wait costs the node more.
+        for wait in [None, Some(catch_up)] {
+            let query = WireQuery {
+                consistency: Consistency::Stale,
+                wait,
+                body: body.clone(),
+            };
+            match self.transport.call::<Query>(node, &query, ctx).await {
+                Ok(WireQueryResponse::Answer {
+                    applied_index: Some(index),
+                    body,
+                }) if index >= floor => {
+                    self.search.spread().follower_answered(leader, index);
+                    return Some(Read::new(body, Some(index)));
+                }
+                Ok(WireQueryResponse::Answer { .. }) => {}
+                Ok(_) | Err(_) => break,
+            }
+        }
+        self.search.spread().follower_failed(Instant::now());
+        None
+    }
+
+    /// Sends a query to the leader, or to any member if it may be stale. The time for which a node may delay its answer
+    /// does not count towards `within`.
+    pub(super) fn query(
+        &self,
+        query: WireQuery,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<Read<Bytes>, ReadError>> {
+        async move {
+            let need = match (query.consistency, query.wait) {
+                (Consistency::Linearizable | Consistency::Lease, _) => Need::Leader,
+                (Consistency::Stale, Some(_)) => Need::Changes,
+                (Consistency::Stale, None) => Need::Member,
+            };
+            let delay = Duration::from_millis(query.wait.map_or(0, |wait| wait.at_most_ms.into()));
+            let latest = Instant::now() + within + delay;
+            let mut deadline = Instant::now() + within;
+            let cause = loop {
+                let route = match self.search.find(need, deadline).await {
+                    Ok(route) => route,
+                    Err(NoRoute::Late(cause)) => break cause,
+                    Err(revoked) => return Err(refused(&revoked.into())),
+                };
+                let sent = Instant::now();
+                let cause = match self.query_at(route, &query, deadline + delay).await {
+                    Attempt::Ended(read) => return read,
+                    Attempt::Retry(cause) => cause,
+                };
+                deadline = latest.min(deadline + sent.elapsed());
+                if !may_retry(deadline).await {
+                    break cause;
+                }
+            };
+            Err(match self.search.abandonment() {
+                Some(refusal) => read_error(refusal),
+                None => ReadError::NoLeader {
+                    waited: within,
+                    cause,
+                },
+            })
+        }
+        .boxed()
+    }
+
+    async fn query_at(
+        &self,
+        route: Route,
+        query: &WireQuery,
+        deadline: Instant,
+    ) -> Attempt<Result<Read<Bytes>, ReadError>> {
+        let (node, ctx, sent) = (route.node, CallCtx::until(deadline), Instant::now());
+        let began = self.search.spread().begin(sent);
+        let call = async {
+            if route.is_relayed() {
+                self.transport.call::<RelayQuery>(node, query, ctx).await
+            } else {
+                self.transport.call::<Query>(node, query, ctx).await
+            }
+        };
+        let abandoned = async {
+            if query.wait.is_some() {
+                return self.search.lost(node).await;
+            }
+            self.search.replaced(route).await;
+            leader_replaced(node)
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = call => answer,
+            cause = abandoned => return Attempt::Retry(cause),
+        };
+        let cause = match answer {
+            Ok(WireQueryResponse::Answer { applied_index, body }) => {
+                self.search.spread().answered(node, began, applied_index);
+                if query.consistency != Consistency::Stale {
+                    self.search.served(node, sent);
+                }
+                return Attempt::Ended(Ok(Read::new(body, applied_index)));
+            }
+            Ok(WireQueryResponse::Refused(refusal)) => {
+                return Attempt::Ended(Err(ReadError::Refused(refusal)));
+            }
+            Ok(WireQueryResponse::NotLeader { leader }) => not_leader(node, leader),
+            Ok(WireQueryResponse::Failed { cause }) => format!("node {node}: {cause}"),
+            Err(error @ CallError::Revoked { .. }) => return Attempt::Ended(Err(refused(&error))),
+            Err(error) => {
+                self.search.call_failed(node, &error);
+                return Attempt::Retry(error.to_string());
+            }
+        };
+        self.search.failed(node, cause.clone());
+        Attempt::Retry(cause)
+    }
+}
+
+fn refused(error: &CallError) -> ReadError {
+    ReadError::Refused(Refusal::new(error.code(), error.to_string()))
+}
