@@ -46,6 +46,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     let mut causes = stopping(survey);
     causes.extend(silent(survey, group));
     causes.extend(reported::of(survey));
+    causes.extend(emptied(survey, group));
     recovery::name_returned(survey, &mut causes);
     causes.extend(certificates::of(survey, now_s));
     causes.extend(network::of(survey, group));
@@ -182,6 +183,26 @@ fn stopping(survey: &Survey) -> Vec<HealthFinding> {
             .finding(ProblemKind::MemberStopping, &[node])
             .title(format!("node {node} is stopping"))
             .message("It hands over what it leads. Start it again when its machine is ready.")
+    });
+    findings.collect()
+}
+
+/// Findings about members that run with an empty data directory, and that the leader has not refused yet.
+fn emptied(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
+    let kind = ProblemKind::InstanceDiffers;
+    let emptied = survey.reports().filter(|(node, report)| {
+        let is_uninformed = report.founding.is_none() && report.problems.is_empty() && !report.is_stopping();
+        is_uninformed && group.contains(*node) && survey.other_directories.contains(node)
+    });
+    let findings = emptied.map(|(node, report)| {
+        let finding = survey.finding(kind, &[node]);
+        let message = format!(
+            "{} has neither its vote nor its log. Remedy: {}.",
+            report.data_dir, finding.remedy
+        );
+        finding
+            .title(format!("node {node}: {}", kind.title()))
+            .message(message)
     });
     findings.collect()
 }

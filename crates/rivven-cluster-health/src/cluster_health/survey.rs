@@ -49,6 +49,8 @@ pub(super) struct Survey {
     pub(super) unanswered: Vec<(String, String)>,
     /// Nodes that are marked as draining, according to the asked node.
     pub(super) drained: BTreeSet<NodeId>,
+    /// Nodes that answer the asked one with another data directory than they have registered.
+    pub(super) other_directories: BTreeSet<NodeId>,
     pub(super) users: Users,
     /// Reasons for which nodes have stopped by themselves.
     pub(super) farewells: BTreeMap<NodeId, String>,
@@ -122,7 +124,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
         report: Ok(own),
     };
     answers.insert(local.node, own);
-    let mut drained = BTreeSet::new();
+    let (mut drained, mut other_directories) = (BTreeSet::new(), BTreeSet::new());
     monitor.published.read(|state| {
         for (id, answer) in &mut answers {
             let node = state.map().node(*id);
@@ -131,6 +133,11 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
                 node.filter(|node| node.status == NodeStatus::Draining)
                     .map(|_| *id),
             );
+            if let (Some(node), Some(peer)) = (node, context.transport.peer(*id))
+                && peer.instance != node.registration.start().instance
+            {
+                other_directories.insert(*id);
+            }
         }
     });
     let unanswered = monitor.unanswered().into_iter();
@@ -144,6 +151,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
             .map(|(addr, cause)| (addr.to_string(), cause))
             .collect(),
         drained,
+        other_directories,
     }
     .with_cut_links()
     .without_strangers()

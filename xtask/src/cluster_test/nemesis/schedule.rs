@@ -12,8 +12,6 @@ use super::fault::{Damage, Fault};
 
 /// Number of kinds of [`Fault`] of a sick node.
 const SICKNESSES: usize = 11;
-/// Number of those that come first. The slow faults follow them, so a seed keeps its first rounds.
-const HARD_SICKNESSES: usize = 9;
 /// Number of kinds of [`Event`].
 const EVENTS: usize = 4;
 /// Number of kinds of links between healthy nodes.
@@ -82,7 +80,7 @@ impl Schedule {
         Self {
             random: Pcg64::seed_from_u64(seed),
             nodes,
-            sicknesses: (0..HARD_SICKNESSES).collect(),
+            sicknesses: Vec::new(),
             events: Vec::new(),
             links: Vec::new(),
         }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::monitor::stalls::Stall;
+use rivven_cluster_peers::{condition::Bandwidth, report::Slowness};
 
 const STALL: Stall = Stall {
     entries: 7,
@@ -298,4 +299,44 @@ fn nobody_is_told_to_start_a_removed_node() {
         "UNHEALTHY · node 3 was removed, so 4 partitions have no leader · rivven-node status --watch",
         &["member-unreachable>partitions-leaderless"],
     );
+}
+
+#[test]
+fn a_member_with_an_empty_disk_is_named_before_it_has_reached_the_leader() {
+    check(
+        |survey| {
+            survey.other_directories.insert(3);
+            survey.change(3, |report| report.raft = None);
+            survey.relieve(3);
+        },
+        "DEGRADED · node 3: it has another data directory than before · rivven-node member replace 3",
+        &["instance-differs>follower-stalled"],
+    );
+    // Its replacement was admitted, and has not registered yet.
+    let mut survey = healthy();
+    survey.other_directories.insert(3);
+    survey.change_all(|report| report.founding = Some("f".into()));
+    assert_eq!(judge(&survey, NOW_S).findings, []);
+}
+
+#[test]
+fn the_link_of_a_leader_is_not_called_full_while_writers_wait_for_a_thin_follower() {
+    let codes = |is_follower_thin: bool| {
+        let mut survey = healthy();
+        let link = |own, of_others| Some(Bandwidth { own, of_others });
+        survey.change(2, |report| {
+            (report.outcomes.writes.waiting_ms, report.condition.bandwidth) = (3_500, link(900_000, None));
+            report.peers.entry(3).or_default().slowness = is_follower_thin.then_some(Slowness::Bandwidth);
+        });
+        survey.change(3, |report| {
+            report.condition.bandwidth = link(100_000, is_follower_thin.then_some(900_000));
+        });
+        let findings = judge(&survey, NOW_S).findings.into_iter();
+        findings
+            .map(|found| (found.code, found.nodes))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(codes(false), [("link-full".to_owned(), vec![2])]);
+    assert_eq!(codes(true).first(), Some(&("bandwidth-low".to_owned(), vec![3])));
+    assert!(codes(true).iter().all(|(code, _)| code != "link-full"));
 }
