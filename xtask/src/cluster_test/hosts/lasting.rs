@@ -11,6 +11,13 @@ use anyhow::Context as _;
 
 use super::namespaces::command;
 
+/// Moves process `$0` to a control group of version 1 or 2 with 5 ms of CPU time in 100 ms, as the Kubernetes limit `50m`.
+const BEGIN_QUOTA: &str = "root=/sys/fs/cgroup; own=$(sed -n 's/^0:://p' /proc/$0/cgroup)
+    [ -d $root/cpu ] && root=$root/cpu && own=$(grep -E '[:,]cpu[:,]' /proc/$0/cgroup | cut -d: -f3)
+    group=$root/rivven-quota-$0; mkdir $group &&
+    { { echo 5000 >$group/cpu.cfs_quota_us || echo 5000 >$group/cpu.max; } && echo $0 >$group/cgroup.procs || ! rmdir $group; }";
+const END_QUOTA: &str = "echo $0 >$root$own/cgroup.procs; rmdir $group";
+
 /// Fault that ends when this is dropped.
 ///
 /// The shell ends it when its standard input is closed. It has a process group of its own, which Ctrl-C does not reach:
@@ -52,10 +59,13 @@ impl Lasting {
         Ok(lasting)
     }
 
-    /// Lets a process run for a tenth of the time, as a CPU quota does.
+    /// Lets a process run for a twentieth of the time, by a CPU quota. Without control groups, signals suspend it.
     pub(crate) fn starve(pid: u32) -> anyhow::Result<Self> {
-        let commands = ("kill -STOP $0", "kill -CONT $0");
-        Self::start(commands, Some((0.18, 0.02)), pid.to_string(), Command::spawn)
+        let start = |commands, times| Self::start(commands, times, pid.to_string(), Command::spawn);
+        start((BEGIN_QUOTA, END_QUOTA), None).or_else(|_| {
+            println!("no CPU quota can be set here, so signals suspend the process");
+            start(("kill -STOP $0", "kill -CONT $0"), Some((0.18, 0.02)))
+        })
     }
 }
 

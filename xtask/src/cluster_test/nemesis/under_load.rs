@@ -70,7 +70,7 @@ fn rows(wanted: &[String]) -> Vec<Row> {
         ("all syncs take 0.6 s", All, Fault::SlowDisk, &["disk-slow"]),
         ("follower's disk is read-only", Follower, Fault::ReadOnlyDisk, &["disk-hung", "stopped"]),
         ("leader has an MTU of 1,220", Leader, Fault::SmallMtu, &["MTU"]),
-        ("leader runs a tenth of the time", Leader, Fault::Starved, &["process-starved"]),
+        ("leader has a CPU quota of 5 %", Leader, Fault::Starved, &["process-starved"]),
         ("all links reorder", All, Fault::Delayed { delay_ms: 5, jitter_ms: 4 }, &[]),
     ];
     rows.retain(|row| wanted.is_empty() || wanted.iter().any(|text| row.0.contains(text)));
