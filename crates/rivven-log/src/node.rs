@@ -10,6 +10,7 @@ mod leading;
 mod lost_files;
 mod metrics;
 mod overruled;
+mod pace;
 mod peers;
 mod plane;
 mod scrub;

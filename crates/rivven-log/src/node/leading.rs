@@ -58,7 +58,9 @@ impl Leading {
     pub(super) fn advance(&mut self, node: &Arc<Node>, replica: &Arc<Replica>) -> Watched {
         let in_sync = self.lead.in_sync();
         let refusal = self.lead.acknowledge(&in_sync).err();
-        self.core.advance(Instant::now(), &in_sync, refusal.is_none());
+        let now = Instant::now();
+        self.core.set_lag_limit(node.pace.lag_limit(now));
+        self.core.advance(now, &in_sync, refusal.is_none());
         let status = Status {
             watermark: self.core.watermark(),
             are_too_few: refusal == Some(Lapsed::TooFewInSync),

@@ -189,18 +189,18 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, S
         biased;
         // Followers that are stuck are found only by appends that wait for them, so all partitions go on at once.
         _ = stuck.wait_for(is_recent) => None,
-        permit = node.flow.admit(bytes, lag_limit / 2) => Some(permit),
+        permit = node.pace.admit(bytes) => Some(permit),
     };
     let mut appended = Box::pin(append(node, request));
     let Some(permit) = permit else {
         return appended.await;
     };
-    let Ok(result) = timeout(lag_limit, &mut appended).await else {
+    let Ok(result) = timeout(node.pace.lag_limit(Instant::now()), &mut appended).await else {
         node.stuck.send_replace(Some(Instant::now()));
         drop(permit);
         return appended.await;
     };
-    result.inspect(|_| permit.complete())
+    result.inspect(|_| node.pace.complete(permit))
 }
 
 async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {

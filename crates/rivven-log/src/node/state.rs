@@ -12,14 +12,14 @@ use std::{
 };
 
 use rivven_cluster::{
-    Lead, LeaderEpoch, NodeId, PartitionManager, Start, TopicId, WeakCluster,
-    transport::{FlowControl, TaskGroup},
+    Lead, LeaderEpoch, NodeId, PartitionManager, Start, TopicId, WeakCluster, transport::TaskGroup,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore, oneshot, watch},
     time::Instant,
 };
 
+use super::pace::Pace;
 use crate::{
     Batch, LogStore,
     protocol::{Accepted, Leader, Order, Proposal, Storage, Summary, Watermark},
@@ -44,7 +44,8 @@ pub(super) type Key = (TopicId, u32);
 #[non_exhaustive]
 pub struct LogOptions {
     /// Time that a follower may need for a record before it leaves the in-sync set. Appends wait that long for a
-    /// follower that hangs. Default: 1 s. Choose well above a round trip plus a sync.
+    /// follower that hangs. Default: 1 s. Choose well above a round trip plus a sync. It is three times as long while large
+    /// appends fill the links.
     pub lag_limit: Duration,
     /// Time after which a read or write that has not returned fails its replica, unless it is the last copy. Default:
     /// 3 s.
@@ -114,7 +115,7 @@ pub(super) struct Node {
     pub(super) tasks: TaskGroup,
     pub(super) uncommitted: Arc<Semaphore>,
     /// Large appends that are not committed.
-    pub(super) flow: FlowControl,
+    pub(super) pace: Pace,
     /// Last time at which one of them had waited for the lag limit.
     pub(super) stuck: watch::Sender<Option<Instant>>,
     pub(super) threads: Arc<Semaphore>,
@@ -191,12 +192,12 @@ impl Node {
     ) -> Option<Self> {
         Some(Self {
             replicas,
+            pace: Pace::new(options.lag_limit),
             options,
             partitions: cluster.upgrade()?.partitions(),
             tasks: cluster.tasks(),
             cluster: cluster.clone(),
             uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES)),
-            flow: FlowControl::default(),
             stuck: watch::Sender::default(),
             threads: Arc::new(Semaphore::new(MAX_THREADS)),
             finished: AtomicU64::new(0),

@@ -180,6 +180,11 @@ impl Leader {
         }
     }
 
+    /// Changes the time that followers get, from their next period on.
+    pub(crate) const fn set_lag_limit(&mut self, lag_limit: Duration) {
+        self.lag_limit = lag_limit;
+    }
+
     /// Applies the time and the replicas that are or may be in sync. Commits what all of these have if `may_commit`,
     /// which says that they are enough and that this process leads.
     pub(crate) fn advance(&mut self, now: Instant, in_sync: &[Start], may_commit: bool) {

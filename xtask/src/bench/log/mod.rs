@@ -2,6 +2,7 @@
 
 mod appends;
 mod files;
+mod full_link;
 mod idle;
 mod jetstream;
 mod large;
@@ -62,6 +63,8 @@ enum Row {
     Large,
     /// 10,000 idle partitions, and the kill of a node.
     Idle,
+    /// Large records that fill the network.
+    FullLink,
 }
 
 /// Settings of a whole run.
@@ -153,6 +156,7 @@ impl Row {
             match self {
                 Self::Appends => Box::pin(appends::measure(setup, report)).await,
                 Self::Large => Box::pin(large::measure(setup, report)).await,
+                Self::FullLink => Box::pin(full_link::measure(setup, report)).await,
                 Self::Idle => Box::pin(idle::measure(setup, report)).await,
             }
         };

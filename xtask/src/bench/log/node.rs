@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result};
 use rivven_admin::MetricsRecorder;
-use rivven_cluster::{Cluster, ClusterConfig, NodeId, PartitionMap, TopicSpec};
+use rivven_cluster::{Cluster, ClusterConfig, NodeId, PartitionMap, Profile, TopicSpec};
 use rivven_log::{Log, LogObserver, LogOptions, SegmentStore};
 use rivven_transport::{Rejection, identity::Roles, methods};
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,9 @@ pub(crate) struct NodeArgs {
     /// Interval of retention and checkpoints.
     #[arg(long)]
     upkeep_ms: u64,
+    /// Use the profile `lan` instead.
+    #[arg(long)]
+    lan: bool,
 }
 
 /// Statistics of a node.
@@ -57,7 +60,12 @@ pub(crate) fn main(args: &NodeArgs) -> Result<()> {
 async fn run(args: &NodeArgs) -> Result<()> {
     let recorder = MetricsRecorder::install()?;
     let mut configs = ClusterConfig::dev_cluster(&args.dir, 3)?.into_iter();
-    let config = configs.find(|config| config.node_id == args.node);
+    let mut config = configs
+        .find(|config| config.node_id == args.node)
+        .context("there is no such node")?;
+    if args.lan {
+        config.profile = Profile::Lan;
+    }
     let mut options = LogOptions::default();
     options.upkeep_interval = Duration::from_millis(args.upkeep_ms);
     let log = Log::open(
@@ -65,7 +73,7 @@ async fn run(args: &NodeArgs) -> Result<()> {
         options,
     )?;
     let observer = log.observer();
-    let cluster = Cluster::start_with(config.context("there is no such node")?, log).await?;
+    let cluster = Cluster::start_with(config, log).await?;
     let (router, partitions) = (cluster.router(), cluster.partitions());
     router.register::<AskStats, _, _>(move |_, ()| {
         let stats = stats(&partitions.assignments(), &observer, &recorder.render());

@@ -19,20 +19,28 @@ pub(super) struct Nodes {
     pub(super) client: Client,
     processes: BTreeMap<NodeId, Process>,
     partitions: usize,
-    upkeep_interval: Duration,
-    dir: TempDir,
+    /// Arguments of every process.
+    args: Vec<String>,
+    _dir: TempDir,
 }
 
 impl Nodes {
     /// Starts a cluster without topics, and waits until it takes a write.
     pub(super) async fn start(setup: &Setup) -> Result<Self> {
-        let (dir, upkeep_interval) = (tempfile::tempdir_in(&setup.dir)?, setup.sizes.upkeep_interval);
+        Self::start_with(setup, &[]).await
+    }
+
+    /// The same with further `flags` for the processes.
+    pub(super) async fn start_with(setup: &Setup, flags: &[&str]) -> Result<Self> {
+        let dir = tempfile::tempdir_in(&setup.dir)?;
+        let mut args = vec![
+            format!("--dir={}", dir.path().display()),
+            format!("--upkeep-ms={}", setup.sizes.upkeep_interval.as_millis()),
+        ];
+        args.extend(flags.iter().map(ToString::to_string));
         let mut processes = BTreeMap::new();
         for config in ClusterConfig::dev_cluster(dir.path(), 3)? {
-            processes.insert(
-                config.node_id,
-                launch(&dir, config.node_id, upkeep_interval).await?,
-            );
+            processes.insert(config.node_id, launch(&args, config.node_id).await?);
         }
         let client = Client::connect(ClientConfig::dev(dir.path())?).await?;
         eventually(async || Ok(client.kv().put("started", "").await?)).await?;
@@ -40,8 +48,8 @@ impl Nodes {
             client,
             processes,
             partitions: 0,
-            upkeep_interval,
-            dir,
+            args,
+            _dir: dir,
         })
     }
 
@@ -61,7 +69,7 @@ impl Nodes {
 
     /// Starts a killed node. Returns when it has opened its replicas and listens.
     pub(super) async fn restart(&mut self, node: NodeId) -> Result<()> {
-        let process = launch(&self.dir, node, self.upkeep_interval).await?;
+        let process = launch(&self.args, node).await?;
         self.processes.insert(node, process);
         Ok(())
     }
@@ -78,12 +86,17 @@ impl Nodes {
 
     /// Waits until each node knows that all replicas are in sync.
     pub(super) async fn wait_whole(&self) -> Result<()> {
-        self.wait_for_all("in sync", |stats| stats.whole).await
+        eventually(async || self.check_whole().await).await
+    }
+
+    /// Fails unless each node knows that all replicas are in sync.
+    pub(super) async fn check_whole(&self) -> Result<()> {
+        self.check_all("in sync", |stats| stats.whole).await
     }
 
     /// Waits until each replica knows that all of its records are committed.
     pub(super) async fn wait_settled(&self) -> Result<()> {
-        self.wait_for_all("settled", |stats| stats.settled).await
+        eventually(async || self.check_all("settled", |stats| stats.settled).await).await
     }
 
     /// Bytes that the running nodes have read from their disks for followers.
@@ -106,18 +119,15 @@ impl Nodes {
         kib.map_or(f64::NAN, |kib| kib as f64 / 1024.0)
     }
 
-    async fn wait_for_all(&self, state: &str, count: fn(Stats) -> usize) -> Result<()> {
-        eventually(async || {
-            for node in self.processes.keys() {
-                let count = count(self.call::<AskStats>(*node, &()).await?);
-                ensure!(
-                    count == self.partitions,
-                    "only {count} partitions are {state} at node {node}"
-                );
-            }
-            Ok(())
-        })
-        .await
+    async fn check_all(&self, state: &str, count: fn(Stats) -> usize) -> Result<()> {
+        for node in self.processes.keys() {
+            let count = count(self.call::<AskStats>(*node, &()).await?);
+            ensure!(
+                count == self.partitions,
+                "only {count} partitions are {state} at node {node}"
+            );
+        }
+        Ok(())
     }
 
     async fn call<M: Method>(&self, node: NodeId, request: &M::Request) -> Result<M::Response> {
@@ -126,12 +136,8 @@ impl Nodes {
     }
 }
 
-async fn launch(dir: &TempDir, node: NodeId, upkeep_interval: Duration) -> Result<Process> {
-    let args = [
-        format!("--dir={}", dir.path().display()),
-        format!("--node={node}"),
-        format!("--upkeep-ms={}", upkeep_interval.as_millis()),
-    ];
+async fn launch(args: &[String], node: NodeId) -> Result<Process> {
+    let args = [args, &[format!("--node={node}")]].concat();
     let (process, line) = Process::start("bench-log-node", &args).await?;
     ensure!(
         line.trim() == "ready",

@@ -1,0 +1,150 @@
+//! [`Pace`]: admits large appends at the rate at which this node commits them.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use rivven_cluster::transport::{FlowControl, FlowPermit};
+use tokio::time::Instant;
+
+/// Share of the lag limit that appends may spend in queues.
+const QUEUE_SHARE: u32 = 8;
+
+/// Multiple of the lag limit that followers get while the links are full. Connections do not share a link equally, so a
+/// healthy follower may need that long for one large record.
+const FULL_LINK_LIMITS: u32 = 3;
+
+/// Large appends in flight.
+#[derive(Debug)]
+pub(super) struct Pace {
+    flow: FlowControl,
+    lag_limit: Duration,
+    /// Each admitted append holds a clone.
+    seen: Arc<Mutex<Seen>>,
+}
+
+/// Results of committed appends.
+#[derive(Debug, Default)]
+struct Seen {
+    /// Time that one needs without a queue.
+    unqueued: Duration,
+    /// End of the last one that took longer than a queue may.
+    slow_at: Option<Instant>,
+}
+
+/// Admitted append.
+pub(super) struct Turn {
+    permit: FlowPermit,
+    began: Instant,
+    is_alone: bool,
+    _in_flight: Arc<Mutex<Seen>>,
+}
+
+impl Pace {
+    pub(super) fn new(lag_limit: Duration) -> Self {
+        let (flow, seen) = Default::default();
+        Self {
+            flow,
+            lag_limit,
+            seen,
+        }
+    }
+
+    /// Waits for the turn of an append. Cancel safe.
+    pub(super) async fn admit(&self, bytes: usize) -> Turn {
+        let period = (self.seen().unqueued + self.lag_limit / QUEUE_SHARE).min(self.lag_limit / 2);
+        Turn {
+            permit: self.flow.admit(bytes, period).await,
+            began: Instant::now(),
+            is_alone: Arc::strong_count(&self.seen) == 1,
+            _in_flight: Arc::clone(&self.seen),
+        }
+    }
+
+    /// Ends an append that was committed. If the path has become slower, fewer are admitted until one is alone.
+    pub(super) fn complete(&self, turn: Turn) {
+        let (took, now) = (turn.began.elapsed(), Instant::now());
+        {
+            let mut seen = self.seen();
+            seen.unqueued = if turn.is_alone {
+                took
+            } else {
+                took.min(seen.unqueued)
+            };
+            if took > self.lag_limit / QUEUE_SHARE {
+                seen.slow_at = Some(now);
+            }
+        }
+        turn.permit.complete();
+    }
+
+    /// Time that a follower may need for a record at present.
+    pub(super) fn lag_limit(&self, now: Instant) -> Duration {
+        let longest = self.lag_limit.saturating_mul(FULL_LINK_LIMITS);
+        let is_full = self
+            .seen()
+            .slow_at
+            .is_some_and(|at| now.saturating_duration_since(at) < longest);
+        if is_full { longest } else { self.lag_limit }
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use tokio::{sync::Mutex, time::sleep};
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(1);
+
+    /// Number of appends that 64 writers complete in 20 s, and the longest time of one after its admission.
+    async fn import(on_the_link: Duration, path: Duration) -> (usize, Duration) {
+        let (pace, link, until) = (
+            Pace::new(LIMIT),
+            Mutex::new(()),
+            Instant::now() + Duration::from_secs(20),
+        );
+        let writer = async |_| {
+            let mut times = Vec::new();
+            while Instant::now() < until {
+                let turn = pace.admit(100_000).await;
+                let link = link.lock().await;
+                sleep(on_the_link).await;
+                drop(link);
+                sleep(path).await;
+                times.push(turn.began.elapsed());
+                pace.complete(turn);
+            }
+            times
+        };
+        let times = join_all((0..64).map(writer)).await.concat();
+        (times.len(), times.into_iter().max().unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn queues_stay_short_and_a_long_path_is_still_filled() {
+        let ms = Duration::from_millis;
+        let (count, longest) = import(ms(20), ms(1)).await;
+        assert!(count >= 900 && longest <= ms(250), "{count}, {longest:?}");
+        let (count, longest) = import(ms(20), ms(300)).await;
+        assert!(count >= 700 && longest <= ms(550), "{count}, {longest:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn followers_get_more_time_only_while_large_appends_are_slow() {
+        let pace = Pace::new(LIMIT);
+        for (took, limit) in [(LIMIT / 100, LIMIT), (LIMIT / 4, LIMIT * 3)] {
+            let turn = pace.admit(100_000).await;
+            sleep(took).await;
+            pace.complete(turn);
+            assert_eq!(pace.lag_limit(Instant::now()), limit);
+        }
+        assert_eq!(pace.lag_limit(Instant::now() + LIMIT * 3), LIMIT);
+    }
+}
