@@ -4,6 +4,7 @@
 //! reaches the leader and applies its entries. A client that has seen a recovered cluster serve uses no node of an
 //! earlier history.
 
+mod asking;
 mod doubt;
 mod explain;
 mod follower;
@@ -12,6 +13,7 @@ mod question;
 mod seeds;
 #[cfg(test)]
 mod tests;
+mod turns;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,6 +26,7 @@ use self::{
     doubt::{Doubt, Due},
     question::Asked,
     seeds::Seeds,
+    turns::{Dial, Turns},
 };
 
 pub(super) use self::question::{MIN_PAUSE, Question};
@@ -31,14 +34,14 @@ pub(super) use self::question::{MIN_PAUSE, Question};
 /// Maximum number of members that a client remembers: the limit of a cluster.
 const MAX_MEMBERS: usize = 10_000;
 
-/// Number of members asked in one round, besides the leaders that they name.
-const ASKED_PER_ROUND: usize = 8;
-
 /// Longest pause between two questions to a member during a search.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Time that the leader gets to answer before another node is used, in addition to four round trips.
 const PATIENCE: Duration = Duration::from_millis(200);
+
+/// Longest queue by which a client doubts the leader later. Clients rarely all call at once.
+const MAX_AWAITED_QUEUE: Duration = Duration::from_secs(2);
 
 /// Pause after a follower has failed to reach the leader.
 const RELAY_PAUSE: Duration = Duration::from_millis(500);
@@ -136,6 +139,9 @@ pub(super) struct Routes {
     doubt: Doubt,
     members: BTreeMap<NodeId, Member>,
     seeds: Seeds,
+    turns: Turns,
+    /// Random number of this client.
+    lot: u64,
     search: Option<Search>,
     /// Time of the last round of questions; `None` once an answer has changed something.
     last_round: Option<Instant>,
@@ -152,32 +158,45 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    pub(super) fn new(seeds: &[PeerAddr]) -> Self {
+    /// `lot` is a random number of this client.
+    pub(super) fn new(seeds: &[PeerAddr], lot: u64) -> Self {
         Self {
+            turns: Turns::new(lot),
+            lot,
             seeds: Seeds::new(seeds),
             ..Self::default()
         }
     }
 
     /// Questions that are due while a request waits for a route, or for the answer of the leader.
-    pub(super) fn questions(&mut self, now: Instant) -> Vec<Question> {
+    pub(super) fn questions(&mut self, now: Instant, is_connected: &dyn Fn(NodeId) -> bool) -> Vec<Question> {
         if self.last_round.is_some_and(|last| now < last + MIN_PAUSE / 2) {
             return Vec::new();
         }
         self.last_round = Some(now);
-        match (self.route, self.doubt.due(self.slack(), now)) {
-            (None, _) => {}
-            (Some(route), _) if route.is_relayed() => return self.ask_members(now, MAX_PAUSE),
+        let pause = match (self.route, self.doubt.due(self.slack(), now)) {
+            (None, _) => (self.continue_search(now) / 16).clamp(MIN_PAUSE, MAX_PAUSE),
+            (Some(route), _) if route.is_relayed() => MAX_PAUSE,
             (Some(_), Due::Nothing { .. }) => return Vec::new(),
             (Some(Route { node, .. }), Due::AskLeader) => {
                 return Vec::from_iter(self.doubt.ask(now).then_some(Question::StillLeads(node)));
             }
-            (Some(_), Due::AskOthers { pause }) => return self.ask_members(now, pause),
+            (Some(_), Due::AskOthers { pause }) => pause,
+        };
+        let dial = self.turns.take(self.queue, now);
+        let mut questions = self.ask_members(now, pause, dial, is_connected);
+        if let (Some(search), None, Dial::Seeds | Dial::All) = (self.search, self.route, dial) {
+            questions.extend(
+                self.seeds
+                    .questions(now, now - search.since, self.has_seen_leader),
+            );
         }
-        let searched = self.continue_search(now);
-        let mut questions = self.ask_members(now, (searched / 16).clamp(MIN_PAUSE, MAX_PAUSE));
-        questions.extend(self.seeds.questions(now, searched, self.has_seen_leader));
         questions
+    }
+
+    /// Shortest pause between two questions to a member.
+    pub(super) fn min_pause(&self) -> Duration {
+        MIN_PAUSE.max(self.queue.min(MAX_AWAITED_QUEUE) / 8)
     }
 
     /// Time after which a request that has just been sent is late.
@@ -189,8 +208,8 @@ impl Routes {
     pub(super) fn next_check(&self, now: Instant) -> Instant {
         match self.route.map(|_| self.doubt.due(self.slack(), now)) {
             Some(Due::Nothing { until }) => until,
-            Some(Due::AskOthers { pause }) => now + pause / 2,
-            Some(Due::AskLeader) | None => now + MIN_PAUSE,
+            Some(Due::AskOthers { pause }) => now + pause.max(self.min_pause()) / 2,
+            Some(Due::AskLeader) | None => now + self.min_pause(),
         }
     }
 
@@ -198,6 +217,7 @@ impl Routes {
     pub(super) fn served(&mut self, node: NodeId, took: Duration, now: Instant) {
         if self.route == Some(Route::to(node)) {
             self.doubt.served(took, now);
+            self.turns.end();
         }
     }
 
@@ -206,6 +226,9 @@ impl Routes {
     pub(super) fn doubt_ended(&mut self, node: NodeId, leader: Option<NodeId>, now: Instant) {
         if self.route == Some(Route::to(node)) {
             self.doubt.asked(leader == Some(node), now);
+            if leader == Some(node) {
+                self.turns.end();
+            }
         }
     }
 
@@ -214,7 +237,7 @@ impl Routes {
         let Some(Route { node, leader }) = self.route.filter(|route| route.is_relayed()) else {
             return Vec::new();
         };
-        let asked = [node, leader].map(|node| self.ask(node, now, MAX_PAUSE));
+        let asked = [node, leader].map(|node| self.ask(node, now, MAX_PAUSE.max(self.queue)));
         asked
             .into_iter()
             .flatten()
@@ -404,7 +427,7 @@ impl Routes {
 
     /// Time that the leader gets for an answer, beyond that of its recent answers. It gets two before others are asked.
     fn slack(&self) -> Duration {
-        2 * self.round_trip() + self.queue / 2
+        2 * self.round_trip() + self.queue.min(MAX_AWAITED_QUEUE) / 2
     }
 
     fn patience(&self) -> Duration {
@@ -429,6 +452,9 @@ impl Routes {
         }
         if self.route != before {
             self.doubt = Doubt::default();
+            if self.route.is_some() {
+                self.turns.end();
+            }
         }
         let member = self.members.get_mut(&node);
         let changed = member.filter(|member| member.standing != standing);
@@ -450,33 +476,6 @@ impl Routes {
         let since = running.map_or(now, |search| search.since);
         self.search = Some(Search { since, last: now });
         now - since
-    }
-
-    /// Asks the most promising members and the leaders that they name. The node in use is left out.
-    fn ask_members(&mut self, now: Instant, pause: Duration) -> Vec<Question> {
-        let pause = pause.max(self.queue / 8);
-        let (patience, route) = (self.patience(), self.route);
-        let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
-        let mut order: Vec<_> = self.members.iter().filter(|(node, _)| is_other(node)).collect();
-        // Members with trouble come last, and take turns.
-        order.sort_by_key(|(_, member)| {
-            (member.trouble().is_some() || member.is_silent(now, patience)).then_some(member.asked)
-        });
-        let chosen = order.into_iter().take(ASKED_PER_ROUND);
-        let chosen: Vec<_> = chosen.map(|(node, member)| (*node, member.named())).collect();
-        let mut questions = Vec::new();
-        for (node, named) in chosen {
-            questions.extend(self.ask(node, now, pause));
-            let Some(leader) = named.filter(|named| route.is_none_or(|route| route.leader != *named)) else {
-                continue;
-            };
-            questions.extend(self.ask(leader, now, pause));
-            let leader = self.members.get(&leader);
-            if leader.is_some_and(|leader| leader.is_silent(now, patience)) {
-                questions.extend(self.ask_relay(node, now));
-            }
-        }
-        questions
     }
 
     fn ask_relay(&mut self, node: NodeId, now: Instant) -> Option<Question> {

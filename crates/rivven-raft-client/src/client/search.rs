@@ -87,7 +87,8 @@ impl Search {
         seeds: &[PeerAddr],
         members: BTreeMap<NodeId, PeerAddr>,
     ) -> Arc<Self> {
-        let mut routes = Routes::new(seeds);
+        let [.., high, low] = transport.local().instance.to_bytes();
+        let mut routes = Routes::new(seeds, u16::from_be_bytes([high, low]).into());
         for (node, addr) in routes.learn(members, true) {
             transport.set_address(node, addr);
         }
@@ -124,11 +125,7 @@ impl Search {
 
     /// Member of this client for stale reads, if it follows `leader`, is connected and is about as near.
     pub(super) fn follower_of(self: &Arc<Self>, leader: NodeId, now: Instant) -> Option<NodeId> {
-        let [.., high, low] = self.transport.local().instance.to_bytes();
-        let own = self
-            .routes
-            .borrow()
-            .own_member(leader, u16::from_be_bytes([high, low]).into())?;
+        let own = self.routes.borrow().own_member(leader)?;
         if own.asked.is_none_or(|asked| now >= asked + FOLLOWER_INTERVAL) {
             self.send(|routes, now| routes.ask(own.node, now, FOLLOWER_INTERVAL));
         }
@@ -187,7 +184,7 @@ impl Search {
             if answers.borrow_and_update().route().is_some_and(is_other) {
                 break;
             }
-            self.send(Routes::questions);
+            self.send_due();
             let next = self.routes.borrow().next_check(Instant::now());
             let _ = timeout_at(next, answers.changed()).await;
         }
@@ -285,10 +282,10 @@ impl Search {
         let (began, mut answers) = (Instant::now(), self.routes.subscribe());
         loop {
             if answers.borrow().route().is_none() {
-                self.send(Routes::questions);
+                self.send_due();
             }
             let now = Instant::now();
-            {
+            let pause = {
                 let routes = answers.borrow_and_update();
                 if let Some((_, cause)) = routes.revoked.as_ref().filter(|(at, _)| *at >= began) {
                     return Err(NoRoute::Revoked(cause.clone()));
@@ -299,8 +296,9 @@ impl Search {
                 if now >= deadline {
                     return Err(NoRoute::Late(routes.explain()));
                 }
-            }
-            let _ = timeout_at(deadline.min(now + MIN_PAUSE), answers.changed()).await;
+                routes.min_pause()
+            };
+            let _ = timeout_at(deadline.min(now + pause), answers.changed()).await;
         }
     }
 
@@ -321,6 +319,11 @@ impl Search {
                 self.refresh(refreshed + ASK_TIMEOUT).await;
             }
         }
+    }
+
+    /// Sends the questions that look for the leader.
+    fn send_due(self: &Arc<Self>) {
+        self.send(|routes, now| routes.questions(now, &|node| self.transport.status(node) == PeerStatus::Up));
     }
 
     /// Sends the questions that are `due`, each in a task of its own, so that its answer outlasts the request that

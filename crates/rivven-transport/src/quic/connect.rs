@@ -118,7 +118,10 @@ pub(super) async fn reach_until(
         biased;
         reached = timeout_at(until, reach(shared, remote, probes)) => reached.ok(),
         () = async {
-            is_mtu_too_small = Box::pin(mtu_probe::is_too_small(shared.local_addr, remote)).await;
+            // A client probes only its seeds. Thousands of them may find a member late at the same time.
+            if shared.is_member() || probes.is_none() {
+                is_mtu_too_small = Box::pin(mtu_probe::is_too_small(shared.local_addr, remote)).await;
+            }
             pending().await
         } => None,
     };

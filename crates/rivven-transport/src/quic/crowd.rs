@@ -14,7 +14,7 @@ const TIME_PER_CONNECTION: Duration = Duration::from_millis(1);
 const FEW: usize = 32;
 
 /// Longest queue that a client expects, whatever the node says.
-const MAX_QUEUE: Duration = Duration::from_secs(2);
+const MAX_QUEUE: Duration = Duration::from_secs(16);
 
 /// Bit of a pong that answers no ping, and whose other bits are the queue in milliseconds. Earlier releases ignore it.
 const NOTICE: u64 = 1 << 63;
@@ -79,8 +79,8 @@ mod tests {
         let told: Vec<_> = told.map(|queue| queue.as_millis()).collect();
         assert_eq!(
             told,
-            [64, 128, 256, 512, 1_024, 2_000, 2_000, 2_000, 2_000, 512, 128, 0]
+            [64, 128, 256, 512, 1_024, 2_048, 4_096, 8_192, 2_048, 512, 128, 0]
         );
-        assert_eq!(queue_of(7), None);
+        assert_eq!([7, u64::MAX].map(queue_of), [None, Some(MAX_QUEUE)]);
     }
 }

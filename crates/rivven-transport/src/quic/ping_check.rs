@@ -18,6 +18,9 @@ pub(super) fn tolerated_pings(silence: Duration, round_trip: Duration) -> u32 {
     configured.saturating_add(pings(round_trip.saturating_mul(4)))
 }
 
+/// Longest silence that the load of a peer explains. Clients rarely all call at once.
+const MAX_SILENT_QUEUE: Duration = Duration::from_secs(2);
+
 /// Counters of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
@@ -81,8 +84,8 @@ impl PingCheck {
     }
 
     /// Sets the time for which a peer with many clients may be silent before it is pinged.
-    pub(super) const fn expect_queue(&mut self, queue: Duration) {
-        self.queue = queue;
+    pub(super) fn expect_queue(&mut self, queue: Duration) {
+        self.queue = queue.min(MAX_SILENT_QUEUE);
     }
 
     /// Number of calls started until the last tick.

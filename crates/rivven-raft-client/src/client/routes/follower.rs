@@ -16,10 +16,11 @@ pub(crate) struct OwnMember {
 }
 
 impl Routes {
-    /// Member of a client with the random number `lot`; `None` if that is `leader`, or the client does not use `leader`.
-    pub(crate) fn own_member(&self, leader: NodeId, lot: usize) -> Option<OwnMember> {
+    /// Member of this client; `None` if that is `leader`, or the client does not use `leader`.
+    pub(crate) fn own_member(&self, leader: NodeId) -> Option<OwnMember> {
         self.route.filter(|route| *route == Route::to(leader))?;
-        let (&node, member) = self.members.iter().nth(lot.checked_rem(self.members.len())?)?;
+        let position = self.lot.checked_rem(self.members.len() as u64)?;
+        let (&node, member) = self.members.iter().nth(position.try_into().ok()?)?;
         (node != leader).then(|| OwnMember {
             node,
             follows: member.named() == Some(leader),

@@ -26,17 +26,24 @@ fn names(leader: Option<NodeId>, count: NodeId) -> WireMembers {
     }
 }
 
+impl Routes {
+    /// Questions of a client without connections.
+    fn due(&mut self, now: Instant) -> Vec<Question> {
+        self.questions(now, &|_| false)
+    }
+}
+
 #[test]
 fn a_large_cluster_is_known_whole_and_asked_in_part() {
-    let (mut routes, now) = (Routes::new(&[]), Instant::now());
+    let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
     assert_eq!(routes.learn(nodes(300), true).len(), 300);
     assert!(routes.knows(300));
     let first: Vec<_> = (1..=8).map(Question::Leader).collect();
-    assert_eq!(routes.questions(now), first);
+    assert_eq!(routes.due(now), first);
     routes.answered(2, names(Some(250), 300), ms(0), now);
-    assert_eq!(routes.questions(now), [Question::Leader(250)]);
+    assert_eq!(routes.due(now), [Question::Leader(250)]);
     // Silent members make room for others, and the follower of a silent leader is asked to relay.
-    let later = routes.questions(now + PATIENCE);
+    let later = routes.due(now + PATIENCE);
     assert!(
         later.contains(&Question::Relay(2)) && later.contains(&Question::Leader(9)),
         "{later:?}"
@@ -49,34 +56,73 @@ fn a_large_cluster_is_known_whole_and_asked_in_part() {
 #[test]
 fn the_more_clients_a_leader_has_the_later_each_doubts_it() {
     for (queue, patience) in [(0, 25), (256, 153), (2_000, 1_025)] {
-        let (mut routes, now) = (Routes::new(&[]), Instant::now());
+        let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
         routes.answered(1, names(Some(1), 3), ms(0), now);
         routes.expect_queue(ms(queue));
         let due = now + ms(patience);
-        assert_eq!(routes.questions(due - MIN_PAUSE), []);
-        assert_eq!(routes.questions(due), [Question::StillLeads(1)]);
-        assert_eq!(routes.questions(due + ms(patience) - MIN_PAUSE), []);
-        assert_eq!(routes.questions(due + ms(patience)), [2, 3].map(Question::Leader));
+        assert_eq!(routes.due(due - MIN_PAUSE), []);
+        assert_eq!(routes.due(due), [Question::StillLeads(1)]);
+        assert_eq!(routes.due(due + ms(patience) - MIN_PAUSE), []);
+        let others =
+            (0..=queue / 10).flat_map(|step| routes.due(due + ms(patience + step * 10 + step.min(1) * 10)));
+        assert!(
+            others.collect::<Vec<_>>().contains(&Question::Leader(2)),
+            "{queue}"
+        );
     }
 }
 
 #[test]
+fn a_crowd_without_a_leader_dials_a_few_members_at_a_time_and_still_tries_every_address() {
+    let (mut dials, start) = ([0; 120], Instant::now());
+    for lot in 0..200 {
+        let mut routes = Routes::new(&[addr(9)], lot);
+        routes.answered(1, names(Some(1), 3), ms(0), start);
+        routes.expect_queue(ms(2_000));
+        routes.failed(1, "killed".into());
+        let mut asked = Vec::new();
+        for (step, now) in (0..480).map(|step| (step, start + ms(250) * step)) {
+            for question in routes.due(now) {
+                match &question {
+                    Question::Leader(node) => routes.unanswered(*node, "refused".into(), now),
+                    Question::Seed { addr, .. } => routes.seed_answered(addr, &Err(CallError::Deadline), now),
+                    other => panic!("{other:?}"),
+                }
+                dials[step as usize / 4] += 1;
+                asked.push(question);
+            }
+        }
+        let seed = Question::Seed {
+            addr: addr(9),
+            all: false,
+        };
+        let mut all = [1, 2, 3].map(Question::Leader).into_iter().chain([seed]);
+        assert!(all.all(|question| asked.contains(&question)), "{asked:?}");
+    }
+    // Without turns, each of them dials twelve times a second.
+    assert!(
+        dials.iter().all(|count| *count <= 200) && dials[10..].iter().all(|count| *count <= 60),
+        "{dials:?}"
+    );
+}
+
+#[test]
 fn a_name_whose_first_node_is_of_no_use_is_asked_at_all_its_addresses() {
-    let (mut routes, now) = (Routes::new(&[addr(1)]), Instant::now());
+    let (mut routes, now) = (Routes::new(&[addr(1)], 7), Instant::now());
     let seed = |all| Question::Seed { addr: addr(1), all };
-    assert_eq!(routes.questions(now), [seed(false)]);
+    assert_eq!(routes.due(now), [seed(false)]);
     routes.seed_answered(&addr(1), &Ok(vec![1]), now);
-    assert_eq!(routes.questions(now), [Question::Leader(1)]);
+    assert_eq!(routes.due(now), [Question::Leader(1)]);
     routes.answered(1, names(None, 0), ms(0), now);
-    assert!(routes.questions(now + PATIENCE).contains(&seed(true)));
+    assert!(routes.due(now + PATIENCE).contains(&seed(true)));
     assert_eq!(routes.pick(Need::Member, now + PATIENCE), None, "it has no state");
 }
 
 #[test]
 fn a_member_without_a_leader_serves_stale_reads_and_no_watch() {
-    let (mut routes, now) = (Routes::new(&[]), Instant::now());
+    let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
     routes.learn(nodes(3), true);
-    routes.questions(now);
+    routes.due(now);
     routes.answered(1, names(None, 3), ms(0), now);
     let picked = |routes: &Routes, at| {
         [Need::Leader, Need::Changes, Need::Member].map(|need| routes.pick(need, at).map(|route| route.node))
@@ -92,7 +138,7 @@ fn a_member_without_a_leader_serves_stale_reads_and_no_watch() {
 
 #[test]
 fn a_client_follows_a_recovery_and_never_goes_back() {
-    let (mut routes, now) = (Routes::new(&[]), Instant::now());
+    let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
     let leads = |node, refoundings| WireMembers {
         history: Some(WireHistory {
             refoundings,
@@ -110,7 +156,7 @@ fn a_client_follows_a_recovery_and_never_goes_back() {
     for node in [2, 3] {
         routes.unanswered(node, "stopped".into(), now);
     }
-    routes.questions(now);
+    routes.due(now);
     routes.answered(1, leads(1, 0), ms(0), now);
     assert_eq!(routes.pick(Need::Member, now + 2 * PATIENCE), None);
     assert!(
@@ -125,5 +171,22 @@ fn a_client_follows_a_recovery_and_never_goes_back() {
         routes.route(),
         Some(Route::to(2)),
         "earlier releases name no history"
+    );
+}
+
+#[test]
+fn a_client_in_a_crowd_asks_over_its_connections_at_once_and_dials_the_named_leader_in_its_turn() {
+    let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
+    routes.answered(1, names(Some(1), 3), ms(0), now);
+    routes.expect_queue(ms(8_000));
+    routes.failed(1, "it does not lead".into());
+    let (now, only_one) = (now + MAX_PAUSE, |node| node == 1);
+    assert_eq!(routes.questions(now, &only_one), [Question::Leader(1)]);
+    routes.answered(1, names(Some(3), 3), ms(0), now);
+    assert_eq!(routes.questions(now, &only_one), []);
+    let mut later = (1..=8).flat_map(|second| routes.questions(now + ms(1_000) * second, &only_one));
+    assert_eq!(
+        later.find(|question| *question != Question::Leader(1)),
+        Some(Question::Leader(3))
     );
 }
