@@ -10,8 +10,11 @@ const WARN_LINES: usize = 500;
 /// Maximum length of a file, in lines.
 const MAX_LINES: usize = 800;
 
-/// The only file of `rivven-node` that may lift its ban of unsafe code.
-const ALLOCATOR: &str = "crates/rivven-node/src/cli/run/glibc.rs";
+/// The only files of `rivven-node` that may lift its ban of unsafe code.
+const ALLOCATORS: [&str; 2] = [
+    "crates/rivven-node/src/allocator.rs",
+    "crates/rivven-node/src/cli/run/glibc.rs",
+];
 
 /// Checks every Rust file that is not generated.
 pub(super) fn check(files: &Files) -> Vec<Finding> {
@@ -32,10 +35,12 @@ fn check_file(path: &Path, text: &str) -> Vec<Finding> {
             "{at}: open with a `//!` line that says what lives here"
         )));
     }
-    if path.starts_with("crates/rivven-node") && path != Path::new(ALLOCATOR) && text.contains("unsafe_code")
+    if path.starts_with("crates/rivven-node")
+        && !ALLOCATORS.map(Path::new).contains(&path)
+        && text.contains("unsafe_code")
     {
         findings.push(Finding::fatal(format!(
-            "{at}: only {ALLOCATOR} may have unsafe code"
+            "{at}: only {ALLOCATORS:?} may have unsafe code"
         )));
     }
     let lines = text.lines().count();
@@ -88,6 +93,9 @@ mod tests {
         check(&"//! Too long.\n".repeat(MAX_LINES + 1), 1, 0);
         check("//! Skips.\n//! ```rust,ignore\n//! ```\n", 1, 0);
         let lifted = |path| check_file(Path::new(path), "//! Fast.\n#![allow(unsafe_code)]\n").len();
-        assert_eq!([ALLOCATOR, "crates/rivven-node/src/main.rs"].map(lifted), [0, 1]);
+        assert_eq!(
+            [ALLOCATORS[0], "crates/rivven-node/src/main.rs"].map(lifted),
+            [0, 1]
+        );
     }
 }

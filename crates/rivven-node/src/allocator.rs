@@ -1,0 +1,256 @@
+//! Allocator of the static program: each thread keeps some freed blocks, in front of musl's `malloc`.
+//!
+//! musl has one lock for all threads, and unmaps pages as soon as they are free. It still owns every block, so memory
+//! returns to the system as before, except for [`MAX_BYTES`] in each thread.
+#![expect(unsafe_code, reason = "an allocator hands out raw memory")]
+
+use std::{
+    alloc::{GlobalAlloc, Layout, System},
+    cell::Cell,
+    ffi::{c_int, c_uint, c_void},
+    ptr,
+    sync::OnceLock,
+};
+
+/// Alignment of `malloc`, and the step between the sizes of small blocks.
+const UNIT: usize = 16;
+
+/// Bytes of each slot that musl uses itself. Sizes that leave room for them waste nothing.
+const HEADER: usize = 4;
+
+/// Number of small sizes, which reach 16 KiB.
+const SMALL: usize = 1_024;
+
+/// Step between larger sizes, and their number, which reach 256 KiB. Blocks beyond that are not kept.
+const PAGE: usize = 4_096;
+const LARGE: usize = 64;
+
+/// Most blocks of one size that a thread keeps.
+const MAX_BLOCKS: u32 = 512;
+
+/// Most bytes that a thread keeps. Beyond that it frees all, and so also the sizes that it no longer needs.
+const MAX_BYTES: usize = 2 << 20;
+
+// SAFETY: These are the signatures in `stdlib.h` and `pthread.h` on Linux.
+unsafe extern "C" {
+    safe fn malloc(size: usize) -> *mut u8;
+    fn free(block: *mut u8);
+    fn pthread_key_create(key: *mut c_uint, at_exit: extern "C" fn(*mut c_void)) -> c_int;
+    fn pthread_setspecific(key: c_uint, value: *const c_void) -> c_int;
+}
+
+thread_local! {
+    // Without a destructor, because registering one may allocate.
+    static CACHE: Cache = const {
+        Cache {
+            lists: [const { Cell::new((ptr::null_mut(), 0)) }; SMALL + LARGE + 1],
+            bytes: Cell::new(0),
+            is_open: Cell::new(None),
+        }
+    };
+}
+
+/// Size to which requests are rounded up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Class(usize);
+
+impl Class {
+    /// `None` for blocks that are not kept.
+    const fn of(size: usize, align: usize) -> Option<Self> {
+        if align > UNIT || size > LARGE * PAGE {
+            None
+        } else if size + HEADER <= SMALL * UNIT {
+            Some(Self((size + HEADER).div_ceil(UNIT)))
+        } else {
+            Some(Self(SMALL + size.div_ceil(PAGE)))
+        }
+    }
+
+    const fn bytes(self) -> usize {
+        if self.0 <= SMALL {
+            self.0 * UNIT - HEADER
+        } else {
+            (self.0 - SMALL) * PAGE
+        }
+    }
+}
+
+/// Free blocks of one thread.
+struct Cache {
+    /// First block and number of blocks of each class. A block begins with the address of the next.
+    lists: [Cell<(*mut u8, u32)>; SMALL + LARGE + 1],
+    bytes: Cell<usize>,
+    /// Whether the end of the thread will free the blocks; `None` before the first one.
+    is_open: Cell<Option<bool>>,
+}
+
+impl Cache {
+    fn take(&self, class: Class) -> Option<*mut u8> {
+        let list = self.lists.get(class.0)?;
+        let (block, count) = list.get();
+        let count = count.checked_sub(1)?;
+        // SAFETY: `keep` has written the address, and nobody else has used the block since.
+        list.set((unsafe { block.cast::<*mut u8>().read() }, count));
+        self.bytes.set(self.bytes.get() - class.bytes());
+        Some(block)
+    }
+
+    /// Keeps `block`, or frees it.
+    ///
+    /// # Safety
+    /// It is from `malloc`, has the size of `class`, and is no longer used.
+    unsafe fn keep(&self, class: Class, block: *mut u8) {
+        let list = self.lists.get(class.0).filter(|list| list.get().1 < MAX_BLOCKS);
+        let Some(list) = list.filter(|_| self.is_open.get().unwrap_or_else(|| self.open())) else {
+            // SAFETY: See above.
+            return unsafe { free(block) };
+        };
+        if self.bytes.get() + class.bytes() > MAX_BYTES {
+            self.clear();
+        }
+        let (next, count) = list.get();
+        // SAFETY: The smallest class has room for an address, and `malloc` has aligned it.
+        unsafe { block.cast::<*mut u8>().write(next) };
+        list.set((block, count + 1));
+        self.bytes.set(self.bytes.get() + class.bytes());
+    }
+
+    #[cold]
+    fn clear(&self) {
+        for class in (0..self.lists.len()).map(Class) {
+            while let Some(block) = self.take(class) {
+                // SAFETY: The block is from `malloc`, and no longer in a list.
+                unsafe { free(block) };
+            }
+        }
+    }
+
+    /// Has the end of this thread clear the cache. Returns whether it will.
+    #[cold]
+    fn open(&self) -> bool {
+        extern "C" fn close(_: *mut c_void) {
+            CACHE.with(|cache| {
+                // Later destructors of the thread may still free blocks.
+                cache.is_open.set(Some(false));
+                cache.clear();
+            });
+        }
+        static KEY: OnceLock<Option<c_uint>> = OnceLock::new();
+        let key = KEY.get_or_init(|| {
+            let mut key = 0;
+            // SAFETY: The pointer is valid for the call.
+            (unsafe { pthread_key_create(&raw mut key, close) } == 0).then_some(key)
+        });
+        // SAFETY: The key exists. The value is never read; it only must not be null.
+        let is_open = key.is_some_and(|key| unsafe { pthread_setspecific(key, ptr::dangling()) } == 0);
+        self.is_open.set(Some(is_open));
+        is_open
+    }
+}
+
+/// The system's allocator, with a cache in each thread.
+pub(crate) struct ThreadCached;
+
+// SAFETY: A layout always has the same class. Blocks with a class come from `malloc` with the size of that class, and
+// all others from `System`. A block is in at most one list, which only its thread uses.
+unsafe impl GlobalAlloc for ThreadCached {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        match Class::of(layout.size(), layout.align()) {
+            Some(class) => CACHE
+                .with(|cache| cache.take(class))
+                .unwrap_or_else(|| malloc(class.bytes())),
+            // SAFETY: The contract is that of the caller.
+            None => unsafe { System.alloc(layout) },
+        }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: The caller passes the layout with which the block was allocated.
+        unsafe {
+            match Class::of(layout.size(), layout.align()) {
+                Some(class) => CACHE.with(|cache| cache.keep(class, block)),
+                None => System.dealloc(block, layout),
+            }
+        }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: The contract is that of the caller, and a block that is not null has the size of `layout`.
+        unsafe {
+            // Fresh pages need no writing, and take no memory until they are used.
+            if Class::of(layout.size(), layout.align()).is_none() {
+                return System.alloc_zeroed(layout);
+            }
+            let block = self.alloc(layout);
+            if !block.is_null() {
+                block.write_bytes(0, layout.size());
+            }
+            block
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: The caller vouches for the block and the new size. Both blocks hold the smaller size.
+        unsafe {
+            match (
+                Class::of(layout.size(), layout.align()),
+                Class::of(size, layout.align()),
+            ) {
+                (None, None) => System.realloc(block, layout, size),
+                (old, new) if old == new => block,
+                _ => {
+                    let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+                    if !moved.is_null() {
+                        moved.copy_from_nonoverlapping(block, size.min(layout.size()));
+                        self.dealloc(block, layout);
+                    }
+                    moved
+                }
+            }
+        }
+    }
+}
+
+/// The tests run on this allocator, also with glibc.
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use rivven_types::internal::SplitMix64;
+
+    use super::*;
+
+    #[test]
+    fn every_class_holds_its_sizes_and_an_address() {
+        for size in 1..=LARGE * PAGE {
+            let class = Class::of(size, UNIT).unwrap();
+            assert!(
+                class.0 <= SMALL + LARGE && class.bytes() >= size.max(size_of::<usize>()),
+                "{size}"
+            );
+        }
+        assert!(Class::of(LARGE * PAGE + 1, 1).is_none() && Class::of(64, 2 * UNIT).is_none());
+    }
+
+    #[test]
+    fn blocks_keep_their_content_across_sizes_and_threads_and_the_cache_is_bounded() {
+        let churn = |seed: u64, mut blocks: Vec<Vec<u8>>| {
+            let mut random = SplitMix64::new(seed, 0);
+            let mut below = |limit: usize| usize::try_from(random.below(limit as u64)).unwrap();
+            for _ in 0..3_000 {
+                let (at, bits) = (below(blocks.len()), below(20));
+                let (size, mark, block) = (below(1 << bits), u8::try_from(at).unwrap(), &mut blocks[at]);
+                assert_eq!(*block, vec![mark; block.len()]);
+                block.truncate(size);
+                block.shrink_to_fit();
+                block.extend_from_slice(&vec![mark; size - block.len()]);
+                assert!(CACHE.with(|cache| cache.bytes.get()) <= MAX_BYTES);
+            }
+            blocks
+        };
+        let mut blocks = vec![Vec::new(); 64];
+        for seed in 0..4 {
+            blocks = thread::scope(|scope| scope.spawn(|| churn(seed, blocks)).join().unwrap());
+        }
+    }
+}
