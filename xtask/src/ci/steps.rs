@@ -67,9 +67,9 @@ const BUILD: &[Row] = &[
 
 #[rustfmt::skip]
 const LINTS: &[Row] = &[
-    ("clippy", "clippy --workspace --all-targets --features=kafka -- --deny warnings"),
+    ("clippy", "clippy --workspace --all-targets --features=kafka,bare -- --deny warnings"),
     // `--all-targets` leaves out the integration tests of the second tier.
-    ("clippy-tests", "clippy --workspace --test * --features=kafka -- --deny warnings"),
+    ("clippy-tests", "clippy --workspace --test * --features=kafka,bare -- --deny warnings"),
     ("docs", "doc --workspace --no-deps"),
     ("swim-no-std", "check -p rivven-swim --no-default-features"),
     ("hashring-no-std", "check -p rivven-hashring --no-default-features"),
@@ -198,7 +198,7 @@ const BENCHMARKS: &[Row] = &[
     ("bench-store", "store"),
     ("bench-log", "log"),
     ("bench-swim", "swim"),
-    ("bench-scale", "scale"),
+    ("bench-scale", "scale --openraft"),
 ];
 
 const INSTALLS: &[Row] = &[
@@ -211,8 +211,8 @@ const MACOS_WINDOWS: Row = ("macos-windows", "xtask macos-windows");
 
 /// Commands of `cargo xtask fix`.
 pub(super) const REWRITES: [&str; 3] = [
-    "clippy --workspace --all-targets --features=kafka --fix --allow-dirty --allow-staged",
-    "clippy --workspace --test * --features=kafka --fix --allow-dirty --allow-staged",
+    "clippy --workspace --all-targets --features=kafka,bare --fix --allow-dirty --allow-staged",
+    "clippy --workspace --test * --features=kafka,bare --fix --allow-dirty --allow-staged",
     "fmt --all",
 ];
 

@@ -6,6 +6,7 @@ mod idle;
 mod nodes;
 mod partitions;
 mod requests;
+mod restart;
 mod servers;
 mod trial;
 mod wan;
@@ -58,6 +59,9 @@ pub(crate) struct Args {
     /// Measure neither etcd nor ZooKeeper.
     #[arg(long)]
     no_peers: bool,
+    /// Also give the puts to openraft alone, without TLS, store or state machine, which is built first.
+    #[arg(long)]
+    openraft: bool,
     /// Number of measurements of puts and reads, whose median counts. With 1, nothing is warmed. Default: 3.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
     rounds: Option<u32>,
@@ -77,6 +81,8 @@ enum Row {
     Watches,
     /// N idle clients, each with a lease and a watch.
     Clients,
+    /// N clients that write while the leader restarts, and then all nodes.
+    Restart,
     /// N leases, each renewed once per second.
     Leases,
     /// N leases of 3 s that `keep_alive` renews, each once per second.
@@ -117,7 +123,7 @@ impl Row {
         match self {
             Self::Idle => (3, &[3, 30, 60, 128], "members"),
             Self::Watches => (20, &[1_000, 10_000], "watches"),
-            Self::Clients => (10, &[500, 5_000], "clients"),
+            Self::Clients | Self::Restart => (10, &[500, 5_000], "clients"),
             Self::Leases | Self::KeepAlive => (50, &[500, 5_000], "leases"),
             Self::Locks => (10, &[10, 100, 1_000], "contenders"),
             Self::LeaderChange => (160, &[1_600, 16_000], "partitions"),
@@ -168,6 +174,7 @@ impl Row {
             Self::Idle => idle::members(trial).await,
             Self::Watches => work::watches(trial).await,
             Self::Clients => idle::clients(trial).await,
+            Self::Restart => restart::clients(trial).await,
             Self::Leases => work::leases(trial).await,
             Self::KeepAlive => work::keep_alive(trial).await,
             Self::Locks => work::locks(trial).await,
@@ -183,7 +190,11 @@ impl Row {
 
 /// Runs the selected rows. Fails at the end if a measurement of the nodes has failed.
 pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
-    let profile = if cfg!(debug_assertions) { "sweep" } else { "dist" };
+    let (profile, bare_profile) = if cfg!(debug_assertions) {
+        ("sweep", "sweep")
+    } else {
+        ("dist", "release")
+    };
     let binary = match &args.binary {
         // The path must be absolute, because hosts have other working directories.
         Some(binary) => std::path::absolute(binary)?,
@@ -202,6 +213,9 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
             .with_newest(&program::target_directory(root)?)
             .installed(),
     };
+    let openraft = args
+        .openraft
+        .then(|| program::build_with_feature(root, ("bare-openraft", "bare"), Some(bare_profile)));
     let isolated = hosts::isolate();
     if let Err(reason) = &isolated {
         println!("packets and bytes are not counted without a network namespace: {reason:#}");
@@ -215,6 +229,7 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
         setup: Setup {
             binary,
             beside: args.beside.as_ref().map(std::path::absolute).transpose()?,
+            openraft: openraft.transpose()?,
             rounds: args.rounds.unwrap_or(if args.common.quick { 1 } else { 3 }),
             is_isolated: isolated.is_ok(),
             connections: args.references.connections,

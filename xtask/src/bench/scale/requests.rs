@@ -73,6 +73,14 @@ impl Comparison {
         for entrant in &entrants {
             entrant.warm(setup).await.context(entrant.name)?;
         }
+        for (name, is_merged) in [("openraft", false), ("openraft, merged", true)] {
+            let Some(program) = &setup.openraft else { break };
+            entrants.push(Entrant {
+                name,
+                system: Some(System::Floor),
+                servers: Servers::bare_openraft(program, is_merged).await?,
+            });
+        }
         Ok(Self(entrants))
     }
 

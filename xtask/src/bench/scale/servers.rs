@@ -1,12 +1,17 @@
 //! Servers on loopback: the nodes, or three members of etcd or ZooKeeper.
 
-use std::net::SocketAddr;
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    path::Path,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
 use rivven_cluster::{Client, HealthState};
+use rivven_node::harness::until;
 use rivven_transport::TaskGroup;
 use tempfile::TempDir;
+use tokio::net::TcpStream;
 
 use super::{
     connection::Connection,
@@ -15,7 +20,10 @@ use super::{
 };
 use crate::bench::{
     process::Process,
-    raft::{etcd, reference::Reference},
+    raft::{
+        etcd,
+        reference::{Reference, free_ports},
+    },
 };
 
 /// Number of clients that share a certificate, and so its quotas.
@@ -43,6 +51,33 @@ impl Servers {
         Ok(Self::Peer {
             leader: reference.leader().await?,
             reference,
+            _dir: dir,
+        })
+    }
+
+    /// Starts three processes of `program`, which speak the protocol of the floor.
+    pub(super) async fn bare_openraft(program: &Path, is_merged: bool) -> Result<Self> {
+        let (dir, ports) = (tempfile::tempdir()?, free_ports::<1>()?.concat());
+        let leader = SocketAddr::from((Ipv4Addr::LOCALHOST, ports.first().copied().unwrap_or_default()));
+        let mut reference = Reference::default();
+        for id in 0..ports.len() {
+            let file = dir.path().join(id.to_string());
+            let mut args = vec![format!("--id={id}"), format!("--file={}", file.display())];
+            args.extend(ports.iter().map(|port| format!("--port={port}")));
+            args.extend(is_merged.then(|| "--merged".to_owned()));
+            let process = Process::start_program(program, &args, &file.with_extension("log"))?;
+            reference.processes.push(process);
+        }
+        let listens = async || {
+            TcpStream::connect(leader)
+                .await
+                .map_err(|error| error.to_string())
+        };
+        until("openraft has a leader", STEP_LIMIT, listens).await?;
+        reference.members.push(leader);
+        Ok(Self::Peer {
+            reference,
+            leader,
             _dir: dir,
         })
     }

@@ -27,6 +27,8 @@ pub(super) struct Setup {
     pub(super) binary: PathBuf,
     /// Another build, which gets the same puts and reads.
     pub(super) beside: Option<PathBuf>,
+    /// Program `bare-openraft`, which gets the same puts.
+    pub(super) openraft: Option<PathBuf>,
     /// Number of measurements of puts and reads on each system.
     pub(super) rounds: u32,
     /// Whether the run has a network namespace of its own.

@@ -16,6 +16,7 @@ use crate::bench::{
         connection::VALUE,
         servers::{CLIENTS_PER_CERTIFICATE, Servers},
     },
+    tcp,
 };
 
 /// Number of clients that connect, or write the first values, at a time.
@@ -24,6 +25,7 @@ const BUSY_CLIENTS: usize = 16;
 enum Session {
     Nodes(Box<Client>),
     Http(Box<Mutex<AdminClient>>),
+    Floor(tcp::Client),
     Etcd(etcd::Client),
     ZooKeeper(zookeeper::Client),
 }
@@ -117,7 +119,8 @@ impl Session {
         let member = *member.context("there is no member")?;
         Ok(match reference.system {
             System::ZooKeeper => Self::ZooKeeper(zookeeper::Client::connect(member, tasks).await?),
-            System::Etcd | System::Floor => Self::Etcd(etcd::Client::connect(member, tasks).await?),
+            System::Floor => Self::Floor(tcp::Client::connect(member, tasks).await?),
+            System::Etcd => Self::Etcd(etcd::Client::connect(member, tasks).await?),
         })
     }
 
@@ -125,6 +128,7 @@ impl Session {
         match self {
             Self::Nodes(client) => Ok(client.kv().put(key, VALUE).await.map(drop)?),
             Self::Http(client) => Ok(client.lock().await.put(key, VALUE).await.map(drop)?),
+            Self::Floor(client) => client.clone().call(VALUE).await,
             Self::Etcd(client) => client.clone().put(key).await,
             Self::ZooKeeper(client) => client.clone().put(key).await,
         }
@@ -139,7 +143,7 @@ impl Session {
                 );
                 Ok(())
             }
-            Self::Http(_) => anyhow::bail!("no row reads over HTTP"),
+            Self::Http(_) | Self::Floor(_) => anyhow::bail!("no row reads over HTTP, or from a floor"),
             Self::Etcd(client) => client.clone().get(key, consistency == Consistency::Stale).await,
             Self::ZooKeeper(client) => client.get(key).await,
         }

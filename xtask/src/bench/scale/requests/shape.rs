@@ -45,8 +45,12 @@ impl Shape {
         pace: Pace::OneEach,
     };
 
-    /// ZooKeeper has no linearizable read: `sync` asks no quorum.
+    /// ZooKeeper has no linearizable read: `sync` asks no quorum. A floor takes only puts, and has no limits.
     pub(super) fn applies_to(self, system: Option<System>) -> bool {
-        self.requests != Requests::Reads || system != Some(System::ZooKeeper)
+        match system {
+            Some(System::ZooKeeper) => self.requests != Requests::Reads,
+            Some(System::Floor) => (self.requests, self.pace) == (Requests::Puts, Pace::OneEach),
+            Some(System::Etcd) | None => true,
+        }
     }
 }
