@@ -4,6 +4,7 @@
 //! traffic and a symptom measures its own link, and if that is full, asks the other voters to measure theirs.
 
 pub(crate) mod measure;
+mod stalls;
 
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ pub(crate) const STARVED: Duration = Duration::from_millis(40);
 pub struct Condition {
     /// Time that a write to the disk has taken at least, in three quarters of the last 3 s.
     pub sync: Duration,
-    /// Mean time by which the process has woken up late.
+    /// Mean time by which the process has woken up late, or the stall that has made its link look slow.
     pub late: Duration,
     /// Last measurement of the link, while the link is full or much slower than those of the others.
     pub bandwidth: Option<Bandwidth>,

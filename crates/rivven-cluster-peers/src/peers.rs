@@ -38,8 +38,8 @@ pub struct Peers {
     pub(crate) renewals: Renewals,
     /// Latest delays of this node's disk, process and writes.
     pub(crate) samples: Mutex<Samples>,
-    /// Rates of this node's link, while it is full or slow.
-    pub(crate) bandwidth: Mutex<Option<Bandwidth>>,
+    /// Last measurement of the link, and the stall of the process if that explains it.
+    pub(crate) bandwidth: Mutex<Option<(Bandwidth, Duration)>>,
     /// Held while this node measures its link.
     pub(crate) measuring: tokio::sync::Mutex<()>,
     /// Last time at which the controller has suspected this node because of slow writes.

@@ -11,7 +11,7 @@ use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use super::LinkWatch;
+use super::{LinkWatch, stalls};
 use crate::{distance, peers::Peers};
 
 /// Interval of the observations.
@@ -56,6 +56,7 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
 pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     let context = &peers.context;
     let (mut watch, mut shortest) = (LinkWatch::new(Instant::now()), Duration::MAX);
+    let mut stall = Duration::ZERO;
     loop {
         // The echoes of this node do not count as traffic.
         let (begun, before) = (Instant::now(), context.transport.traffic());
@@ -67,7 +68,8 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
         let has_queue = round_trip.is_some_and(|now| now >= shortest + QUEUE);
         let has_symptom = has_queue || peers.are_writes_slow() || peers.is_lease_late();
         if watch.observe(Instant::now(), per_second(bytes, begun.elapsed()), has_symptom) {
-            let own = rate(peers, context.local.node).await;
+            let (own, stalled) = stalls::during(rate(peers, context.local.node)).await;
+            stall = own.map_or(stall, |_| stalled);
             let mut of_most = None;
             if let Some(own) = own.filter(|own| watch.needs_comparison(Instant::now(), *own)) {
                 of_most = compare(&context.transport, node, own).await;
@@ -77,7 +79,7 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
             tracing::debug!(node_id, own, of_most, "measured the bytes per second of the link");
             watch.measured(Instant::now(), own);
         }
-        *lock(&peers.bandwidth) = watch.bandwidth();
+        *lock(&peers.bandwidth) = watch.bandwidth().map(|bandwidth| (bandwidth, stall));
     }
 }
 

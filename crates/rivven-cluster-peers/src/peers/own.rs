@@ -28,10 +28,12 @@ const FLAPPING_NEWS: Duration = Duration::from_secs(4);
 impl Peers {
     /// Speed of this node's disk, process and link.
     pub fn condition(&self) -> Condition {
-        let bandwidth = *lock(&self.bandwidth);
+        let (bandwidth, stall) = lock(&self.bandwidth).unzip();
+        let sampled = lock(&self.samples).condition(bandwidth);
         Condition {
             has_flapped: lock(&self.flapped).is_some_and(|at| at.elapsed() < FLAPPING_NEWS),
-            ..lock(&self.samples).condition(bandwidth)
+            late: sampled.late.max(stall.unwrap_or_default()),
+            ..sampled
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     findings.extend(
         shared(survey, ProblemKind::ProcessStarved, is_starved).map(|(finding, first)| {
             let late = ms(first.condition.late);
-            explain(finding, &format!("Its timers fire {late} ms late on average."))
+            explain(finding, &format!("Its timers fire {late} ms late."))
         }),
     );
     findings.extend(

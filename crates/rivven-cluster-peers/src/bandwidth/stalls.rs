@@ -1,0 +1,49 @@
+//! Tells a measurement that has waited for the processor from one that has waited for the link.
+//!
+//! A CPU quota that suffices for the usual load still stops the process in the middle of a burst of echoes.
+
+use std::{pin::pin, time::Duration};
+
+use tokio::time::{Instant, timeout_at};
+
+use crate::condition::STARVED;
+
+/// Interval at which a measurement checks that the process runs.
+const INTERVAL: Duration = Duration::from_millis(10);
+
+/// Result of `work`, and the longest stall of this process if stalls have taken half of the time; otherwise zero.
+pub(super) async fn during<T>(work: impl Future<Output = T>) -> (T, Duration) {
+    let (began, mut work) = (Instant::now(), pin!(work));
+    let (mut stalled, mut longest) = (Duration::ZERO, Duration::ZERO);
+    loop {
+        let due = Instant::now() + INTERVAL;
+        let result = timeout_at(due, &mut work).await;
+        let late = due.elapsed();
+        if late >= STARVED {
+            (stalled, longest) = (stalled + late, longest.max(late));
+        }
+        if let Ok(result) = result {
+            let is_cause = stalled * 2 >= began.elapsed();
+            return (result, if is_cause { longest } else { Duration::ZERO });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{advance, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_counts_only_if_it_explains_the_time() {
+        let ms = Duration::from_millis;
+        for (waited, stall) in [(20, 90), (500, 0)] {
+            let work = async {
+                advance(ms(100)).await;
+                sleep(ms(waited)).await;
+            };
+            assert_eq!(during(work).await.1, ms(stall));
+        }
+    }
+}
