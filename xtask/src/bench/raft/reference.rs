@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
+use clap::builder::RangedU64ValueParser;
 use rivven_transport::TaskGroup;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -38,9 +39,9 @@ pub(in crate::bench) struct ReferenceArgs {
     /// installed package.
     #[arg(long, value_name = "DIR")]
     zookeeper: Option<PathBuf>,
-    /// Number of connections to etcd and ZooKeeper. More than one favours them: ZooKeeper reads one request of each at
-    /// a time.
-    #[arg(long, value_name = "N", default_value_t = 16)]
+    /// Number of connections that the clients of etcd and ZooKeeper share; in `bench scale`, ours too. More than one
+    /// favours ZooKeeper, which reads one request of each at a time.
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     pub(in crate::bench) connections: usize,
 }
 

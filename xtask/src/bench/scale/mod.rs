@@ -46,14 +46,14 @@ pub(crate) struct Args {
     /// Run only these rows, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "ROW")]
     only: Vec<Row>,
-    /// Sizes of the rows, separated by commas. Default: the usual size and ten times it.
+    /// Sizes of the rows, separated by commas. Default: those in docs/design/bench.md.
     #[arg(long, value_delimiter = ',', value_name = "N", requires = "only")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     size: Vec<u32>,
     /// Path of the `rivven-node` program. Default: build it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Another `rivven-node` program, which gets the same puts and reads in turn.
+    /// Another `rivven-node` program, which gets the same puts and reads in turn. Other rows leave it out.
     #[arg(long, value_name = "FILE")]
     beside: Option<PathBuf>,
     /// Measure neither etcd nor ZooKeeper.

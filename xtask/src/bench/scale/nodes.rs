@@ -6,14 +6,14 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use rivven_cluster::{Client, ClientConfig, NodeId, PeerAddr, Profile};
 use rivven_node::harness::{Harness, HarnessOptions};
 use rivven_transport::{BootEpoch, InstanceId, LocalIdentity, QuicTransport, random_bytes};
 use tokio::{runtime::Handle, time::sleep};
 
 use super::trial::STEP_LIMIT;
-use crate::cluster_test::hosts::Network;
+use crate::{bench::usage, cluster_test::hosts::Network};
 
 /// Number of nodes that found the cluster. Further ones join it.
 pub(super) const FOUNDERS: u32 = 3;
@@ -56,7 +56,9 @@ impl Nodes {
         for id in &ids {
             nodes.launch(*id)?;
         }
-        nodes.harness.wait_ready(&ids, STEP_LIMIT).await?;
+        nodes
+            .while_all_run(nodes.harness.wait_ready(&ids, STEP_LIMIT))
+            .await?;
         nodes.leader().await?;
         Ok(nodes)
     }
@@ -95,7 +97,32 @@ impl Nodes {
 
     /// Waits until all running nodes name the same Raft leader.
     pub(super) async fn leader(&self) -> Result<NodeId> {
-        self.harness.wait_leader(STEP_LIMIT).await
+        self.while_all_run(self.harness.wait_leader(STEP_LIMIT)).await
+    }
+
+    /// Result of `wait`, or an error as soon as the system reports that a node has ended by itself.
+    async fn while_all_run<T>(&self, wait: impl Future<Output = Result<T>>) -> Result<T> {
+        let has_memory = |process: &str| usage::status_of(process, "VmRSS:").is_some();
+        let has_ended = |id: &NodeId| {
+            let pid = self.harness.node(*id).ok().and_then(|node| node.pid());
+            has_memory("self") && pid.is_some_and(|pid| !has_memory(&pid.to_string()))
+        };
+        let ended = async {
+            loop {
+                sleep(Duration::from_secs(1)).await;
+                if let Some(id) = self.harness.ids().into_iter().find(has_ended) {
+                    bail!(
+                        "the process of node {id} has ended; its program is {}",
+                        self.harness.binary().display()
+                    );
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = wait => result,
+            error = ended => error,
+        }
     }
 
     /// Process ids of the running nodes.

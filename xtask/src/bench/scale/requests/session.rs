@@ -47,11 +47,7 @@ impl Drop for Sessions {
 impl Sessions {
     /// Connects the clients of `shape`, over at most `shared` connections if they share them. Each has been used once.
     pub(super) async fn open(servers: &Servers, shape: Shape, shared: usize) -> Result<Self> {
-        let limit = if shape.is_shared {
-            shared.max(1)
-        } else {
-            usize::MAX
-        };
+        let limit = if shape.is_shared { shared } else { usize::MAX };
         let (tasks, leader) = (TaskGroup::current(), servers.leader().await?);
         let opened = stream::iter((0..shape.clients).take(limit)).map(async |number| {
             let session = Session::open(servers, (shape.requests, number), leader, &tasks).await?;
