@@ -78,7 +78,7 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
     };
     let (bytes, ()) = tokio::try_join!(writers, checks)?;
     let rate = bytes.iter().sum::<usize>() as f64 / began.elapsed().as_secs_f64() / 1e6;
-    let case = format!("{WRITERS} writers of 100 kB, {MBIT} Mbit/s, all replicas in sync");
+    let case = format!("{WRITERS} writers of 100 kB, {MBIT} Mbit/s");
     report.add(
         case,
         "rate",
