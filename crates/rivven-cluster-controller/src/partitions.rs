@@ -33,8 +33,8 @@ const STARTING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Topics and the leaders of their partitions. From `Cluster::partitions`.
 ///
-/// Cheap to clone. Reads are local and never wait. They return the state that this node has applied, which may briefly
-/// lag behind other nodes. A leader must therefore send its [`LeaderEpoch`](rivven_partition::LeaderEpoch) with every
+/// Cheap to clone. Reads are local and never wait. They return the state that this node has applied, which has the
+/// changes made through it, and may briefly lack those of other nodes. A leader must therefore send its [`LeaderEpoch`](rivven_partition::LeaderEpoch) with every
 /// request, and receivers must reject epochs lower than the highest one that they have seen.
 ///
 /// ```
@@ -278,7 +278,9 @@ impl PartitionManager {
 
     pub(crate) async fn propose(&self, command: PartitionCommand) -> Result<Applied, WriteError> {
         let raft = self.running()?;
-        raft.propose_partitions(command, self.timeout).await
+        let applied = raft.propose_partitions(command, self.timeout).await?;
+        raft.catch_up().await;
+        Ok(applied)
     }
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&PartitionMap) -> T) -> T {

@@ -14,7 +14,7 @@ use rivven_cluster_state::{
     op::Op,
 };
 use rivven_partition::{Applied, PartitionCommand, ReplicaCommand};
-use rivven_raft::{Consistency, ProposeOptions, RIVVEN_FEATURE, RaftNode, Read};
+use rivven_raft::{Consistency, ProposeOptions, RIVVEN_FEATURE, RaftNode, Read, Role};
 use rivven_transport::join::TokenRefusal;
 use rivven_types::{InstanceId, NodeId};
 use tokio::sync::SetOnce;
@@ -23,6 +23,9 @@ use self::writes::RunningWrites;
 use crate::{context::Context, status::Stage};
 
 pub use self::kv::DEFAULT_TIMEOUT;
+
+/// Longest wait of this node for a change that it has made itself.
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 /// Proposals and reads through the Raft node of this process, which starts once a founding is accepted.
 #[derive(Debug)]
@@ -119,7 +122,20 @@ impl RaftHandle {
         self.writes.close().await;
     }
 
-    /// Proposes one operation and waits until it is applied.
+    /// Waits until this node has applied every acknowledged change, so that a caller finds its own change in
+    /// [`Published`](rivven_cluster_state::published::Published). Gives up after 2 s: the change is made
+    /// in any case.
+    pub fn catch_up(&self) -> BoxFuture<'_, ()> {
+        let follows = |raft: &RaftNode<ClusterState>| raft.watch().leadership().role != Role::Leader;
+        async move {
+            if self.get().is_some_and(follows) {
+                let _ = self.read(Consistency::Linearizable, CATCH_UP_TIME, |_| ()).await;
+            }
+        }
+        .boxed()
+    }
+
+    /// Proposes one operation and waits until the leader has applied it; for credentials, until this node has too.
     ///
     /// # Errors
     /// [`WriteError`], which says whether the change may have been made.
@@ -128,7 +144,11 @@ impl RaftHandle {
         let _running = self.writes.begin().ok_or_else(|| WriteError::NotReady {
             cause: self.context.waiting_for(),
         })?;
+        let is_read_here = matches!(op, Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_));
         let response = raft.propose_with(op.into(), options).await?;
+        if is_read_here {
+            self.catch_up().await;
+        }
         response.only().map_err(|other| WriteError::unexpected(&other))
     }
 

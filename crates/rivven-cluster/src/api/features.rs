@@ -54,6 +54,8 @@ impl Cluster {
     /// [`FeatureError`].
     pub async fn finalize_feature(&self, feature: &str, level: u32) -> Result<u32, FeatureError> {
         let raft = self.raft().running().map_err(not_ready)?;
-        Ok(raft.finalize_feature(feature, level).await?)
+        let level = raft.finalize_feature(feature, level).await?;
+        self.raft().catch_up().await;
+        Ok(level)
     }
 }

@@ -32,6 +32,7 @@ async fn three_nodes_form_survive_a_crash_and_keep_their_data() {
     every_node_writes_and_reads(&nodes).await;
     the_configured_ring_places_the_first_partition(&nodes).await;
     a_topic_is_spread_evenly(&nodes).await;
+    every_node_shows_its_own_changes_at_once(&nodes).await;
     let victim = the_controller_crashes(&mut nodes).await;
     it_comes_back(&hosts, &mut nodes, victim).await;
     every_node_is_drained_until_none_can_lead(&nodes).await;
@@ -278,4 +279,15 @@ async fn a_node_that_leaves_in_order_hands_over_first() {
         leaders(&nodes[at], "orders").contains(&controller)
     })
     .await;
+}
+
+async fn every_node_shows_its_own_changes_at_once(nodes: &[Cluster]) {
+    for node in nodes {
+        let partitions = node.partitions();
+        let exists = || partitions.assignments().topic("own").is_some();
+        partitions.create_topic("own", TopicSpec::new(1)).await.unwrap();
+        assert!(exists(), "on node {}", node.node_id());
+        partitions.delete_topic("own").await.unwrap();
+        assert!(!exists(), "on node {}", node.node_id());
+    }
 }
