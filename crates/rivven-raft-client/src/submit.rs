@@ -18,7 +18,7 @@ use rivven_raft_proto::{
     command::Sender,
     error::{Down, leader_replaced, not_leader},
     system::{SystemCommand, SystemResponse},
-    wire::{BATCH_BYTES, MAX_BATCH, PROPOSAL_OVERHEAD_BYTES, ProposeResponse},
+    wire::{MAX_BATCH, ProposeResponse},
 };
 use rivven_transport_rpc::{CallError, Outcome};
 use rivven_types::NodeId;
@@ -32,6 +32,12 @@ use crate::submit::proposal::{response, system_response};
 
 pub use self::forward_batch::BatchForwarder;
 pub use self::proposal::Proposal;
+
+/// Size in bytes at which a message takes no further proposal. A single proposal may be larger.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// Bytes counted per proposal in addition to its body, for namespace and lengths.
+const PROPOSAL_OVERHEAD_BYTES: usize = 16;
 
 /// Interval at which a request to the leader is repeated.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(10);

@@ -30,7 +30,7 @@ pub use refounding::{MAX_REFOUNDINGS, Refound, Refounding, RefoundingCause};
 pub use reply::Reply;
 pub use session::{
     Admission, MAX_KEPT_REPLY_BYTES, MAX_SESSION_TTL_MS, MAX_SESSIONS, MIN_SESSION_TTL_MS, SESSION_WINDOW,
-    SessionId, SessionTag, body_crc,
+    SessionId, SessionTag,
 };
 pub use session_owners::RESERVED_SESSIONS;
 pub use session_replies::MAX_SESSION_REPLY_BYTES;

@@ -16,12 +16,6 @@ use crate::{Consistency, MAX_COMMAND_BYTES, error::Down};
 /// Maximum number of proposals in one message.
 pub const MAX_BATCH: usize = 1_024;
 
-/// Size in bytes at which a message takes no further proposal. A single proposal may be larger.
-pub const BATCH_BYTES: usize = 1 << 20;
-
-/// Bytes counted per proposal in addition to its body, for namespace and lengths.
-pub const PROPOSAL_OVERHEAD_BYTES: usize = 16;
-
 /// Size limit in bytes of replies in one response; further replies are cached for their proposers to fetch. Even
 /// with one more reply of any size the response fits into a frame of its class.
 pub const ANSWER_BYTES: usize = (4 << 20) - (128 << 10);
@@ -74,12 +68,9 @@ pub struct WireQuery {
 pub struct WireWait {
     /// The node has applied an index higher than this.
     pub beyond: Option<u64>,
-    /// Longest wait in milliseconds; at most [`MAX_QUERY_WAIT_MS`].
+    /// Longest wait in milliseconds; a node waits at most 30 s.
     pub at_most_ms: u32,
 }
-
-/// Longest delay of an answer.
-pub const MAX_QUERY_WAIT_MS: u32 = 30_000;
 
 /// Answer to a [`WireQuery`].
 #[derive(Clone, Debug, Serialize, Deserialize)]

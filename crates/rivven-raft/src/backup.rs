@@ -1,5 +1,6 @@
 //! Backups: a consistent copy of the state, read in chunks.
 
+pub(crate) mod attachments;
 mod create;
 #[cfg(feature = "signed-backups")]
 pub(super) mod sign;
@@ -77,7 +78,7 @@ pub struct Backup {
     data: SnapshotData,
     /// Length and checksum of `data`.
     transfer: SnapshotTransfer,
-    /// Held while `data` takes memory.
+    /// Held while `data` takes memory, or disk space of its own.
     _memory: AssertUnwindSafe<Option<OwnedSemaphorePermit>>,
     meta: SnapshotMeta,
     tasks: TaskGroup,

@@ -2,7 +2,7 @@
 
 mod start;
 
-use std::{fmt, num::NonZeroU64, time::Duration};
+use std::{fmt, num::NonZeroU64, sync::Arc, time::Duration};
 
 use rivven_raft_proto::{
     RIVVEN_FEATURE, RaftConfig, StartError, StateMachine,
@@ -13,14 +13,17 @@ use rivven_transport_rpc::{Router, TaskGroup, Transport};
 
 use self::start::Settings;
 use crate::{
-    Fabric, JoinAs, KvStore, RaftNode, runtime::scope::ClockSpeed, snapshots::SnapshotRule,
-    state::applied::Shared,
+    Fabric, JoinAs, KvStore, RaftNode,
+    runtime::scope::ClockSpeed,
+    snapshots::SnapshotRule,
+    state::applied::{Consumer, Shared},
 };
 
 /// Settings of a node. [`Self::start`] starts it.
 pub struct RaftBuilder<S: StateMachine> {
     settings: Settings,
     machine: Option<S>,
+    consumer: Option<Arc<dyn Consumer>>,
 }
 
 impl RaftNode<KvStore> {
@@ -45,6 +48,7 @@ impl<S: StateMachine> RaftNode<S> {
         RaftBuilder {
             settings: Settings::new(config),
             machine: None,
+            consumer: None,
         }
     }
 }
@@ -279,6 +283,12 @@ impl<S: StateMachine> RaftBuilder<S> {
         self
     }
 
+    /// Makes the group an attached one, whose state machine passes its entries on to `consumer`.
+    pub(crate) fn feeding(mut self, consumer: Arc<dyn Consumer>) -> Self {
+        self.consumer = Some(consumer);
+        self
+    }
+
     /// Starts the node on the calling tokio runtime. Does not wait for a leader.
     ///
     /// On a fabric, a node without a log founds the group with the configured voters. Every founder may do so,
@@ -289,7 +299,7 @@ impl<S: StateMachine> RaftBuilder<S> {
     pub async fn start(self) -> Result<RaftNode<S>, StartError> {
         let machine = self.machine.ok_or(StartError::NoStateMachine)?;
         let features = Features::supporting(self.settings.features.clone());
-        let shared = Shared::new(machine, features, self.settings.snapshots);
+        let shared = Shared::new(machine, features, self.settings.snapshots).feeding(self.consumer);
         Ok(RaftNode::owned(self.settings.start(shared).await?))
     }
 }

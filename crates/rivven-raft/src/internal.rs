@@ -1,5 +1,7 @@
 //! Parts for the crates of `rivven-cluster`. They may change in any release.
 
+mod attached;
+
 use std::{sync::Arc, time::Duration};
 
 use rivven_kv::{KvStore, Refusal};
@@ -9,6 +11,11 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::RaftNode;
 
+pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_log};
+pub use crate::{
+    backup::attachments::{Attachment, WithAttachments, restored_path},
+    state::applied::Consumer,
+};
 pub use crate::{core::network::heartbeat::skipped_heartbeats, node::membership::contacts::ask_in_turn};
 
 /// Parts of a [`RaftNode`] that only `rivven-cluster` uses.

@@ -46,7 +46,7 @@ impl Class {
 ///
 /// Bodies are encoded as [postcard](https://docs.rs/postcard). Ids below `0x8000` are reserved for this
 /// project: `0x00xx` transport, `0x01xx` Raft, `0x02xx` cluster, `0x03xx` gossip, `0x04xx` administration,
-/// `0x05xx` `rivven-log`, `0x06xx` `rivven-group`.
+/// `0x05xx` `rivven-log`, `0x06xx` `rivven-group`, `0x07xx` and from `0x1000` on `rivven-state`.
 #[expect(deprecated, reason = "the earlier name of a constant still counts")]
 pub trait Method: Send + Sync + 'static {
     /// Id on the wire; never reused for another method.

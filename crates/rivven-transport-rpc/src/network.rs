@@ -185,6 +185,8 @@ pub struct Transport {
     ticks: Ticks,
     claims: Claims,
     check: Arc<OnceLock<Box<CalleeCheck>>>,
+    /// Added to the id of every method and transfer.
+    id_offset: u16,
 }
 
 impl fmt::Debug for Transport {
@@ -205,6 +207,7 @@ impl Transport {
             ticks: Ticks::starting_at(Instant::now()),
             claims: Claims::default(),
             check: Arc::default(),
+            id_offset: 0,
         }
     }
 
@@ -285,7 +288,8 @@ impl Transport {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        let spec = MethodSpec::of::<M>();
+        let mut spec = MethodSpec::of::<M>();
+        spec.id = spec.id.wrapping_add(self.id_offset);
         let encode = |request: &M::Request| {
             postcard::to_allocvec(request).map_err(|error| CallError::NotSent {
                 cause: format!("{}: cannot encode: {error}", spec.name),
@@ -477,6 +481,10 @@ pub trait TransportParts {
 
     /// Time at which `node` last answered a call of the class `Control`.
     fn last_answer(&self, node: NodeId) -> Option<Instant>;
+
+    /// Handles for a further instance of a service on the same connections, with the same checks of peers. They add
+    /// `id_offset` to the ids of its methods and transfers, and serve these to nodes only.
+    fn shifted(&self, router: &Router, id_offset: u16) -> (Transport, Router);
 }
 
 impl TransportParts for Transport {
@@ -490,5 +498,14 @@ impl TransportParts for Transport {
 
     fn last_answer(&self, node: NodeId) -> Option<Instant> {
         lock(&self.answers).get(&node).copied()
+    }
+
+    fn shifted(&self, router: &Router, id_offset: u16) -> (Transport, Router) {
+        let transport = Self {
+            claims: Claims::default(),
+            id_offset,
+            ..self.clone()
+        };
+        (transport, router.shifted(id_offset))
     }
 }

@@ -25,7 +25,7 @@ use crate::{
     CallError, Caller, Class, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection, Transfer,
     TransferPipe,
     call::{check::CallerCheck, encode_answer, failures},
-    identity::Role,
+    identity::{Role, Roles},
     method::is_taken,
     metrics::{CallInProgress, CallMetrics, CallSide},
     stream::{Handlers, TransferCheck},
@@ -51,6 +51,8 @@ pub struct Router {
     refusals: RefusalObserver,
     pub(crate) claims: Claims,
     check: CallerCheck,
+    /// Added to the id of every method and transfer that is registered through this handle.
+    id_offset: u16,
 }
 
 impl Default for Router {
@@ -62,6 +64,7 @@ impl Default for Router {
             refusals: RefusalObserver::default(),
             claims: Claims::default(),
             check: CallerCheck::default(),
+            id_offset: 0,
         }
     }
 }
@@ -91,7 +94,10 @@ impl Router {
         F: Fn(Caller, M::Request) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
     {
-        let spec = MethodSpec::of::<M>();
+        let mut spec = MethodSpec::of::<M>();
+        if self.id_offset > 0 {
+            (spec.id, spec.roles) = (spec.id.wrapping_add(self.id_offset), Roles::NODE);
+        }
         if is_taken(spec.id, spec.name, self.spec(spec.id).map(|known| known.name)) {
             return;
         }
@@ -119,7 +125,7 @@ impl Router {
     pub fn unregister<M: Method>(&self) {
         self.table.rcu(|table| {
             let mut table = BTreeMap::clone(table);
-            table.remove(&M::ID);
+            table.remove(&M::ID.wrapping_add(self.id_offset));
             table
         });
     }
@@ -148,7 +154,7 @@ impl Router {
         F: Fn(Caller, T::Header, Offered) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<T::Receipt, Rejection>> + Send + 'static,
     {
-        self.transfers.register::<T, _, _>(handler);
+        self.transfers.register::<T, _, _>(self.id_offset, handler);
     }
 
     /// Sets a check that the caller of every method and transfer must pass before the handler runs. It gets the name of
@@ -171,6 +177,15 @@ impl Router {
         self.table.store(Arc::default());
         self.transfers.clear();
         self.check.set(None);
+    }
+
+    /// Handle of the same table, with claims of its own, whose ids are higher by `id_offset`.
+    pub(crate) fn shifted(&self, id_offset: u16) -> Self {
+        Self {
+            claims: Claims::default(),
+            id_offset,
+            ..self.clone()
+        }
     }
 
     /// Constants of method `id`, if it is registered.

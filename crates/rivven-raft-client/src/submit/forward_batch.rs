@@ -11,8 +11,7 @@ use std::{
 };
 
 use rivven_raft_proto::wire::{
-    BATCH_BYTES, HeldReply, MAX_BATCH, PROPOSAL_OVERHEAD_BYTES, ProposeMany, ProposeResponse, RelayProposals,
-    WireProposal,
+    HeldReply, MAX_BATCH, ProposeMany, ProposeResponse, RelayProposals, WireProposal,
 };
 use rivven_transport_rpc::{CallCtx, CallError, FlowControl, PeerStatus, TaskGroup, TraceContext, Transport};
 use rivven_types::NodeId;
@@ -22,6 +21,7 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
+use super::{BATCH_BYTES, PROPOSAL_OVERHEAD_BYTES};
 use crate::submit::{proposal::Proposal, unless_replaced};
 
 /// Maximum number of messages in flight to one leader.

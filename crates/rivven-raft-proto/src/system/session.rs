@@ -293,11 +293,6 @@ impl Sessions {
     }
 }
 
-/// Checksum that distinguishes commands with the same sequence number.
-pub fn body_crc(body: &[u8]) -> u32 {
-    crc32c::crc32c(body)
-}
-
 pub(super) fn check_ttl(ttl_ms: u64) -> Result<(), Refusal> {
     if (MIN_SESSION_TTL_MS..=MAX_SESSION_TTL_MS).contains(&ttl_ms) {
         return Ok(());

@@ -32,7 +32,7 @@ const TTL: u64 = MIN_SESSION_TTL_MS;
 
 /// Checks a proposal. A new one is answered with its log index.
 fn propose(system: &mut System, index: u64, session: SessionId, seq: u64, command: &[u8]) -> Admission {
-    let (tag, crc) = (SessionTag { session, seq }, body_crc(command));
+    let (tag, crc) = (SessionTag { session, seq }, crc32c::crc32c(command));
     let admission = system.sessions.admit(tag, crc);
     if admission == Admission::New {
         let reply = Bytes::from(index.to_string());
@@ -390,7 +390,7 @@ fn the_snapshot_is_that_of_version_0() {
         // One reply: session, sequence number, log index, CRC32C, content.
         number(1),
         b"\x0a\0\0\0\x05\x02\x06".to_vec(),
-        postcard::to_allocvec(&body_crc(b"c")).unwrap(),
+        postcard::to_allocvec(&crc32c::crc32c(b"c")).unwrap(),
         b"\x016".to_vec(),
         // No members, no removed nodes, no fenced data directories.
         number(0),
@@ -492,7 +492,7 @@ fn a_snapshot_with_two_replies_of_one_proposal_or_of_one_entry_is_refused() {
         let reply = Bytes::from((seq + 7).to_string());
         let kept = session_replies::KeptReply {
             index,
-            crc: body_crc(b"c"),
+            crc: crc32c::crc32c(b"c"),
             reply,
         };
         let mut bytes = Vec::new();

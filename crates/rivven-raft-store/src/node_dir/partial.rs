@@ -177,10 +177,13 @@ fn remove_moved(target: &Path) -> io::Result<()> {
     for name in OWN_FILES {
         rivven_disk::remove(&target.join(name))?;
     }
-    match fs::remove_dir_all(target.join(SNAPSHOTS_DIR)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => rivven_disk::sync_dir(target),
+    for name in [SNAPSHOTS_DIR, "states"] {
+        match fs::remove_dir_all(target.join(name)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
     }
+    rivven_disk::sync_dir(target)
 }
 
 /// Removes everything that an earlier attempt has left, except the lock file that this process holds.

@@ -244,7 +244,7 @@ fn serve(router: &Router, node: &Arc<Inner>, auto_finalize: Option<Duration>) {
         let finalize = finalize_when_agreed(Arc::downgrade(node), after);
         drop(node.scope.group().spawn(finalize));
     }
-    if node.vote_lease.is_none() {
+    if node.vote_lease.is_none() && !node.shared.is_attached() {
         let watch = watch_leader(Arc::downgrade(node));
         drop(node.scope.group().spawn(watch));
     }

@@ -20,7 +20,7 @@ use crate::{
     runtime::scope::NodeScope,
     snapshots::{AppliedBytes, LogGrowth, SnapshotState},
     state::{
-        applied::Shared,
+        applied::{Consumer, Shared},
         erased::{ErasedSnapshot, contain, decoded::Decoded},
         snapshot::{SnapshotData, Snapshots},
     },
@@ -131,6 +131,7 @@ impl StateMachineAdapter {
             snapshot_state: self.snapshot_state.clone(),
             growth: Arc::clone(self.shared.growth()),
             reach,
+            consumer: self.shared.consumer.clone(),
             is_requested: self.snapshot_state.borrow().is_requested(Instant::now()),
             scope: self.scope.clone(),
         }
@@ -248,6 +249,7 @@ pub(crate) struct SnapshotTask {
     snapshot_state: watch::Sender<SnapshotState>,
     growth: Arc<LogGrowth>,
     reach: AppliedBytes,
+    consumer: Option<Arc<dyn Consumer>>,
     /// True if a backup has asked for the snapshot.
     is_requested: bool,
     scope: NodeScope,
@@ -261,6 +263,15 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotTask {
         let Some((system, state)) = taken else {
             return Err(io::Error::other("a snapshot task runs only once"));
         };
+        if let Some(consumer) = self.consumer.clone() {
+            let is_secured = consumer.secure().await;
+            // A received snapshot may have overtaken this one meanwhile.
+            if !is_secured || self.previous().meta.last_log_id > self.meta.last_log_id {
+                let postpone = |state: &mut SnapshotState| state.postponed(Instant::now());
+                self.snapshot_state.send_modify(postpone);
+                return Ok(self.previous());
+            }
+        }
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
         let beside = self.growth.is_reclaiming();
         let write = move || {

@@ -267,7 +267,9 @@ impl CoreFactory {
         );
         drop(core.group.spawn(maintenance));
         let ticks = self.transport.ticks();
-        drop(core.group.spawn(report_lag(raft.metrics(), ticks)));
+        if !self.shared.is_attached() {
+            drop(core.group.spawn(report_lag(raft.metrics(), ticks)));
+        }
         // Leases that this node granted before have to expire first.
         let bound = self.vote_lease.as_ref().map(|vote_lease| vote_lease.duration());
         let timeout = Duration::from_millis(self.config.election_timeout_max);
@@ -311,7 +313,9 @@ impl CoreFactory {
             Arc::clone(source),
             ticks,
         );
-        drop(core.group.spawn(log_time));
+        if !self.shared.is_attached() {
+            drop(core.group.spawn(log_time));
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use crate::{
         adapter::Fault,
         factory::{CoreFactory, Disk, of_store},
     },
-    state::sender_check::SenderCheck,
+    state::applied::Shared,
     status::StatusSource,
 };
 
@@ -56,7 +56,7 @@ pub(crate) async fn supervise(
     let (mut not_restored, mut damages) = (0, 0);
     loop {
         factory.spawn_core_tasks(&core, &source);
-        publish_leader(&core, &source, factory.shared.sender_check()).await;
+        publish_leader(&core, &source, &factory.shared).await;
         if source.stop_reason().is_some() {
             slot.set(None);
             return core.end().await;
@@ -145,7 +145,7 @@ fn decide(
 }
 
 /// Publishes changes of the leader until the core ends or the node is stopped.
-async fn publish_leader(core: &Core, source: &StatusSource, sender_check: &SenderCheck) {
+async fn publish_leader(core: &Core, source: &StatusSource, shared: &Shared) {
     // The core changes its other metrics with every entry.
     let mut servers = core.raft.server_metrics();
     let mut seen = (0, ServerState::Learner, None);
@@ -159,9 +159,9 @@ async fn publish_leader(core: &Core, source: &StatusSource, sender_check: &Sende
             let (term, state, leader) = now;
             source.set_leadership(term, state, leader);
             if let Some(leader) = leader {
-                sender_check.set_leader(leader);
+                shared.sender_check().set_leader(leader);
             }
-            if (term, leader) != (seen.0, seen.2) {
+            if (term, leader) != (seen.0, seen.2) && !shared.is_attached() {
                 tracing::info!(node_id, term, leader, "leadership");
             }
             seen = now;

@@ -187,7 +187,7 @@ async fn others_that_are_refused(node: &Inner, exited: ExitedLeader) -> Vec<(u64
 }
 
 /// Starts an election that overrides the leases of the other voters.
-async fn stand(node: &Inner) {
+pub(crate) async fn stand(node: &Inner) {
     let vote = node.current_vote();
     // No log position is required: voters with a longer log refuse their vote anyway.
     let request = TransferLeaderRequest::new(vote, node.node_id, None);

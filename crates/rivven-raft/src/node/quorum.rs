@@ -40,12 +40,12 @@ pub(crate) async fn follow_quorum(node: Weak<Inner>) {
         let Some(held) = node.upgrade() else { return };
         leader.mark_unchanged();
         let found = ask(&held).await;
-        drop(held);
-        let mut pause = if found.is_ok() {
-            ASK_INTERVAL
-        } else {
-            RETRY_INTERVAL
+        let interval = match held.shared.is_attached() {
+            true => held.timing.heartbeat(),
+            false => ASK_INTERVAL,
         };
+        drop(held);
+        let mut pause = if found.is_ok() { interval } else { RETRY_INTERVAL };
         source.learn_quorum(found);
         while tokio::select! {
             biased;
@@ -54,7 +54,7 @@ pub(crate) async fn follow_quorum(node: Weak<Inner>) {
             () = source.quorum_reported.notified() => true,
             () = ticks.sleep(pause) => false,
         } {
-            pause = ASK_INTERVAL;
+            pause = interval;
         }
     }
 }

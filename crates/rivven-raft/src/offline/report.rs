@@ -11,7 +11,10 @@ use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 
 use super::{BackupSignature, OfflineError, voters};
-use crate::types::{LogId, StoredMembership, TypeConfig, codec::LogCodec, term_of};
+use crate::{
+    backup::attachments,
+    types::{LogId, StoredMembership, TypeConfig, codec::LogCodec, term_of},
+};
 
 #[cfg(feature = "signed-backups")]
 use super::signature::{Authorities, check_signature};
@@ -28,7 +31,7 @@ pub struct LogPosition {
 }
 
 impl LogPosition {
-    pub(super) fn of(id: &LogId) -> Self {
+    pub(crate) fn of(id: &LogId) -> Self {
         Self {
             term: term_of(id),
             index: id.index,
@@ -94,6 +97,8 @@ pub struct BackupReport {
     pub refoundings: Vec<Refounding>,
     /// Signature of the node that wrote the backup; `None` if it has none.
     pub signature: Option<BackupSignature>,
+    /// States of `rivven-state` in the backup, with the sizes of their images in bytes.
+    pub states: BTreeMap<String, u64>,
 }
 
 /// Verifies all checksums of a backup. Changes nothing, needs no running node, and uses a few hundred kilobytes of
@@ -122,8 +127,9 @@ pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<Ope
         path: path.to_path_buf(),
         detail: detail.to_owned(),
     };
-    let decoded = System::decode(Features::accepting_any(), &mut file.content());
-    let system = decoded.map_err(|error| OfflineError::BackupNotUnderstood {
+    let decoded = attachments::split(file.content(), None)
+        .and_then(|(states, mut state)| Ok((states, System::decode(Features::accepting_any(), &mut state)?)));
+    let (states, system) = decoded.map_err(|error| OfflineError::BackupNotUnderstood {
         path: path.to_path_buf(),
         cause: error.to_string(),
     })?;
@@ -156,6 +162,7 @@ pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<Ope
         digest: system.chain.last(),
         refoundings,
         signature,
+        states,
     };
     Ok(OpenBackup {
         file,

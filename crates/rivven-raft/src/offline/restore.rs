@@ -20,6 +20,7 @@ use super::{
     voters,
 };
 use crate::{
+    backup::attachments,
     state::erased::{MachineType, decoded::Decoded},
     types::{self, TypeConfig, codec::LogCodec},
 };
@@ -84,8 +85,10 @@ pub(super) fn restore<'a>(
         // Checks that this release and the application can decode the state.
         let features = Features::supporting(founder.features);
         // The signature follows the state, and is no part of it.
-        let state = || backup.content().take(state_len.unwrap_or(u64::MAX));
-        let tried = Decoded::read(machine_type, features, &mut state());
+        let state =
+            |data_dir| attachments::split(backup.content().take(state_len.unwrap_or(u64::MAX)), data_dir);
+        let tried = state(None).map_err(|error| error.to_string());
+        let tried = tried.and_then(|(_, mut state)| Decoded::read(machine_type, features, &mut state));
         tried.map_err(|cause| OfflineError::BackupNotUnderstood {
             path: file.to_path_buf(),
             cause,
@@ -113,7 +116,9 @@ pub(super) fn restore<'a>(
         };
         let mut log: RedbLogStore<TypeConfig, LogCodec> = dir.open_log(options)?;
         let snapshots = dir.open_snapshots::<TypeConfig, LogCodec>()?;
-        snapshots.write(&meta, |out| io::copy(&mut state(), out).map(drop))?;
+        snapshots.write(&meta, |out| {
+            io::copy(&mut state(Some(dir.path()))?.1, out).map(drop)
+        })?;
         let last = types::log_id(report.last.term, report.last.index);
         let appended = async {
             log.purge(last).await?;

@@ -14,8 +14,8 @@ use rivven_raft_proto::{
     machine::not_allowed,
     system::{Needs, SessionTag, SystemCommand},
     wire::{
-        ANSWER_BYTES, MAX_BATCH, MAX_QUERY_WAIT_MS, ProposeResponse, WireHistory, WireMembers, WireProposal,
-        WireQuery, WireQueryResponse, WireWait,
+        ANSWER_BYTES, MAX_BATCH, ProposeResponse, WireHistory, WireMembers, WireProposal, WireQuery,
+        WireQueryResponse, WireWait,
     },
 };
 use rivven_transport_rpc::{
@@ -35,6 +35,9 @@ use crate::{
     },
     state::erased::{ErasedMachine, MachineType},
 };
+
+/// Longest delay of an answer.
+const MAX_QUERY_WAIT_MS: u32 = 30_000;
 
 /// Part that the caller expects of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

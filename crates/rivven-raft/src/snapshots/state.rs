@@ -69,6 +69,12 @@ impl SnapshotState {
         });
     }
 
+    /// Records a snapshot that must wait for its consumer, and delays the next one briefly.
+    pub(crate) fn postponed(&mut self, now: Instant) {
+        self.failure = None;
+        self.failed("the entries are not durable outside the log yet".into(), now);
+    }
+
     /// Returns whether the delay after a failure is over.
     pub(crate) fn may_write(&self, now: Instant) -> bool {
         self.failure

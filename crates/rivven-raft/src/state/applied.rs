@@ -1,8 +1,9 @@
 //! Replicated state of a node: applying entries, reading and restoring it.
 
-use std::{io, mem, sync::Arc};
+use std::{io, mem, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use openraft::{
     EntryPayload,
     storage::{ApplyResponder, EntryResponder},
@@ -14,9 +15,13 @@ use rivven_raft_proto::{
         Client, ClientCommand, LogCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION,
         NAMESPACE_SYSTEM,
     },
-    system::{Admission, Features, Reply, SessionTag, System, SystemCommand, SystemResponse, body_crc},
+    system::{Admission, Features, Reply, SessionTag, System, SystemCommand, SystemResponse},
 };
-use tokio::sync::{Mutex, RwLock, watch};
+use tokio::{
+    sync::{Mutex, RwLock, watch},
+    task::yield_now,
+    time::Instant,
+};
 
 use super::{
     member_events::Journal,
@@ -40,6 +45,18 @@ use crate::{
     },
 };
 
+/// Time after which the application of entries lets other tasks of its thread run, such as heartbeats.
+const APPLY_SLICE: Duration = Duration::from_millis(2);
+
+/// Receiver of the entries that the state machine of an attached group passes on, and that its snapshots lack.
+pub trait Consumer: Send + Sync {
+    /// Completes when the consumer can take further entries.
+    fn has_room(&self) -> BoxFuture<'_, ()>;
+
+    /// Makes the effect of all entries so far durable, so that a snapshot may replace them. `false` postpones that.
+    fn secure(&self) -> BoxFuture<'_, bool>;
+}
+
 /// State machine shared between the core, which applies entries, and readers.
 ///
 /// Outlives the core: applied entries are committed, even if this node's log has lost them.
@@ -56,6 +73,8 @@ pub(crate) struct Shared {
     journal: Arc<Journal>,
     growth: Arc<LogGrowth>,
     pub(crate) readers: Readers,
+    /// `None` unless the group is an attached one.
+    pub(crate) consumer: Option<Arc<dyn Consumer>>,
 }
 
 struct Applied {
@@ -65,6 +84,7 @@ struct Applied {
     membership: StoredMembership,
     sender_check: Arc<SenderCheck>,
     journal: Arc<Journal>,
+    is_attached: bool,
 }
 
 impl Shared {
@@ -90,6 +110,7 @@ impl Shared {
             membership: StoredMembership::default(),
             sender_check: Arc::default(),
             journal: Arc::default(),
+            is_attached: false,
         };
         Self {
             sender_check: Arc::clone(&state.sender_check),
@@ -102,7 +123,19 @@ impl Shared {
             published: Published::default(),
             growth: Arc::new(LogGrowth::new(snapshots)),
             readers: Readers::default(),
+            consumer: None,
         }
+    }
+
+    /// Sets the consumer of an attached group.
+    pub(crate) fn feeding(mut self, consumer: Option<Arc<dyn Consumer>>) -> Self {
+        self.state.get_mut().is_attached = consumer.is_some();
+        Self { consumer, ..self }
+    }
+
+    /// Whether the group takes its members and elections from its owner.
+    pub(crate) const fn is_attached(&self) -> bool {
+        self.consumer.is_some()
     }
 
     /// Type information of the state machine.
@@ -177,7 +210,15 @@ impl Shared {
         let mut replies = Vec::new();
         let (mut entries, mut bytes) = (0_usize, 0_usize);
         let mut state = self.state.write().await;
+        let mut slice = Instant::now();
         for item in batch {
+            if let Some(consumer) = &self.consumer {
+                consumer.has_room().await;
+            }
+            if slice.elapsed() >= APPLY_SLICE {
+                yield_now().await;
+                slice = Instant::now();
+            }
             let (entry, responder) = item?;
             if state.has(&entry.log_id)? {
                 // A new proposal of this core has an index beyond all applied entries.
@@ -331,7 +372,9 @@ impl Applied {
             }
             EntryPayload::Membership(membership) => {
                 let membership = StoredMembership::new(Some(id), membership);
-                self.journal.membership(id.index, &self.membership, &membership);
+                if !self.is_attached {
+                    self.journal.membership(id.index, &self.membership, &membership);
+                }
                 self.membership = membership;
                 add(KIND_MEMBERSHIP, 0, &[], &[], &mut self.system);
                 Bytes::new()
@@ -450,7 +493,8 @@ impl Applied {
         if !self.system.may_use(tag.session, client) {
             return Answer::of(id.index, &Reply::NoSession);
         }
-        let crc = body_crc(&command);
+        // Tells commands with the same number apart.
+        let crc = crc32c::crc32c(&command);
         let reply = match self.system.sessions.admit(tag, crc) {
             Admission::New => {
                 let answer = self.application_command(id, client, &command)?;

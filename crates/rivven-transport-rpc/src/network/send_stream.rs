@@ -54,7 +54,8 @@ impl Transport {
         S: FnMut(u64) -> F + Send,
         F: Future<Output = io::Result<Bytes>> + Send,
     {
-        let spec = TransferSpec::of::<T>();
+        let mut spec = TransferSpec::of::<T>();
+        spec.id = spec.id.wrapping_add(self.id_offset);
         let not_sent = |cause| TransferError::NotBegun(CallError::NotSent { cause });
         if to == self.local().node {
             return Err(not_sent(format!(

@@ -30,13 +30,14 @@ pub(crate) struct Handlers(Arc<ArcSwap<BTreeMap<u16, (TransferSpec, Handler)>>>)
 
 impl Handlers {
     /// See [`Router::register_transfer`](crate::Router::register_transfer).
-    pub(crate) fn register<T, F, Fut>(&self, handler: F)
+    pub(crate) fn register<T, F, Fut>(&self, id_offset: u16, handler: F)
     where
         T: Transfer,
         F: Fn(Caller, T::Header, Offered) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<T::Receipt, Rejection>> + Send + 'static,
     {
-        let spec = TransferSpec::of::<T>();
+        let mut spec = TransferSpec::of::<T>();
+        spec.id = spec.id.wrapping_add(id_offset);
         if is_taken(
             spec.id,
             spec.name,

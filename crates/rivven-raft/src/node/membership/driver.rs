@@ -72,6 +72,8 @@ pub(crate) struct Driver {
     pub(super) changing: tokio::sync::Mutex<()>,
     /// Learns which commands clients and operators propose, and which changes the leader makes by itself.
     pub(crate) observer: OnceLock<Arc<dyn CommandObserver>>,
+    /// Tells whether an attached group still needs a member that leaves.
+    pub(crate) is_needed: OnceLock<Box<dyn Fn(NodeId) -> bool + Send + Sync>>,
 }
 
 /// Term and membership that a decision is based on. A step is refused if the membership has changed since.
@@ -110,7 +112,11 @@ impl Driver {
             preference: Mutex::default(),
             changing: tokio::sync::Mutex::default(),
             observer: OnceLock::new(),
+            is_needed: OnceLock::new(),
         });
+        if factory.shared.is_attached() {
+            return driver;
+        }
         let tasks = factory.scope.group();
         drop(tasks.spawn(Arc::clone(&driver).run()));
         let sender_check = Arc::clone(&driver.sender_check);
@@ -176,6 +182,7 @@ impl Driver {
         // The preference is updated in every iteration, but leadership moves only if no other step is
         // pending.
         let better = self.preference().choose(&view, &self.policy, Instant::now());
+        let step = step.filter(|step| !self.is_delayed(*step));
         let step = step.or(better.map(|to| MemberStep::HandOver { to }));
         let Some(step) = step.filter(|_| !basis.pending) else {
             return StepOutcome::Idle;
@@ -201,6 +208,12 @@ impl Driver {
             self.preference().failed(to, Instant::now());
         }
         StepOutcome::Failed(cause)
+    }
+
+    /// Whether `step` would shut out a member before the attached groups have let it go.
+    fn is_delayed(&self, step: MemberStep) -> bool {
+        let is_needed = |node| self.is_needed.get().is_some_and(|is_needed| is_needed(node));
+        matches!(step, MemberStep::RemoveLearner { node } if is_needed(node))
     }
 
     /// Reports a change that this node has made as the leader, or tried to make.

@@ -1,0 +1,161 @@
+//! Attached groups: further Raft groups on the transport of a node.
+//!
+//! The owner of an attached group changes its members and starts its elections, by what the first group knows of the
+//! nodes. So the group needs no fast heartbeats or probes of its own, and leaves the gauges to the first group.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use openraft::{
+    ChangeMembers, ServerState, async_runtime::watch::WatchReceiver as _, storage::RaftLogStorage as _,
+};
+use rivven_raft_proto::StateMachine;
+use rivven_raft_store::{LogOptions, NodeDir, RedbLogStore, WriterMode};
+use rivven_transport_rpc::{Router, Transport, internal::TransportParts as _};
+use rivven_types::{InstanceId, NodeId, PeerAddr};
+
+use crate::{
+    LogPosition, RaftBuilder, RaftNode,
+    node::{Inner, leader_exit::stand},
+    state::applied::Consumer,
+    types::{Member, TypeConfig, codec::LogCodec, vote},
+};
+
+/// Distance from the id of a method of Raft to its id in slot 0, and from one slot to the next. Those ids must stay
+/// below `0x0180`.
+const FIRST_OFFSET: u16 = 0x0f00;
+const SLOT_IDS: u16 = 0x80;
+
+/// Setting of a [`RaftBuilder`] that makes its group an attached one.
+pub trait Attach {
+    /// Runs the group in `slot` of a transport, which is below 224 and the same on all nodes.
+    #[must_use]
+    fn attached(self, network: (&Transport, &Router), slot: u16, consumer: Arc<dyn Consumer>) -> Self;
+}
+
+impl<S: StateMachine> Attach for RaftBuilder<S> {
+    fn attached(
+        self,
+        (transport, router): (&Transport, &Router),
+        slot: u16,
+        consumer: Arc<dyn Consumer>,
+    ) -> Self {
+        let id_offset = FIRST_OFFSET.saturating_add(slot.saturating_mul(SLOT_IDS));
+        let (transport, router) = transport.shifted(router, id_offset);
+        self.transport(transport, router).feeding(consumer)
+    }
+}
+
+/// Newest membership in the log of a node.
+#[derive(Clone, Debug, Default)]
+pub struct GroupMembers {
+    /// Address and data directory of each member.
+    pub nodes: BTreeMap<NodeId, (PeerAddr, Option<InstanceId>)>,
+    /// Voters; during a change, the old and the new ones.
+    pub configs: Vec<BTreeSet<NodeId>>,
+}
+
+/// Change of the members of an attached group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberEdit {
+    /// Completes a change of the voters that an earlier leader has begun.
+    Finish,
+    /// Adds a learner.
+    Add(NodeId, PeerAddr, InstanceId),
+    /// Makes a learner a voter.
+    Promote(NodeId),
+    /// Makes a voter a learner.
+    Demote(NodeId),
+    /// Removes a learner.
+    Remove(NodeId),
+}
+
+/// Control of a group, for the owner of attached groups.
+pub trait GroupControl {
+    /// Newest membership in the log of this node.
+    fn members(&self) -> GroupMembers;
+
+    /// Last entry in the log, and whether this node may stand for election. `None` without a log.
+    fn candidacy(&self) -> BoxFuture<'_, Option<(LogPosition, bool)>>;
+
+    /// Stands for election, although the other voters have heard their leader within its lease.
+    fn stand(&self) -> BoxFuture<'_, ()>;
+
+    /// Changes the members as the leader, and waits until that is committed.
+    fn edit_members(&self, edit: MemberEdit) -> BoxFuture<'_, Result<(), String>>;
+
+    /// Makes this node, as the leader, keep a member that leaves for as long as `is_needed` says so. The member loses
+    /// its vote meanwhile. Only the first call has an effect.
+    fn delay_removals(&self, is_needed: Box<dyn Fn(NodeId) -> bool + Send + Sync>);
+}
+
+impl<S: StateMachine> GroupControl for RaftNode<S> {
+    fn members(&self) -> GroupMembers {
+        let stored = Arc::clone(&self.inner().source.metrics().borrow_watched().membership_config);
+        let nodes = stored
+            .nodes()
+            .map(|(node, member)| (*node, (member.addr.clone(), member.instance)));
+        GroupMembers {
+            nodes: nodes.collect(),
+            configs: stored.membership().get_joint_config().clone(),
+        }
+    }
+
+    fn candidacy(&self) -> BoxFuture<'_, Option<(LogPosition, bool)>> {
+        candidacy(self.inner()).boxed()
+    }
+
+    fn stand(&self) -> BoxFuture<'_, ()> {
+        stand(self.inner()).boxed()
+    }
+
+    fn edit_members(&self, edit: MemberEdit) -> BoxFuture<'_, Result<(), String>> {
+        edit_members(self.inner(), edit).boxed()
+    }
+
+    fn delay_removals(&self, is_needed: Box<dyn Fn(NodeId) -> bool + Send + Sync>) {
+        let _ = self.inner().driver.is_needed.set(is_needed);
+    }
+}
+
+async fn candidacy(node: &Inner) -> Option<(LogPosition, bool)> {
+    let raft = node.raft().ok()?;
+    let end = raft.log_end().await.ok()??.last();
+    let leads = node.source.metrics().borrow_watched().state == ServerState::Leader;
+    let is_complete = !raft.refill().is_active() && raft.refill().lacked().is_none();
+    Some((LogPosition::of(&end), is_complete && !leads))
+}
+
+async fn edit_members(node: &Inner, edit: MemberEdit) -> Result<(), String> {
+    let change: ChangeMembers<NodeId, Member> = match edit {
+        MemberEdit::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
+        MemberEdit::Add(node, addr, instance) => {
+            let instance = Some(instance);
+            ChangeMembers::AddNodes([(node, Member { addr, instance })].into())
+        }
+        MemberEdit::Promote(node) => ChangeMembers::AddVoterIds([node].into()),
+        MemberEdit::Demote(node) => ChangeMembers::RemoveVoters([node].into()),
+        MemberEdit::Remove(node) => ChangeMembers::RemoveNodes([node].into()),
+    };
+    let raft = node.raft().map_err(|down| down.to_string())?;
+    let changed = raft.call(|raft| async move { raft.change_membership_if(change, true, []).await });
+    changed.await.map(drop).map_err(|error| error.to_string())
+}
+
+/// Creates the log of a node that `leader` admits in `term`. The node may have lost an earlier log with its vote, so it
+/// must not follow the leader of an earlier term. Blocks.
+///
+/// # Errors
+/// Errors of the disk.
+pub async fn create_log(dir: &NodeDir, term: u64, leader: NodeId) -> io::Result<()> {
+    let options = LogOptions {
+        writer: WriterMode::Inline,
+        ..LogOptions::default()
+    };
+    let mut log: RedbLogStore<TypeConfig, LogCodec> = dir.open_log(options)?;
+    log.save_vote(&vote(term, leader, false)).await
+}
