@@ -8,9 +8,7 @@ use std::{future::Future, time::Duration};
 use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_state::{
-    API_TOKEN_LIFE, ApiToken, ApiTokenRefusal,
-    api_tokens::{ApiTokenCommand, DAY_S},
-    published::Published,
+    API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, api_tokens::ApiTokenCommand, published::Published,
 };
 use rivven_transport::{
     EntropyError,
@@ -20,7 +18,7 @@ use rivven_transport_rpc::internal::now_s;
 use rivven_types::ClusterId;
 use tokio::time::sleep;
 
-use self::watch::propose;
+use self::{uses::DAY_S, watch::propose};
 
 pub use self::uses::TokenUses;
 pub use self::watch::run;

@@ -87,7 +87,14 @@ impl<'a> Drainer<'a> {
                 status = self.status(partitions, node, &survey().await).await?;
                 pause = SURVEY_INTERVAL.min(wait.saturating_sub(started.elapsed()));
             }
-            let only_raft = status.blockers == [DrainBlocker::RaftLeader { replaceable: true }];
+            let only_raft = matches!(
+                &status.blockers[..],
+                [
+                    DrainBlocker::StateLeader { .. },
+                    ..,
+                    DrainBlocker::RaftLeader { replaceable: true }
+                ] | [DrainBlocker::RaftLeader { replaceable: true }]
+            );
             let mut hand_over = None;
             if only_raft && !transferred && started.elapsed() >= TRANSFER_AFTER {
                 hand_over = Some(self.peers.hand_over(node, Reason::Drained).await);
@@ -124,10 +131,10 @@ impl<'a> Drainer<'a> {
             return error.outcome() != Outcome::NotDone;
         }
         let leads = |blocker: &DrainBlocker| {
-            use DrainBlocker::{Leaders, RaftLeader, Singletons};
+            use DrainBlocker::{Leaders, RaftLeader, Singletons, StateLeader};
             matches!(
                 blocker,
-                Leaders { .. } | Singletons { .. } | RaftLeader { replaceable: true }
+                Leaders { .. } | Singletons { .. } | StateLeader { .. } | RaftLeader { replaceable: true }
             )
         };
         let none = BTreeSet::new();
@@ -175,6 +182,11 @@ impl<'a> Drainer<'a> {
         }
         if jobs > 0 && status == NodeStatus::Draining {
             blockers.push(DrainBlocker::Singletons { jobs });
+        }
+        if status == NodeStatus::Draining {
+            let states = self.context.state_statuses(self.published).into_iter();
+            let led = states.filter(|state| state.leader == Some(node) && state.voters.len() > 1);
+            blockers.extend(led.map(|state| DrainBlocker::StateLeader { name: state.name }));
         }
         match members {
             Ok(view) => {

@@ -8,6 +8,7 @@ mod group;
 mod judge;
 mod partitions;
 mod report;
+mod state_changes;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ mod types;
 mod users;
 
 pub use self::debug_info::{DebugInfo, NodeDebugInfo, debug_info, serve_config};
+pub use self::state_changes::{delete_state, skip_command};
 pub use self::types::{
     ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
 };

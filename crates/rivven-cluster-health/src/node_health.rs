@@ -42,7 +42,7 @@ pub fn readiness(facts: &Facts) -> Vec<Check> {
         .map_or_else(not_started, |raft| raft.no_quorum.clone());
     let leader = raft.as_ref().and_then(|raft| raft.leader);
     let lag = raft.as_ref().map(|raft| raft.lag);
-    vec![
+    let checks = [
         match facts.stage {
             Stage::Up => Check::new("not_stopping", true, "running"),
             Stage::Stopping => Check::new("not_stopping", false, "this node is stopping"),
@@ -91,7 +91,21 @@ pub fn readiness(facts: &Facts) -> Vec<Check> {
                 format!("gossip has not discovered nodes {missed:?} yet"),
             ),
         },
-    ]
+    ];
+    checks.into_iter().chain(states(facts)).collect()
+}
+
+/// Check of the replicas of `rivven-state`, if the cluster or this node has any.
+fn states(facts: &Facts) -> Option<Check> {
+    let unready = facts.states.iter().find(|state| !state.is_ready);
+    let failure = unready.map(|state| {
+        format!(
+            "state {}: {}",
+            state.name,
+            state.cause.as_deref().unwrap_or_default()
+        )
+    });
+    (!facts.states.is_empty()).then(|| absent("states", failure, "nothing to wait for"))
 }
 
 /// Check that passes with `detail` if there is no `failure`.

@@ -1,5 +1,6 @@
 //! Bootstrap: agrees on a founding with the other founders, or joins an existing cluster. Retries without a time limit.
 
+mod hosting;
 mod joining;
 mod starter;
 
@@ -27,7 +28,11 @@ use crate::{
     raft_handle::RaftHandle,
 };
 
-pub use self::{joining::announce, starter::RaftStarter};
+pub use self::{
+    hosting::{HostParts, Hosting},
+    joining::announce,
+    starter::RaftStarter,
+};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::founding::bootstrap";

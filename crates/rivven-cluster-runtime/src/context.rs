@@ -2,6 +2,8 @@
 
 mod own_address;
 mod scan;
+mod state_host;
+mod states;
 
 use std::{
     collections::BTreeSet,
@@ -12,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+pub use self::state_host::StateHost;
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_partition::Start;
 use rivven_raft::RaftStatus;
@@ -21,7 +24,7 @@ use rivven_transport_rpc::internal::{TransportParts as _, lock};
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Sleep};
 
-use crate::{ClusterStatus, Phase, catalogue::root_causes, machine::Machine};
+use crate::{ClusterStatus, Phase, ProblemKind, StateStatus, catalogue::root_causes, machine::Machine};
 
 pub(crate) use self::own_address::OBSERVE_INTERVAL;
 use crate::{
@@ -63,6 +66,8 @@ pub struct Context {
     pub joins: Mutex<Option<String>>,
     /// Simulated machine that this node runs on.
     pub machine: Option<Machine>,
+    /// States of `rivven-state`.
+    pub states: state_host::States,
 }
 
 impl Context {
@@ -78,8 +83,15 @@ impl Context {
         phase: Phase,
         problems: Vec<Problem>,
         raft: Option<(RaftStatus, bool)>,
+        states: Vec<StateStatus>,
     ) -> ClusterStatus {
         let mut status = ClusterStatus::new(&self.local, phase, problems);
+        // A node without a leader has another problem, which explains those of its replicas.
+        let is_led = raft.as_ref().is_some_and(|(raft, _)| raft.leader.is_some());
+        let of_states = crate::status::states::problems(&states).into_iter();
+        let is_own = |problem: &Problem| is_led || problem.kind() != Some(ProblemKind::StateBehind);
+        status.problems.extend(of_states.filter(is_own));
+        status.states = states;
         if let Some((raft, is_fenced)) = raft {
             status = status.with_raft(raft, is_fenced);
         }

@@ -89,6 +89,12 @@ pub enum StartError {
         /// Both identities, and the remedy.
         message: String,
     },
+    /// The states of `rivven-state` are not declared correctly. Correct the program.
+    #[error("{message}")]
+    InvalidState {
+        /// Cause and remedy.
+        message: String,
+    },
     /// The QUIC endpoint could not be opened, usually because its port is in use.
     #[error(transparent)]
     Transport(#[from] rivven_transport::BindError),
@@ -126,6 +132,7 @@ impl StartError {
             Self::DiskFull { .. } => "disk-full",
             Self::ForeignFounding { .. } => "foreign-founding",
             Self::ForeignStore { .. } => "foreign-store",
+            Self::InvalidState { .. } => "state-invalid",
             Self::Transport(error) => error.code(),
             Self::Raft(error) => error.code(),
             Self::Gossip(error) => error.code(),
@@ -135,7 +142,10 @@ impl StartError {
     /// Whether the cause is a wrong setting rather than the machine: exit code 2 of `rivven-node`.
     #[must_use]
     pub const fn is_config(&self) -> bool {
-        matches!(self, Self::Config(_) | Self::NodeIdMismatch { .. })
+        matches!(
+            self,
+            Self::Config(_) | Self::NodeIdMismatch { .. } | Self::InvalidState { .. }
+        )
     }
 }
 

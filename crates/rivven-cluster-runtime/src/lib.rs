@@ -28,4 +28,5 @@ pub use quotas::{Resources, TotalUse, client_use::ClientUse};
 pub use status::{
     Check, ClusterStatus, Phase,
     backup::{BackupStatus, SavedBackup},
+    states::{StateCondition, StateStatus},
 };

@@ -12,6 +12,7 @@ use rivven_cluster_state::{
     join_tokens::TokenCommand,
     machine::{ClusterState, OpResponse},
     op::Op,
+    states::StateChange,
 };
 use rivven_partition::{Applied, PartitionCommand, ReplicaCommand};
 use rivven_raft::{Consistency, ProposeOptions, RIVVEN_FEATURE, RaftNode, Read, Role};
@@ -135,7 +136,7 @@ impl RaftHandle {
         .boxed()
     }
 
-    /// Proposes one operation and waits until the leader has applied it; for credentials, until this node has too.
+    /// Proposes one operation and waits until the leader has applied it; for credentials and states, until this node has too.
     ///
     /// # Errors
     /// [`WriteError`], which says whether the change may have been made.
@@ -144,7 +145,10 @@ impl RaftHandle {
         let _running = self.writes.begin().ok_or_else(|| WriteError::NotReady {
             cause: self.context.waiting_for(),
         })?;
-        let is_read_here = matches!(op, Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_));
+        let is_read_here = matches!(
+            op,
+            Op::Tokens(_) | Op::Certificates(_) | Op::ApiTokens(_) | Op::States(_)
+        );
         let response = raft.propose_with(op.into(), options).await?;
         if is_read_here {
             self.catch_up().await;
@@ -197,6 +201,18 @@ impl RaftHandle {
             .await?
         {
             OpResponse::Tokens(response) => Ok(response),
+            other => Err(WriteError::unexpected(&other)),
+        }
+    }
+
+    /// Changes the state `name` in the list of states. Returns `false` if the change does not fit that state.
+    ///
+    /// # Errors
+    /// [`WriteError`], which says whether the change may have been made.
+    pub async fn change_state(&self, name: &str, change: StateChange) -> Result<bool, WriteError> {
+        let op = Op::States((name.to_owned(), change));
+        match self.propose(op, ProposeOptions::default()).await? {
+            OpResponse::States(is_accepted) => Ok(is_accepted),
             other => Err(WriteError::unexpected(&other)),
         }
     }

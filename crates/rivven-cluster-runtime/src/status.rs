@@ -1,13 +1,14 @@
 //! Status of a node: phase, problems, Raft state, health checks.
 
 pub(super) mod backup;
+pub(super) mod states;
 
 use rivven_raft::{RaftStatus, Role};
 use rivven_transport::LocalIdentity;
 use rivven_types::NodeId;
 use serde::Serialize;
 
-use crate::{BackupStatus, Problem, ProblemKind};
+use crate::{BackupStatus, Problem, ProblemKind, StateStatus};
 
 /// Phase in the life of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -96,6 +97,8 @@ pub struct ClusterStatus {
     pub gossip_key_epoch: Option<u64>,
     /// Result of the scheduled backups; `None` unless `backup.dir` is set.
     pub backup: Option<BackupStatus>,
+    /// Replicas of the states of `rivven-state`, sorted by name.
+    pub states: Vec<StateStatus>,
 }
 
 impl ClusterStatus {
@@ -119,6 +122,7 @@ impl ClusterStatus {
             learners: Vec::new(),
             generation: 0,
             backup: None,
+            states: Vec::new(),
             gossip_key_epoch: None,
         }
     }

@@ -13,12 +13,9 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of API tokens, expired ones not counted.
 pub const MAX_API_TOKENS: usize = 1_000;
 
-/// Number of seconds of a day, the precision of the last use.
-pub const DAY_S: u64 = 24 * 3600;
-
 /// Shortest and longest life of an API token: 1 minute and 10 years.
 pub const API_TOKEN_LIFE: (Duration, Duration) =
-    (Duration::from_secs(60), Duration::from_secs(3_650 * DAY_S));
+    (Duration::from_secs(60), Duration::from_secs(3_650 * 24 * 3_600));
 
 /// Named token for the HTTP API, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -31,6 +31,7 @@ use crate::{
     memory::{self, MemoryCommand, MemoryLimits},
     op::Op,
     published::Published,
+    states::{StateChange, StateList},
 };
 
 /// Level of the feature `rivven` that commands about API tokens need.
@@ -54,6 +55,8 @@ pub enum OpResponse {
     ApiTokens(Result<(), ApiTokenRefusal>),
     /// A memory limit was recorded or removed.
     Memory,
+    /// Whether the list of states has accepted the change.
+    States(bool),
 }
 
 impl AsRef<KvStore> for ClusterState {
@@ -90,6 +93,7 @@ pub struct ClusterState {
     pub(crate) certificates: Arc<CertificateRegistry>,
     pub(crate) api_tokens: Arc<ApiTokenRegistry>,
     memory: Arc<MemoryLimits>,
+    states: Arc<StateList>,
     /// Quotas in the settings of `partitions`.
     quotas: Quotas,
     published: Arc<Published>,
@@ -107,6 +111,7 @@ impl ClusterState {
             certificates: Arc::default(),
             api_tokens: Arc::default(),
             memory: Arc::default(),
+            states: Arc::default(),
             published,
         }
     }
@@ -118,6 +123,7 @@ impl ClusterState {
         self.published.publish_api_tokens(&self.api_tokens);
         self.published.publish_join_tokens(&self.tokens);
         self.published.publish_memory(&self.memory);
+        self.published.publish_states(&self.states);
     }
 
     /// Replaces the state by a snapshot.
@@ -129,6 +135,7 @@ impl ClusterState {
             self.certificates,
             self.api_tokens,
             self.memory,
+            self.states,
         ) = snapshot;
         self.quotas = self.partitions.map().effective().quotas();
     }
@@ -185,6 +192,9 @@ impl ClusterState {
                 Arc::make_mut(&mut self.memory).apply(command);
                 OpResponse::Memory
             }
+            Op::States((name, change)) => {
+                OpResponse::States(Arc::make_mut(&mut self.states).apply(&name, change))
+            }
         }
     }
 
@@ -227,6 +237,7 @@ impl OpResponse {
             Self::Certificates(response) => response.is_err(),
             Self::ApiTokens(response) => response.is_err(),
             Self::Memory => false,
+            Self::States(is_accepted) => !is_accepted,
         }
     }
 }
@@ -259,7 +270,8 @@ impl StateMachine for ClusterState {
             | Op::Certificates(_)
             | Op::ApiTokens(_)
             | Op::Replicas(_)
-            | Op::Memory(_) => Ok(()),
+            | Op::Memory(_)
+            | Op::States(_) => Ok(()),
         })
     }
 
@@ -271,6 +283,7 @@ impl StateMachine for ClusterState {
             Op::Tokens(command) => command.level(),
             Op::Replicas(_) => ReplicaCommand::LEVEL,
             Op::Memory(_) => MemoryCommand::LEVEL,
+            Op::States(_) => StateChange::LEVEL,
             Op::Kv(_) => 0,
         };
         let level = command.ops.iter().map(level).max().filter(|level| *level > 0)?;
@@ -286,7 +299,8 @@ impl StateMachine for ClusterState {
             | Op::Certificates(_)
             | Op::ApiTokens(_)
             | Op::Replicas(_)
-            | Op::Memory(_) => false,
+            | Op::Memory(_)
+            | Op::States(_) => false,
         })
     }
 
@@ -298,7 +312,8 @@ impl StateMachine for ClusterState {
             | Op::Certificates(_)
             | Op::ApiTokens(_)
             | Op::Replicas(_)
-            | Op::Memory(_) => false,
+            | Op::Memory(_)
+            | Op::States(_) => false,
         })
     }
 
@@ -367,6 +382,7 @@ impl StateMachine for ClusterState {
         self.kv.refounded(ctx);
         self.partitions
             .refounded_to(ctx.log_index, |last| ctx.after_refounding(last));
+        Arc::make_mut(&mut self.states).refounded(|last| ctx.after_refounding(last));
     }
 
     /// The join tokens name the authority of the earlier cluster, so no node can use them.
@@ -374,6 +390,7 @@ impl StateMachine for ClusterState {
         if ctx.rivven_level >= CertificateCommand::LEARNING_LEVEL {
             self.tokens = Arc::default();
         }
+        Arc::make_mut(&mut self.states).restored();
     }
 
     fn batch_applied(&mut self, _last: u64) {
@@ -396,6 +413,7 @@ impl StateMachine for ClusterState {
             Arc::clone(&self.certificates),
             Arc::clone(&self.api_tokens),
             Arc::clone(&self.memory),
+            Arc::clone(&self.states),
         )
     }
 

@@ -11,7 +11,7 @@ use serde::{
 
 use crate::{
     api_tokens::ApiTokenCommand, certificates::CertificateCommand, join_tokens::TokenCommand,
-    memory::MemoryCommand,
+    memory::MemoryCommand, states::StateChange,
 };
 
 /// Namespace of the key-value map in a command. 0 is reserved for the system; user modules start at 1,024.
@@ -35,6 +35,9 @@ const REPLICAS: u16 = 6;
 /// Namespace of the memory limits of voters.
 pub(crate) const MEMORY: u16 = 7;
 
+/// Namespace of the list of states.
+pub(crate) const STATES: u16 = 8;
+
 /// Operation on one module of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
@@ -52,6 +55,8 @@ pub enum Op {
     Replicas(ReplicaCommand),
     /// Changes the memory limits of voters.
     Memory(MemoryCommand),
+    /// Changes the state of this name in the list of states.
+    States((String, StateChange)),
 }
 
 pub(crate) fn unknown_namespace(namespace: u16) -> String {
@@ -70,6 +75,7 @@ impl Serialize for Op {
             Self::ApiTokens(command) => (API_TOKENS, command).serialize(serializer),
             Self::Replicas(command) => (REPLICAS, command).serialize(serializer),
             Self::Memory(command) => (MEMORY, command).serialize(serializer),
+            Self::States(command) => (STATES, command).serialize(serializer),
         }
     }
 }
@@ -100,6 +106,7 @@ impl<'de> Visitor<'de> for OpVisitor {
             API_TOKENS => Ok(Op::ApiTokens(seq.next_element()?.ok_or_else(missing)?)),
             REPLICAS => Ok(Op::Replicas(seq.next_element()?.ok_or_else(missing)?)),
             MEMORY => Ok(Op::Memory(seq.next_element()?.ok_or_else(missing)?)),
+            STATES => Ok(Op::States(seq.next_element()?.ok_or_else(missing)?)),
             other => Err(A::Error::custom(unknown_namespace(other))),
         }
     }

@@ -16,6 +16,7 @@ use crate::{
     api_tokens::{ApiTokenRegistry, MAX_API_TOKENS},
     certificates::CertificateRegistry,
     memory::MemoryLimits,
+    states::StateList,
 };
 
 /// Partition state with one writer, the state machine, and any number of wait-free readers.
@@ -29,6 +30,7 @@ pub struct Published {
     api_tokens: watch::Sender<Arc<ApiTokenRegistry>>,
     join_tokens: watch::Sender<Arc<TokenBook>>,
     memory: watch::Sender<Arc<MemoryLimits>>,
+    states: watch::Sender<Arc<StateList>>,
     /// Names of the tokens that were revoked or replaced while this process ran, the latest last.
     former_tokens: Mutex<VecDeque<(ApiSecretHash, String)>>,
 }
@@ -50,6 +52,7 @@ impl Published {
             api_tokens: watch::Sender::default(),
             join_tokens: watch::Sender::default(),
             memory: watch::Sender::default(),
+            states: watch::Sender::default(),
             former_tokens: Mutex::default(),
         }
     }
@@ -93,6 +96,20 @@ impl Published {
     /// Memory limits of the voters.
     pub fn memory(&self) -> Arc<MemoryLimits> {
         Arc::clone(&self.memory.borrow())
+    }
+
+    pub(crate) fn publish_states(&self, states: &Arc<StateList>) {
+        publish(&self.states, states);
+    }
+
+    /// States of `rivven-state`.
+    pub fn states(&self) -> Arc<StateList> {
+        Arc::clone(&self.states.borrow())
+    }
+
+    /// Receiver of every change of [`Self::states`].
+    pub fn subscribe_states(&self) -> watch::Receiver<Arc<StateList>> {
+        self.states.subscribe()
     }
 
     /// Known certificates and revocations.

@@ -8,4 +8,5 @@ pub(super) mod features;
 mod health;
 mod members;
 mod singleton;
-mod start;
+pub(crate) mod start;
+mod states;

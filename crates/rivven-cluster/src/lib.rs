@@ -19,7 +19,8 @@
 //! | Admit nodes and clients | [`Cluster::join_token`] | [`access`], [`identity`] | |
 //! | Stop a node without an interruption | [`Cluster::drain`], [`Cluster::shutdown`] | [`lifecycle`] | |
 //! | Back up, recover a lost quorum | [`Cluster::backup`] | [`offline`] | |
-//! | Replicate a state machine of your own | [`RaftNode`], [`StateMachine`] | [`raft`] | `state_machine` |
+//! | Replicate a state of your own | [`Cluster::builder`] | the crate `rivven-state` | `bank`, `ledger` |
+//! | Run Raft without a cluster | [`RaftNode`], [`StateMachine`] | [`raft`] | `state_machine` |
 //! | Detect failures without consensus | [`SwimNode`] | [`swim`] | `membership` |
 //! | Distribute keys without messages | [`HashRing`] | [`hashring`] | `ring` |
 //! | Test with several nodes in one process | [`ClusterConfig::dev_cluster`] | | `hello` |
@@ -158,7 +159,7 @@ pub mod configuration {
 
 /// Start, drain, shutdown, upgrade and backup.
 pub mod lifecycle {
-    pub use crate::api::{backup::BackupError, features::FeatureError};
+    pub use crate::api::{backup::BackupError, features::FeatureError, start::ClusterBuilder};
     pub use crate::cluster::NotReady;
     pub use rivven_cluster_client::ClientError;
     pub use rivven_cluster_controller::{DrainBlocker, DrainStatus, ShutdownReport};
@@ -173,7 +174,7 @@ pub mod monitoring {
         Measurements, NodeDebugInfo, NodeHealth, PartitionCounts, PartitionHealth,
     };
     pub use rivven_cluster_runtime::{
-        Check, ClientUse, HealthState, Problem, ProblemKind, Resources, TotalUse,
+        Check, ClientUse, HealthState, Problem, ProblemKind, Resources, StateCondition, StateStatus, TotalUse,
     };
     pub use rivven_raft::{RaftStatus, Role};
     pub use rivven_transport::TraceContext;

@@ -32,10 +32,11 @@ use rivven_cluster_health::{
 };
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
-    StartError, backup, bootstrap,
+    StartError, backup,
+    bootstrap::{self, HostParts},
     catalogue::Problems,
     certificates,
-    context::Context,
+    context::{Context, StateHost},
     error::discard_damaged,
     founding::{Founders, Resolver, Starts},
     machine::{self, Machine},
@@ -56,6 +57,9 @@ use rivven_transport::{
 };
 use rivven_transport_rpc::internal::lock;
 use tokio::{sync::watch, time::timeout};
+
+/// Function that starts the replicas of `rivven-state`.
+pub(crate) type StartHost = Box<dyn FnOnce(HostParts) -> Arc<dyn StateHost> + Send>;
 
 /// Timeout for the gossip goodbye to spread.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -90,6 +94,8 @@ pub(crate) struct LocalNode {
     starter: Arc<bootstrap::RaftStarter>,
     /// Data plane, until the node has stopped: it may hold a handle of this node.
     plane: Mutex<Option<Arc<PlaneHost>>>,
+    /// Replicas of `rivven-state`, if the program has any.
+    states: Option<Arc<dyn StateHost>>,
     /// Result of the first shutdown.
     report: tokio::sync::Mutex<Option<ShutdownReport>>,
 }
@@ -100,9 +106,11 @@ impl LocalNode {
         config: ClusterConfig,
         kind: DataPlaneKind,
         plane: Option<Arc<dyn AnyPlane>>,
+        states: Option<StartHost>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         async move {
-            let (node, check) = Self::open(config, plane).await?;
+            let (mut node, check) = Self::open(config, plane).await?;
+            node.host_states(states);
             if let Err(error) = node.launch(kind, check).await {
                 node.kill().await;
                 return Err(error);
@@ -153,6 +161,7 @@ impl LocalNode {
             starts,
             stage: stage.subscribe(),
             joins: Mutex::default(),
+            states: Default::default(),
             machine,
         });
         let (raft, published) = (Arc::new(RaftHandle::new(&context)), Arc::new(Published::new()));
@@ -180,9 +189,23 @@ impl LocalNode {
             keys,
             starter: Arc::new(starter),
             plane: Mutex::new(plane),
+            states: None,
             report: tokio::sync::Mutex::default(),
         };
         Ok((node, check))
+    }
+
+    /// Starts the replicas of `rivven-state`, which wait for Raft.
+    fn host_states(&mut self, start: Option<StartHost>) {
+        let Some(start) = start else { return };
+        let host = start(HostParts {
+            raft: Arc::clone(&self.raft),
+            context: Arc::clone(&self.context),
+            published: Arc::clone(&self.published),
+            router: self.router.clone(),
+            tasks: self.tasks.clone(),
+        });
+        self.context.set_state_host(self.states.insert(host));
     }
 
     /// Starts the background tasks, and Raft at once if this disk holds an accepted founding; otherwise
@@ -214,8 +237,8 @@ impl LocalNode {
         tasks.spawn(self.take_part(plane));
         if let Some(config) = context.config.backup.clone() {
             let status = self.monitor.backups.clone();
-            let (raft, context) = (Arc::clone(raft), Arc::clone(context));
-            tasks.spawn(backup::run(raft, context, config, status, tasks.clone()));
+            let node = (Arc::clone(context), Arc::clone(&self.published));
+            tasks.spawn(backup::run(Arc::clone(raft), node, config, status, tasks.clone()));
         }
         Ok(())
     }
@@ -262,6 +285,9 @@ impl LocalNode {
             self.monitor.say_farewell().await;
             let plane = self.plane();
             let mut report = hand_over(self.drainer(), &self.jobs, &self.guards, plane.as_deref()).await;
+            if let Some(states) = &self.states {
+                report.warnings.extend(states.hand_over().await);
+            }
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();
             // An unheard goodbye is harmless: the other nodes then detect a crash.
@@ -311,6 +337,9 @@ impl LocalNode {
         self.tasks.abort();
         if let Some(raft) = self.raft.get() {
             raft.shutdown().await;
+        }
+        if let Some(states) = &self.states {
+            states.close().await;
         }
         self.context.swim.shutdown().await;
         self.context.transport.shutdown(TRANSPORT_GRACE).await;

@@ -6,6 +6,9 @@ use rivven_transport::identity::ApiSecretHash;
 use rivven_transport_rpc::internal::lock;
 use tokio::sync::Notify;
 
+/// Number of seconds of a day, the precision of the last use.
+pub(super) const DAY_S: u64 = 24 * 3600;
+
 /// Tokens that were used on this node, and whose use the cluster has not recorded today. There are no more of them than
 /// tokens.
 #[derive(Debug, Default)]

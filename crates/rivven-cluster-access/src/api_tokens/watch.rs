@@ -4,17 +4,12 @@ use std::time::Duration;
 
 use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::raft_handle::RaftHandle;
-use rivven_cluster_state::{
-    ApiTokenRefusal,
-    api_tokens::{ApiTokenCommand, DAY_S},
-    machine::OpResponse,
-    op::Op,
-};
+use rivven_cluster_state::{ApiTokenRefusal, api_tokens::ApiTokenCommand, machine::OpResponse, op::Op};
 use rivven_raft::ProposeOptions;
 use rivven_transport_rpc::internal::now_s;
 use tokio::time::sleep;
 
-use super::uses::TokenUses;
+use super::uses::{DAY_S, TokenUses};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::api_token_watch";

@@ -86,6 +86,11 @@ pub enum DrainBlocker {
     },
     /// The node leads Raft, and no other voter reaches as many nodes.
     LinksCut,
+    /// The node leads the Raft group of a state of `rivven-state`.
+    StateLeader {
+        /// Name of the state.
+        name: String,
+    },
 }
 
 impl DrainBlocker {
@@ -104,6 +109,7 @@ impl DrainBlocker {
             Self::OtherDrained { .. } => "other-drained",
             Self::OtherImpaired { .. } => "other-impaired",
             Self::LinksCut => "links-cut",
+            Self::StateLeader { .. } => "state-leader",
         }
     }
 }
@@ -147,6 +153,7 @@ impl fmt::Display for DrainBlocker {
                 f,
                 "node {node} is sick or does not answer: `rivven-node status` names the cause"
             ),
+            Self::StateLeader { name } => write!(f, "leadership of state {name} is moving to another voter"),
             Self::LinksCut => f.write_str(
                 "the node leads Raft, and no other voter reaches as many nodes: repair the links that `rivven-node \
                  status` names",

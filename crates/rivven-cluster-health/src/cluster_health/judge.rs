@@ -192,6 +192,7 @@ fn with_report(row: NodeHealth, report: &NodeReport, group: Option<&Group>) -> N
         certificate_expires_s: Some(report.certificate.until_s),
         backup_taken_s: report.backup_s,
         problems: report.problems.clone(),
+        states: report.states.clone(),
         ..row
     }
 }

@@ -12,7 +12,7 @@ use rivven_cluster_config::{
     validate::CheckedConfig,
 };
 use rivven_cluster_peers::{condition::Condition, report::PeerSummary};
-use rivven_cluster_runtime::{context::Context, founding::Sides};
+use rivven_cluster_runtime::{StateStatus, context::Context, founding::Sides};
 use rivven_partition::PartitionState;
 use rivven_raft::{Outcomes, RaftNode, RaftStatus};
 use rivven_transport::{
@@ -96,6 +96,7 @@ pub(super) struct NodeReport {
     pub(super) features: BTreeMap<String, u32>,
     /// Finalised level of each feature.
     pub(super) finalized: BTreeMap<String, u32>,
+    pub(super) states: Vec<StateStatus>,
 }
 
 /// Paths of a node that commands of the catalogue name, besides its data directory.
@@ -293,6 +294,7 @@ impl Reporter {
             authorities: context.identity.current().authority_records(),
             features: raft.map(RaftNode::supported_features).unwrap_or_default(),
             finalized: finalized.unwrap_or_default(),
+            states: status.states,
         }
     }
 

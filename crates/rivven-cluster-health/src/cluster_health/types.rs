@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivven_cluster_runtime::{HealthState, Problem, ProblemKind};
+use rivven_cluster_runtime::{HealthState, Problem, ProblemKind, StateStatus};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -170,4 +170,6 @@ pub struct NodeHealth {
     pub backup_taken_s: Option<u64>,
     /// Problems that the node reports.
     pub problems: Vec<HealthProblem>,
+    /// Its replicas of the states of `rivven-state`.
+    pub states: Vec<StateStatus>,
 }

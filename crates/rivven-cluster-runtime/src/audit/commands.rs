@@ -68,7 +68,7 @@ impl AuditLog {
                 Op::Partitions(_) | Op::Replicas(_) => {
                     self.record_all(vec![("topic.change", String::new())], &outcome)
                 }
-                Op::Memory(_) => self.record_all(vec![("request", String::new())], &outcome),
+                Op::Memory(_) | Op::States(_) => self.record_all(vec![("request", String::new())], &outcome),
                 Op::Tokens(_) => self.record_all(vec![("join-token.change", String::new())], &outcome),
                 Op::ApiTokens(_) => self.record_all(vec![("token.change", String::new())], &outcome),
                 Op::Certificates(_) => self.record_all(vec![("certificate.change", String::new())], &outcome),

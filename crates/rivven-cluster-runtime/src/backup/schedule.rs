@@ -8,9 +8,9 @@ use std::{
 };
 
 use rivven_cluster_config::validate::BackupConfig;
-use rivven_cluster_state::machine::ClusterState;
+use rivven_cluster_state::published::Published;
 use rivven_disk::{File, remove, rename};
-use rivven_raft::{RaftNode, verify_backup};
+use rivven_raft::{Backup, verify_backup};
 use rivven_transport::{TaskGroup, identity::IdentityWatch};
 use rivven_transport_rpc::internal::unix_ms;
 use tokio::{
@@ -39,7 +39,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Makes the backups of this node. Never returns.
 pub async fn run(
     raft: Arc<RaftHandle>,
-    context: Arc<Context>,
+    (context, applied): (Arc<Context>, Arc<Published>),
     config: BackupConfig,
     published: watch::Sender<Option<BackupStatus>>,
     tasks: TaskGroup,
@@ -80,7 +80,15 @@ pub async fn run(
         while !is_serving() || !next.is_due(interval) {
             sleep(CHECK_INTERVAL).await;
         }
-        status.failure = match directory.save(&node).await {
+        let save = async {
+            let backup = node
+                .backup(SNAPSHOT_TIME)
+                .await
+                .map_err(|error| error.to_string())?;
+            let backup = context.add_states(backup, &applied, false, SNAPSHOT_TIME).await?;
+            directory.save(backup).await
+        };
+        status.failure = match save.await {
             Ok((name, saved)) => {
                 tracing::info!(
                     target: LOG_TARGET,
@@ -191,9 +199,9 @@ impl Directory {
 
     /// Writes a backup, verifies it, and gives it its name. An interrupted one leaves a file that the next one
     /// replaces.
-    async fn save(&self, node: &RaftNode<ClusterState>) -> Result<(BackupName, SavedBackup), String> {
+    async fn save(&self, backup: Backup) -> Result<(BackupName, SavedBackup), String> {
         let partial = self.path.join(format!("{}partial", self.prefix));
-        let result = self.write(node, &partial).await;
+        let result = self.write(backup, &partial).await;
         if result.is_err() {
             // Frees the space. A later attempt removes the file too.
             let _ = self.blocking(move || remove(&partial)).await;
@@ -201,15 +209,8 @@ impl Directory {
         result
     }
 
-    async fn write(
-        &self,
-        node: &RaftNode<ClusterState>,
-        partial: &Path,
-    ) -> Result<(BackupName, SavedBackup), String> {
-        let mut backup = node
-            .backup(SNAPSHOT_TIME)
-            .await
-            .map_err(|error| error.to_string())?
+    async fn write(&self, backup: Backup, partial: &Path) -> Result<(BackupName, SavedBackup), String> {
+        let mut backup = backup
             .signed_by(&self.signer.current())
             .await
             .map_err(|error| format!("the snapshot cannot be read: {error}"))?;

@@ -15,7 +15,8 @@ use crate::{
     api_tokens::ApiTokenRegistry,
     certificates::CertificateRegistry,
     memory::MemoryLimits,
-    op::{API_TOKENS, MEMORY, unknown_namespace},
+    op::{API_TOKENS, MEMORY, STATES, unknown_namespace},
+    states::StateList,
 };
 
 /// Version of a snapshot without certificates.
@@ -35,15 +36,17 @@ pub(super) type Snapshot = (
     Arc<CertificateRegistry>,
     Arc<ApiTokenRegistry>,
     Arc<MemoryLimits>,
+    Arc<StateList>,
 );
 
 /// Writes the version, the map in its own format, then partitions, tokens and, if there are any, certificates and
 /// further modules, each with a length prefix.
 pub(super) fn encode(
-    (kv, partitions, tokens, certificates, api_tokens, memory): &Snapshot,
+    (kv, partitions, tokens, certificates, api_tokens, memory, states): &Snapshot,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let modules = u8::from(!api_tokens.is_empty()) + u8::from(!memory.is_empty());
+    let modules =
+        u8::from(!api_tokens.is_empty()) + u8::from(!memory.is_empty()) + u8::from(!states.is_unused());
     let version = if modules > 0 {
         SNAPSHOT_WITH_MODULES
     } else if !certificates.is_empty() {
@@ -70,6 +73,10 @@ pub(super) fn encode(
         out.write_all(&MEMORY.to_le_bytes())?;
         write_part(&**memory, out)?;
     }
+    if !states.is_unused() {
+        out.write_all(&STATES.to_le_bytes())?;
+        write_part(&**states, out)?;
+    }
     Ok(())
 }
 
@@ -88,7 +95,7 @@ pub(super) fn decode(input: &mut dyn Read) -> io::Result<Snapshot> {
     } else {
         CertificateRegistry::default()
     };
-    let (mut api_tokens, mut memory) = (Arc::default(), Arc::default());
+    let (mut api_tokens, mut memory, mut states) = (Arc::default(), Arc::default(), Arc::default());
     if version >= [SNAPSHOT_WITH_MODULES] {
         let mut modules = [0];
         input.read_exact(&mut modules)?;
@@ -99,12 +106,13 @@ pub(super) fn decode(input: &mut dyn Read) -> io::Result<Snapshot> {
             match u16::from_le_bytes(namespace) {
                 API_TOKENS => api_tokens = Arc::new(read_part(input)?),
                 MEMORY => memory = Arc::new(read_part(input)?),
+                STATES => states = Arc::new(read_part(input)?),
                 other => return Err(invalid(unknown_namespace(other))),
             }
         }
     }
     let (tokens, certificates) = (Arc::new(tokens), Arc::new(certificates));
-    Ok((kv, partitions, tokens, certificates, api_tokens, memory))
+    Ok((kv, partitions, tokens, certificates, api_tokens, memory, states))
 }
 
 /// Writes a module's state in postcard format with a length prefix.

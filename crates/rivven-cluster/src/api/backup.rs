@@ -19,6 +19,14 @@ pub enum BackupError {
     /// No quorum confirmed the commit index to include, or the snapshot could not be written.
     #[error(transparent)]
     Raft(#[from] rivven_raft::BackupError),
+    /// This node cannot add a state of `rivven-state`. Ask another node, or make room in the data directory.
+    #[error(
+        "the states cannot be backed up: {cause}; ask another node, or make room for a copy of them on this one"
+    )]
+    States {
+        /// State and reason.
+        cause: String,
+    },
 }
 
 impl BackupError {
@@ -28,6 +36,7 @@ impl BackupError {
         match self {
             Self::NotReady { .. } => "not-ready",
             Self::Raft(error) => error.code(),
+            Self::States { .. } => "states-not-backed-up",
         }
     }
 }
@@ -41,6 +50,9 @@ impl Cluster {
     /// [`offline::restore`](crate::offline::restore) creates a new cluster from it. The backup contains no keys and no
     /// certificates; values of the map are not encrypted. It is signed with the certificate of this node.
     ///
+    /// The states of `rivven-state` are added afterwards, within the same time again. Such a backup takes its size in the
+    /// data directory until it is dropped, and a second one waits for that.
+    ///
     /// Cancel safety: a dropped future leaves at most a newer snapshot on disk.
     ///
     /// # Errors
@@ -48,7 +60,7 @@ impl Cluster {
     pub async fn backup(&self, within: Duration) -> Result<Backup, BackupError> {
         let raft = self.raft().running();
         let raft = raft.map_err(|cause| BackupError::NotReady { cause })?;
-        self.sign(raft.backup(within).await?).await
+        self.complete(raft.backup(within).await?, false, within).await
     }
 
     /// Like [`Self::backup`], with the state that this node has applied: it needs no quorum and writes no file, but may
@@ -61,10 +73,23 @@ impl Cluster {
     pub async fn backup_stale(&self, within: Duration) -> Result<Backup, BackupError> {
         let raft = self.raft().running();
         let raft = raft.map_err(|cause| BackupError::NotReady { cause })?;
-        self.sign(raft.backup_stale(within).await?).await
+        self.complete(raft.backup_stale(within).await?, true, within)
+            .await
     }
 
-    async fn sign(&self, backup: Backup) -> Result<Backup, BackupError> {
+    /// Adds the states and the signature.
+    async fn complete(
+        &self,
+        backup: Backup,
+        is_stale: bool,
+        within: Duration,
+    ) -> Result<Backup, BackupError> {
+        let added = Box::pin(
+            self.0
+                .context
+                .add_states(backup, &self.0.published, is_stale, within),
+        );
+        let backup = added.await.map_err(|cause| BackupError::States { cause })?;
         let unread = |error: std::io::Error| BackupError::NotReady {
             cause: format!("its snapshot cannot be read: {error}; ask another node"),
         };

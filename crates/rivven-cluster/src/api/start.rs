@@ -1,20 +1,60 @@
 //! Starts a node, with or without a [`DataPlane`].
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use rivven_cluster_config::ClusterConfig;
 use rivven_cluster_controller::{
     data_plane::{AnyPlane, Driver},
     registration::DataPlaneKind,
 };
-use rivven_cluster_runtime::StartError;
+use rivven_cluster_runtime::{
+    StartError,
+    bootstrap::{HostParts, Hosting},
+    context::StateHost,
+};
 
-use crate::{Cluster, DataPlane, MetadataOnly, data_plane::Erased, node::LocalNode};
+use crate::{
+    Cluster, DataPlane, MetadataOnly,
+    data_plane::Erased,
+    node::{LocalNode, StartHost},
+};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::start";
 
+/// Settings of a node beyond its configuration. From [`Cluster::builder`]; the crate `rivven-state` adds `state` to it.
+#[must_use]
+pub struct ClusterBuilder<D = MetadataOnly> {
+    config: ClusterConfig,
+    plane: D,
+    states: Option<StartHost>,
+}
+
+impl<D> fmt::Debug for ClusterBuilder<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterBuilder")
+            .field("config", &self.config)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<D> Hosting for ClusterBuilder<D> {
+    fn hosting(self, start: impl FnOnce(HostParts) -> Arc<dyn StateHost> + Send + 'static) -> Self {
+        let states: Option<StartHost> = Some(Box::new(start));
+        Self { states, ..self }
+    }
+}
+
 impl Cluster {
+    /// Begins the settings of a node that runs more than keys and partitions.
+    pub const fn builder(config: ClusterConfig) -> ClusterBuilder {
+        ClusterBuilder {
+            config,
+            plane: MetadataOnly,
+            states: None,
+        }
+    }
+
     /// Starts a node.
     ///
     /// Returns once its ports are open and its data is loaded. Founding the cluster, joining gossip and finding a
@@ -32,6 +72,31 @@ impl Cluster {
     /// # Errors
     /// Same as [`Self::start`].
     pub async fn start_with<D: DataPlane>(config: ClusterConfig, plane: D) -> Result<Self, StartError> {
+        Self::builder(config).data_plane(plane).start().await
+    }
+}
+
+impl<D: DataPlane> ClusterBuilder<D> {
+    /// Lets `plane` manage the data of the partition replicas, as [`Cluster::start_with`] does.
+    pub fn data_plane<P: DataPlane>(self, plane: P) -> ClusterBuilder<P> {
+        let Self { config, states, .. } = self;
+        ClusterBuilder {
+            config,
+            plane,
+            states,
+        }
+    }
+
+    /// Starts the node, like [`Cluster::start`].
+    ///
+    /// # Errors
+    /// Same as [`Cluster::start`].
+    pub async fn start(self) -> Result<Cluster, StartError> {
+        let Self {
+            config,
+            plane,
+            states,
+        } = self;
         let plane_kind = DataPlaneKind {
             holds_data: D::HOLDS_DATA,
             keeps_minimum: D::KEEPS_MINIMUM,
@@ -39,8 +104,8 @@ impl Cluster {
         };
         let plane = Arc::new(plane);
         let erased = D::HOLDS_DATA.then(|| Arc::new(Erased(Arc::clone(&plane))) as Arc<dyn AnyPlane>);
-        let node = LocalNode::start(config, plane_kind, erased).await?;
-        let cluster = Self(Arc::new(node));
+        let node = LocalNode::start(config, plane_kind, erased, states).await?;
+        let cluster = Cluster(Arc::new(node));
         let (node, node_id) = (&cluster.0, cluster.node_id());
         #[cfg(feature = "simulation")]
         let observer = crate::simulation::started(&cluster);
