@@ -1,0 +1,218 @@
+//! This node's part in the Raft group of one state.
+//!
+//! The group follows the cluster's own: it has the same members and, if it can, the same leader. While that holds, the
+//! heartbeats of the cluster vouch for its leader too, so an idle group sends almost nothing.
+
+mod election;
+pub(crate) mod founding;
+mod leading;
+mod log_dir;
+mod members;
+mod view;
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_cluster::{
+    RaftConfig, RaftNode,
+    raft::{NodeDir, internal::Attach as _},
+    transport::CallCtx,
+};
+use rivven_cluster_state::states::StateRecord;
+use rivven_types::internal::Backoff;
+use tokio::time::{Instant, sleep};
+
+pub(crate) use self::view::{Group, View};
+use self::{log_dir::LogDir, view::JOIN_TIMEOUT};
+use crate::{
+    local::IDLE_INTERVAL,
+    sequencer::Sequencer,
+    wire::{LogState, MayJoin},
+};
+
+/// Timing of the Raft node in milliseconds. Its own elections are only the last resort.
+const HEARTBEAT_MS: u64 = 5_000;
+const ELECTION_MS: std::ops::Range<u64> = 30_000..60_000;
+
+/// Pauses between attempts to take part.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
+
+/// Number of failures in a row after which a log is given up, and the time that a node must run to end a row.
+const MAX_FAILURES: u32 = 3;
+const STEADY_TIME: Duration = Duration::from_secs(60);
+
+impl Group {
+    /// Takes part in each group of the state in turn. Never returns.
+    pub(crate) async fn run(&self) {
+        loop {
+            let record = self.local.begun().await;
+            self.view.send_replace(View {
+                generation: record.generation,
+                ..View::default()
+            });
+            self.take_part(&record).await;
+        }
+    }
+
+    /// Returns when the group of `record` is replaced.
+    async fn take_part(&self, record: &StateRecord) {
+        let (local, dir) = (&self.local, LogDir::new(&self.local, record));
+        let (mut pauses, mut failures, mut has_begun) = (RETRY, 0, false);
+        let mut claimed = local.claimed.subscribe();
+        loop {
+            let begins = *claimed.borrow_and_update() == record.generation && !has_begun;
+            has_begun |= begins;
+            let began = Instant::now();
+            let opened = if begins {
+                dir.create(None).await.map(Some)
+            } else {
+                dir.open().await
+            };
+            let trouble = match opened {
+                Ok(Some(log)) => self.run_node(record, log, begins).await.err().map(Some),
+                Ok(None) => Some(None),
+                Err(cause) => Some(Some(cause)),
+            };
+            if trouble.is_none() || began.elapsed() > STEADY_TIME {
+                (pauses, failures) = (RETRY, 0);
+            }
+            let is_ready = match trouble {
+                None => true,
+                Some(cause) => {
+                    failures += 1;
+                    let is_missing = cause.is_none() || failures >= MAX_FAILURES;
+                    self.note_trouble(cause, is_missing);
+                    is_missing && self.join(record, &dir).await
+                }
+            };
+            let pause = if is_ready {
+                Duration::ZERO
+            } else {
+                pauses.advance()
+            };
+            tokio::select! {
+                biased;
+                () = local.replaced(record.generation) => return,
+                _ = claimed.changed() => {}
+                () = sleep(pause) => {}
+            }
+        }
+    }
+
+    fn note_trouble(&self, cause: Option<String>, is_missing: bool) {
+        let trouble = match &cause {
+            Some(cause) => format!("its log cannot be used: {cause}"),
+            None => "it has no log, and waits for the leader of the state to admit it".to_owned(),
+        };
+        if cause.is_some() && self.view.borrow().trouble.as_ref() != Some(&trouble) {
+            tracing::error!(
+                node_id = self.local.me(),
+                state = self.local.name,
+                cause,
+                "the log of a state cannot be used"
+            );
+        }
+        let log = if is_missing {
+            LogState::Missing
+        } else {
+            LogState::Opening
+        };
+        self.view
+            .send_modify(|view| (view.log, view.trouble) = (log, Some(trouble)));
+    }
+
+    /// Gets an empty log from a leader that goes on without this node, so that no vote or entry of an earlier log counts.
+    async fn join(&self, record: &StateRecord, dir: &LogDir) -> bool {
+        let local = &self.local;
+        let reports = local.ask_all().await;
+        let leads = reports
+            .iter()
+            .find(|(node, report)| report.leader == Some(**node));
+        let leader = leads.map(|(node, _)| *node);
+        self.view.send_modify(|view| view.leader = leader);
+        // A node that the cluster does not accept, such as an old copy, must not replace a log.
+        let Some(leader) = leader.filter(|_| local.node.context.has_caught_up()) else {
+            return false;
+        };
+        let (request, ctx) = (
+            (local.name.clone(), record.generation),
+            CallCtx::timeout(JOIN_TIMEOUT),
+        );
+        let Ok(Some(term)) = local
+            .node
+            .context
+            .transport
+            .call::<MayJoin>(leader, &request, ctx)
+            .await
+        else {
+            return false;
+        };
+        let created = dir.create(Some((term, leader))).await;
+        created
+            .map_err(|cause| self.note_trouble(Some(cause), true))
+            .is_ok()
+    }
+
+    /// Runs the Raft node until it must be started again, or is no longer needed.
+    async fn run_node(&self, record: &StateRecord, log: NodeDir, begins: bool) -> Result<(), String> {
+        let raft = self.start(record, log).await?;
+        self.view.send_modify(|view| {
+            (view.raft, view.leader) = (Some(raft.clone()), None);
+            (view.log, view.trouble) = (LogState::Running, None);
+        });
+        let run = async {
+            if begins {
+                founding::initialize(&self.local, &raft).await?;
+            }
+            tokio::select! {
+                biased;
+                cause = self.stop_reason(&raft) => Err(cause),
+                () = election::run(self, &raft) => Ok(()),
+                () = leading::run(self, &raft, record.generation) => Ok(()),
+            }
+        };
+        let ended = tokio::select! {
+            biased;
+            () = self.local.replaced(record.generation) => Ok(()),
+            () = self.replay.notified() => Ok(()),
+            ended = run => ended,
+        };
+        self.view.send_modify(|view| view.log = LogState::Opening);
+        self.stop().await;
+        ended
+    }
+
+    async fn start(&self, record: &StateRecord, log: NodeDir) -> Result<RaftNode<Sequencer>, String> {
+        let (node, feed) = (&self.local.node, self.local.queue.feed(record.generation));
+        let config = RaftConfig {
+            node_id: self.local.me(),
+            peers: Vec::new(),
+            election_timeout_ms: ELECTION_MS,
+            heartbeat_interval_ms: HEARTBEAT_MS,
+        };
+        let mut builder = RaftNode::builder(config)
+            .cluster_name(&self.local.name)
+            .data_dir(log)
+            .attached(
+                (&node.context.transport, &node.router),
+                record.slot,
+                Arc::new(feed.clone()),
+            )
+            .state_machine(Sequencer::new(feed));
+        if let Some(machine) = &node.context.machine {
+            builder = builder
+                .inline_writes()
+                .tasks(machine.tasks.child())
+                .seed(machine.seed ^ record.generation);
+        }
+        builder.start().await.map_err(|error| error.to_string())
+    }
+
+    async fn stop_reason(&self, raft: &RaftNode<Sequencer>) -> String {
+        loop {
+            if let Some(cause) = raft.status().stopped {
+                return cause;
+            }
+            self.local.node.context.pause(IDLE_INTERVAL).await;
+        }
+    }
+}

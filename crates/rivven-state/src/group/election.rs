@@ -1,0 +1,242 @@
+//! Checks of the leader, and elections. A voter stands only if a quorum has lost the leader too and can elect it, so a
+//! node that is cut off disturbs nobody.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster::{
+    NodeId, RaftNode,
+    raft::{ReadError, internal::GroupControl as _},
+};
+use rivven_types::internal::Backoff;
+use tokio::time::{Instant, sleep, timeout};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::view::Group;
+use crate::{
+    local::{IDLE_INTERVAL, Reports},
+    sequencer::Sequencer,
+    wire::LogState,
+};
+
+/// Pauses between the checks of a group without a leader.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
+
+/// Longest time that a candidate gets before this node stands.
+const MAX_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Keeps the leader in the group's view true, and stands for election when it is gone. Never returns.
+pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
+    let (local, context) = (&group.local, &group.local.node.context);
+    let (own, cluster) = (raft.watch(), local.node.raft.started().await.watch());
+    let timeout = Duration::from_millis(context.config.election_timeout_ms.start);
+    let (mut pauses, mut turn) = (PAUSES, None::<Turn>);
+    loop {
+        let seen = (own.leadership(), cluster.leadership());
+        group.doubt.take();
+        let leader = check(group, raft, timeout).await;
+        let pause = match leader {
+            Some(_) => {
+                (pauses, turn) = (PAUSES, None);
+                timeout * 2
+            }
+            None => {
+                let is_first = local.controller() == Some(local.me());
+                let turn = turn.get_or_insert_with(|| Turn::new(own.leadership().term, timeout));
+                if turn.is_due(own.leadership().term, local.me(), is_first) && may_win(group, raft).await {
+                    turn.wait_again();
+                    tracing::debug!(node_id = local.me(), state = local.name, "standing for election");
+                    raft.stand().await;
+                }
+                pauses.advance()
+            }
+        };
+        let is_vouched_for = leader.is_some() && leader == seen.1.leader;
+        tokio::select! {
+            biased;
+            _ = own.leadership_changed(seen.0) => {}
+            _ = cluster.leadership_changed(seen.1) => {}
+            () = sleep(pause), if !is_vouched_for => {}
+            () = doubted(group, timeout), if is_vouched_for => {}
+        }
+    }
+}
+
+/// Waits for a doubt, but at least `pause`: every waiting caller may have one.
+async fn doubted(group: &Group, pause: Duration) {
+    sleep(pause).await;
+    while !group.doubt.take() {
+        group.doubt.wake.notified().await;
+    }
+}
+
+/// Has the leader prove its quorum, and publishes the result.
+async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> Option<NodeId> {
+    let (local, status) = (&group.local, raft.status());
+    let slowest = status
+        .voters
+        .iter()
+        .map(|voter| local.node.context.round_trip(*voter))
+        .max();
+    let within = within + slowest.unwrap_or_default() * 4;
+    // The first check of a new group has nobody to wait for.
+    let is_alone = status.leader.is_none() && status.voters.len() <= 1;
+    let result = raft
+        .read_barrier(if is_alone { Duration::ZERO } else { within })
+        .await;
+    let is_proven = matches!(result, Ok(()) | Err(ReadError::Behind { .. }));
+    let leader = raft.watch().leadership().leader.filter(|_| is_proven);
+    let end = result.is_ok().then(|| local.queue.end());
+    group.view.send_if_modified(|view| {
+        let is_unled = leader.is_none() && local.controller().is_some();
+        view.unled_since = view
+            .unled_since
+            .or_else(|| Some(Instant::now()))
+            .filter(|_| is_unled);
+        let before = (view.leader, view.start_index);
+        (view.leader, view.start_index) = (leader, view.start_index.or(end));
+        before != (view.leader, view.start_index)
+    });
+    // A node that has not caught up yet must check again.
+    if leader.is_some() && group.view.borrow().start_index.is_none() {
+        group.doubt();
+    }
+    leader
+}
+
+/// Time at which this node may stand. The cluster's leader goes first, and each candidate gets longer than the last.
+struct Turn {
+    term: u64,
+    since: Instant,
+    patience: Duration,
+    is_first_round: bool,
+}
+
+impl Turn {
+    fn new(term: u64, patience: Duration) -> Self {
+        Self {
+            term,
+            since: Instant::now(),
+            patience,
+            is_first_round: true,
+        }
+    }
+
+    fn wait_again(&mut self) {
+        (self.since, self.is_first_round) = (Instant::now(), false);
+    }
+
+    fn is_due(&mut self, term: u64, me: NodeId, is_first: bool) -> bool {
+        if term != self.term {
+            self.term = term;
+            self.patience = self.patience.max((self.patience * 3 / 2).min(MAX_PATIENCE));
+            self.wait_again();
+        }
+        let random = u32::from(xxh3_64_with_seed(&term.to_le_bytes(), me).to_le_bytes()[0]);
+        let wait = match (is_first, self.is_first_round) {
+            (true, true) => Duration::ZERO,
+            (true, false) => self.patience,
+            (false, _) => self.patience + self.patience * (128 + random) / 256,
+        };
+        self.since.elapsed() >= wait
+    }
+}
+
+/// Asks the other voters until a quorum would elect this node.
+async fn may_win(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
+    let (local, me, configs) = (&group.local, group.local.me(), raft.members().configs);
+    let voters: BTreeSet<NodeId> = configs.iter().flatten().copied().collect();
+    let Some((end, true)) = raft.candidacy().await.filter(|_| voters.contains(&me)) else {
+        return false;
+    };
+    let candidate = Candidate {
+        me,
+        generation: group.view.borrow().generation,
+        end: (end.term, end.index),
+    };
+    let others = voters.into_iter().filter(|voter| *voter != me);
+    let (mut asked, mut reports) = (
+        FuturesUnordered::from_iter(others.map(|voter| local.ask(voter, true))),
+        Reports::new(),
+    );
+    // Once one voter has answered, a silent one must not delay the next round.
+    let mut within = IDLE_INTERVAL * 2;
+    while !candidate.wins(&configs, &reports) {
+        let Ok(Some(report)) = timeout(within, asked.next()).await else {
+            return false;
+        };
+        if let Some((node, report)) = report {
+            within = Duration::from_millis(20) + local.node.context.round_trip(node) * 4;
+            reports.insert(node, report);
+        }
+    }
+    true
+}
+
+struct Candidate {
+    me: NodeId,
+    generation: u64,
+    /// Term and index of its last entry.
+    end: (u64, u64),
+}
+
+impl Candidate {
+    fn wins(&self, configs: &[BTreeSet<NodeId>], reports: &Reports) -> bool {
+        let elects = |voter: &&NodeId| {
+            let report = reports
+                .get(voter)
+                .filter(|report| report.generation == self.generation);
+            let report = report.filter(|report| report.log == LogState::Running && report.leader.is_none());
+            **voter == self.me || report.is_some_and(|report| report.log_end <= Some(self.end))
+        };
+        configs
+            .iter()
+            .all(|voters| voters.iter().filter(elects).count() > voters.len() / 2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Report;
+
+    #[test]
+    fn a_voter_stands_if_a_quorum_has_no_leader_and_no_longer_log() {
+        let candidate = Candidate {
+            me: 1,
+            generation: 4,
+            end: (2, 10),
+        };
+        let willing = Report {
+            generation: 4,
+            log: LogState::Running,
+            log_end: Some((2, 10)),
+            ..Report::default()
+        };
+        let wins = |configs: &[BTreeSet<NodeId>], report: &Report| {
+            candidate.wins(configs, &[(2, report.clone())].into())
+        };
+        assert!(wins(&[[1, 2, 3].into()], &willing));
+        assert!(!wins(&[[1, 2, 3].into(), [1, 2, 3, 4].into()], &willing));
+        for other in [
+            Report {
+                leader: Some(3),
+                ..willing.clone()
+            },
+            Report {
+                log_end: Some((3, 5)),
+                ..willing.clone()
+            },
+            Report {
+                log: LogState::Missing,
+                ..willing.clone()
+            },
+            Report {
+                generation: 3,
+                ..willing.clone()
+            },
+        ] {
+            assert!(!wins(&[[1, 2, 3].into()], &other), "{other:?}");
+        }
+    }
+}

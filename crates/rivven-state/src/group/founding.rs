@@ -1,0 +1,152 @@
+//! Begin of a group. One voter claims it in the cluster's log and starts it alone; it takes commands once a majority of
+//! the voters has joined. Until then another voter may claim a new group, if the founder falls silent.
+
+use std::time::Duration;
+
+use rivven_cluster::{
+    RaftNode, disk,
+    raft::internal::{GroupControl as _, restored_path},
+};
+use rivven_cluster_state::states::{StateChange, StateRecord};
+use tokio::time::{Instant, sleep};
+
+use crate::{local::Local, sequencer::Sequencer, wire::LogState};
+
+/// Interval of the checks while a state has no founded group: at first, and once that has lasted for [`SILENCE`].
+const INTERVAL: Duration = Duration::from_millis(20);
+const LATE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time for which other voters leave a new state to the cluster's leader, which is to lead it.
+const HEAD_START: Duration = Duration::from_secs(1);
+
+/// Time after which a founder that does not run its group is replaced.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// Claims a group whenever the state needs one. Never returns.
+pub(crate) async fn run(local: &Local) {
+    local.node.raft.started().await;
+    loop {
+        local
+            .await_record(|record| (!record.is_some_and(|record| record.is_founded)).then_some(()))
+            .await;
+        let (began, mut waited) = (Instant::now(), (0, Instant::now()));
+        while let Some(record) = Some(local.record().unwrap_or_default()).filter(|record| !record.is_founded)
+        {
+            if waited.0 != record.generation
+                || !may_claim(local, &record).await
+                || founder_runs(local, &record).await
+            {
+                waited = (record.generation, Instant::now());
+            } else if waited.1.elapsed() >= patience(local, &record) {
+                claim(local, &record).await;
+                sleep(LATE_INTERVAL).await;
+            }
+            sleep(if began.elapsed() < SILENCE {
+                INTERVAL
+            } else {
+                LATE_INTERVAL
+            })
+            .await;
+        }
+        let restored = restored_path(&local.node.context.config.data_dir, &local.name);
+        // A majority has the data now. After a failure the next start tries again.
+        drop(local.blocking(move || disk::remove(&restored)).await);
+    }
+}
+
+/// Reason why the state takes no commands yet.
+pub(crate) async fn obstacle(local: &Local) -> Option<String> {
+    let record = local.record();
+    if record.is_none() && !local.node.raft.has_level(StateChange::LEVEL).await {
+        let level = StateChange::LEVEL;
+        return Some(format!(
+            "it needs feature level {level}; once every node is upgraded, run `rivven-node feature finalize rivven {level}`"
+        ));
+    }
+    if record.is_none() && local.node.published.states().records.len() >= StateChange::MAX_STATES {
+        let most = StateChange::MAX_STATES;
+        return Some(format!(
+            "a cluster has at most {most} states; delete one with `rivven-node state delete`"
+        ));
+    }
+    let record = record.filter(|record| record.has_data && record.version > local.version)?;
+    Some(format!(
+        "its backup needs version {}, and this program has {}",
+        record.version, local.version
+    ))
+}
+
+fn patience(local: &Local, record: &StateRecord) -> Duration {
+    match (record.founder, local.controller() == Some(local.me())) {
+        (None, true) => Duration::ZERO,
+        (None, false) => HEAD_START,
+        (Some(_), true) => SILENCE,
+        (Some(_), false) => SILENCE + HEAD_START,
+    }
+}
+
+/// A state that has had data begins only with the image of a restore.
+async fn may_claim(local: &Local, record: &StateRecord) -> bool {
+    let (context, me) = (&local.node.context, local.me());
+    let votes = local
+        .node
+        .raft
+        .get()
+        .is_some_and(|raft| raft.members().configs.iter().any(|voters| voters.contains(&me)));
+    let has_image = || disk::exists(&restored_path(&context.config.data_dir, &local.name)).unwrap_or(false);
+    votes && context.has_caught_up() && obstacle(local).await.is_none() && (!record.has_data || has_image())
+}
+
+async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
+    let Some((founder, _)) = record.founder else {
+        return false;
+    };
+    let Some((_, report)) = local.ask(founder, false).await else {
+        return false;
+    };
+    // A founder whose program cannot make the state would fail again.
+    let has_data = report.index.is_some() || (report.is_stopped && founder == local.me());
+    report.generation == record.generation
+        && report.log == LogState::Running
+        && report.leader.is_some()
+        && has_data
+}
+
+async fn claim(local: &Local, record: &StateRecord) {
+    let own = &local.node.context.local;
+    let (after, founder) = (record.generation, (own.node, own.instance));
+    let claim = StateChange::Claim {
+        after,
+        founder,
+        version: local.version,
+    };
+    if !matches!(local.node.raft.change_state(&local.name, claim).await, Ok(true)) {
+        return;
+    }
+    let record = local
+        .await_record(|record| record.filter(|record| record.generation > after).cloned())
+        .await;
+    if record.founder == Some(founder) {
+        tracing::info!(
+            node_id = own.node,
+            state = local.name,
+            generation = record.generation,
+            "beginning a state"
+        );
+        local.claimed.send_replace(record.generation);
+    }
+}
+
+/// Makes this node the only voter of its new group.
+pub(super) async fn initialize(local: &Local, raft: &RaftNode<Sequencer>) -> Result<(), String> {
+    let own = &local.node.context.local;
+    let mut members = local.node.raft.started().await.members();
+    let (addr, _) = members
+        .nodes
+        .remove(&own.node)
+        .ok_or("this node is no member of the cluster")?;
+    let voters = [(own.node, (addr, own.instance))].into();
+    raft.initialize_bound(voters)
+        .await
+        .map_err(|error| error.to_string())
+}

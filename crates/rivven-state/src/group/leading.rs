@@ -1,0 +1,148 @@
+//! Work of the leader: it carries out the steps of a [`Plan`].
+
+use std::time::Duration;
+
+use rivven_cluster::{RaftNode, raft::internal::GroupControl as _, topics::NodeStatus};
+use rivven_cluster_state::states::StateChange;
+use rivven_types::internal::Backoff;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    members::{Plan, Step},
+    view::Group,
+};
+use crate::{
+    local::{IDLE_INTERVAL, Reports},
+    sequencer::Sequencer,
+};
+
+/// Pauses while the group differs from the cluster, and no step can be taken.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), IDLE_INTERVAL);
+
+/// Time limit of a change of the members.
+const EDIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Takes steps whenever this node leads. Never returns.
+pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u64) {
+    let local = &group.local;
+    let (mut view, cluster) = (group.view.subscribe(), local.node.raft.started().await.watch());
+    let mut pauses = PAUSES;
+    loop {
+        if view.borrow_and_update().leader != Some(local.me()) {
+            drop(view.changed().await);
+            pauses = PAUSES;
+            continue;
+        }
+        let (seen, is_requested) = (cluster.leadership(), group.request.take());
+        let is_settled =
+            |plan: &Plan| plan.is_settled(local.version) && local.serves(generation) && !is_requested;
+        // Without a leader, this node's view of the cluster may be old.
+        let plan = plan(group, raft).filter(|plan| plan.controller.is_some() && !is_settled(plan));
+        let is_idle = plan.is_none();
+        if let Some(mut plan) = plan {
+            plan.reports = reports(group, generation).await;
+            if let Some(step) = plan.next()
+                && take(group, raft, generation, step).await
+            {
+                pauses = PAUSES;
+                // The step may not be the last that the request needs.
+                group.request.set();
+                continue;
+            }
+        }
+        tokio::select! {
+            biased;
+            () = group.request.wake.notified() => pauses = PAUSES,
+            _ = cluster.leadership_changed(seen) => pauses = PAUSES,
+            () = local.node.context.pause(IDLE_INTERVAL), if is_idle => pauses = PAUSES,
+            () = sleep(pauses.advance()), if !is_idle => {}
+        }
+    }
+}
+
+/// Plan without reports. `None` unless this node knows the cluster.
+fn plan(group: &Group, raft: &RaftNode<Sequencer>) -> Option<Plan> {
+    let (local, me) = (&group.local, group.local.me());
+    let record = local.record().filter(|_| local.node.context.has_caught_up())?;
+    let status = local
+        .node
+        .published
+        .read(|state| state.map().node(me).map(|node| node.status));
+    Some(Plan {
+        me,
+        is_leaving: status == Some(NodeStatus::Draining),
+        controller: local.controller(),
+        cluster: local.node.raft.get()?.members(),
+        group: raft.members(),
+        is_founded: record.is_founded,
+        version: record.version,
+        reports: Reports::new(),
+    })
+}
+
+async fn reports(group: &Group, generation: u64) -> Reports {
+    let mut reports = group.local.ask_all().await;
+    for report in reports
+        .values_mut()
+        .filter(|report| report.generation != generation)
+    {
+        // The node runs the state, and has yet to learn of this group.
+        *report = crate::wire::Report {
+            version: report.version,
+            ..Default::default()
+        };
+    }
+    reports
+}
+
+/// Returns whether the step was taken.
+async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: Step) -> bool {
+    let (local, text) = (&group.local, format!("{step:?}"));
+    let change = async |change| match local.node.raft.change_state(&local.name, change).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err("the group was replaced".to_owned()),
+        Err(error) => Err(error.to_string()),
+    };
+    let taken = match step {
+        Step::Edit(edit) => {
+            let _editing = group.editing.lock().await;
+            let edited = timeout(EDIT_TIMEOUT, raft.edit_members(edit)).await;
+            edited.unwrap_or_else(|late| Err(late.to_string()))
+        }
+        Step::HandOver(to) => raft.transfer_leader(to).await.map_err(|error| error.to_string()),
+        Step::Found => change(StateChange::Found(generation)).await,
+        Step::Upgrade(version) => change(StateChange::Upgrade(version)).await,
+    };
+    let (node_id, state) = (local.me(), &local.name);
+    match &taken {
+        Ok(()) => tracing::info!(node_id, state, step = text, "changed the group of a state"),
+        Err(cause) => tracing::debug!(
+            node_id,
+            state,
+            step = text,
+            cause,
+            "could not change the group of a state"
+        ),
+    }
+    group.doubt();
+    taken.is_ok()
+}
+
+impl Group {
+    /// Moves the leadership to another voter, if this node has it.
+    pub(crate) async fn hand_over(&self) -> Result<(), String> {
+        let leads = |raft: &RaftNode<Sequencer>| raft.watch().leadership().leader == Some(self.local.me());
+        let Some(raft) = self.raft().filter(leads) else {
+            return Ok(());
+        };
+        let Some(mut plan) = plan(self, &raft) else {
+            return Ok(());
+        };
+        let generation = self.view.borrow().generation;
+        plan.reports = reports(self, generation).await;
+        match plan.successor().filter(|_| leads(&raft)) {
+            Some(to) => raft.transfer_leader(to).await.map_err(|error| error.to_string()),
+            None => Ok(()),
+        }
+    }
+}

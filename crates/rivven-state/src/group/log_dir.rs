@@ -1,0 +1,145 @@
+//! [`LogDir`]: the directory with the Raft log of one group.
+
+use std::{fmt::Display, path::PathBuf, sync::Arc};
+
+use futures_util::FutureExt as _;
+use rivven_cluster::{
+    NodeId, disk,
+    monitoring::unix_ms,
+    raft::{NodeDir, OfflineError, internal::create_log, recover},
+};
+use rivven_cluster_state::states::StateRecord;
+
+use crate::local::{Local, remove_tree};
+
+/// File with the id of the cluster's founding. It is written last, so a directory without it has no log.
+const FOUNDING_FILE: &str = "founding";
+
+#[derive(Clone)]
+pub(super) struct LogDir {
+    local: Arc<Local>,
+    id: u64,
+    generation: u64,
+}
+
+impl LogDir {
+    pub(super) fn new(local: &Arc<Local>, record: &StateRecord) -> Self {
+        Self {
+            local: Arc::clone(local),
+            id: record.id,
+            generation: record.generation,
+        }
+    }
+
+    /// Opens the log; `None` if there is none. After a recovery of the cluster, makes this node the only member.
+    pub(super) async fn open(&self) -> Result<Option<NodeDir>, String> {
+        let this = self.clone();
+        self.local.blocking(move || this.open_now()).await
+    }
+
+    /// Replaces the log by an empty one, for a node that a leader has admitted in a term, or for the founder.
+    pub(super) async fn create(&self, admitted: Option<(u64, NodeId)>) -> Result<NodeDir, String> {
+        let this = self.clone();
+        self.local.blocking(move || this.create_now(admitted)).await
+    }
+
+    fn open_now(&self) -> Result<Option<NodeDir>, String> {
+        let marker = self.path().join(FOUNDING_FILE);
+        if !disk::exists(&marker).map_err(|error| self.failed(error))? {
+            return Ok(None);
+        }
+        let (found, dir) = (
+            disk::read(&marker, 64).map_err(|error| self.failed(error))?,
+            self.lock()?,
+        );
+        if !dir.has_log() {
+            return Ok(None);
+        }
+        if self
+            .lineage()
+            .iter()
+            .skip(1)
+            .any(|abandoned| abandoned.as_bytes() == found)
+        {
+            // The log is written by the calling thread, so the future does not wait.
+            match recover(&dir, unix_ms())
+                .now_or_never()
+                .ok_or("its recovery did not end")?
+            {
+                Ok(_) | Err(OfflineError::NotNeeded { .. }) => self.mark()?,
+                Err(error) => return Err(self.failed(error)),
+            }
+        }
+        Ok(Some(dir))
+    }
+
+    fn create_now(&self, admitted: Option<(u64, NodeId)>) -> Result<NodeDir, String> {
+        self.clear().map_err(|error| self.failed(error))?;
+        let dir = self.lock()?;
+        if let Some((term, leader)) = admitted {
+            let created = create_log(&dir, term, leader)
+                .now_or_never()
+                .ok_or("its creation did not end")?;
+            created.map_err(|error| self.failed(error))?;
+        }
+        self.mark()?;
+        Ok(dir)
+    }
+
+    /// Removes this log, and those of earlier groups of the state, which have taken no commands.
+    fn clear(&self) -> std::io::Result<()> {
+        let dir = &self.local.dir;
+        disk::create_dir(dir)?;
+        for name in disk::names(dir)? {
+            let generation = name
+                .strip_prefix(&self.prefix())
+                .and_then(|rest| rest.parse::<u64>().ok());
+            if generation.is_some_and(|generation| generation <= self.generation) {
+                disk::remove(&dir.join(&name).join(FOUNDING_FILE))?;
+                disk::sync_dir(&dir.join(&name))?;
+                remove_tree(&dir.join(name))?;
+            }
+        }
+        disk::sync_dir(dir)
+    }
+
+    fn lock(&self) -> Result<NodeDir, String> {
+        let own = &self.local.node.context.local;
+        let dir = NodeDir::open(self.path(), own.cluster, own.node, own.instance.to_bytes());
+        let dir = dir.map_err(|error| error.to_string())?;
+        match dir.instance() == own.instance {
+            true => Ok(dir),
+            false => Err(self.failed("it belongs to another data directory")),
+        }
+    }
+
+    fn mark(&self) -> Result<(), String> {
+        let founding = self.lineage().into_iter().next().unwrap_or_default();
+        let written = disk::replace(&self.path().join(FOUNDING_FILE), founding.as_bytes(), 0o600);
+        written.map_err(|error| self.failed(error))
+    }
+
+    /// Id of the cluster's founding, and of those that recoveries have abandoned.
+    fn lineage(&self) -> Vec<String> {
+        let founding = self.local.node.context.founders.accepted();
+        founding
+            .iter()
+            .flat_map(|founding| founding.lineage())
+            .map(|id| id.to_string())
+            .collect()
+    }
+
+    fn prefix(&self) -> String {
+        format!("log-{:016x}-", self.id)
+    }
+
+    fn path(&self) -> PathBuf {
+        self.local
+            .dir
+            .join(format!("{}{}", self.prefix(), self.generation))
+    }
+
+    fn failed(&self, error: impl Display) -> String {
+        format!("{}: {error}", self.path().display())
+    }
+}

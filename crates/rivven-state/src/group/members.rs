@@ -1,0 +1,296 @@
+//! [`Plan`]: the next step of the leader that makes a group more like the cluster's own.
+
+use std::collections::BTreeSet;
+
+use rivven_cluster::{
+    NodeId,
+    raft::internal::{GroupMembers, MemberEdit},
+};
+
+use crate::{
+    local::Reports,
+    wire::{LogState, Report},
+};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Edit(MemberEdit),
+    HandOver(NodeId),
+    /// Lets the group take commands.
+    Found,
+    /// Lets it take commands of this version.
+    Upgrade(u32),
+}
+
+/// Facts that the leader decides by.
+pub(super) struct Plan {
+    pub(super) me: NodeId,
+    /// Whether this node is drained or stops.
+    pub(super) is_leaving: bool,
+    pub(super) controller: Option<NodeId>,
+    pub(super) cluster: GroupMembers,
+    pub(super) group: GroupMembers,
+    pub(super) is_founded: bool,
+    /// Version in use.
+    pub(super) version: u32,
+    /// Reports about this generation.
+    pub(super) reports: Reports,
+}
+
+fn voters(members: &GroupMembers) -> BTreeSet<NodeId> {
+    members.configs.iter().flatten().copied().collect()
+}
+
+impl Plan {
+    /// Whether no report could lead to a step, as long as this replica serves and no node has lost its log.
+    pub(super) fn is_settled(&self, own_version: u32) -> bool {
+        let has_same_nodes = self.cluster.nodes.keys().eq(self.group.nodes.keys())
+            && !self.group.nodes.keys().any(|node| self.is_gone(*node));
+        let leads_both = self.controller == Some(self.me) && !self.is_leaving;
+        has_same_nodes
+            && self.cluster.configs == self.group.configs
+            && leads_both
+            && self.is_founded
+            && own_version <= self.version
+    }
+
+    pub(super) fn next(&self) -> Option<Step> {
+        if self.group.configs.len() > 1 {
+            return Some(Step::Edit(MemberEdit::Finish));
+        }
+        let (wanted, voters) = (voters(&self.cluster), voters(&self.group));
+        let edit = self
+            .shrink(&wanted, &voters)
+            .or_else(|| self.grow(&wanted, &voters).map(Step::Edit));
+        // Founded last, so that a new state begins with all voters that are there.
+        let has_majority = wanted.intersection(&voters).count() > wanted.len() / 2;
+        let is_awaited = |node: &NodeId| self.reports.get(node).is_some_and(|report| !report.is_stopped);
+        let is_complete = has_majority && !wanted.difference(&voters).any(is_awaited);
+        let found = (!self.is_founded && is_complete && self.serves(self.me)).then_some(Step::Found);
+        edit.or(found)
+            .or_else(|| self.upgrade())
+            .or_else(|| self.better_leader(&voters).map(Step::HandOver))
+    }
+
+    /// Voter that serves, other than this node; the cluster's leader if possible.
+    pub(super) fn successor(&self) -> Option<NodeId> {
+        let (wanted, voters) = (voters(&self.cluster), voters(&self.group));
+        let able = voters
+            .into_iter()
+            .filter(|node| *node != self.me && self.serves(*node) && !self.is_gone(*node));
+        able.max_by_key(|node| (Some(*node) == self.controller, wanted.contains(node)))
+    }
+
+    fn shrink(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Option<Step> {
+        // A voter that the cluster has demoted stays until its replacement has the data.
+        let is_awaited = |node: &NodeId| self.reports.get(node).is_some_and(|report| !report.is_stopped);
+        let has_spare = voters.len() > wanted.len() || !wanted.difference(voters).any(is_awaited);
+        let leaves = |node: &&NodeId| self.is_gone(**node) || (has_spare && !wanted.contains(node));
+        for &node in voters.iter().filter(leaves) {
+            let rest = || voters.iter().filter(|other| **other != node);
+            let running = rest().filter(|other| self.report(**other, LogState::Running).is_some());
+            if running.count() > rest().count() / 2 && rest().any(|other| self.has_data(*other)) {
+                return match node == self.me {
+                    true => self.successor().map(Step::HandOver),
+                    false => Some(Step::Edit(MemberEdit::Demote(node))),
+                };
+            }
+        }
+        let mut learners = self.group.nodes.keys().filter(|node| !voters.contains(node));
+        learners
+            .find(|node| self.is_gone(**node))
+            .map(|node| Step::Edit(MemberEdit::Remove(*node)))
+    }
+
+    fn grow(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Option<MemberEdit> {
+        let add = self.cluster.nodes.iter().find_map(|(node, (addr, instance))| {
+            self.report(*node, LogState::Running)
+                .filter(|_| !self.group.nodes.contains_key(node))?;
+            Some(MemberEdit::Add(*node, addr.clone(), (*instance)?))
+        });
+        let is_ready = |node: &&NodeId| {
+            self.group.nodes.contains_key(node) && !self.is_gone(**node) && self.serves(**node)
+        };
+        add.or_else(|| {
+            wanted
+                .difference(voters)
+                .find(is_ready)
+                .map(|node| MemberEdit::Promote(*node))
+        })
+    }
+
+    /// A member that does not answer may run an earlier version.
+    fn upgrade(&self) -> Option<Step> {
+        let versions = self
+            .cluster
+            .nodes
+            .keys()
+            .map(|node| self.reports.get(node).map(|report| report.version));
+        versions
+            .min()?
+            .filter(|lowest| *lowest > self.version)
+            .map(Step::Upgrade)
+    }
+
+    fn better_leader(&self, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let is_unfit = self.is_leaving || !self.serves(self.me) || !voters.contains(&self.me);
+        self.successor()
+            .filter(|next| self.is_founded && (is_unfit || Some(*next) == self.controller))
+    }
+
+    /// Whether a member has left the cluster, or has lost its log with its vote.
+    fn is_gone(&self, node: NodeId) -> bool {
+        let instance = |members: &GroupMembers| members.nodes.get(&node).map(|(_, instance)| *instance);
+        instance(&self.cluster) != instance(&self.group) || self.report(node, LogState::Missing).is_some()
+    }
+
+    fn report(&self, node: NodeId, log: LogState) -> Option<&Report> {
+        self.reports.get(&node).filter(|report| report.log == log)
+    }
+
+    fn has_data(&self, node: NodeId) -> bool {
+        self.report(node, LogState::Running)
+            .is_some_and(|report| report.index.is_some())
+    }
+
+    fn serves(&self, node: NodeId) -> bool {
+        self.report(node, LogState::Running)
+            .is_some_and(|report| report.is_serving)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_cluster::InstanceId;
+
+    use super::{MemberEdit::*, *};
+
+    fn members(voters: &[NodeId], learners: &[NodeId]) -> GroupMembers {
+        let member = |node: &NodeId| {
+            (
+                *node,
+                ("host:1".parse().unwrap(), Some(InstanceId::from_bytes([1; 16]))),
+            )
+        };
+        GroupMembers {
+            nodes: voters.iter().chain(learners).map(member).collect(),
+            configs: vec![voters.iter().copied().collect()],
+        }
+    }
+
+    /// `nodes` has a letter for each node from 1 on: it serves, is refilled, has no log, or is silent.
+    fn plan(cluster: GroupMembers, group: GroupMembers, nodes: &str) -> Plan {
+        let report = |(node, letter)| {
+            let log = if letter == 'n' {
+                LogState::Missing
+            } else {
+                LogState::Running
+            };
+            let (is_serving, index) = (letter == 's', (letter == 's').then_some(9));
+            (letter != '-').then(|| {
+                (
+                    node,
+                    Report {
+                        version: 1,
+                        log,
+                        is_serving,
+                        index,
+                        ..Report::default()
+                    },
+                )
+            })
+        };
+        let reports = (1..).zip(nodes.chars()).filter_map(report).collect();
+        Plan {
+            me: 1,
+            is_leaving: false,
+            controller: Some(1),
+            cluster,
+            group,
+            is_founded: true,
+            version: 1,
+            reports,
+        }
+    }
+
+    #[test]
+    fn members_follow_the_cluster_without_risking_quorum_or_data() {
+        let three = || members(&[1, 2, 3], &[]);
+        for (cluster, group, nodes, expected) in [
+            (three(), three(), "ss-", None),
+            (three(), members(&[1, 2], &[]), "ssn", None),
+            (three(), members(&[1, 2], &[3]), "ssr", None),
+            (three(), members(&[1, 2], &[3]), "sss", Some(Promote(3))),
+            (three(), three(), "ssn", Some(Demote(3))),
+            (three(), members(&[1, 2], &[3]), "ssn", Some(Remove(3))),
+            (members(&[1, 2, 4], &[3]), members(&[1, 2, 3], &[4]), "sssr", None),
+            (
+                members(&[1, 2, 4], &[3]),
+                members(&[1, 2, 3, 4], &[]),
+                "ssss",
+                Some(Demote(3)),
+            ),
+            (members(&[1, 2], &[3]), three(), "sss", Some(Demote(3))),
+            (members(&[1, 2], &[3]), three(), "s-s", None),
+            (members(&[1, 2], &[3]), three(), "rrs", None),
+        ] {
+            let plan = Plan {
+                is_founded: !nodes.starts_with('r'),
+                ..plan(cluster, group, nodes)
+            };
+            assert_eq!(
+                plan.next(),
+                expected.map(Step::Edit),
+                "{nodes} {:?}",
+                plan.group.configs
+            );
+        }
+        assert!(matches!(
+            plan(three(), members(&[1, 2], &[]), "ssr").next(),
+            Some(Step::Edit(Add(3, ..)))
+        ));
+    }
+
+    #[test]
+    fn a_majority_founds_and_only_all_members_upgrade() {
+        let unfounded = |group, nodes| {
+            Plan {
+                is_founded: false,
+                ..plan(members(&[1, 2, 3], &[]), group, nodes)
+            }
+            .next()
+        };
+        assert_eq!(unfounded(members(&[1], &[]), "s--"), None);
+        assert_eq!(unfounded(members(&[1, 2], &[3]), "ssr"), None);
+        assert_eq!(unfounded(members(&[1, 2], &[]), "ss-"), Some(Step::Found));
+        for (nodes, expected) in [("ss-", None), ("sss", Some(Step::Upgrade(1)))] {
+            let all = || members(&[1, 2], &[3]);
+            assert_eq!(
+                Plan {
+                    version: 0,
+                    ..plan(all(), all(), nodes)
+                }
+                .next(),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn the_leader_of_the_cluster_leads_if_its_replica_serves() {
+        for (controller, nodes, expected) in [
+            (1, "sss", None),
+            (2, "sss", Some(2)),
+            (2, "srs", None),
+            (1, "rrs", Some(3)),
+        ] {
+            let three = || members(&[1, 2, 3], &[]);
+            let plan = Plan {
+                controller: Some(controller),
+                ..plan(three(), three(), nodes)
+            };
+            assert_eq!(plan.next(), expected.map(Step::HandOver), "{nodes}");
+            assert_eq!(plan.is_settled(1), controller == 1);
+        }
+    }
+}

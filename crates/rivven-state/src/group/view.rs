@@ -1,0 +1,118 @@
+//! [`Group`]: what the tasks of a group share, and what the replica sees of it.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use rivven_cluster::{NodeId, RaftNode, raft::internal::GroupControl as _};
+use tokio::{
+    sync::{Mutex, Notify, watch},
+    time::Instant,
+};
+
+use crate::{local::Local, sequencer::Sequencer, wire::LogState};
+
+/// Time limit for the leader to prove its quorum before it admits a node.
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The group as this node sees it.
+#[derive(Clone, Default)]
+pub(crate) struct View {
+    pub(crate) generation: u64,
+    pub(crate) log: LogState,
+    pub(crate) raft: Option<RaftNode<Sequencer>>,
+    /// Leader that has proven its quorum. Without a log, the one that other nodes name.
+    pub(crate) leader: Option<NodeId>,
+    /// Since when only this group has been without a leader, and not the cluster.
+    pub(crate) unled_since: Option<Instant>,
+    /// Index that the replica must reach once after its start, to have caught up.
+    pub(crate) start_index: Option<u64>,
+    /// Reason why the node takes no part.
+    pub(crate) trouble: Option<String>,
+}
+
+/// Flag that wakes one task.
+#[derive(Default)]
+pub(super) struct Signal {
+    is_set: AtomicBool,
+    pub(super) wake: Notify,
+}
+
+impl Signal {
+    pub(super) fn set(&self) {
+        self.is_set.store(true, Ordering::Release);
+        self.wake.notify_one();
+    }
+
+    pub(super) fn take(&self) -> bool {
+        self.is_set.swap(false, Ordering::AcqRel)
+    }
+}
+
+pub(crate) struct Group {
+    pub(super) local: Arc<Local>,
+    pub(crate) view: watch::Sender<View>,
+    /// The leader may be gone.
+    pub(super) doubt: Signal,
+    /// A node waits for a change of the members.
+    pub(super) request: Signal,
+    /// The replica needs the log again.
+    pub(super) replay: Notify,
+    /// Held during a change of the members.
+    pub(super) editing: Mutex<()>,
+}
+
+impl Group {
+    pub(crate) fn new(local: &Arc<Local>) -> Self {
+        Self {
+            local: Arc::clone(local),
+            view: watch::Sender::default(),
+            doubt: Signal::default(),
+            request: Signal::default(),
+            replay: Notify::new(),
+            editing: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn raft(&self) -> Option<RaftNode<Sequencer>> {
+        self.view.borrow().raft.clone()
+    }
+
+    /// Has the node check its leader.
+    pub(crate) fn doubt(&self) {
+        self.doubt.set();
+    }
+
+    /// Empties the queue, and restarts the Raft node, which then fills it from its last snapshot on.
+    pub(crate) fn replay(&self, generation: u64) {
+        self.local.queue.feed(generation);
+        self.replay.notify_one();
+    }
+
+    /// Stops the Raft node, and releases its directory.
+    pub(crate) async fn stop(&self) {
+        self.local.queue.feed(0);
+        if let Some(raft) = self.raft() {
+            raft.shutdown().await;
+        }
+        self.view
+            .send_modify(|view| (view.raft, view.leader, view.start_index) = (None, None, None));
+    }
+
+    /// Term in which `node` may begin with an empty log, if this node leads `generation` and `node` is no member.
+    pub(crate) async fn admit(&self, node: NodeId, generation: u64) -> Option<u64> {
+        let raft = self
+            .raft()
+            .filter(|_| self.view.borrow().generation == generation)?;
+        self.request.set();
+        let _editing = self.editing.lock().await;
+        let before = raft.watch().leadership();
+        raft.read_barrier(JOIN_TIMEOUT).await.ok()?;
+        let leads = before.leader == Some(self.local.me()) && raft.watch().leadership() == before;
+        (leads && !raft.members().nodes.contains_key(&node)).then_some(before.term)
+    }
+}

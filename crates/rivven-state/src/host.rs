@@ -1,0 +1,203 @@
+//! [`Host`]: all replicas of a node, and the handlers of their calls.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, join_all},
+};
+use rivven_cluster::{
+    NodeId,
+    monitoring::StateStatus,
+    raft::internal::{Attachment, GroupControl as _},
+    transport::{Caller, Method, Rejection, Router, identity::Principal},
+};
+use rivven_cluster_runtime::{bootstrap::HostParts, context::StateHost};
+use tokio::time::timeout;
+
+use crate::{
+    error::StateError,
+    local::Local,
+    machine::Opener,
+    replica::{Pace, Replica},
+    wire::{AskReport, Image, Locate, MayJoin, Propose, Query, SendImage, check_name},
+};
+
+/// Time limit for the program to sync a state at shutdown, and to let go of it.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct Host {
+    me: NodeId,
+    replicas: BTreeMap<String, Arc<Replica>>,
+}
+
+impl fmt::Debug for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.replicas.keys()).finish()
+    }
+}
+
+impl Host {
+    pub(crate) fn start(node: HostParts, states: Vec<(String, Box<dyn Opener>)>) -> Arc<Self> {
+        let (pace, node) = (
+            Arc::new(Pace::new(node.context.config.max_snapshot_rate)),
+            Arc::new(node),
+        );
+        let replicas = states.into_iter().map(|(name, opener)| {
+            let local = Local::new(name.clone(), opener.version(), &node);
+            (name, Replica::start(local, opener, &pace))
+        });
+        let host = Arc::new(Self {
+            me: node.context.local.node,
+            replicas: replicas.collect(),
+        });
+        register(&node.router, &Arc::downgrade(&host));
+        let (raft, weak) = (Arc::clone(&node.raft), Arc::downgrade(&host));
+        let is_needed = move |member| weak.upgrade().is_some_and(|host| host.needs(member));
+        node.tasks
+            .spawn(async move { raft.started().await.delay_removals(Box::new(is_needed)) });
+        host
+    }
+
+    /// Whether `member` runs and still votes in a group, which could lose its quorum or its data without it.
+    fn needs(&self, member: NodeId) -> bool {
+        self.replicas.values().any(|replica| {
+            let votes = replica
+                .group
+                .raft()
+                .is_some_and(|raft| raft.status().voters.contains(&member));
+            votes && !replica.local.is_down(member)
+        })
+    }
+
+    /// Replica for the request of a handle, if its sender may use the state.
+    fn permitted(&self, name: &str, is_write: bool) -> Result<Arc<Replica>, StateError> {
+        check_name(name).map_err(|rule| StateError::new("state-unknown", "?", rule))?;
+        let prefix = format!("rivven/states/{name}/");
+        if Principal::current().is_some_and(|caller| !caller.access.allows_keys(&prefix, is_write)) {
+            let right = if is_write { "write" } else { "read" };
+            let cause = format!(
+                "the certificate of this client lacks the right to {right} `{prefix}`; use one that has it"
+            );
+            return Err(StateError::new("state-not-granted", name, cause));
+        }
+        let replica = self.replicas.get(name).cloned();
+        replica.ok_or_else(|| {
+            let (me, names) = (self.me, Vec::from_iter(self.replicas.keys()));
+            StateError::new(
+                "state-unknown",
+                name,
+                format!("the program of node {me} runs only {names:?}"),
+            )
+        })
+    }
+}
+
+fn register(router: &Router, host: &Weak<Host>) {
+    serve::<Propose, _>(router, host, |host, caller, request| async move {
+        host.permitted(&request.name, true)?
+            .propose(request, caller.deadline)
+            .await
+    });
+    serve::<Query, _>(router, host, |host, caller, request| async move {
+        host.permitted(&request.name, false)?
+            .query(request, caller.deadline)
+            .await
+    });
+    serve::<Locate, _>(router, host, |host, _, ()| async move { host.me });
+    serve::<AskReport, _>(router, host, |host, _, (name, has_doubts)| async move {
+        let replica = host.replicas.get(&name)?;
+        if has_doubts {
+            replica.group.doubt();
+        }
+        Some(replica.report().await)
+    });
+    serve::<MayJoin, _>(router, host, |host, caller, (name, generation)| async move {
+        host.replicas
+            .get(&name)?
+            .group
+            .admit(caller.peer.node, generation)
+            .await
+    });
+    serve::<SendImage, _>(router, host, |host, caller, request| async move {
+        let replica = host
+            .replicas
+            .get(&request.name)
+            .ok_or("it does not run the state")?;
+        Arc::clone(replica).send(caller.peer.node, request).await
+    });
+    let host = Weak::clone(host);
+    router.register_transfer::<Image, _, _>(move |_, request, offered| {
+        let replica = host
+            .upgrade()
+            .and_then(|host| host.replicas.get(&request.name).cloned());
+        async move { replica.ok_or_else(stopped)?.accept(&request, offered).await }
+    });
+}
+
+fn serve<M: Method, F>(router: &Router, host: &Weak<Host>, handler: fn(Arc<Host>, Caller, M::Request) -> F)
+where
+    F: Future<Output = M::Response> + Send + 'static,
+{
+    let host = Weak::clone(host);
+    router.register::<M, _, _>(move |caller, request| {
+        let answer = host.upgrade().map(|host| handler(host, caller, request));
+        async move { Ok(answer.ok_or_else(stopped)?.await) }
+    });
+}
+
+fn stopped() -> Rejection {
+    Rejection::new("not-running", "the states of this node have stopped")
+}
+
+impl StateHost for Host {
+    fn statuses(&self) -> Vec<StateStatus> {
+        self.replicas.values().map(|replica| replica.status()).collect()
+    }
+
+    fn image<'a>(&'a self, name: &'a str, is_stale: bool) -> BoxFuture<'a, Result<Attachment, String>> {
+        async move {
+            let replica = self
+                .replicas
+                .get(name)
+                .ok_or_else(|| format!("the program of this node does not run state {name}"))?;
+            replica
+                .attachment(is_stale)
+                .await
+                .map_err(|error| error.to_string())
+        }
+        .boxed()
+    }
+
+    fn hand_over(&self) -> BoxFuture<'_, Vec<String>> {
+        let leave = |(name, replica): (&String, &Arc<Replica>)| {
+            let (name, replica) = (name.clone(), Arc::clone(replica));
+            async move {
+                let handed_over = replica.group.hand_over().await;
+                // Otherwise the next start applies the commands again.
+                drop(timeout(SYNC_TIMEOUT, replica.local.queue.sync(true)).await);
+                handed_over
+                    .err()
+                    .map(|cause| format!("the leadership of state {name} was not handed over: {cause}"))
+            }
+        };
+        join_all(self.replicas.iter().map(leave))
+            .map(|warnings| warnings.into_iter().flatten().collect())
+            .boxed()
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        let closed = self.replicas.values().cloned().map(|replica| async move {
+            replica.group.stop().await;
+            // The node warns of a method that does not return.
+            drop(timeout(CLOSE_TIMEOUT, replica.close()).await);
+        });
+        join_all(closed.collect::<Vec<_>>()).map(drop).boxed()
+    }
+}

@@ -1,0 +1,221 @@
+//! Format of an image, on disk, between nodes and in backups: a header and the content, in pieces with checksums.
+
+use std::io::{self, ErrorKind, Read, Write};
+
+/// Size in bytes of a full piece.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Bytes before each piece: its length and its checksum.
+const HEAD_BYTES: usize = 8;
+
+/// First byte of a mark.
+const FORMAT: u8 = 1;
+
+/// Position of the data of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Mark {
+    /// Id of the state.
+    pub(crate) id: u64,
+    /// Generation of its Raft group.
+    pub(crate) generation: u64,
+    /// Index of the last applied command; 0 before the first of the generation.
+    pub(crate) index: u64,
+}
+
+impl Mark {
+    const BYTES: usize = 25;
+
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
+        let numbers = [self.id, self.generation, self.index].map(u64::to_le_bytes);
+        [&[FORMAT], numbers.as_flattened()].concat()
+    }
+
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (&[id, generation, index], []) = bytes.strip_prefix(&[FORMAT])?.as_chunks() else {
+            return None;
+        };
+        let [id, generation, index] = [id, generation, index].map(u64::from_le_bytes);
+        Some(Self {
+            id,
+            generation,
+            index,
+        })
+    }
+}
+
+/// Writer of one image.
+pub(crate) struct ImageWriter<W> {
+    out: W,
+    /// Room for the head, and the piece.
+    piece: Vec<u8>,
+    /// Checksum of all earlier pieces, so that none can be missing.
+    crc: u32,
+}
+
+impl<W: Write> ImageWriter<W> {
+    pub(crate) fn new(out: W, version: u32, mark: Mark) -> Self {
+        let piece = [&[0; HEAD_BYTES][..], &mark.to_bytes(), &version.to_le_bytes()].concat();
+        Self { out, piece, crc: 0 }
+    }
+
+    /// Writes the rest, and the empty piece that ends the image.
+    pub(crate) fn finish(mut self) -> io::Result<W> {
+        if self.piece.len() > HEAD_BYTES {
+            self.write_piece()?;
+        }
+        self.write_piece()?;
+        Ok(self.out)
+    }
+
+    fn write_piece(&mut self) -> io::Result<()> {
+        let (head, piece) = self.piece.split_at_mut(HEAD_BYTES);
+        self.crc = crc32c::crc32c_append(self.crc, piece);
+        let len = u32::try_from(piece.len()).map_err(io::Error::other)?;
+        head.copy_from_slice([len, self.crc].map(u32::to_le_bytes).as_flattened());
+        self.out.write_all(&self.piece)?;
+        self.piece.truncate(HEAD_BYTES);
+        Ok(())
+    }
+}
+
+impl<W: Write> Write for ImageWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.piece.len() == HEAD_BYTES + PIECE_BYTES {
+            self.write_piece()?;
+        }
+        let room = HEAD_BYTES + PIECE_BYTES - self.piece.len();
+        let taken = bytes.get(..room).unwrap_or(bytes);
+        self.piece.extend_from_slice(taken);
+        Ok(taken.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Reader of the content of one image. It yields only bytes whose checksum is right.
+pub(crate) struct ImageReader<'a> {
+    /// Version of the program that has written the image.
+    pub(crate) version: u32,
+    pub(crate) mark: Mark,
+    input: &'a mut dyn Read,
+    piece: io::Cursor<Vec<u8>>,
+    crc: u32,
+    has_ended: bool,
+    /// First error. A state that takes it for the end of the image must not get away with that.
+    error: Option<String>,
+}
+
+impl<'a> ImageReader<'a> {
+    pub(crate) fn new(input: &'a mut dyn Read) -> io::Result<Self> {
+        let mut reader = Self {
+            version: 0,
+            mark: Mark {
+                id: 0,
+                generation: 0,
+                index: 0,
+            },
+            input,
+            piece: io::Cursor::default(),
+            crc: 0,
+            has_ended: false,
+            error: None,
+        };
+        let (mut mark, mut version) = ([0; Mark::BYTES], [0; 4]);
+        reader.read_exact(&mut mark)?;
+        reader.read_exact(&mut version)?;
+        reader.mark =
+            Mark::from_bytes(&mark).ok_or_else(|| damaged("it has the format of a later release"))?;
+        reader.version = u32::from_le_bytes(version);
+        Ok(reader)
+    }
+
+    /// Error of the input, if there was one.
+    pub(crate) fn error(&self) -> Option<&str> {
+        self.error.as_deref()
+    }
+
+    fn read_piece(&mut self) -> io::Result<()> {
+        let mut head = [[0; 4]; 2];
+        self.input.read_exact(head.as_flattened_mut())?;
+        let [len, crc] = head.map(u32::from_le_bytes);
+        if len as usize > PIECE_BYTES {
+            return Err(damaged("a piece is too long"));
+        }
+        let piece = self.piece.get_mut();
+        piece.resize(len as usize, 0);
+        self.input.read_exact(piece)?;
+        self.crc = crc32c::crc32c_append(self.crc, piece);
+        if self.crc != crc {
+            return Err(damaged("a checksum is wrong"));
+        }
+        self.piece.set_position(0);
+        self.has_ended = len == 0;
+        Ok(())
+    }
+}
+
+impl Read for ImageReader<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let is_used_up = self.piece.position() == self.piece.get_ref().len() as u64;
+        if is_used_up && !self.has_ended && self.error.is_none() {
+            self.error = self.read_piece().err().map(|error| error.to_string());
+        }
+        match &self.error {
+            Some(cause) => Err(damaged(cause)),
+            None => self.piece.read(out),
+        }
+    }
+}
+
+fn damaged(cause: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MARK: Mark = Mark {
+        id: 7,
+        generation: 2,
+        index: 300,
+    };
+
+    fn image(content: &[u8]) -> Vec<u8> {
+        let mut writer = ImageWriter::new(Vec::new(), 3, MARK);
+        writer.write_all(content).unwrap();
+        writer.finish().unwrap()
+    }
+
+    fn content(mut image: &[u8]) -> io::Result<Vec<u8>> {
+        let (mut reader, mut content) = (ImageReader::new(&mut image)?, Vec::new());
+        reader.read_to_end(&mut content)?;
+        assert_eq!((reader.version, reader.mark), (3, MARK));
+        Ok(content)
+    }
+
+    #[test]
+    fn content_of_any_size_comes_back() {
+        for len in [0, 1, PIECE_BYTES - 29, PIECE_BYTES, 2 * PIECE_BYTES + 5] {
+            assert_eq!(content(&image(&vec![9; len])).unwrap(), vec![9; len]);
+        }
+    }
+
+    #[test]
+    fn the_bytes_are_pinned_and_every_changed_or_missing_one_is_noticed() {
+        let whole = image(b"bank");
+        let piece = b"\x01\x07\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x2c\x01\0\0\0\0\0\0\x03\0\0\0bank";
+        let crc = crc32c::crc32c(piece).to_le_bytes();
+        assert_eq!(whole, [&[33, 0, 0, 0], &crc, &piece[..], &[0; 4], &crc].concat());
+        for at in 0..whole.len() {
+            let mut changed = whole.clone();
+            changed[at] ^= 1;
+            assert!(
+                content(&changed).is_err() && content(&whole[..at]).is_err(),
+                "{at}"
+            );
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Your own replicated state in a `rivven-cluster`.
+//!
+//! | Task | Start with |
+//! |---|---|
+//! | Replicate a type that fits into memory | [`State`], [`WithStates::state`] |
+//! | Replicate a database of your own | [`DiskState`], [`WithStates::disk_state`] |
+//! | Change and read it, on a node or in another program | [`StateAccess::state`], [`Replicated`] |
+//! | Change its types from one release to the next | [`State::VERSION`], [`pin()`] |
+#![doc = ""]
+#![doc = include_str!("../README.md")]
+
+mod builder;
+mod error;
+mod group;
+mod handle;
+mod host;
+mod image;
+mod local;
+mod machine;
+mod pin;
+mod queue;
+mod replica;
+mod sequencer;
+mod state;
+mod wire;
+
+pub use builder::{StateBuilder, WithStates};
+pub use error::StateError;
+pub use handle::{Receipt, Replicated, StateAccess};
+pub use pin::{PinError, pin, pin_messages};
+pub use state::{BoxError, DiskState, Encoded, Messages, State};
+pub use wire::Freshness;
+
+/// Items that most programs need: `use rivven_state::prelude::*`.
+pub mod prelude {
+    pub use crate::{
+        Freshness::{AtLeast, Linearizable, Local},
+        State, StateAccess as _, WithStates as _,
+    };
+}

@@ -1,0 +1,197 @@
+//! [`Local`]: what the Raft group and the replica of one state share on a node.
+
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster::{NodeId, disk, raft::internal::GroupControl as _, transport::CallCtx};
+use rivven_cluster_runtime::bootstrap::HostParts;
+use rivven_cluster_state::states::StateRecord;
+use tokio::sync::watch;
+
+use crate::{
+    queue::Queue,
+    wire::{AskReport, Report},
+};
+
+/// Time for which a command may wait for a replica before that counts as behind.
+pub(crate) const MAX_DELAY: Duration = Duration::from_secs(3);
+
+/// Interval of the checks of an idle state. They send nothing.
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time limit for the report of another node.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reports of the nodes that have answered and run the state.
+pub(crate) type Reports = BTreeMap<NodeId, Report>;
+
+/// Activity of a replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// It loads its data.
+    #[default]
+    Opening,
+    /// It has gone back to its durable data, and looks for the command at which it has failed.
+    Searching,
+    Applying,
+    /// It needs an image, for this reason.
+    Refilling(String),
+    Stopped {
+        cause: String,
+        /// Command that it cannot apply.
+        index: Option<u64>,
+        /// Whether other replicas go on.
+        is_alone: bool,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub(crate) generation: u64,
+    pub(crate) phase: Phase,
+    /// Index of the last applied command.
+    pub(crate) index: u64,
+}
+
+pub(crate) struct Local {
+    pub(crate) name: String,
+    pub(crate) dir: PathBuf,
+    /// Version of the program.
+    pub(crate) version: u32,
+    pub(crate) node: Arc<HostParts>,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) progress: watch::Sender<Progress>,
+    /// Generation that this process has claimed, and so begins; 0 if none.
+    pub(crate) claimed: watch::Sender<u64>,
+}
+
+impl Local {
+    pub(crate) fn new(name: String, version: u32, node: &Arc<HostParts>) -> Self {
+        Self {
+            dir: node.context.config.data_dir.join("states").join(&name),
+            name,
+            version,
+            node: Arc::clone(node),
+            queue: Arc::default(),
+            progress: watch::Sender::default(),
+            claimed: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) fn me(&self) -> NodeId {
+        self.node.context.local.node
+    }
+
+    /// Record of the state, as far as this node has applied the cluster's log.
+    pub(crate) fn record(&self) -> Option<StateRecord> {
+        self.node.published.states().records.get(&self.name).cloned()
+    }
+
+    /// Waits until `look` finds something in the record.
+    pub(crate) async fn await_record<T>(&self, look: impl Fn(Option<&StateRecord>) -> Option<T>) -> T {
+        let mut list = self.node.published.subscribe_states();
+        loop {
+            if let Some(found) = look(list.borrow_and_update().records.get(&self.name)) {
+                return found;
+            }
+            if list.changed().await.is_err() {
+                return pending().await;
+            }
+        }
+    }
+
+    /// Waits for a Raft group of the state.
+    pub(crate) async fn begun(&self) -> StateRecord {
+        self.await_record(|record| record.filter(|record| record.founder.is_some()).cloned())
+            .await
+    }
+
+    /// Waits until the state no longer has the group of `generation`.
+    pub(crate) async fn replaced(&self, generation: u64) {
+        let is_same = |record: &StateRecord| record.generation == generation && record.founder.is_some();
+        self.await_record(|record| (!record.is_some_and(is_same)).then_some(()))
+            .await;
+    }
+
+    /// Whether the replica applies the commands of `generation` without delay.
+    pub(crate) fn serves(&self, generation: u64) -> bool {
+        let progress = self.progress.borrow();
+        (progress.generation, &progress.phase) == (generation, &Phase::Applying)
+            && self.queue.delay() < MAX_DELAY
+    }
+
+    /// Leader of the cluster's own Raft group.
+    pub(crate) fn controller(&self) -> Option<NodeId> {
+        self.node.raft.get()?.watch().leadership().leader
+    }
+
+    /// Report of `node`. With `has_doubts`, that node also checks its leader.
+    pub(crate) async fn ask(&self, node: NodeId, has_doubts: bool) -> Option<(NodeId, Report)> {
+        let context = &self.node.context;
+        let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
+        let report = context
+            .transport
+            .call::<AskReport>(node, &(self.name.clone(), has_doubts), ctx)
+            .await;
+        Some((node, report.ok()??))
+    }
+
+    /// Reports of all members of the cluster that gossip has not given up, and of this node.
+    pub(crate) async fn ask_all(&self) -> Reports {
+        let members = self
+            .node
+            .raft
+            .get()
+            .map(|raft| raft.members().nodes)
+            .unwrap_or_default();
+        let asked = members
+            .into_keys()
+            .filter(|node| !self.is_down(*node))
+            .map(|node| self.ask(node, false));
+        FuturesUnordered::from_iter(asked)
+            .filter_map(std::future::ready)
+            .collect()
+            .await
+    }
+
+    /// Whether gossip knows that `node` does not run.
+    pub(crate) fn is_down(&self, node: NodeId) -> bool {
+        let member = self.node.context.swim.member(node);
+        node != self.me() && member.is_some_and(|member| !member.state.is_live())
+    }
+
+    /// Runs `work` on a thread where blocking is allowed.
+    pub(crate) async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        match self.node.tasks.blocking(work).await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime ends.
+            Err(_) => pending().await,
+        }
+    }
+}
+
+/// Removes a directory with its content, if it exists. Blocks.
+pub(crate) fn remove_tree(dir: &Path) -> io::Result<()> {
+    if !disk::exists(dir)? {
+        return Ok(());
+    }
+    if !disk::is_simulated(dir) {
+        return std::fs::remove_dir_all(dir);
+    }
+    for path in disk::names(dir)?.into_iter().map(|name| dir.join(name)) {
+        if disk::is_dir(&path) {
+            remove_tree(&path)?
+        } else {
+            disk::remove(&path)?
+        }
+    }
+    disk::remove_dir(dir)
+}

@@ -1,0 +1,113 @@
+//! Replica of a [`DiskState`].
+
+use std::{io::Read as _, path::Path};
+
+use super::interface::{Answer, Content, Failure, Machine, Open, Opener, check_version, command, run};
+use crate::{
+    image::{ImageReader, Mark},
+    queue::Command,
+    state::{BoxError, DiskState, decode, encode},
+};
+
+/// Opener with the program's function that opens a directory.
+pub(crate) struct OnDisk<F>(pub(crate) F);
+
+struct Replica<S>(S);
+
+impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for OnDisk<F> {
+    fn version(&self) -> u32 {
+        S::VERSION
+    }
+
+    fn is_in_memory(&self) -> bool {
+        false
+    }
+
+    fn check(&self, version: u32, bytes: &[u8]) -> Result<(), Failure> {
+        command::<S>(version, bytes).map(drop)
+    }
+
+    fn open(&self, dir: &Path) -> Result<Option<Open>, Failure> {
+        let state = run("open", || self.0(dir))?;
+        let decode =
+            |bytes: Vec<u8>| Mark::from_bytes(&bytes).ok_or("it has returned bytes that are no mark");
+        let mark = run("mark", || Ok(state.mark()?.map(decode).transpose()?))?;
+        Ok(mark.map(|mark| Open {
+            machine: Box::new(Replica(state)),
+            mark,
+        }))
+    }
+
+    fn create(
+        &self,
+        dir: &Path,
+        mark: Mark,
+        image: Option<&mut ImageReader<'_>>,
+    ) -> Result<Box<dyn Machine>, Failure> {
+        let mut replica = Replica(run("open", || self.0(dir))?);
+        if let Some(image) = image {
+            check_version::<S>(image)?;
+            run("read_image", || {
+                replica.0.read_image(image.version, image)?;
+                match image.read(&mut [0])? {
+                    0 => Ok(()),
+                    _ => Err("it has not read the image to its end".into()),
+                }
+            })?;
+        }
+        replica.apply(&[], mark)?;
+        replica.sync(mark)?;
+        // Without its mark, the state would apply commands twice after a restart.
+        run("mark", || match replica.0.mark()? == Some(mark.to_bytes()) {
+            true => Ok(()),
+            false => Err("it does not return the mark that `apply` got with no commands".into()),
+        })?;
+        Ok(Box::new(replica))
+    }
+}
+
+impl<S: DiskState> Machine for Replica<S> {
+    fn apply(&mut self, commands: &[Command], mark: Mark) -> Result<Vec<Answer>, Failure> {
+        let decoded = commands
+            .iter()
+            .map(|next| command::<S>(next.version, &next.bytes));
+        let decoded = decoded.collect::<Result<_, _>>()?;
+        run("apply", || {
+            let answers = self.0.apply(decoded, &mark.to_bytes())?;
+            if answers.len() != commands.len() {
+                return Err(format!(
+                    "it has given {} answers to {} commands",
+                    answers.len(),
+                    commands.len()
+                )
+                .into());
+            }
+            Ok(answers.iter().map(Answer::of).collect())
+        })
+    }
+
+    fn query(&self, query: &[u8]) -> Result<Vec<u8>, Failure> {
+        let query = run("Query::deserialize", || decode(query))?;
+        run("query", || encode(&self.0.query(query)?))
+    }
+
+    fn sync(&self, _mark: Mark) -> Result<(), Failure> {
+        run("sync", || self.0.sync())
+    }
+
+    fn sync_bytes(&self) -> u64 {
+        0
+    }
+
+    fn image(&self) -> Result<Content, Failure> {
+        let image = run("image", || self.0.image())?;
+        Ok(Box::new(|out| run("write_image", || S::write_image(image, out))))
+    }
+
+    fn comparable(&self) -> Result<Content, Failure> {
+        let image = run("image", || self.0.image())?;
+        Ok(Box::new(|out| {
+            run("write_content", || S::write_content(image, out))
+        }))
+    }
+}

@@ -1,0 +1,157 @@
+//! Replica of a [`State`]: the value in memory, and its last image in a file.
+
+use std::{
+    io::{self, Read as _, Write as _},
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use rivven_cluster::disk::{self, File, PacedWriter};
+
+use super::hash;
+use super::interface::{Answer, Content, Failure, Machine, Open, Opener, check_version, command, run};
+use crate::{
+    image::{ImageReader, ImageWriter, Mark},
+    queue::Command,
+    state::{Encoded, State, decode, encode},
+};
+
+const FILE: &str = "image";
+
+/// Opener with the initial state.
+pub(crate) struct InMemory<S>(pub(crate) S);
+
+struct Replica<S> {
+    state: S,
+    file: PathBuf,
+    /// Size of the last image.
+    bytes: AtomicU64,
+}
+
+impl<S: State> Opener for InMemory<S> {
+    fn version(&self) -> u32 {
+        S::VERSION
+    }
+
+    fn is_in_memory(&self) -> bool {
+        true
+    }
+
+    fn check(&self, version: u32, bytes: &[u8]) -> Result<(), Failure> {
+        command::<S>(version, bytes).map(drop)
+    }
+
+    fn open(&self, dir: &Path) -> Result<Option<Open>, Failure> {
+        let path = dir.join(FILE);
+        let file = match File::open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(|error| Failure::of_file(&path, error))?,
+        };
+        let mut input = &file;
+        let mut image = ImageReader::new(&mut input).map_err(|error| Failure::of_file(&path, error))?;
+        let bytes = content::<S>(&mut image).map_err(|failure| Failure::of_file(&path, failure))?;
+        let machine = Box::new(Replica::<S>::decode(path, image.version, &bytes)?);
+        Ok(Some(Open {
+            machine,
+            mark: image.mark,
+        }))
+    }
+
+    fn create(
+        &self,
+        dir: &Path,
+        mark: Mark,
+        image: Option<&mut ImageReader<'_>>,
+    ) -> Result<Box<dyn Machine>, Failure> {
+        let (version, bytes) = match image {
+            Some(image) => (image.version, content::<S>(image)?),
+            None => (S::VERSION, run("serialize", || encode(&self.0))?),
+        };
+        let replica = Replica::<S>::decode(dir.join(FILE), version, &bytes)?;
+        // In the version in which it came, so that the node can go back to that.
+        store(&replica.file, version, mark, &bytes)?;
+        Ok(Box::new(replica))
+    }
+}
+
+impl<S: State> Replica<S> {
+    fn decode(file: PathBuf, version: u32, bytes: &[u8]) -> Result<Self, Failure> {
+        let state = match version < S::VERSION {
+            true => run("upgrade", || S::upgrade(Encoded { version, bytes }))?,
+            false => run("deserialize", || decode(bytes))?,
+        };
+        let bytes = AtomicU64::new(bytes.len() as u64);
+        Ok(Self { state, file, bytes })
+    }
+
+    /// Encodes the state, and proves that it can be decoded: the image may become its only copy.
+    fn encode(&self) -> Result<Vec<u8>, Failure> {
+        let bytes = run("serialize", || encode(&self.state))?;
+        run("deserialize", || decode::<S>(&bytes).map(drop))?;
+        Ok(bytes)
+    }
+}
+
+impl<S: State> Machine for Replica<S> {
+    fn apply(&mut self, commands: &[Command], _mark: Mark) -> Result<Vec<Answer>, Failure> {
+        let apply = |next: &Command| {
+            let command = command::<S>(next.version, &next.bytes)?;
+            run("apply", || Ok(Answer::of(&self.state.apply(command))))
+        };
+        commands.iter().map(apply).collect()
+    }
+
+    fn query(&self, query: &[u8]) -> Result<Vec<u8>, Failure> {
+        let query = run("Query::deserialize", || decode(query))?;
+        run("query", || encode(&self.state.query(query)))
+    }
+
+    fn sync(&self, mark: Mark) -> Result<(), Failure> {
+        let bytes = self.encode()?;
+        self.bytes.store(bytes.len() as u64, Ordering::Relaxed);
+        store(&self.file, S::VERSION, mark, &bytes)
+    }
+
+    fn sync_bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    fn image(&self) -> Result<Content, Failure> {
+        self.encode().map(written)
+    }
+
+    fn comparable(&self) -> Result<Content, Failure> {
+        let hash = run("serialize", || Ok(hash::of(&self.state)?))?;
+        Ok(written(hash.to_le_bytes().into()))
+    }
+}
+
+fn written(bytes: Vec<u8>) -> Content {
+    Box::new(move |out| out.write_all(&bytes).map_err(Failure::new))
+}
+
+fn content<S: State>(image: &mut ImageReader<'_>) -> Result<Vec<u8>, Failure> {
+    check_version::<S>(image)?;
+    let mut bytes = Vec::new();
+    image.read_to_end(&mut bytes).map_err(Failure::new)?;
+    Ok(bytes)
+}
+
+/// Replaces the image in `path` durably.
+fn store(path: &Path, version: u32, mark: Mark, bytes: &[u8]) -> Result<(), Failure> {
+    let new = path.with_extension("new");
+    let write = || {
+        disk::remove(&new)?;
+        let file = File::create_new(&new, 0o600)?;
+        let mut image = ImageWriter::new(PacedWriter::new(&file), version, mark);
+        image.write_all(bytes)?;
+        image.finish()?;
+        file.sync()?;
+        disk::rename(&new, path)
+    };
+    write().map_err(|error| {
+        // The disk may be full.
+        drop(disk::remove(&new));
+        Failure::of_file(path, error)
+    })
+}

@@ -1,0 +1,187 @@
+//! [`pin`]: a test that fails when the encoding of a state changes without its version.
+
+mod describe;
+mod sample;
+
+use std::{collections::BTreeSet, fmt, fs, io, path::Path};
+
+use self::describe::describe;
+use crate::state::{Messages, State};
+
+/// Types that have no version of their own, so that they may only get further variants.
+const UNVERSIONED: [&str; 3] = ["Answer", "Query", "Reply"];
+
+/// The types of a state do not fit their pinned descriptions, or those cannot be read or written.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct PinError(String);
+
+/// Like `Display`, since that is what a failed test prints.
+impl fmt::Debug for PinError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Compares the types of `S` with their descriptions in `dir`, which has one file for each version. Call it in a test,
+/// and commit the directory. It writes the file of a new version.
+///
+/// The state and its commands may change only with [`State::VERSION`]. Answers, queries and replies may only get variants
+/// at the end of an enum, since nodes and clients of two releases exchange them. A type that checks its content while it
+/// is decoded may hide the types that follow it in a tuple or a map; the file says `unknown` there.
+///
+/// # Errors
+/// The lines that differ, and the remedy.
+pub fn pin<S: State>(dir: impl AsRef<Path>) -> Result<(), PinError> {
+    let lines = [messages::<S>(), describe::<S>("State")].concat();
+    compare(dir.as_ref(), <S as State>::VERSION, &lines)
+}
+
+/// Like [`pin`], for a [`DiskState`](crate::DiskState), whose image has no type.
+///
+/// # Errors
+/// Like [`pin`].
+pub fn pin_messages<M: Messages>(dir: impl AsRef<Path>) -> Result<(), PinError> {
+    compare(dir.as_ref(), M::VERSION, &messages::<M>())
+}
+
+fn messages<M: Messages>() -> Vec<String> {
+    let [answer, query, reply] = UNVERSIONED;
+    [
+        describe::<M::Command>("Command"),
+        describe::<M::Answer>(answer),
+        describe::<M::Query>(query),
+        describe::<M::Reply>(reply),
+    ]
+    .concat()
+}
+
+fn compare(dir: &Path, version: u32, lines: &[String]) -> Result<(), PinError> {
+    let failed = |error: io::Error| PinError(format!("{}: {error}", dir.display()));
+    let now: BTreeSet<&str> = lines.iter().map(String::as_str).collect();
+    let is_unversioned = |line: &&&str| UNVERSIONED.iter().any(|name| line.starts_with(name));
+    fs::create_dir_all(dir).map_err(failed)?;
+    for entry in fs::read_dir(dir).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        let name = path
+            .file_name()
+            .and_then(|name| name.to_str())
+            .unwrap_or_default();
+        let Some(Ok(pinned)) = name
+            .strip_prefix('v')
+            .and_then(|rest| rest.strip_suffix(".txt"))
+            .map(str::parse::<u32>)
+        else {
+            continue;
+        };
+        let text = fs::read_to_string(&path).map_err(failed)?;
+        let before: BTreeSet<&str> = text
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .map(str::trim_end)
+            .filter(|line| !line.is_empty())
+            .collect();
+        let (gone, new) = (
+            Vec::from_iter(before.difference(&now)),
+            Vec::from_iter(now.difference(&before)),
+        );
+        let remedy = if pinned > version {
+            format!("`VERSION` is {version}, and must not fall")
+        } else if gone.iter().any(is_unversioned) {
+            "answers, queries and replies may only get variants at the end of an enum; add a new one instead"
+                .to_owned()
+        } else if pinned == version && !gone.iter().chain(&new).all(is_unversioned) {
+            format!(
+                "raise `VERSION` to {}, and decode the old types in `upgrade_command` and `upgrade`",
+                version.saturating_add(1)
+            )
+        } else {
+            continue;
+        };
+        let changes = gone
+            .iter()
+            .map(|line| format!("- {line}\n"))
+            .chain(new.iter().map(|line| format!("+ {line}\n")));
+        return Err(PinError(format!(
+            "the types differ from {}:\n{}{remedy}. If only names have changed, or that version was never deployed, delete the file",
+            path.display(),
+            String::from_iter(changes)
+        )));
+    }
+    let (path, text) = (dir.join(format!("v{version}.txt")), lines.join("\n") + "\n");
+    let is_pinned = fs::read_to_string(&path).is_ok_and(|old| old.lines().count() >= lines.len());
+    if is_pinned {
+        Ok(())
+    } else {
+        fs::write(path, text).map_err(failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::marker::PhantomData;
+
+    use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+    use super::*;
+
+    struct Program<C, Q, const VERSION: u32>(PhantomData<(C, Q)>);
+
+    impl<C, Q, const VERSION: u32> Messages for Program<C, Q, VERSION>
+    where
+        C: Serialize + DeserializeOwned + 'static,
+        Q: Serialize + DeserializeOwned + 'static,
+    {
+        type Command = C;
+        type Answer = ();
+        type Query = Q;
+        type Reply = u64;
+        const VERSION: u32 = VERSION;
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum First {
+        Pay { cents: u64 },
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum WithField {
+        Pay { cents: u64, fee: u64 },
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum WithVariant {
+        Pay { cents: u64 },
+        Close,
+    }
+
+    #[test]
+    fn commands_change_only_with_the_version_and_queries_only_grow() {
+        let dir = tempfile::tempdir().unwrap();
+        let refused = |result: Result<(), PinError>, part: &str| {
+            let message = result.unwrap_err().to_string();
+            assert!(message.contains(part), "{message}");
+        };
+        pin_messages::<Program<First, First, 1>>(&dir).unwrap();
+        pin_messages::<Program<First, First, 1>>(&dir).unwrap();
+        refused(
+            pin_messages::<Program<WithField, First, 1>>(&dir),
+            "+ Command/0 Pay/1 fee: u64\nraise `VERSION` to 2",
+        );
+        refused(
+            pin_messages::<Program<WithVariant, First, 1>>(&dir),
+            "raise `VERSION` to 2",
+        );
+        refused(
+            pin_messages::<Program<First, WithField, 2>>(&dir),
+            "may only get variants",
+        );
+        pin_messages::<Program<First, WithVariant, 1>>(&dir).unwrap();
+        refused(pin_messages::<Program<First, First, 1>>(&dir), "- Query/1 Close");
+        pin_messages::<Program<WithField, WithVariant, 2>>(&dir).unwrap();
+        refused(
+            pin_messages::<Program<First, WithVariant, 1>>(&dir),
+            "must not fall",
+        );
+    }
+}

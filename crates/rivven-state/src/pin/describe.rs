@@ -1,0 +1,330 @@
+//! Description of a type, from the calls of its `Deserialize`. Each pass follows one path into the type and ends there,
+//! so it needs no values of the type.
+
+use std::{any::type_name, cell::Cell, collections::BTreeMap};
+
+use serde::de::{
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, MapAccess,
+    SeqAccess, VariantAccess, Visitor, value::Error,
+};
+
+use super::sample::Sample;
+
+/// Maximum depth of a path.
+const MAX_DEPTH: usize = 64;
+
+/// Type at the end of a path.
+struct Found {
+    kind: String,
+    /// Names of its parts.
+    parts: Vec<String>,
+    /// Name in Rust of a struct or enum, which is described only once.
+    identity: Option<&'static str>,
+}
+
+/// One line for each part of `T`, whose path begins with `name`.
+pub(super) fn describe<T: DeserializeOwned>(name: &str) -> Vec<String> {
+    let (mut lines, mut known) = (Vec::new(), BTreeMap::new());
+    let mut open = vec![(Vec::new(), name.to_owned())];
+    while let Some((path, name)) = open.pop() {
+        let found = Cell::new(None);
+        drop(T::deserialize(Probe {
+            path: &path,
+            found: &found,
+        }));
+        let Some(Found {
+            kind,
+            parts,
+            identity,
+        }) = found.take().filter(|_| path.len() < MAX_DEPTH)
+        else {
+            lines.push(format!("{name}: unknown"));
+            continue;
+        };
+        if let Some(first) = identity.map(|identity| known.entry(identity).or_insert_with(|| name.clone()))
+            && *first != name
+        {
+            lines.push(format!("{name}: like {first}"));
+            continue;
+        }
+        lines.push(format!("{name}: {kind}"));
+        let parts = parts.into_iter().enumerate().rev();
+        open.extend(parts.map(|(at, part)| ([&path[..], &[at]].concat(), format!("{name}/{part}"))));
+    }
+    lines
+}
+
+/// Deserializer that takes the parts of `path`, and notes the type that it finds then.
+#[derive(Clone, Copy)]
+struct Probe<'a> {
+    path: &'a [usize],
+    found: &'a Cell<Option<Found>>,
+}
+
+impl Probe<'_> {
+    /// Number of the part to take, and the probe for it. At the end of the path, notes the type and fails.
+    fn enter(
+        self,
+        kind: impl Into<String>,
+        parts: Vec<String>,
+        identity: Option<&'static str>,
+    ) -> Result<(usize, Self), Error> {
+        if let Some((part, path)) = self.path.split_first() {
+            return Ok((*part, Self { path, ..self }));
+        }
+        self.found.set(Some(Found {
+            kind: kind.into(),
+            parts,
+            identity,
+        }));
+        Err(Error::custom("found"))
+    }
+
+    fn leaf<T>(self, kind: &str) -> Result<T, Error> {
+        self.enter(kind, Vec::new(), None)
+            .and(Err(Error::custom("the type has no parts")))
+    }
+
+    fn tuple<'de, V: Visitor<'de>>(
+        self,
+        len: usize,
+        identity: Option<&'static str>,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let (skip, probe) = self.enter(
+            format!("tuple of {len}"),
+            (0..len).map(|at| at.to_string()).collect(),
+            identity,
+        )?;
+        visitor.visit_seq(Parts {
+            skip,
+            key: None,
+            probe,
+        })
+    }
+
+    fn fields<'de, V: Visitor<'de>>(
+        self,
+        fields: &'static [&str],
+        identity: Option<&'static str>,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let (part, probe) = self.enter(format!("struct of {}", fields.len()), numbered(fields), identity)?;
+        visitor.visit_map(Parts {
+            skip: 1,
+            key: fields.get(part).copied(),
+            probe,
+        })
+    }
+}
+
+fn numbered(names: &[&str]) -> Vec<String> {
+    names
+        .iter()
+        .enumerate()
+        .map(|(at, name)| format!("{at} {name}"))
+        .collect()
+}
+
+macro_rules! leaves {
+    ($($method:ident $kind:literal),*) => {$(
+        fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+            self.leaf($kind)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Probe<'_> {
+    type Error = Error;
+
+    leaves!(deserialize_i8 "i8", deserialize_i16 "i16", deserialize_i32 "i32", deserialize_i64 "i64", deserialize_i128 "i128");
+    leaves!(deserialize_u8 "u8", deserialize_u16 "u16", deserialize_u32 "u32", deserialize_u64 "u64", deserialize_u128 "u128");
+    leaves!(deserialize_f32 "f32", deserialize_f64 "f64", deserialize_bool "bool", deserialize_char "char");
+    leaves!(deserialize_str "string", deserialize_string "string", deserialize_bytes "bytes", deserialize_byte_buf "bytes");
+    leaves!(deserialize_unit "unit", deserialize_any "any", deserialize_identifier "any", deserialize_ignored_any "any");
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_some(self.enter("option", vec!["some".into()], None)?.1)
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, _: V) -> Result<V::Value, Error> {
+        self.leaf("unit")
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(
+            self.enter("tuple of 1", vec!["0".into()], Some(type_name::<V::Value>()))?
+                .1,
+        )
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let (skip, probe) = self.enter("list", vec!["item".into()], None)?;
+        visitor.visit_seq(Parts {
+            skip,
+            key: None,
+            probe,
+        })
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
+        self.tuple(len, None, visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        len: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.tuple(len, Some(type_name::<V::Value>()), visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let (skip, probe) = self.enter("map", vec!["key".into(), "value".into()], None)?;
+        visitor.visit_map(Parts {
+            skip,
+            key: None,
+            probe,
+        })
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        fields: &'static [&str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.fields(fields, Some(type_name::<V::Value>()), visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &str,
+        variants: &'static [&str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let (part, probe) = self.enter("enum", numbered(variants), Some(type_name::<V::Value>()))?;
+        visitor.visit_enum(Parts {
+            skip: 0,
+            key: variants.get(part).copied(),
+            probe,
+        })
+    }
+}
+
+/// Content of a type, of which `probe` gets one part.
+struct Parts<'a> {
+    /// Number of parts before that one.
+    skip: usize,
+    /// Name of the field or variant.
+    key: Option<&'static str>,
+    probe: Probe<'a>,
+}
+
+impl Parts<'_> {
+    fn next<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        let is_skipped = self.skip > 0;
+        self.skip = self.skip.saturating_sub(1);
+        match self.key.take() {
+            Some(name) => seed.deserialize(name.into_deserializer()),
+            None if is_skipped => seed.deserialize(Sample::NEW),
+            // A type that ignores the failure must not ask again and again.
+            None => seed.deserialize(self.probe).and(Err(Error::custom("found"))),
+        }
+    }
+}
+
+impl<'de> SeqAccess<'de> for Parts<'_> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        self.next(seed).map(Some)
+    }
+}
+
+impl<'de> MapAccess<'de> for Parts<'_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        self.next(seed).map(Some)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        self.next(seed)
+    }
+}
+
+impl<'de, 'a> EnumAccess<'de> for Parts<'a> {
+    type Error = Error;
+    type Variant = Probe<'a>;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<(S::Value, Probe<'a>), Error> {
+        Ok((self.next(seed)?, self.probe))
+    }
+}
+
+impl<'de> VariantAccess<'de> for Probe<'_> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<(), Error> {
+        self.leaf("unit")
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
+        self.tuple(len, None, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&str], visitor: V) -> Result<V::Value, Error> {
+        self.fields(fields, None, visitor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::HashMap, net::Ipv4Addr, num::NonZeroU32};
+
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Deserialize)]
+    #[expect(dead_code, reason = "only the type counts")]
+    enum Tree {
+        Branch(Vec<Self>),
+        Pair(NonZeroU32, Option<String>),
+        Table { rows: HashMap<(Ipv4Addr, String), i64> },
+    }
+
+    #[test]
+    fn every_variant_field_and_item_is_described() {
+        let lines = describe::<Tree>("T");
+        let lines: Vec<&str> = lines
+            .iter()
+            .map(String::as_str)
+            .filter(|line| !line.contains("key/0/"))
+            .collect();
+        let expected = "T: enum
+            T/0 Branch: list
+            T/0 Branch/item: like T
+            T/1 Pair: tuple of 2
+            T/1 Pair/0: u32
+            T/1 Pair/1: option
+            T/1 Pair/1/some: string
+            T/2 Table: struct of 1
+            T/2 Table/0 rows: map
+            T/2 Table/0 rows/key: tuple of 2
+            T/2 Table/0 rows/key/0: tuple of 4
+            T/2 Table/0 rows/key/1: string
+            T/2 Table/0 rows/value: i64";
+        assert_eq!(lines, Vec::from_iter(expected.lines().map(str::trim)));
+    }
+}

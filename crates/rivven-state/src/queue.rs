@@ -1,0 +1,408 @@
+//! [`Queue`]: committed commands on their way from the Raft group to the state. When it is full, further ones wait in the
+//! log.
+
+use std::{
+    collections::VecDeque,
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_cluster::raft::internal::Consumer;
+use rivven_transport_rpc::internal::lock;
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
+
+/// Size in bytes from which on the queue is full, and the size of the commands that are applied together.
+const MAX_BYTES: usize = 16 << 20;
+const RUN_BYTES: usize = 4 << 20;
+
+/// Memory in bytes that a command or an item takes besides its content.
+const OVERHEAD: usize = 64;
+
+/// Work for the replica, in the order of the log.
+pub(crate) enum Work {
+    Commands {
+        first: u64,
+        version: u32,
+        commands: Vec<Bytes>,
+    },
+    /// Comparison at this log index.
+    Compare(u64),
+    Sync(SyncRequest),
+}
+
+/// Request to make the state durable.
+pub(crate) struct SyncRequest {
+    /// Whether it must be done even if that costs more than it saves.
+    pub(crate) is_forced: bool,
+    pub(crate) done: oneshot::Sender<bool>,
+}
+
+pub(crate) struct Command {
+    pub(crate) index: u64,
+    pub(crate) version: u32,
+    pub(crate) bytes: Bytes,
+}
+
+/// Next step of a replica.
+pub(crate) enum Next {
+    Apply(Vec<Command>),
+    Compare(u64),
+    Sync(SyncRequest),
+    /// The queue begins beyond the state. The log may still have the commands between.
+    Gap {
+        is_in_log: bool,
+    },
+    Wait,
+}
+
+/// Use that the replica makes of the queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Applying,
+    /// It needs the commands later.
+    #[default]
+    Holding,
+    /// It will be refilled. The log may forget the commands too, if enough other replicas have them.
+    Discarding {
+        may_forget: bool,
+    },
+}
+
+struct Item {
+    /// Index of the command before it.
+    previous: u64,
+    since: Instant,
+    bytes: usize,
+    work: Work,
+}
+
+#[derive(Default)]
+struct Items {
+    /// Number of the [`Feed`] that counts.
+    run: u64,
+    generation: u64,
+    mode: Mode,
+    items: VecDeque<Item>,
+    bytes: usize,
+    /// Index of the last command of the log that has arrived.
+    end: u64,
+    /// Whether items have left the queue that a replay of the log would bring again.
+    has_dropped: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Queue {
+    items: Mutex<Items>,
+    arrived: Notify,
+    left: Notify,
+}
+
+impl Items {
+    fn push(&mut self, work: Work) {
+        let (previous, mut bytes) = (self.end, OVERHEAD);
+        if let Work::Commands { first, commands, .. } = &work {
+            self.end = first + commands.len() as u64 - 1;
+            bytes += commands
+                .iter()
+                .map(|command| command.len() + OVERHEAD)
+                .sum::<usize>();
+        }
+        if matches!(self.mode, Mode::Discarding { .. }) {
+            self.has_dropped = true;
+            return;
+        }
+        self.bytes += bytes;
+        let since = Instant::now();
+        self.items.push_back(Item {
+            previous,
+            since,
+            bytes,
+            work,
+        });
+    }
+
+    fn pop(&mut self) -> Option<Work> {
+        let item = self.items.pop_front()?;
+        self.bytes -= item.bytes;
+        self.has_dropped = true;
+        Some(item.work)
+    }
+
+    fn restart_at(&mut self, end: u64) {
+        self.items.clear();
+        (self.bytes, self.end, self.has_dropped) = (0, end, false);
+    }
+
+    fn floor(&self) -> u64 {
+        self.items.front().map_or(self.end, |item| item.previous)
+    }
+
+    /// Commands leave only once they are applied, so a failed attempt can be repeated.
+    fn next(&mut self, applied: u64, most: usize) -> Next {
+        loop {
+            if self.floor() > applied {
+                return Next::Gap {
+                    is_in_log: self.has_dropped,
+                };
+            }
+            let Some(item) = self.items.front() else {
+                return Next::Wait;
+            };
+            let is_current = item.previous == applied;
+            if matches!(&item.work, Work::Commands { first, commands, .. } if first + commands.len() as u64 > applied + 1)
+            {
+                return Next::Apply(self.commands(applied, most));
+            }
+            match self.pop() {
+                Some(Work::Compare(id)) if is_current => return Next::Compare(id),
+                Some(Work::Sync(request)) => return Next::Sync(request),
+                _ => {}
+            }
+        }
+    }
+
+    fn commands(&self, applied: u64, most: usize) -> Vec<Command> {
+        let (mut run, mut bytes) = (Vec::new(), 0);
+        for item in &self.items {
+            let Work::Commands {
+                first,
+                version,
+                commands,
+            } = &item.work
+            else {
+                break;
+            };
+            let numbered = (*first..).zip(commands).filter(|(index, _)| *index > applied);
+            let commands = numbered.take(most - run.len()).map(|(index, bytes)| Command {
+                index,
+                version: *version,
+                bytes: bytes.clone(),
+            });
+            run.extend(commands);
+            bytes += item.bytes;
+            if run.len() == most || bytes >= RUN_BYTES {
+                break;
+            }
+        }
+        run
+    }
+}
+
+impl Queue {
+    /// Empties the queue for a new start of the Raft node. Earlier feeds have no effect any more.
+    pub(crate) fn feed(self: &Arc<Self>, generation: u64) -> Feed {
+        let run = self.change(|items| {
+            items.restart_at(0);
+            (items.run, items.generation) = (items.run + 1, generation);
+            items.run
+        });
+        Feed {
+            queue: Arc::clone(self),
+            run,
+        }
+    }
+
+    /// Next step of a replica of `generation` that has applied the index `applied`, with at `most` so many commands.
+    pub(crate) fn next(&self, generation: u64, applied: u64, most: usize) -> Next {
+        let mut items = lock(&self.items);
+        let next = if items.generation == generation {
+            items.next(applied, most)
+        } else {
+            Next::Wait
+        };
+        drop(items);
+        self.left.notify_waiters();
+        next
+    }
+
+    /// Completes when [`Self::next`] may have news. For one caller.
+    pub(crate) async fn arrival(&self) {
+        self.arrived.notified().await;
+    }
+
+    pub(crate) fn set_mode(&self, mode: Mode) {
+        self.change(|items| {
+            items.mode = mode;
+            match mode {
+                Mode::Applying => {}
+                Mode::Holding => {
+                    items.items.retain(|item| !matches!(item.work, Work::Sync(_)));
+                    items.bytes = items.items.iter().map(|item| item.bytes).sum();
+                }
+                Mode::Discarding { .. } => while items.pop().is_some() {},
+            }
+        });
+    }
+
+    /// Lowest index from which a replica can go on with the queue.
+    pub(crate) fn floor(&self) -> u64 {
+        lock(&self.items).floor()
+    }
+
+    /// Index of the last command that has arrived.
+    pub(crate) fn end(&self) -> u64 {
+        lock(&self.items).end
+    }
+
+    /// Time for which the first item has waited.
+    pub(crate) fn delay(&self) -> Duration {
+        lock(&self.items)
+            .items
+            .front()
+            .map_or(Duration::ZERO, |item| item.since.elapsed())
+    }
+
+    /// Number of commands beyond the index `applied`.
+    pub(crate) fn waiting(&self, applied: u64) -> u64 {
+        let beyond = |item: &Item| match &item.work {
+            Work::Commands { first, commands, .. } => {
+                let len = commands.len() as u64;
+                len.min((first + len).saturating_sub(applied + 1))
+            }
+            _ => 0,
+        };
+        lock(&self.items).items.iter().map(beyond).sum()
+    }
+
+    /// Has the replica make all commands so far durable. Returns whether the log may forget them.
+    pub(crate) async fn sync(&self, is_forced: bool) -> bool {
+        let (done, result) = oneshot::channel();
+        let mode = self.change(|items| {
+            if items.mode == Mode::Applying {
+                items.push(Work::Sync(SyncRequest { is_forced, done }));
+            }
+            items.mode
+        });
+        result
+            .await
+            .unwrap_or(mode == Mode::Discarding { may_forget: true })
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Items) -> T) -> T {
+        let result = change(&mut lock(&self.items));
+        self.arrived.notify_one();
+        self.left.notify_waiters();
+        result
+    }
+}
+
+/// Access of one start of the Raft node to the queue.
+#[derive(Clone)]
+pub(crate) struct Feed {
+    queue: Arc<Queue>,
+    run: u64,
+}
+
+impl Feed {
+    pub(crate) fn push(&self, work: Work) {
+        self.change(|items| items.push(work));
+    }
+
+    /// Continues after a snapshot that ends at the index `end`.
+    pub(crate) fn jump_to(&self, end: u64) {
+        self.change(|items| items.restart_at(end));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Items)) {
+        self.queue
+            .change(|items| (items.run == self.run).then(|| change(items)));
+    }
+
+    fn is_current(&self) -> bool {
+        lock(&self.queue.items).run == self.run
+    }
+}
+
+impl Consumer for Feed {
+    fn has_room(&self) -> BoxFuture<'_, ()> {
+        async move {
+            loop {
+                let left = pin!(self.queue.left.notified());
+                if lock(&self.queue.items).bytes < MAX_BYTES || !self.is_current() {
+                    return;
+                }
+                left.await;
+            }
+        }
+        .boxed()
+    }
+
+    fn secure(&self) -> BoxFuture<'_, bool> {
+        async move { self.is_current() && self.queue.sync(false).await && self.is_current() }.boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn commands(first: u64, count: usize, len: usize) -> Work {
+        let commands = vec![vec![0; len].into(); count];
+        Work::Commands {
+            first,
+            version: 1,
+            commands,
+        }
+    }
+
+    fn next(queue: &Queue, applied: u64, most: usize) -> String {
+        match queue.next(1, applied, most) {
+            Next::Apply(run) => format!("{:?}", Vec::from_iter(run.iter().map(|command| command.index))),
+            Next::Compare(id) => format!("compare {id}"),
+            Next::Sync(_) => "sync".into(),
+            Next::Gap { is_in_log } => format!("gap {is_in_log}"),
+            Next::Wait => "wait".into(),
+        }
+    }
+
+    #[test]
+    fn a_replica_resumes_at_its_index_and_notices_a_gap() {
+        let queue = Arc::new(Queue::default());
+        let feed = queue.feed(1);
+        for work in [
+            commands(1, 2, 1),
+            Work::Compare(7),
+            commands(3, 2, 1),
+            commands(100, 1, 1),
+            Work::Compare(9),
+        ] {
+            feed.push(work);
+        }
+        assert_eq!(queue.waiting(3), 2);
+        for (applied, most, expected) in [
+            (0, 9, "[1, 2]"),
+            (0, 1, "[1]"),
+            (3, 9, "[4, 100]"),
+            (1, 9, "gap true"),
+            (100, 9, "compare 9"),
+            (100, 9, "wait"),
+        ] {
+            assert_eq!(next(&queue, applied, most), expected);
+        }
+        feed.jump_to(200);
+        assert_eq!(next(&queue, 100, 9), "gap false");
+    }
+
+    #[tokio::test]
+    async fn a_full_queue_holds_the_log_back_and_the_log_keeps_what_the_replica_needs() {
+        let queue = Arc::new(Queue::default());
+        let feed = queue.feed(1);
+        feed.push(commands(1, 1, MAX_BYTES));
+        let mut room = feed.has_room();
+        assert!((&mut room).now_or_never().is_none() && !feed.secure().await);
+        for may_forget in [false, true] {
+            queue.set_mode(Mode::Discarding { may_forget });
+            assert_eq!(feed.secure().await, may_forget);
+        }
+        room.await;
+        queue.feed(1);
+        feed.push(commands(2, 1, 1));
+        assert_eq!((queue.end(), feed.secure().await), (0, false));
+    }
+}

@@ -1,0 +1,354 @@
+//! [`Applier`]: the task that takes commands from the queue and applies them.
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_cluster::NodeId;
+use rivven_cluster_state::states::StateRecord;
+use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::Backoff;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep_until},
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    answers::{Answers, Kept},
+    compare::Comparison,
+    data::Replica,
+};
+use crate::{
+    image::Mark,
+    local::{Phase, Progress},
+    machine::Failure,
+    queue::{Command, Mode, Next},
+};
+
+/// Maximum number of commands that are applied together: in memory, where queries wait for them, and on disk, where
+/// they share a transaction.
+const RUN_IN_MEMORY: usize = 256;
+const RUN_ON_DISK: usize = 4_096;
+
+/// Time after which the commands of a state on disk are made durable.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Size in bytes of the commands that justifies an image of any size.
+const MAX_UNSYNCED_BYTES: u64 = 256 << 20;
+
+/// Pauses between attempts after a failure.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+
+/// Reason why a replica cannot go on.
+#[derive(Clone, Debug)]
+pub(super) enum Trouble {
+    /// It has no data of this state, for this reason.
+    NoData(String),
+    /// The log no longer has the commands that it lacks.
+    Gap,
+    /// These replicas agree on another state.
+    Outvoted(Vec<NodeId>),
+    /// Its data cannot be opened or synced, or the command with this index cannot be applied.
+    Failed(Failure, Option<u64>),
+    /// Commands may have this version, which the program cannot read.
+    TooOld(u32),
+}
+
+pub(super) struct Applier {
+    pub(super) replica: Arc<Replica>,
+    pub(super) record: StateRecord,
+    compare: mpsc::Sender<Comparison>,
+    /// Index of the open data.
+    pub(super) index: Option<u64>,
+    /// Rises whenever data is opened or replaced.
+    data_number: u64,
+    /// Commands up to this index are applied one by one, to find the one that fails.
+    pub(super) careful_until: u64,
+    /// Command that has failed alone. The replica stops before it.
+    pub(super) failed: Option<(u64, Failure)>,
+    /// Size of the commands since the last sync, and the time of the first.
+    unsynced: Option<(u64, Instant)>,
+    /// Hash of the answers since the last comparison, if they were all given by the open data.
+    answers: Option<u64>,
+    pub(super) retry: Backoff,
+    /// Whether this process has received the data.
+    pub(super) is_received: bool,
+}
+
+/// Keeps the replica current in each group of the state. Never returns.
+pub(super) async fn run(replica: Arc<Replica>, compare: mpsc::Sender<Comparison>) {
+    let local = &replica.local;
+    loop {
+        let record = local.begun().await;
+        let generation = record.generation;
+        local.progress.send_replace(Progress {
+            generation,
+            ..Progress::default()
+        });
+        let mut applier = Applier {
+            replica: Arc::clone(&replica),
+            record,
+            compare: compare.clone(),
+            index: None,
+            data_number: 0,
+            careful_until: 0,
+            failed: None,
+            unsynced: None,
+            answers: None,
+            retry: RETRY,
+            is_received: false,
+        };
+        tokio::select! {
+            biased;
+            () = local.replaced(generation) => {}
+            () = applier.run() => {}
+        }
+        local.queue.set_mode(Mode::Holding);
+        local.progress.send_replace(Progress::default());
+        replica.close().await;
+        *lock(&replica.answers) = Answers::default();
+        replica.outvoted.send_replace((0, Vec::new()));
+    }
+}
+
+impl Applier {
+    async fn run(&mut self) {
+        loop {
+            let step = match self.index {
+                Some(index) => self.follow(index).await,
+                None => self.open().await,
+            };
+            if let Err(trouble) = step {
+                self.replica.local.queue.set_mode(Mode::Holding);
+                Box::pin(self.mend(trouble)).await;
+            }
+        }
+    }
+
+    pub(super) const fn mark(&self, index: u64) -> Mark {
+        Mark {
+            id: self.record.id,
+            generation: self.record.generation,
+            index,
+        }
+    }
+
+    /// Continues with data that was opened or replaced.
+    pub(super) fn opened(&mut self, index: u64) {
+        (self.index, self.unsynced, self.answers) = (Some(index), None, None);
+        self.data_number += 1;
+    }
+
+    pub(super) fn set_phase(&self, phase: Phase) {
+        self.replica.local.progress.send_if_modified(|progress| {
+            let index = self.index.unwrap_or(progress.index);
+            let before = std::mem::replace(
+                progress,
+                Progress {
+                    generation: self.record.generation,
+                    phase,
+                    index,
+                },
+            );
+            before != *progress
+        });
+    }
+
+    /// Takes the newest record.
+    pub(super) fn update_record(&mut self) -> Result<(), Trouble> {
+        let local = &self.replica.local;
+        if let Some(record) = local
+            .record()
+            .filter(|record| record.generation == self.record.generation)
+        {
+            self.record = record;
+        }
+        match self.record.version > local.version {
+            true => Err(Trouble::TooOld(self.record.version)),
+            false => Ok(()),
+        }
+    }
+
+    /// Applies commands to the data, which is at `index`, until it is closed.
+    async fn follow(&mut self, mut index: u64) -> Result<(), Trouble> {
+        let replica = Arc::clone(&self.replica);
+        let (queue, mut outvoted) = (&replica.local.queue, replica.outvoted.subscribe());
+        let mut records = replica.local.node.published.subscribe_states();
+        records.mark_changed();
+        queue.set_mode(Mode::Applying);
+        loop {
+            if records.has_changed().unwrap_or(false) {
+                records.mark_unchanged();
+                self.update_record()?;
+            }
+            if let (number, majority) = &*outvoted.borrow_and_update()
+                && *number == self.data_number
+            {
+                return Err(Trouble::Outvoted(majority.clone()));
+            }
+            let next = queue.next(self.record.generation, index, self.run_length(index));
+            if index >= self.careful_until && self.failed.is_none() && !matches!(next, Next::Gap { .. }) {
+                self.set_phase(Phase::Applying);
+            }
+            let sync_at = self
+                .unsynced
+                .filter(|_| !replica.opener.is_in_memory())
+                .map(|(_, since)| since + SYNC_INTERVAL);
+            match next {
+                Next::Apply(commands) => self.apply(commands).await?,
+                Next::Compare(id) => self.compare(id).await,
+                Next::Sync(request) => drop(request.done.send(self.sync(request.is_forced).await?)),
+                Next::Gap { is_in_log: true } => replica.group.replay(self.record.generation),
+                Next::Gap { is_in_log: false } => return Err(Trouble::Gap),
+                Next::Wait => tokio::select! {
+                    biased;
+                    () = queue.arrival() => {}
+                    Ok(()) = records.changed() => records.mark_changed(),
+                    _ = outvoted.changed() => {}
+                    () = sleep_until(sync_at.unwrap_or_else(Instant::now)), if sync_at.is_some() => {}
+                },
+            }
+            let Some(now) = self.index else { return Ok(()) };
+            index = now;
+            if sync_at.is_some_and(|at| at <= Instant::now()) {
+                self.sync(true).await?;
+            }
+        }
+    }
+
+    fn run_length(&self, index: u64) -> usize {
+        let most = if self.replica.opener.is_in_memory() {
+            RUN_IN_MEMORY
+        } else {
+            RUN_ON_DISK
+        };
+        // The commands that have failed together were at most one run.
+        let before_suspects = self
+            .careful_until
+            .saturating_sub(index)
+            .saturating_sub(most as u64);
+        match index < self.careful_until {
+            true => usize::try_from(before_suspects).unwrap_or(most).clamp(1, most),
+            false => most,
+        }
+    }
+
+    async fn apply(&mut self, mut commands: Vec<Command>) -> Result<(), Trouble> {
+        let (count, last) = (commands.len(), commands.last().map_or(0, |command| command.index));
+        let skipped = commands.extract_if(.., |command| self.record.skipped.contains(&command.index));
+        let skipped: Vec<(u64, Kept)> = skipped.map(|command| (command.index, Kept::Skipped)).collect();
+        if let Some((index, failure)) = self.failed.clone()
+            && commands.first().is_some_and(|command| command.index == index)
+        {
+            self.sync(true).await?;
+            return Err(Trouble::Failed(failure, Some(index)));
+        }
+        let (mark, mut hash) = (self.mark(last), self.answers.unwrap_or_default());
+        let bytes: usize = commands.iter().map(|command| command.bytes.len() + 8).sum();
+        let applied = self.replica.write(move |replica, data| {
+            let open = data
+                .as_mut()
+                .ok_or_else(|| Failure::new("its data is not open"))?;
+            let answers = match open.machine.apply(&commands, mark) {
+                Ok(answers) => answers,
+                Err(failure) => {
+                    // No query may see half a command.
+                    *data = None;
+                    return Err(failure);
+                }
+            };
+            open.mark = mark;
+            let mut kept = skipped;
+            for (command, answer) in commands.iter().zip(answers) {
+                hash = xxh3_64_with_seed(&answer.hash.to_le_bytes(), hash);
+                kept.push((command.index, answer.bytes.map_or(Kept::Lost, Kept::Answer)));
+            }
+            kept.sort_by_key(|(index, _)| *index);
+            let mut answers = lock(&replica.answers);
+            kept.into_iter()
+                .for_each(|(index, answer)| answers.push(index, answer));
+            Ok(hash)
+        });
+        match applied.await {
+            Ok(hash) => self.applied(last, bytes as u64, hash),
+            Err(failure) => self.has_failed(last, (count == 1).then_some(failure)),
+        }
+        Ok(())
+    }
+
+    fn applied(&mut self, last: u64, bytes: u64, hash: u64) {
+        (self.index, self.answers) = (Some(last), self.answers.map(|_| hash));
+        self.unsynced.get_or_insert_with(|| (0, Instant::now())).0 += bytes;
+        if last >= self.careful_until {
+            self.failed = None;
+        }
+        self.replica
+            .local
+            .progress
+            .send_modify(|progress| progress.index = last);
+    }
+
+    /// Goes back to the durable data after a failure of the commands up to `last`; `alone` if there was only that one.
+    fn has_failed(&mut self, last: u64, alone: Option<Failure>) {
+        self.replica.local.queue.set_mode(Mode::Holding);
+        (self.index, self.careful_until) = (None, last);
+        self.failed = alone.map(|failure| (last, failure));
+        if self.replica.local.progress.borrow().phase == Phase::Applying {
+            self.replica
+                .local
+                .progress
+                .send_modify(|progress| progress.phase = Phase::Searching);
+        }
+    }
+
+    /// Makes the data durable. Returns `false` if the log must keep its commands.
+    async fn sync(&mut self, is_forced: bool) -> Result<bool, Trouble> {
+        let Some((bytes, _)) = self.unsynced else {
+            return Ok(true);
+        };
+        let is_in_memory = self.replica.opener.is_in_memory();
+        // The release before could not read this image.
+        if is_in_memory && self.replica.local.version > self.record.version {
+            return Ok(false);
+        }
+        let synced = self.replica.read(move |open| {
+            let pays = is_forced || bytes >= open.machine.sync_bytes().min(MAX_UNSYNCED_BYTES);
+            pays.then(|| open.machine.sync(open.mark)).transpose()
+        });
+        match synced.await {
+            Some(Ok(Some(()))) => {
+                (self.unsynced, self.retry) = (None, if self.failed.is_none() { RETRY } else { self.retry });
+                if is_in_memory {
+                    self.replica.note_image(None);
+                }
+            }
+            Some(Ok(None)) | None => {}
+            Some(Err(failure)) if is_in_memory => self.replica.note_image(Some(&failure)),
+            // A failed sync may have lost writes that reads still show.
+            Some(Err(failure)) => {
+                self.index = None;
+                self.replica.close().await;
+                return Err(Trouble::Failed(failure, None));
+            }
+        }
+        Ok(self.unsynced.is_none())
+    }
+
+    /// Begins a comparison, unless an earlier one still waits.
+    async fn compare(&mut self, id: u64) {
+        let (answers, began) = (self.answers.replace(0), Instant::now());
+        let Ok(permit) = self.compare.try_reserve() else {
+            return;
+        };
+        match self.replica.read(|open| open.machine.comparable()).await {
+            Some(Ok(content)) => permit.send(Comparison {
+                id,
+                data_number: self.data_number,
+                answers,
+                content,
+                began,
+            }),
+            Some(Err(failure)) => self.replica.note_image(Some(&failure)),
+            None => {}
+        }
+    }
+}

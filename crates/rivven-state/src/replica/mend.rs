@@ -1,0 +1,313 @@
+//! Ways of a replica out of a [`Trouble`]: it opens its data, begins the state, gets an image, or tries again.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use rivven_cluster::{NodeId, disk::File, raft::internal::restored_path};
+use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::Backoff;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    answers::Answers,
+    apply::{Applier, Trouble},
+    files,
+    transfer::NotRefilled,
+};
+use crate::{
+    image::ImageReader,
+    local::{MAX_DELAY, Phase, Reports},
+    machine::{Failure, Open},
+    queue::Mode,
+};
+
+/// Pauses between two looks at the other replicas.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
+
+/// Pause from which on a failure counts as lasting, so that a refill is worth its cost.
+const LASTING: Duration = Duration::from_millis(800);
+
+impl Applier {
+    /// Opens the newest data.
+    pub(super) async fn open(&mut self) -> Result<(), Trouble> {
+        self.update_record()?;
+        let expected = self.mark(0);
+        let opened = self.replica.write(move |replica, data| {
+            let failed = |failure| Trouble::Failed(failure, None);
+            let dir = files::current(&replica.local.dir).map_err(failed)?;
+            let dir = dir.ok_or_else(|| Trouble::NoData("it has no data".into()))?;
+            let lacks = |what| Trouble::NoData(format!("{} has {what}", dir.display()));
+            let Open { machine, mark } = replica
+                .opener
+                .open(&dir)
+                .map_err(failed)?
+                .ok_or_else(|| lacks("no data"))?;
+            // An earlier group of the state that was never founded has had no commands.
+            if mark.id == expected.id && mark.generation < expected.generation && mark.index == 0 {
+                return Err(Trouble::Gap);
+            }
+            if (mark.id, mark.generation) != (expected.id, expected.generation) {
+                return Err(lacks("the data of another cluster or an earlier state"));
+            }
+            *data = Some(Open { machine, mark });
+            Ok(mark.index)
+        });
+        let index = opened.await?;
+        self.opened(index);
+        self.replica.note_set_aside().await;
+        Ok(())
+    }
+
+    /// Returns when the replica can try to go on.
+    pub(super) async fn mend(&mut self, trouble: Trouble) {
+        let (began, replica) = (Instant::now(), Arc::clone(&self.replica));
+        let (local, mut pauses) = (&replica.local, PAUSES);
+        let mut own_failure = self.own_failure(&trouble);
+        let (mut retry_at, mut refill_at) = (began + self.retry.advance(), began);
+        for attempt in 0.. {
+            let _ = self.update_record();
+            if self.may_go_on(&trouble, retry_at) {
+                return;
+            }
+            let reports = local.ask_all().await;
+            let sources = self.sources(&trouble, &reports);
+            let is_due = Instant::now() >= refill_at && (own_failure.is_none() || self.is_lasting(&trouble));
+            let source = sources.get(attempt % sources.len().max(1)).copied();
+            let begins = *local.claimed.borrow() == self.record.generation && !self.record.is_founded;
+            let result = match source {
+                _ if is_due && begins && self.index.is_none() => Some(self.begin(&trouble).await),
+                Some(source) if is_due && replica.group.view.borrow().leader.is_some() => {
+                    Some(self.refill(&trouble, source, own_failure.is_some()).await)
+                }
+                _ => None,
+            };
+            match result {
+                Some(Ok(())) => return,
+                Some(Err(NotRefilled::Here(failure))) => {
+                    own_failure = Some(failure.to_string());
+                    refill_at = Instant::now() + self.retry.advance();
+                    retry_at = retry_at.max(refill_at);
+                }
+                Some(Err(NotRefilled::There(cause))) => {
+                    tracing::debug!(state = local.name, source, cause, "no image")
+                }
+                None => {}
+            }
+            // Other replicas may be about to fail at the same command.
+            let is_decided = began.elapsed() >= MAX_DELAY
+                || !sources.is_empty()
+                || reports
+                    .iter()
+                    .all(|(node, report)| *node == local.me() || report.is_stopped || report.index.is_none());
+            match &own_failure {
+                Some(cause) if is_decided => self.stop(&trouble, cause, &reports, &sources),
+                Some(_) => {}
+                None => self.set_phase(Phase::Refilling(format!(
+                    "{}, and it waits for a replica with the data",
+                    reason(&trouble)
+                ))),
+            }
+            sleep(pauses.advance()).await;
+        }
+    }
+
+    fn own_failure(&self, trouble: &Trouble) -> Option<String> {
+        match trouble {
+            Trouble::Failed(failure, _) => Some(failure.to_string()),
+            Trouble::TooOld(needed) => Some(format!(
+                "it needs version {needed}, and this program has {}",
+                self.replica.local.version
+            )),
+            _ => None,
+        }
+    }
+
+    fn is_lasting(&self, trouble: &Trouble) -> bool {
+        !matches!(trouble, Trouble::Failed(failure, _) if !failure.is_panic) || self.retry.pause() >= LASTING
+    }
+
+    /// Whether the command was skipped, or it is time to repeat what has failed with an error or found no data.
+    fn may_go_on(&mut self, trouble: &Trouble, retry_at: Instant) -> bool {
+        let may = match trouble {
+            Trouble::Failed(_, Some(index)) if self.record.skipped.contains(index) => true,
+            Trouble::Failed(failure, _) => !failure.is_panic && Instant::now() >= retry_at,
+            // An operator may have put it back.
+            Trouble::NoData(_) => Instant::now() >= retry_at,
+            Trouble::Gap | Trouble::Outvoted(_) | Trouble::TooOld(_) => false,
+        };
+        if may && matches!(trouble, Trouble::Failed(_, Some(_))) {
+            self.failed = None;
+        }
+        may
+    }
+
+    /// Nodes that have an image which helps, the leader last.
+    fn sources(&self, trouble: &Trouble, reports: &Reports) -> Vec<NodeId> {
+        let local = &self.replica.local;
+        let needed = if let Trouble::Failed(_, Some(index)) = trouble {
+            *index
+        } else {
+            0
+        };
+        let able = reports.iter().filter(|(node, report)| {
+            let is_trusted = !matches!(trouble, Trouble::Outvoted(majority) if !majority.contains(node));
+            let is_readable = report.version <= local.version || matches!(trouble, Trouble::TooOld(_));
+            let has_data = report.generation == self.record.generation && report.index >= Some(needed);
+            **node != local.me() && is_trusted && is_readable && has_data
+        });
+        let mut able: Vec<_> = able.collect();
+        able.sort_by_key(|(node, report)| (!report.is_serving, report.leader == Some(**node)));
+        able.into_iter().map(|(node, _)| *node).collect()
+    }
+
+    fn stop(&self, trouble: &Trouble, cause: &str, reports: &Reports, sources: &[NodeId]) {
+        let local = &self.replica.local;
+        let index = if let Trouble::Failed(_, index) = trouble {
+            *index
+        } else {
+            None
+        };
+        let is_ahead = |report: &crate::wire::Report| report.index >= Some(index.unwrap_or(0));
+        let is_alone = reports
+            .iter()
+            .any(|(node, report)| *node != local.me() && is_ahead(report));
+        let remedy = match (trouble, index.filter(|_| !is_alone)) {
+            (Trouble::TooOld(_), _) => "deploy the newer program".to_owned(),
+            (_, Some(index)) => format!(
+                "deploy a program that applies it, or run `rivven-node state skip {} {index}`",
+                local.name
+            ),
+            (_, None) => "mend the cause; the replica then goes on or is refilled by itself".to_owned(),
+        };
+        let at = index
+            .map(|index| format!("at command {index}, "))
+            .unwrap_or_default();
+        let phase = Phase::Stopped {
+            cause: format!("{at}{cause}; {remedy}"),
+            index,
+            is_alone,
+        };
+        if local.progress.borrow().phase != phase {
+            tracing::error!(
+                node_id = local.me(),
+                state = local.name,
+                index,
+                cause,
+                "the replica of a state has stopped"
+            );
+        }
+        self.set_phase(phase);
+        // The log of this node must not grow for as long as its program fails.
+        if !sources.is_empty() {
+            let voters = self
+                .replica
+                .group
+                .raft()
+                .map(|raft| raft.status().voters)
+                .unwrap_or_default();
+            let may_forget = sources.iter().filter(|node| voters.contains(node)).count() > voters.len() / 2;
+            local.queue.set_mode(Mode::Discarding { may_forget });
+        }
+    }
+
+    /// Creates the data of a group that this node begins: the initial state, or that of a restore.
+    async fn begin(&mut self, trouble: &Trouble) -> Result<(), NotRefilled> {
+        let (mark, local) = (self.mark(0), &self.replica.local);
+        let restored = self
+            .record
+            .has_data
+            .then(|| restored_path(&local.node.context.config.data_dir, &local.name));
+        let old = self.replaced_data(trouble).await;
+        let created = self.replica.write(move |replica, data| {
+            let create = |image: Option<&mut ImageReader<'_>>| {
+                files::create(&replica.local.dir, |dir| replica.opener.create(dir, mark, image))
+            };
+            let machine = match restored {
+                None => create(None)?,
+                Some(path) => {
+                    let unread = |error| Failure::of_file(&path, error);
+                    let file = File::open(&path).map_err(unread)?;
+                    create(Some(&mut ImageReader::new(&mut &file).map_err(unread)?))?
+                }
+            };
+            *data = Some(Open { machine, mark });
+            Ok(())
+        });
+        created.await.map_err(NotRefilled::Here)?;
+        self.replaced(0, old).await;
+        Ok(())
+    }
+
+    async fn refill(
+        &mut self,
+        trouble: &Trouble,
+        source: NodeId,
+        is_stopped: bool,
+    ) -> Result<(), NotRefilled> {
+        let local = &self.replica.local;
+        if let Trouble::TooOld(_) = trouble {
+            return Err(NotRefilled::There("the program is too old".into()));
+        }
+        local.queue.set_mode(Mode::Holding);
+        let needed = if let Trouble::Failed(_, Some(index)) = trouble {
+            *index
+        } else {
+            0
+        };
+        let (reason, old) = (reason(trouble), self.replaced_data(trouble).await);
+        if !is_stopped {
+            self.set_phase(Phase::Refilling(format!(
+                "{reason}, so it receives an image from node {source}"
+            )));
+        }
+        let index = self
+            .replica
+            .receive(source, self.mark(needed.max(local.queue.floor())))
+            .await?;
+        let (node_id, state) = (local.me(), &local.name);
+        tracing::info!(
+            node_id,
+            state,
+            source,
+            index,
+            reason,
+            "refilled the replica of a state"
+        );
+        self.replaced(index, old).await;
+        Ok(())
+    }
+
+    /// Directory that new data makes useless. Data that is damaged, differs or is another's is kept, unless this process
+    /// has received it itself and keeps an earlier one.
+    async fn replaced_data(&self, trouble: &Trouble) -> Option<PathBuf> {
+        let (dir, is_received) = (self.replica.local.dir.clone(), self.is_received);
+        let is_outdated = matches!(trouble, Trouble::Gap);
+        let old = move || {
+            files::current(&dir)
+                .ok()?
+                .filter(|_| is_outdated || (is_received && files::set_aside(&dir).is_some()))
+        };
+        self.replica.local.blocking(old).await
+    }
+
+    async fn replaced(&mut self, index: u64, old: Option<PathBuf>) {
+        self.opened(index);
+        (self.failed, self.careful_until, self.is_received) = (None, 0, true);
+        *lock(&self.replica.answers) = Answers::default();
+        lock(&self.replica.notes).difference = None;
+        if let Some(old) = old {
+            // After a failure it counts as set aside.
+            drop(self.replica.local.blocking(move || files::remove(&old)).await);
+        }
+        self.replica.note_set_aside().await;
+    }
+}
+
+fn reason(trouble: &Trouble) -> String {
+    match trouble {
+        Trouble::NoData(cause) => cause.clone(),
+        Trouble::Gap => "the log no longer has the commands that it lacks".into(),
+        Trouble::Outvoted(majority) => format!("its data differs from that of nodes {majority:?}"),
+        Trouble::Failed(failure, _) => failure.to_string(),
+        Trouble::TooOld(needed) => format!("it needs version {needed}"),
+    }
+}

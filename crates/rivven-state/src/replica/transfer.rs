@@ -1,0 +1,203 @@
+//! Images between two nodes. They are streamed: neither side needs a file or memory of their size.
+
+use std::{
+    io::{self, ErrorKind, Read, Write},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::{Buf as _, Bytes};
+use rivven_cluster::{
+    NodeId,
+    transport::{CallCtx, Offered, Rejection, TransferCtx},
+};
+use rivven_transport_rpc::internal::lock;
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
+
+use super::{data::Replica, files};
+use crate::{
+    image::{ImageReader, Mark},
+    local::Phase,
+    machine::{Failure, Open},
+    wire::{Image, ImageRequest, SendImage},
+};
+
+/// Number of pieces between the program and the network.
+const PIECES: usize = 8;
+
+/// Time limit for the other node to reach the index and to take the image, and for the program to make progress.
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time limit for a source to reach the requested index.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Reason why a replica has not got its data.
+pub(super) enum NotRefilled {
+    /// The program or the disk of this node has failed.
+    Here(Failure),
+    There(String),
+}
+
+impl Replica {
+    /// Replaces the data by an image of `source` from `lowest` on. Returns its index.
+    pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
+        let (offered, done) = self.request(source, lowest).await.map_err(NotRefilled::There)?;
+        let (pieces, received) = self.pipe();
+        let pump = async move {
+            let mut incoming = offered.accept_from(0).await;
+            while let Ok(Some(piece)) = incoming.chunk().await
+                && pieces.send(piece).await.is_ok()
+            {}
+        };
+        let install = self.write(move |replica, data| {
+            let mut input = PipeReader {
+                received,
+                piece: Bytes::new(),
+            };
+            let mut image =
+                ImageReader::new(&mut input).map_err(|error| NotRefilled::There(error.to_string()))?;
+            let mark = image.mark;
+            if (mark.id, mark.generation) != (lowest.id, lowest.generation) || mark.index < lowest.index {
+                return Err(NotRefilled::There("it has sent another image".into()));
+            }
+            let created = files::create(&replica.local.dir, |dir| {
+                replica.opener.create(dir, mark, Some(&mut image))
+            });
+            let machine = created.map_err(|failure| match image.error() {
+                Some(cause) => NotRefilled::There(cause.to_owned()),
+                None => NotRefilled::Here(failure),
+            })?;
+            *data = Some(Open { machine, mark });
+            Ok(mark.index)
+        });
+        let installed = if self.is_simulated() {
+            pump.await;
+            install.await
+        } else {
+            tokio::join!(pump, install).1
+        };
+        let _ = done.send(());
+        installed
+    }
+
+    async fn request(&self, source: NodeId, lowest: Mark) -> Result<(Offered, oneshot::Sender<()>), String> {
+        let (arrived, arrival) = oneshot::channel();
+        let request = ImageRequest {
+            name: self.local.name.clone(),
+            generation: lowest.generation,
+            at_least: lowest.index,
+        };
+        *lock(&self.expected) = Some((request.clone(), arrived));
+        let transport = &self.local.node.context.transport;
+        let asked = transport
+            .call::<SendImage>(source, &request, CallCtx::timeout(IMAGE_TIMEOUT))
+            .await;
+        asked.map_err(|error| error.to_string())??;
+        let arrival = timeout(CATCH_UP_TIMEOUT, arrival).await;
+        arrival
+            .ok()
+            .and_then(Result::ok)
+            .ok_or_else(|| "its transfer did not begin".to_owned())
+    }
+
+    /// Passes a transfer to the refill that expects it, and waits for its end.
+    pub(crate) async fn accept(&self, request: &ImageRequest, offered: Offered) -> Result<(), Rejection> {
+        let unexpected = || Rejection::new("state-unavailable", "this node does not wait for the image");
+        let (_, arrived) = lock(&self.expected)
+            .take_if(|(expected, _)| expected == request)
+            .ok_or_else(unexpected)?;
+        let (done, end) = oneshot::channel();
+        arrived.send((offered, done)).map_err(|_| unexpected())?;
+        end.await.map_err(|_| unexpected())
+    }
+
+    /// Begins to send an image to `to`.
+    pub(crate) async fn send(self: Arc<Self>, to: NodeId, request: ImageRequest) -> Result<(), String> {
+        let permit = Arc::clone(&self.transfers)
+            .try_acquire_owned()
+            .map_err(|_| "it sends other images")?;
+        let mut progress = self.local.progress.subscribe();
+        let reached = progress.wait_for(|now| {
+            (now.generation, &now.phase) == (request.generation, &Phase::Applying)
+                && now.index >= request.at_least
+        });
+        let has_reached = matches!(timeout(CATCH_UP_TIMEOUT, reached).await, Ok(Ok(_)));
+        if !has_reached {
+            return Err("it is behind".into());
+        }
+        let content = self.image().await.map_err(|failure| failure.to_string())?;
+        let ((pieces, received), tasks) = (self.pipe(), self.local.node.tasks.clone());
+        // The receiver notices an image that ends early.
+        tasks.blocking(move || content(&mut PipeWriter(pieces)));
+        tasks.spawn(async move {
+            let (received, pace) = (&tokio::sync::Mutex::new(received), &self.pace);
+            let next = move |_offset| async move {
+                let piece = received.lock().await.recv().await.unwrap_or_default();
+                pace.admit(piece.len()).await;
+                Ok(piece)
+            };
+            let ctx = TransferCtx::new().idle_timeout(IMAGE_TIMEOUT);
+            let sent = self
+                .local
+                .node
+                .context
+                .transport
+                .send_stream::<Image, _, _>(to, &request, next, ctx)
+                .await;
+            if let Err(error) = sent {
+                tracing::debug!(state = request.name, to, %error, "the transfer of an image has ended early");
+            }
+            drop(permit);
+        });
+        Ok(())
+    }
+
+    /// A simulation runs blocking work at once, so there a pipe must take a whole image.
+    fn pipe(&self) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
+        mpsc::channel(if self.is_simulated() { 1 << 20 } else { PIECES })
+    }
+
+    fn is_simulated(&self) -> bool {
+        self.local.node.context.machine.is_some()
+    }
+}
+
+struct PipeWriter(mpsc::Sender<Bytes>);
+
+impl Write for PipeWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self
+            .0
+            .try_send(Bytes::copy_from_slice(bytes))
+            .or_else(|refused| match refused {
+                mpsc::error::TrySendError::Full(piece) => self.0.blocking_send(piece).map_err(drop),
+                mpsc::error::TrySendError::Closed(_) => Err(()),
+            });
+        sent.map(|()| bytes.len())
+            .map_err(|()| ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct PipeReader {
+    received: mpsc::Receiver<Bytes>,
+    piece: Bytes,
+}
+
+impl Read for PipeReader {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.piece.is_empty() {
+            self.piece = match self.received.try_recv() {
+                Err(mpsc::error::TryRecvError::Empty) => self.received.blocking_recv().unwrap_or_default(),
+                other => other.unwrap_or_default(),
+            };
+        }
+        (&mut self.piece).reader().read(out)
+    }
+}

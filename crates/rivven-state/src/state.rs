@@ -1,0 +1,213 @@
+//! The traits that a program implements for its state.
+
+use std::{
+    error::Error,
+    io::{Read, Write},
+};
+
+use serde::{Serialize, de::DeserializeOwned};
+
+/// Error of a method of your state.
+pub type BoxError = Box<dyn Error + Send + Sync>;
+
+/// State in memory. Every replica applies the same commands in the same order.
+///
+/// The methods run on threads where blocking is allowed. All types are encoded with
+/// [postcard](https://docs.rs/postcard), which has no field names: `flatten`, `untagged` and `skip_serializing_if` do not
+/// work. Fields that serde skips are not replicated.
+pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// Change of the state, of at most 1 MiB.
+    type Command: Serialize + DeserializeOwned + 'static;
+    /// Result of a command.
+    type Answer: Serialize + DeserializeOwned + 'static;
+    /// Question about the state, of at most 1 MiB.
+    type Query: Serialize + DeserializeOwned + 'static;
+    /// Result of a query, of at most 4 MiB.
+    type Reply: Serialize + DeserializeOwned + 'static;
+
+    /// Version of the encodings of `Self` and [`Self::Command`]. Raise it when one of them changes;
+    /// [`pin`](crate::pin()) reminds you.
+    const VERSION: u32 = 1;
+
+    /// Applies a command. The result may depend on the state and the command alone: no clock, no randomness, no order of
+    /// a `HashMap`. Refuse a command by its answer; a panic stops the state until an operator acts.
+    fn apply(&mut self, command: Self::Command) -> Self::Answer;
+
+    /// Answers a query. No command is applied meanwhile. A panic fails only this query.
+    fn query(&self, query: Self::Query) -> Self::Reply;
+
+    /// Lowest version that can read `command`. It is refused until every member has that version, so name the earlier
+    /// one for commands that have not changed: they then go on during an upgrade. Default: [`Self::VERSION`].
+    fn version_of(_command: &Self::Command) -> u32 {
+        <Self as State>::VERSION
+    }
+
+    /// Decodes a command of an earlier version. The default suits an enum that has only got variants at its end.
+    ///
+    /// # Errors
+    /// The command cannot be decoded.
+    fn upgrade_command(old: Encoded<'_>) -> Result<Self::Command, BoxError> {
+        old.decode()
+    }
+
+    /// Decodes the state of an earlier version. The default suits a type that has not changed.
+    ///
+    /// # Errors
+    /// The state cannot be decoded. Its file stays.
+    fn upgrade(old: Encoded<'_>) -> Result<Self, BoxError> {
+        old.decode()
+    }
+}
+
+/// Types with which programs talk to a state. Implement it for a [`DiskState`], or in a client that has only these
+/// types. Every [`State`] has it.
+pub trait Messages: 'static {
+    /// See [`State::Command`].
+    type Command: Serialize + DeserializeOwned + 'static;
+    /// See [`State::Answer`].
+    type Answer: Serialize + DeserializeOwned + 'static;
+    /// See [`State::Query`].
+    type Query: Serialize + DeserializeOwned + 'static;
+    /// See [`State::Reply`].
+    type Reply: Serialize + DeserializeOwned + 'static;
+
+    /// Version of the encodings of [`Self::Command`] and of the image.
+    const VERSION: u32 = 1;
+
+    /// See [`State::version_of`].
+    fn version_of(_command: &Self::Command) -> u32 {
+        Self::VERSION
+    }
+
+    /// See [`State::upgrade_command`].
+    ///
+    /// # Errors
+    /// The command cannot be decoded.
+    fn upgrade_command(old: Encoded<'_>) -> Result<Self::Command, BoxError> {
+        old.decode()
+    }
+}
+
+impl<S: State> Messages for S {
+    type Command = S::Command;
+    type Answer = S::Answer;
+    type Query = S::Query;
+    type Reply = S::Reply;
+
+    const VERSION: u32 = <S as State>::VERSION;
+
+    fn version_of(command: &S::Command) -> u32 {
+        <S as State>::version_of(command)
+    }
+
+    fn upgrade_command(old: Encoded<'_>) -> Result<S::Command, BoxError> {
+        <S as State>::upgrade_command(old)
+    }
+}
+
+/// State that your program keeps on disk, in a directory that the node gives it. After a restart it resumes at its mark.
+///
+/// The methods run on threads where blocking is allowed. A panic counts as an error.
+pub trait DiskState: Messages + Send + Sync {
+    /// The data at one moment, such as a read transaction.
+    type Image: Send + 'static;
+
+    /// Mark that [`Self::apply`] has stored last; `None` in a new directory.
+    ///
+    /// # Errors
+    /// The replica is refilled from another node, and its directory is kept.
+    fn mark(&self) -> Result<Option<Vec<u8>>, BoxError>;
+
+    /// Applies `commands`, which may be none, and stores `mark`, in one transaction. It need not be durable yet. Returns
+    /// an answer for each command; the rules of [`State::apply`] hold.
+    ///
+    /// # Errors
+    /// The state is dropped and opened again. If the error stays, the replica stops at that command.
+    fn apply(&mut self, commands: Vec<Self::Command>, mark: &[u8]) -> Result<Vec<Self::Answer>, BoxError>;
+
+    /// Makes all transactions durable. Called once a second while commands arrive, and at shutdown.
+    ///
+    /// # Errors
+    /// The state is dropped and opened again.
+    fn sync(&self) -> Result<(), BoxError>;
+
+    /// Answers a query. No command is applied meanwhile.
+    ///
+    /// # Errors
+    /// Only this query fails.
+    fn query(&self, query: Self::Query) -> Result<Self::Reply, BoxError>;
+
+    /// Image of the current data. Must be quick, because no command is applied meanwhile.
+    ///
+    /// # Errors
+    /// The refill, backup or comparison fails, and the replica goes on.
+    fn image(&self) -> Result<Self::Image, BoxError>;
+
+    /// Writes an image for another node or a backup, while further commands are applied. `out` is buffered.
+    ///
+    /// # Errors
+    /// Like [`Self::image`].
+    fn write_image(image: Self::Image, out: &mut dyn Write) -> Result<(), BoxError>;
+
+    /// Writes bytes that are equal on replicas with equal data, for their comparison. Default: [`Self::write_image`],
+    /// which suits sorted rows but not a copy of the files.
+    ///
+    /// # Errors
+    /// Like [`Self::image`].
+    fn write_content(image: Self::Image, out: &mut dyn Write) -> Result<(), BoxError> {
+        Self::write_image(image, out)
+    }
+
+    /// Fills a state that was opened in a new directory with an image of `version`, which is not above its own. It may
+    /// use many transactions: the directory counts only once it is complete. `input` is buffered.
+    ///
+    /// # Errors
+    /// The new directory is deleted, and the node tries again later.
+    fn read_image(&mut self, version: u32, input: &mut dyn Read) -> Result<(), BoxError>;
+}
+
+/// Command or state as an earlier version has encoded it.
+#[derive(Clone, Copy, Debug)]
+pub struct Encoded<'a> {
+    pub(crate) version: u32,
+    pub(crate) bytes: &'a [u8],
+}
+
+impl Encoded<'_> {
+    /// Version that has encoded it.
+    #[must_use]
+    pub const fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Decodes it as the type that it had in that version.
+    ///
+    /// # Errors
+    /// The bytes are no `T`, or more than one.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, BoxError> {
+        decode(self.bytes)
+    }
+}
+
+/// Decodes all of `bytes`: further ones would be fields of another version.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BoxError> {
+    match postcard::take_from_bytes(bytes).map_err(|error| error.to_string())? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(format!("{} bytes follow the last field", rest.len()).into()),
+    }
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, BoxError> {
+    Ok(postcard::to_allocvec(value).map_err(|error| error.to_string())?)
+}
+
+/// Decodes a command of `version`.
+pub(crate) fn decode_command<M: Messages>(version: u32, bytes: &[u8]) -> Result<M::Command, BoxError> {
+    match version.cmp(&M::VERSION) {
+        std::cmp::Ordering::Less => M::upgrade_command(Encoded { version, bytes }),
+        std::cmp::Ordering::Equal => decode(bytes),
+        std::cmp::Ordering::Greater => {
+            Err(format!("it has version {version}, and this program has {}", M::VERSION).into())
+        }
+    }
+}

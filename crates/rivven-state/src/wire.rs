@@ -1,0 +1,164 @@
+//! Methods that handles and other nodes call. `docs/formats/state.md` describes them.
+
+use bytes::Bytes;
+use rivven_cluster::{
+    Consistency, NodeId,
+    transport::{Transfer, identity::Roles, methods},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::error::StateError;
+
+/// Maximum size in bytes of a command, of the commands of one batch, and of a query.
+pub(crate) const MAX_REQUEST_BYTES: usize = 1 << 20;
+
+/// Maximum size in bytes of a reply, and of the answers to one batch.
+pub(crate) const MAX_REPLY_BYTES: usize = 4 << 20;
+
+/// Maximum number of commands in one batch.
+pub(crate) const MAX_BATCH: usize = 1_024;
+
+/// Maximum length of a name in bytes.
+const MAX_NAME_BYTES: usize = 64;
+
+const REQUEST: usize = MAX_REQUEST_BYTES + (16 << 10);
+const REPLY: usize = MAX_REPLY_BYTES + (2 << 20);
+
+methods! {
+    /// Applies a batch of commands once.
+    pub(crate) Propose = 0x0700, "state.propose", Client, REQUEST => REPLY,
+        Request<Batch> => Result<Proposed, StateError>, Roles::ANY;
+    /// Answers a query.
+    pub(crate) Query = 0x0701, "state.query", Client, REQUEST => REPLY,
+        Request<(Freshness, Bytes)> => Result<Bytes, StateError>, Roles::ANY;
+    /// Id of the node that answers.
+    pub(crate) Locate = 0x0702, "state.locate", Client, 16 => 16, () => NodeId, Roles::ANY;
+    /// Report about a state; `None` if the node does not run it. The flag asks the node to check its leader.
+    pub(crate) AskReport = 0x0703, "state.report", Control, 128 => 1 << 10, (String, bool) => Option<Report>;
+    /// Asks the leader of a generation whether the caller may begin with an empty log. Returns its term if so.
+    pub(crate) MayJoin = 0x0704, "state.may-join", Control, 128 => 16, (String, u64) => Option<u64>;
+    /// Has the node begin a transfer of [`Image`] to the caller.
+    pub(crate) SendImage = 0x0705, "state.send-image", Client, 256 => 4 << 10, ImageRequest => Result<(), String>;
+}
+
+/// Transfer of an image. Its header is the request.
+pub(crate) struct Image;
+
+impl Transfer for Image {
+    const ID: u16 = 0x0700;
+    const NAME: &'static str = "state.image";
+    const MAX_HEADER: usize = 256;
+    const MAX_RECEIPT: usize = 16;
+    type Header = ImageRequest;
+    type Receipt = ();
+}
+
+/// Commands that a query must see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Freshness {
+    /// All that were acknowledged before the query began. Costs a round trip to a quorum.
+    Linearizable,
+    /// Those that the asked replica has applied, which may be fewer than an earlier query saw. Needs no quorum.
+    Local,
+    /// All up to the index of this [`Receipt`](crate::Receipt), so that you read your own writes. Needs no quorum.
+    AtLeast(u64),
+}
+
+impl From<Consistency> for Freshness {
+    fn from(consistency: Consistency) -> Self {
+        if consistency == Consistency::Stale {
+            Self::Local
+        } else {
+            Self::Linearizable
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Request<T> {
+    pub(crate) name: String,
+    /// Whether a node whose replica does not serve has passed it on.
+    pub(crate) is_relayed: bool,
+    pub(crate) body: T,
+}
+
+/// Commands of one handle.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Batch {
+    /// Random id of the handle.
+    pub(crate) proposer: [u8; 16],
+    /// Rises with each batch of the handle.
+    pub(crate) number: u64,
+    /// Index that was used before the first attempt.
+    pub(crate) since: u64,
+    pub(crate) version: u32,
+    pub(crate) commands: Vec<Bytes>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Proposed {
+    /// Index of the first command, and the answer to each.
+    Applied(u64, Vec<Result<Bytes, StateError>>),
+    /// Not applied, since the group may have forgotten an earlier attempt. Has the last index.
+    Expired(u64),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ImageRequest {
+    pub(crate) name: String,
+    pub(crate) generation: u64,
+    /// Lowest index of the image.
+    pub(crate) at_least: u64,
+}
+
+/// Condition of the log of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum LogState {
+    #[default]
+    Opening,
+    /// The node has no usable log, so it must leave the group before it can take part again.
+    Missing,
+    Running,
+}
+
+/// Replica of one node, as other nodes need to know it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// Version of the program.
+    pub(crate) version: u32,
+    pub(crate) generation: u64,
+    pub(crate) log: LogState,
+    /// Term and index of the last entry.
+    pub(crate) log_end: Option<(u64, u64)>,
+    /// Leader that has proven its quorum to the node.
+    pub(crate) leader: Option<NodeId>,
+    /// Index of the last applied command, while the replica applies commands.
+    pub(crate) index: Option<u64>,
+    /// Whether it does so without delay.
+    pub(crate) is_serving: bool,
+    pub(crate) is_stopped: bool,
+    /// Results of the last comparisons.
+    pub(crate) digests: Vec<Digest>,
+}
+
+/// Hashes of a replica at one comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Digest {
+    /// Log index of the comparison.
+    pub(crate) id: u64,
+    pub(crate) state: u64,
+    /// Of the answers since the comparison before, if the replica has given them all.
+    pub(crate) answers: Option<u64>,
+}
+
+/// Checks the name of a state, which also names its directory.
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_plain) && !name.starts_with('-') {
+        return Ok(());
+    }
+    Err(format!(
+        "a name has 1 to {MAX_NAME_BYTES} of the characters a-z, 0-9, `_` and `-`, and does not begin with `-`"
+    ))
+}

@@ -1,0 +1,258 @@
+//! States on real sockets, threads and files. `tests/tests/own_state` has the faults, in simulated time.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "helpers of tests fail by panicking"
+)]
+
+#[expect(dead_code, reason = "its `main`")]
+#[path = "../../examples/ledger.rs"]
+mod ledger;
+
+use std::{
+    path::Path,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::future::{join_all, try_join_all};
+use http_body_util::BodyExt as _;
+use rivven_admin::HealthService;
+use rivven_cluster::{
+    Client, ClientConfig, Cluster, ClusterConfig, Outcome,
+    identity::{self, KeyGrant, KeyGrants, Label, SanTemplate},
+    offline,
+};
+use rivven_state::{Messages, Replicated, StateError, prelude::*};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use self::ledger::{Ledger, Transfer};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Applies a command only while the test does not hold this lock.
+static GATE: Mutex<()> = Mutex::new(());
+
+#[derive(Default, Serialize, Deserialize)]
+struct Gated(u64);
+
+impl State for Gated {
+    type Command = ();
+    type Answer = u64;
+    type Query = ();
+    type Reply = u64;
+
+    fn apply(&mut self, (): ()) -> u64 {
+        drop(GATE.lock());
+        self.0 += 1;
+        self.0
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+}
+
+async fn start(config: ClusterConfig) -> Cluster {
+    let builder = Cluster::builder(config).state("gated", Gated::default());
+    builder.disk_state("ledger", Ledger::open).start().await.unwrap()
+}
+
+async fn cluster(dir: &Path, count: u64) -> Vec<Cluster> {
+    let nodes = join_all(
+        ClusterConfig::dev_cluster(dir, count)
+            .unwrap()
+            .into_iter()
+            .map(start),
+    )
+    .await;
+    try_join_all(nodes.iter().map(|node| node.wait_ready(LIMIT)))
+        .await
+        .unwrap();
+    nodes
+}
+
+fn ledger(access: &impl rivven_state::StateAccess) -> Replicated<Ledger> {
+    access.state("ledger").unwrap().with_timeout(LIMIT)
+}
+
+fn salary(memo_bytes: usize) -> Transfer {
+    Transfer {
+        from: "mint".into(),
+        to: "ann".into(),
+        cents: 1,
+        memo: "x".repeat(memo_bytes),
+    }
+}
+
+fn code<T>(result: Result<T, StateError>) -> String {
+    let error = result.err().unwrap();
+    assert_eq!(error.outcome(), Outcome::NotDone, "{error}");
+    error.code().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = cluster(dir.path(), 3).await;
+    let first = ledger(&nodes[0]);
+    try_join_all((0..60).map(|_| first.propose(salary(60_000))))
+        .await
+        .unwrap();
+    nodes.pop().unwrap().shutdown().await;
+    let config = ClusterConfig::dev_cluster(dir.path(), 3).unwrap().remove(2);
+    std::fs::remove_dir_all(config.data_dir.as_ref().unwrap().join("states")).unwrap();
+    nodes.push(start(config.clone()).await);
+    nodes[2].wait_ready(LIMIT).await.unwrap();
+    assert_eq!(ledger(&nodes[2]).query(Local, "ann".into()).await, Ok(60));
+
+    let (mut backup, mut bytes) = (nodes[2].backup(LIMIT).await.unwrap(), Vec::new());
+    while let Some(chunk) = backup.next().await.unwrap() {
+        bytes.extend(chunk);
+    }
+    join_all(nodes.iter().map(Cluster::shutdown)).await;
+    assert_eq!(code(first.propose(salary(0)).await), "not-running");
+    let file = dir.path().join("backup");
+    std::fs::write(&file, bytes).unwrap();
+    assert!(rivven_cluster::raft::verify_backup(&file).unwrap().states["ledger"] > 60 * 60_000);
+    let config = ClusterConfig::dev_cluster(dir.path().join("new"), 1)
+        .unwrap()
+        .remove(0);
+    offline::restore(config.clone(), &file).await.unwrap();
+    let restored = start(config).await;
+    assert!(ledger(&restored).propose(salary(0)).await.unwrap().index > 60);
+    assert_eq!(ledger(&restored).query(Linearizable, "ann".into()).await, Ok(61));
+    restored.shutdown().await;
+}
+
+/// One thread runs all three nodes, so a method on the runtime would stop them all.
+#[tokio::test]
+async fn an_apply_that_hangs_stops_only_its_state_and_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let nodes = cluster(dir.path(), 3).await;
+    let (held, release) = (
+        Arc::new(std::sync::Barrier::new(2)),
+        Arc::new(std::sync::Barrier::new(2)),
+    );
+    let barriers = (Arc::clone(&held), Arc::clone(&release));
+    std::thread::spawn(move || {
+        let _gate = GATE.lock();
+        barriers.0.wait();
+        barriers.1.wait();
+    });
+    held.wait();
+    let gated = nodes[1].state::<Gated>("gated").unwrap().with_timeout(LIMIT);
+    let observe = async {
+        while !nodes[0]
+            .status()
+            .problems
+            .iter()
+            .any(|problem| problem.message.contains("the program's `apply`"))
+        {
+            nodes[0]
+                .kv()
+                .with_timeout(LIMIT)
+                .put("the rest", "works")
+                .await
+                .unwrap();
+            ledger(&nodes[0]).propose(salary(0)).await.unwrap();
+            sleep(Duration::from_millis(200)).await;
+        }
+        let request = hyper::Request::get("/metrics")
+            .header("host", "localhost")
+            .body(())
+            .unwrap();
+        let metrics = HealthService::new(nodes[0].clone())
+            .handle(&request)
+            .collect()
+            .await
+            .unwrap()
+            .to_bytes();
+        release.wait();
+        String::from_utf8(metrics.into()).unwrap()
+    };
+    let (receipt, metrics) = tokio::join!(gated.propose(()), timeout(LIMIT, observe));
+    assert_eq!(receipt.unwrap().answer, 1);
+    let metrics = metrics.unwrap();
+    for line in [
+        "serving{state=\"gated\"} 0",
+        "serving{state=\"ledger\"} 1",
+        "waiting_commands{state=\"gated\"} 1",
+    ] {
+        assert!(
+            metrics.contains(&format!("rivven_own_state_{line}\n")),
+            "{metrics}"
+        );
+    }
+    join_all(nodes.iter().map(Cluster::shutdown)).await;
+}
+
+/// Types of another program.
+struct Other;
+
+impl Messages for Other {
+    type Command = u8;
+    type Answer = ();
+    type Query = (String, u8);
+    type Reply = ();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_names_types_sizes_and_rights_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    for names in [["../bank", "a"], ["Bank", "a"], ["", "a"], ["a", "a"]] {
+        let builder = Cluster::builder(config.clone())
+            .state(names[0], Gated(0))
+            .state(names[1], Gated(0));
+        assert_eq!(builder.start().await.unwrap_err().code(), "state-invalid");
+    }
+    let node = cluster(dir.path(), 1).await.remove(0);
+    assert_eq!(code(node.state::<Ledger>("other")), "state-unknown");
+    assert_eq!(
+        code(ledger(&node).propose(salary(1 << 20)).await),
+        "state-message-too-large"
+    );
+    let other = node.state::<Other>("ledger").unwrap();
+    assert_eq!(code(other.propose(7).await), "state-encoding");
+    assert_eq!(code(other.query(Local, ("ann".into(), 7)).await), "query-failed");
+
+    let grant = KeyGrant {
+        prefix: "rivven/states/ledger/".into(),
+        may_write: false,
+    };
+    let (certs, guest) = (dir.path().join("certs"), Label::new("guest").unwrap());
+    identity::issue_client(
+        &certs,
+        guest,
+        &SanTemplate::default(),
+        KeyGrants::new(vec![grant]).unwrap(),
+    )
+    .unwrap();
+    let mut config = ClientConfig::dev(dir.path()).unwrap();
+    let client = Client::connect(config.clone()).await.unwrap();
+    let receipt = ledger(&client).propose(salary(0)).await.unwrap();
+    assert_eq!(
+        code(client.state::<Ledger>("other").unwrap().propose(salary(0)).await),
+        "state-unknown"
+    );
+    config.tls_dir = certs.join("client-guest");
+    let guest = Client::connect(config).await.unwrap();
+    assert_eq!(
+        ledger(&guest).query(AtLeast(receipt.index), "ann".into()).await,
+        Ok(1)
+    );
+    assert_eq!(code(ledger(&guest).propose(salary(0)).await), "state-not-granted");
+    assert_eq!(
+        code(guest.state::<Gated>("gated").unwrap().query(Local, ()).await),
+        "state-not-granted"
+    );
+    node.shutdown().await;
+}
+
+#[test]
+fn the_encoding_of_the_ledger_is_pinned() {
+    rivven_state::pin_messages::<Ledger>("tests/states/ledger-encoding").unwrap();
+}

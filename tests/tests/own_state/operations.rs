@@ -1,0 +1,161 @@
+//! Changes of the members, drains, backups and recoveries include the state.
+
+use std::collections::BTreeSet;
+
+use rivven_cluster::{Cluster, MemberChange, MemberOptions, NodeId, offline};
+use rivven_sim::{Fault, Faults, Image, Volume};
+use rivven_state::prelude::*;
+use tokio::time::sleep;
+
+use crate::{
+    rig::{Program, Rig, secs, seeds},
+    states::{Command, Query},
+};
+
+async fn await_voters(rig: &Rig, asked: NodeId) -> BTreeSet<NodeId> {
+    let voters = || BTreeSet::from_iter(rig.node(asked).status().voters);
+    rig.verdict(|_| rig.status(asked).voters == voters()).await;
+    voters()
+}
+
+#[test]
+fn the_state_follows_joins_replacements_and_removals() {
+    rivven_sim::run(seeds(1), |world| async move {
+        let rig = Rig::start(&world, 3, Program::of(&world)).await;
+        rig.add(1, 7).await;
+        rig.host(2).kill().await;
+        rig.host(2).replace(Volume::DataDir, &Image::default()).await;
+        rig.host(2).boot().await;
+        sleep(secs(5)).await;
+        rig.node(1)
+            .change_membership(MemberChange::Replace { node: 2 }, MemberOptions::default())
+            .await
+            .unwrap();
+        rig.assert_all_have(7).await;
+        world
+            .faults(Faults::only([Fault::Join]).at_least(1))
+            .during(secs(8))
+            .await;
+        rig.assert_all_have(7).await;
+        let options = MemberOptions {
+            force: Some("two voters are enough".into()),
+            ..MemberOptions::default()
+        };
+        for node in 1..=3 {
+            rig.node(4)
+                .change_membership(MemberChange::Remove { node }, options.clone())
+                .await
+                .unwrap();
+            rig.host(node).kill().await;
+        }
+        assert!(await_voters(&rig, 4).await.iter().all(|voter| *voter > 3));
+        assert_eq!(rig.add(4, 1).await, 8);
+    });
+}
+
+#[test]
+fn a_drain_and_a_shutdown_move_the_leader() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::First).await;
+        let [leader, other, _] = rig.roles();
+        assert!(
+            rig.node(other)
+                .drain(leader, secs(20))
+                .await
+                .unwrap()
+                .blockers
+                .is_empty()
+        );
+        let [next, ..] = rig.roles();
+        assert_ne!(next, leader);
+        rig.host(next).stop().await;
+        assert!(rig.status(leader).leader.is_some_and(|now| now != next));
+    });
+}
+
+#[test]
+fn a_restore_has_the_state_of_its_backup_and_higher_indexes() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let rig = Rig::start(&world, 3, Program::of(&world)).await;
+        rig.add(1, 7).await;
+        let (mut backup, mut bytes) = (rig.node(2).backup(secs(10)).await.unwrap(), Vec::new());
+        while let Some(chunk) = backup.next().await.unwrap() {
+            bytes.extend(chunk);
+        }
+        let lost = rig.handle(1).propose(Command::Add(100)).await.unwrap();
+        for host in world.hosts::<Cluster>() {
+            host.kill().await;
+            host.replace(Volume::DataDir, &Image::default()).await;
+        }
+        world.new_authority().await;
+        let mut config = rig.host(3).config();
+        let restore = |dir: std::path::PathBuf| async move {
+            let file = dir.with_extension("backup");
+            std::fs::write(&file, bytes).unwrap();
+            config.data_dir = Some(dir);
+            offline::restore(config, &file).await
+        };
+        rig.host(3).offline(Volume::DataDir, restore).await.unwrap();
+        world.settle().await;
+        rig.assert_all_have(7).await;
+        assert!(rig.handle(1).propose(Command::Add(1)).await.unwrap().index > lost.index);
+    });
+}
+
+#[test]
+fn a_recovery_continues_the_state_of_the_survivor() {
+    rivven_sim::run(seeds(1), |world| async move {
+        let rig = Rig::start(&world, 3, Program::of(&world)).await;
+        let [leader, survivor, other] = rig.roles();
+        rig.add(survivor, 7).await;
+        rig.host(survivor).kill().await;
+        let lost = rig.handle(leader).propose(Command::Add(100)).await.unwrap();
+        rig.host(leader).kill().await;
+        rig.host(other).kill().await;
+        rig.host(survivor)
+            .offline(Volume::DataDir, |dir| async move { offline::recover(&dir).await })
+            .await
+            .unwrap();
+        world.end_history();
+        rig.host(survivor).boot().await;
+        let receipt = rig
+            .handle(survivor)
+            .with_timeout(secs(20))
+            .propose(Command::Add(1))
+            .await
+            .unwrap();
+        assert!(receipt.answer == 8 && receipt.index > lost.index, "{receipt:?}");
+        // The abandoned nodes have a quorum of the old group, and must not use it.
+        rig.host(leader).boot().await;
+        rig.host(other).boot().await;
+        sleep(secs(10)).await;
+        rig.handle(leader).propose(Command::Add(1)).await.unwrap_err();
+        rig.handle(other)
+            .query(Linearizable, Query::Total)
+            .await
+            .unwrap_err();
+        for node in [leader, other] {
+            rig.host(node).kill().await;
+            rig.host(node).replace(Volume::DataDir, &Image::default()).await;
+        }
+        world.settle().await;
+        rig.assert_all_have(8).await;
+    });
+}
+
+#[test]
+fn an_idle_state_sends_next_to_nothing() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::Without).await;
+        let mut sent = Vec::new();
+        for program in [Program::Without, Program::Many] {
+            rig.roll(program).await;
+            sleep(secs(15)).await;
+            let before = world.network().stats().sent;
+            sleep(secs(15)).await;
+            sent.push(world.network().stats().sent - before);
+        }
+        // Per state and second, of all nodes together.
+        assert!(sent[1] < sent[0] + 10 * 15 * 3, "{sent:?}");
+    });
+}
