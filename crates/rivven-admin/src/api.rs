@@ -13,6 +13,7 @@ mod locks;
 mod membership;
 mod quotas;
 mod snapshot;
+mod states;
 mod tokens;
 mod transactions;
 
@@ -25,7 +26,7 @@ pub use self::{
     authorities::*, backup::*, certificates::*, drain::*, features::*, health::*, keys::*, membership::*,
     quotas::*, snapshot::*, tokens::*,
 };
-pub use self::{locks::*, transactions::*};
+pub use self::{locks::*, states::*, transactions::*};
 
 /// Header with the log index that the answering node had applied when it answered.
 pub const APPLIED_INDEX_HEADER: &str = "x-rivven-applied-index";

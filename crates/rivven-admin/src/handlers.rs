@@ -19,6 +19,7 @@ mod paging;
 pub(crate) mod partitions;
 pub(crate) mod quotas;
 pub(crate) mod snapshot;
+pub(crate) mod states;
 pub(crate) mod tokens;
 pub(crate) mod txn;
 pub(crate) mod watch;

@@ -19,7 +19,9 @@ const WAIT: &str = "wait until /readyz passes and repeat, or ask another node";
 const SEE_STATUS: &str = "look at /v1/status and repeat";
 
 /// Refusals of a write that depend on the current state, in contrast to invalid requests.
-const CONFLICTS: [&str; 11] = [
+const CONFLICTS: [&str; 13] = [
+    "command-not-failed",
+    "state-in-use",
     "session-quota",
     "lease-quota",
     "key-quota",
@@ -113,7 +115,9 @@ impl From<WriteError> for ApiError {
             WriteError::Refused(refusal) if OF_HISTORY.contains(&refusal.code.as_str()) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
-            WriteError::Refused(refusal) if refusal.code == "lease-not-found" => StatusCode::NOT_FOUND,
+            WriteError::Refused(refusal) if matches!(&*refusal.code, "lease-not-found" | "state-unknown") => {
+                StatusCode::NOT_FOUND
+            }
             WriteError::Refused(refusal) if refusal.code == "lease-not-owned" => StatusCode::FORBIDDEN,
             WriteError::Refused(refusal) if CONFLICTS.contains(&refusal.code.as_str()) => {
                 StatusCode::CONFLICT

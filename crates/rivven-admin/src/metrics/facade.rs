@@ -8,6 +8,7 @@ use metrics::{
 };
 use rivven_cluster::WeakCluster;
 use rivven_types::MetricKind;
+use std::borrow::Cow;
 
 use super::{
     names::{self, METRICS, NODE_PROBLEM, NODE_READY},
@@ -34,7 +35,7 @@ pub async fn report_metrics(node: WeakCluster) {
 }
 
 /// Reports once. `problems` has the codes of the previous report. Returns `false` if the node is gone.
-fn report(node: &WeakCluster, problems: &mut BTreeSet<&'static str>) -> bool {
+fn report(node: &WeakCluster, problems: &mut BTreeSet<Cow<'static, str>>) -> bool {
     let Some(cluster) = node.upgrade() else {
         return false;
     };
@@ -43,11 +44,11 @@ fn report(node: &WeakCluster, problems: &mut BTreeSet<&'static str>) -> bool {
         let Some(metric) = METRICS.iter().find(|metric| metric.name == name) else {
             continue;
         };
-        if let (NODE_PROBLEM, Some((_, code))) = (name, label) {
+        if let (NODE_PROBLEM, Some((_, code))) = (name, &label) {
             solved.remove(code);
-            problems.insert(code);
+            problems.insert(code.clone());
         }
-        let labels = Vec::from_iter(label.map(|(key, value)| Label::from_static_parts(key, value)));
+        let labels = Vec::from_iter(label.map(|(key, value)| Label::new(key, value)));
         if metric.kind == MetricKind::Counter {
             describe_counter!(name, metric.help);
             counter!(name, labels).absolute(value);

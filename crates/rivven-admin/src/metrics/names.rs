@@ -49,6 +49,12 @@ define_metrics! {
         "Sessions, leases, keys and bytes of the replicated state.";
     STATE_LIMIT = "rivven_state_limit", Gauge, &["resource"],
         "Use of the replicated state from which on clients can add nothing.";
+    OWN_STATE_SERVING = "rivven_own_state_serving", Gauge, &["state"],
+        "1 if this node's replica of a state of `rivven-state` is complete and current.";
+    OWN_STATE_INDEX = "rivven_own_state_index", Gauge, &["state"],
+        "Index of the last command that the replica has applied.";
+    OWN_STATE_WAITING = "rivven_own_state_waiting_commands", Gauge, &["state"],
+        "Committed commands that wait for the program's `apply`.";
     AUDIT_LOST = "rivven_audit_lost_total", Counter, &[],
         "Entries of the audit log that could not be written.";
     AUDIT_OMITTED = "rivven_audit_omitted_total", Counter, &[],

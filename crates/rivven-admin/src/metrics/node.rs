@@ -2,15 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use rivven_cluster::{Cluster, Measurements, Role, raft::DiskUsage};
+use rivven_cluster::{
+    Cluster, Measurements, Role,
+    monitoring::{StateCondition, StateStatus},
+    raft::DiskUsage,
+};
 
 use super::{
     names::{
         AUDIT_LOST, AUDIT_OMITTED, BACKUP_LAST_SUCCESS, BUILD_INFO, CERTIFICATE_EXPIRY, DISK_FREE, DISK_SIZE,
-        LOG_SIZE, MEMBERS_ALIVE, NODE_PROBLEM, NODE_PROBLEMS, NODE_READY, PARTITIONS, PARTITIONS_LEADERLESS,
-        PARTITIONS_UNDER_REPLICATED, QUORUM_FAILURES_TOLERATED, QUORUM_VOTERS, QUORUM_VOTERS_LIVE,
-        RAFT_APPLIED_INDEX, RAFT_COMMIT_INDEX, RAFT_IS_LEADER, RAFT_NO_QUORUM, RAFT_REPLICAS_DIFFER,
-        RAFT_TERM, SNAPSHOTS_SIZE, STATE_LIMIT, STATE_USED,
+        LOG_SIZE, MEMBERS_ALIVE, NODE_PROBLEM, NODE_PROBLEMS, NODE_READY, OWN_STATE_INDEX, OWN_STATE_SERVING,
+        OWN_STATE_WAITING, PARTITIONS, PARTITIONS_LEADERLESS, PARTITIONS_UNDER_REPLICATED,
+        QUORUM_FAILURES_TOLERATED, QUORUM_VOTERS, QUORUM_VOTERS_LIVE, RAFT_APPLIED_INDEX, RAFT_COMMIT_INDEX,
+        RAFT_IS_LEADER, RAFT_NO_QUORUM, RAFT_REPLICAS_DIFFER, RAFT_TERM, SNAPSHOTS_SIZE, STATE_LIMIT,
+        STATE_USED,
     },
     text::{Sample, samples_text},
 };
@@ -55,7 +60,7 @@ fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
         (AUDIT_LOST, cluster.audit().lost()),
         (AUDIT_OMITTED, cluster.audit().omitted()),
     ];
-    let version = Some(("version", rivven_types::VERSION));
+    let version = Some(("version", rivven_types::VERSION.into()));
     let mut samples = vec![(BUILD_INFO, version, 1)];
     samples.extend(plain.map(|(name, value)| (name, None, value)));
     samples.extend(status.backup.as_ref().map(|backup| {
@@ -67,10 +72,27 @@ fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
         (STATE_LIMIT, measured.state.limit),
     ] {
         let named = resources.named().into_iter();
-        samples.extend(named.map(|(name, value)| (metric, Some(("resource", name)), value)));
+        samples.extend(named.map(|(name, value)| (metric, Some(("resource", name.into())), value)));
     }
-    samples.extend(codes.iter().map(|code| (NODE_PROBLEM, Some(("code", *code)), 1)));
+    samples.extend(
+        codes
+            .iter()
+            .map(|code| (NODE_PROBLEM, Some(("code", (*code).into())), 1)),
+    );
+    samples.extend(status.states.iter().flat_map(own_state));
     samples
+}
+
+fn own_state(state: &StateStatus) -> [Sample; 3] {
+    [
+        (
+            OWN_STATE_SERVING,
+            u64::from(state.condition == StateCondition::Serving),
+        ),
+        (OWN_STATE_INDEX, state.index),
+        (OWN_STATE_WAITING, state.waiting),
+    ]
+    .map(|(name, value)| (name, Some(("state", state.name.clone().into())), value))
 }
 
 fn disk(usage: DiskUsage) -> [Sample; 4] {

@@ -1,11 +1,11 @@
 //! Prometheus text format.
 
-use std::fmt::Write as _;
+use std::{borrow::Cow, fmt::Write as _};
 
 use super::names::METRICS;
 
 /// Name, label with its value, and value.
-pub(super) type Sample = (&'static str, Option<(&'static str, &'static str)>, u64);
+pub(super) type Sample = (&'static str, Option<(&'static str, Cow<'static, str>)>, u64);
 
 /// Writes the lines before the samples of a metric.
 pub(super) fn header(name: &str, help: Option<&str>, kind: &str, text: &mut String) {
@@ -30,7 +30,9 @@ pub(super) fn samples_text(samples: &[Sample]) -> String {
             header(metric.name, Some(metric.help), metric.kind.as_str(), &mut text);
         }
         for (name, label, value) in own {
-            let labels = label.map_or_else(String::new, |(key, value)| format!("{{{key}=\"{value}\"}}"));
+            let labels = label
+                .as_ref()
+                .map_or_else(String::new, |(key, value)| format!("{{{key}=\"{value}\"}}"));
             // Writing to a String cannot fail.
             let _ = writeln!(text, "{name}{labels} {value}");
         }

@@ -14,7 +14,7 @@ use crate::{
         Raw, authorities, certificates, cluster, drain, keys, map_view, members, nodes, page, partitions,
         quotas, snapshot, tokens, view, watch,
     },
-    handlers::{assignment_watch, leases, locks, long_poll, openapi, txn},
+    handlers::{assignment_watch, leases, locks, long_poll, openapi, states, txn},
     health::{self, PROMETHEUS},
 };
 
@@ -220,6 +220,12 @@ endpoints! {
     RING: GET "/v1/ring", View, () => RingBody, nodes::ring;
     /// Draw the hash ring.
     RING_SVG: GET "/v1/ring.svg", View, () => Raw as SVG, nodes::ring_svg;
+
+    // States of the program.
+    /// Make all replicas of a state leave out the command at which they have stopped.
+    SKIP_COMMAND: POST "/v1/states/{*name}", Administer, () => ChangedStateBody, states::skip, "state.skip";
+    /// Forget a state that no node runs any more.
+    DELETE_STATE: DELETE "/v1/states/{*name}", Administer, () => ChangedStateBody, states::delete, "state.delete";
 
     // Keys.
     /// List a page of the keys with a prefix, and their values.

@@ -114,6 +114,7 @@ fn every_endpoint_is_served_by_its_own_row_with_its_permission() {
         assert_eq!(ROUTES.iter().filter(is_match).count(), 1, "{method} {path}");
         let query = match (method, path.as_str()) {
             ("POST", "/v1/features/7") => "level=3",
+            ("POST", "/v1/states/7") => "skip=3",
             ("PUT", "/v1/nodes/7/weight") => "percent=50",
             ("POST", "/v1/unclean-elections") => "topic=a&partition=0&node=1&reason=fire",
             ("GET", "/v1/positions") => "topic=a&partition=0",

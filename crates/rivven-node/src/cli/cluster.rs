@@ -1,4 +1,4 @@
-//! Commands about the cluster as a whole: its members, leader, settings, feature levels, quotas and gossip keys.
+//! Commands about the cluster as a whole: its members, leader, settings, feature levels, quotas, states and gossip keys.
 
 pub(crate) mod feature;
 pub(crate) mod gossip_keys;
@@ -6,3 +6,4 @@ pub(crate) mod leader;
 pub(crate) mod member;
 pub(crate) mod quota;
 pub(crate) mod settings;
+pub(crate) mod state;

@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Data", &["topic", "rebalance", "ring", "kv", "lock", "election"]),
     (
         "Back up and repair",
-        &["snapshot", "recover", "check", "store", "idle"],
+        &["snapshot", "recover", "check", "store", "state", "idle"],
     ),
     ("Use this program", &["context", "completions", "help"]),
 ];
@@ -95,6 +95,8 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     ("settings set", &["settings set moves-in-flight 32"]),
     ("settings unset", &["settings unset moves-in-flight"]),
     ("node weight", &["node weight 3 50", "node weight 3"]),
+    ("state skip", &["state skip bank 4711"]),
+    ("state delete", &["state delete bank"]),
     ("feature list", &["feature list"]),
     ("feature finalize", &["feature finalize rivven 2"]),
     ("gossip-keys rotate", &["gossip-keys rotate"]),

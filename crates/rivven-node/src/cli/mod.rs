@@ -37,6 +37,7 @@ use self::{
         member::{self, MemberCommand},
         quota::{self, QuotaCommand},
         settings::{self, SettingsCommand},
+        state::{self, StateCommand},
     },
     context::ContextCommand,
     failure::Failure,
@@ -144,6 +145,9 @@ enum Command {
     /// List and finalise feature levels, which define what the cluster may write to its log.
     #[command(subcommand)]
     Feature(FeatureCommand),
+    /// Skip a failed command of a state of rivven-state, or delete the state. `status` lists the states.
+    #[command(subcommand)]
+    State(StateCommand),
     /// Save, verify and restore backups.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
@@ -242,6 +246,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Leader(command) => leader::run(&command, out),
         Command::Settings(command) => settings::run(command, out),
         Command::Quota(command) => quota::run(command, out),
+        Command::State(command) => state::run(command, out),
         Command::Feature(command) => feature::run(command, out),
         Command::Snapshot(command) => snapshot::run(command, out),
         Command::Recover(args) => recover::run(args, out),

@@ -293,6 +293,8 @@ struct BackupBody<'a> {
     members: Vec<MemberBody<'a>>,
     levels: &'a BTreeMap<String, u32>,
     sessions: usize,
+    /// Size in bytes of each state of `rivven-state`.
+    states: &'a BTreeMap<String, u64>,
     signature: Option<SignatureBody<'a>>,
 }
 
@@ -332,6 +334,7 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
         members: member_bodies(&report.members),
         levels: &report.levels,
         sessions: report.sessions,
+        states: &report.states,
         signature: report.signature.as_ref().map(|signature| SignatureBody {
             signer: &signature.signer,
             at_s: signature.at_s,
@@ -366,6 +369,9 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
     }
     for (feature, level) in &report.levels {
         out.line(format_args!("level     {feature} {level}"));
+    }
+    for (name, bytes) in &report.states {
+        out.line(format_args!("state     {name}, {bytes} bytes"));
     }
     out.line(format_args!("sessions  {}", report.sessions));
     for done in &report.refoundings {

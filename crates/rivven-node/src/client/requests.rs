@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use rivven_admin::{
-    APPLIED_INDEX_HEADER, AssignmentsBody, ChangeTopicBody, ChangedBody, ConfigureBody, CreateTopicBody,
-    CreatedTopicBody, DiagnosisBody, DrainBody, FeaturesBody, FinalizedBody, GossipKeysBody, HealthBody,
-    JoinTokenBody, MakeJoinTokenBody, MemberChangedBody, MemberPlanBody, MembersBody, MembershipBody,
-    NodesBody, PlanBody, QuotasBody, REVISION_HEADER, RebalanceBody, RefoundingsBody, ResumedBody, RingBody,
-    SettingsBody, StatusBody, TopicsBody, TransferBody, internal::endpoints,
+    APPLIED_INDEX_HEADER, AssignmentsBody, ChangeTopicBody, ChangedBody, ChangedStateBody, ConfigureBody,
+    CreateTopicBody, CreatedTopicBody, DiagnosisBody, DrainBody, FeaturesBody, FinalizedBody, GossipKeysBody,
+    HealthBody, JoinTokenBody, MakeJoinTokenBody, MemberChangedBody, MemberPlanBody, MembersBody,
+    MembershipBody, NodesBody, PlanBody, QuotasBody, REVISION_HEADER, RebalanceBody, RefoundingsBody,
+    ResumedBody, RingBody, SettingsBody, StatusBody, TopicsBody, TransferBody, internal::endpoints,
 };
 use rivven_cluster::{NodeId, monitoring::DebugInfo};
 
@@ -65,6 +65,17 @@ impl AdminClient {
     ) -> Result<FinalizedBody, ClientError> {
         let endpoint = endpoints::FINALIZE_FEATURE.at(percent_encoded(feature));
         self.call(endpoint.query(format!("level={level}"))).await
+    }
+
+    /// Makes all replicas of the state `name` leave out the command `index`, at which they have stopped.
+    pub async fn skip_command(&mut self, name: &str, index: u64) -> Result<ChangedStateBody, ClientError> {
+        let endpoint = endpoints::SKIP_COMMAND.at(percent_encoded(name));
+        self.call(endpoint.query(format!("skip={index}"))).await
+    }
+
+    /// Forgets the state `name`, which no node runs any more.
+    pub async fn delete_state(&mut self, name: &str) -> Result<ChangedStateBody, ClientError> {
+        self.call(endpoints::DELETE_STATE.at(percent_encoded(name))).await
     }
 
     /// Requests a join token for `node` that is valid for `life`. Default: the lifetime that the server chooses.

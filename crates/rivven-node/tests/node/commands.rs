@@ -251,6 +251,19 @@ async fn a_promised_write_that_is_missing_or_altered_is_counted_as_lost() {
 }
 
 #[tokio::test]
+async fn a_state_that_the_cluster_lacks_cannot_be_changed() {
+    let harness = cluster(1).await;
+    for command in ["state skip bank 7", "state delete bank"] {
+        check(
+            &harness,
+            command,
+            1,
+            &["error[state-unknown]", "no state \"bank\""],
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_feature_level_is_shown_and_finalised_from_the_command_line() {
     let harness = cluster(1).await;
     check(

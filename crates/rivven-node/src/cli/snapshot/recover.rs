@@ -60,6 +60,9 @@ pub(crate) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
     let _root_files = super::owner::become_owner(&data_dir)?;
     let plan = offline::plan_recovery(&data_dir)?;
     show(&plan, out);
+    if data_dir.join("states").exists() {
+        out.line("each state in `states` goes on with the replica and the log of this node, which must have had its data");
+    }
     if args.plan {
         out.line("nothing was changed; with --yes-data-may-be-lost it is done");
         return Ok(());

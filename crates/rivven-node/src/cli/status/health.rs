@@ -23,6 +23,9 @@ pub(super) fn text(health: &HealthBody, out: &Output) -> String {
     }
     text.push_str("\n\n");
     text.push_str(&out.fitted(nodes(health, out.is_wide())).to_string());
+    if health.nodes.iter().any(|node| !node.states.is_empty()) {
+        text = format!("{text}\n\n{}", out.fitted(states(health)));
+    }
     let backups = health
         .nodes
         .iter()
@@ -116,6 +119,34 @@ fn row(node: &NodeHealth, asked: u64, now_s: u64) -> Vec<String> {
     ]
 }
 
+/// A row for each replica of a state of `rivven-state`.
+fn states(health: &HealthBody) -> Table {
+    let replicas = health
+        .nodes
+        .iter()
+        .flat_map(|node| node.states.iter().zip(std::iter::repeat(node.node_id)));
+    let mut replicas = Vec::from_iter(replicas);
+    replicas.sort_by_key(|(state, node)| (&state.name, *node));
+    let mut table = table(["STATE", "NODE", "REPLICA", "INDEX", "WAITING", "VERSION"]);
+    for (state, node) in replicas {
+        let role = if state.leader == node { ", leader" } else { "" };
+        let version = match (state.version, state.cluster_version) {
+            (0, _) => "-".to_owned(),
+            (own, used) if used == own || used == 0 => own.to_string(),
+            (own, used) => format!("{own}, {used} in use"),
+        };
+        table.add_row([
+            state.name.clone(),
+            joined(node, ""),
+            format!("{}{role}", state.condition.as_str()),
+            state.index.to_string(),
+            state.waiting.to_string(),
+            version,
+        ]);
+    }
+    table
+}
+
 fn wide_columns(node: &NodeHealth) -> [String; 3] {
     let levels = node.feature_levels.iter();
     let levels = joined(levels.map(|(name, level)| format!("{name} {level}")), ", ");
@@ -136,6 +167,9 @@ pub(super) fn lasting(health: &HealthBody) -> HealthBody {
     for node in &mut health.nodes {
         node.round_trip_us = None;
         node.lag = None;
+        for state in &mut node.states {
+            (state.index, state.waiting) = (0, 0);
+        }
         // Renewed problems differ only in their numbers.
         for problem in &mut node.problems {
             problem.message.clear();

@@ -1,0 +1,20 @@
+//! Changes of the states of `rivven-state` by an operator. `/v1/health` lists them.
+
+use super::{Params, Prepared, answer};
+use crate::api::ChangedStateBody;
+
+pub(crate) fn skip(params: &mut Params<'_>) -> Prepared<ChangedStateBody> {
+    let (name, index) = (params.name()?, params.query.require_number("skip")?);
+    answer(async move |api| {
+        api.cluster.skip_command(&name, index).await?;
+        Ok(ChangedStateBody { name })
+    })
+}
+
+pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<ChangedStateBody> {
+    let name = params.name()?;
+    answer(async move |api| {
+        api.cluster.delete_state(&name).await?;
+        Ok(ChangedStateBody { name })
+    })
+}
