@@ -88,9 +88,9 @@ enum Command {
     /// Node of the benchmark of rivven-log.
     #[command(hide = true)]
     BenchLogNode(bench::LogNodeArgs),
-    /// Node with records, which the harness starts like `rivven-node run`.
+    /// Node with records or states, which the harness starts like `rivven-node run`.
     #[command(hide = true)]
-    Run(cluster_test::records_node::NodeArgs),
+    Run(cluster_test::embedding_node::NodeArgs),
     /// Measure one component against a reference, in the same run.
     #[command(subcommand)]
     Bench(Bench),
@@ -112,6 +112,8 @@ enum Bench {
     Group(bench::CommonArgs),
     /// Cost of members, clients, watches, locks and partitions on rivven-node processes, against etcd.
     Scale(bench::ScaleArgs),
+    /// The bank and the ledger of rivven-state, against our puts, hiqlite and a plain copy.
+    State(bench::StateArgs),
     /// The Raft log, against bare redb and plain append + fdatasync.
     Store(bench::StoreArgs),
     /// Failure detection and gossip in a simulated network, against foca in the same network.
@@ -141,7 +143,7 @@ fn main() -> ExitCode {
         Command::Providers(args) => providers::main(root, args).map(|()| true),
         Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
         Command::ClusterTest(args) => cluster_test::main(root, &args),
-        Command::Run(args) => cluster_test::records_node::main(&args).map(|()| true),
+        Command::Run(args) => cluster_test::embedding_node::main(&args).map(|()| true),
         Command::Sim(args) => sim::main(root, &args),
         Command::Fuzz(args) => fuzz::main(&args),
         Command::BenchPeer(args) => bench::peer(&args),
@@ -155,6 +157,7 @@ fn main() -> ExitCode {
         Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
         Command::Bench(Bench::Group(args)) => bench::group(root, &args),
         Command::Bench(Bench::Scale(args)) => bench::scale(root, &args),
+        Command::Bench(Bench::State(args)) => bench::state(root, &args),
         Command::Bench(Bench::Store(args)) => bench::store(root, &args),
         Command::Bench(Bench::Swim(args)) => bench::swim(root, &args),
     };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Value of a key. Every write has a value of its own; 0 stands for a key that does not exist.
+/// Value of a key, or balance of an account. Every write has a value of its own; 0 stands for a key that does not exist.
 pub(crate) type Value = u64;
 
 /// Operation on a pair of keys, with its answer.
@@ -17,6 +17,14 @@ pub(crate) enum Operation {
         expected: Value,
         value: Value,
         answer: TxnAnswer,
+    },
+    /// Transfer of `cents` to key `to`, from outside or else from the other key if that has them.
+    Pay {
+        to: usize,
+        is_minted: bool,
+        cents: Value,
+        /// `None` if unknown.
+        paid: Option<bool>,
     },
 }
 

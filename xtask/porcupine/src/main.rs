@@ -47,6 +47,19 @@ impl Model for Pair {
                     TxnAnswer::Unknown => true,
                 }
             }
+            Operation::Pay {
+                to,
+                is_minted,
+                cents,
+                paid,
+            } => {
+                let pays = is_minted || state[1 - to] >= cents;
+                if pays {
+                    next[to] += cents;
+                    next[1 - to] -= if is_minted { 0 } else { cents };
+                }
+                paid.is_none_or(|paid| paid == pays)
+            }
         };
         (legal, next)
     }
@@ -124,6 +137,30 @@ mod tests {
             put(2, true),
             get(0, 1)
         ]));
+    }
+
+    #[test]
+    fn a_transfer_needs_funds_and_is_applied_once() {
+        let pay = |to, is_minted, paid: Option<bool>| {
+            (
+                Pay {
+                    to,
+                    is_minted,
+                    cents: 5,
+                    paid,
+                },
+                paid.is_some(),
+            )
+        };
+        let funded = pay(0, true, Some(true));
+        assert!(linearizable(&[
+            funded,
+            pay(1, false, Some(true)),
+            pay(1, false, Some(false)),
+            get(1, 5)
+        ]));
+        assert!(!linearizable(&[funded, pay(1, false, Some(false))]));
+        assert!(!linearizable(&[pay(0, true, None), get(0, 10)]));
     }
 
     #[test]

@@ -81,6 +81,13 @@ impl LoadResults {
     }
 }
 
+/// Middle one of the values; NaN if there are none.
+pub(super) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.into_iter().collect();
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+}
+
 /// Keeps `at_a_time` requests in flight for `duration`, after a warm-up of a quarter of it.
 ///
 /// If the requests of the warm-up outlast that time, as on a slow machine, the load is repeated for longer.

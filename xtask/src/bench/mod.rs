@@ -12,6 +12,7 @@ mod report;
 mod ring;
 mod rpc;
 mod scale;
+mod state;
 mod store;
 mod stream_per_request;
 mod swim;
@@ -29,6 +30,7 @@ pub(crate) use peer::PeerArgs;
 pub(crate) use raft::{Args as RaftArgs, FloorArgs, NodeArgs};
 pub(crate) use report::CommonArgs;
 pub(crate) use scale::Args as ScaleArgs;
+pub(crate) use state::Args as StateArgs;
 pub(crate) use store::Args as StoreArgs;
 pub(crate) use swim::Args as SwimArgs;
 
@@ -93,6 +95,11 @@ pub(crate) fn raft(root: &Path, args: &RaftArgs) -> Result<bool> {
 /// Runs `cargo xtask bench scale`.
 pub(crate) fn scale(root: &Path, args: &ScaleArgs) -> Result<bool> {
     optimized(root, || scale::main(root, args))
+}
+
+/// Runs `cargo xtask bench state`.
+pub(crate) fn state(root: &Path, args: &StateArgs) -> Result<bool> {
+    optimized(root, || runtime()?.block_on(state::main(root, args)))
 }
 
 /// Runs `cargo xtask bench log`.

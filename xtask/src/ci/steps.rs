@@ -37,6 +37,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("peers", Plain, None, &[PEERS])),
     (Foreground, ("nemesis-3", Plain, Some("optimised"), &[&[NEMESIS_3]])),
     (Foreground, ("nemesis-5", Plain, Some("optimised"), &[&[NEMESIS_5]])),
+    (Foreground, ("nemesis-states", Plain, None, &[&[NEMESIS_STATES]])),
     (Foreground, ("under-load", Plain, Some("optimised"), &[UNDER_LOAD])),
     (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
@@ -77,6 +78,7 @@ const LINTS: &[Row] = &[
     ("cluster-alone", "clippy -p rivven-cluster -- --deny warnings"),
     ("swim-no-tls", "check -p rivven-swim"),
     ("porcupine-format", "fmt --manifest-path xtask/porcupine/Cargo.toml --check"),
+    ("hiqlite-format", "fmt --manifest-path xtask/hiqlite/Cargo.toml --check"),
     ("porcupine-test", "test --manifest-path xtask/porcupine/Cargo.toml --target-dir target/porcupine"),
     ("porcupine-clippy", "clippy --manifest-path xtask/porcupine/Cargo.toml -- --deny warnings"),
 ];
@@ -99,13 +101,16 @@ const COMPONENT_TESTS: &[Row] = &[
 const CLUSTER_TESTS: &[Row] = &[
     ("test-problems", "test --workspace --test problems"),
     ("test-cluster", "test --workspace --test cluster"),
-    ("test-streams", "test --workspace --test streams --test groups"),
+    ("test-streams", "test --workspace --test streams --test groups --test states"),
     ("test-admin", "test --workspace --test api --test embedded"),
     ("test-node", "test --workspace --test node"),
 ];
 
 /// Second tier: the tests that run in `rivven-sim`.
-const SIMULATED_TESTS: &[Row] = &[("test-world", "test --workspace --test world --test unfit_nodes")];
+const SIMULATED_TESTS: &[Row] = &[(
+    "test-world",
+    "test --workspace --test world --test unfit_nodes --test own_state",
+)];
 
 #[rustfmt::skip]
 const PROGRAMS: &[Row] = &[
@@ -115,6 +120,8 @@ const PROGRAMS: &[Row] = &[
     ("example-embed-again", "run --example embed"),
     ("example-counter", "run --example counter"),
     ("example-broker", "run --example broker"),
+    ("example-ledger", "run --example ledger"),
+    ("example-ledger-again", "run --example ledger"),
     ("example-python", "xtask python-example"),
 ];
 
@@ -130,6 +137,7 @@ const SIMULATIONS: &[Row] = &[
 const HOSTS: &[Row] = &[
     ("cluster-test", "xtask cluster-test --require-hosts"),
     ("nemesis", "xtask cluster-test --require-hosts nemesis --nodes 5 --seed 1"),
+    ("states", "xtask cluster-test --require-hosts states --seed 1 --duration 20"),
     ("mistakes", "xtask cluster-test --require-hosts mistakes --seed 1"),
     ("tutorial", "xtask tutorial"),
     ("kubernetes", "xtask kubernetes --require"),
@@ -172,6 +180,8 @@ const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts a
 #[rustfmt::skip]
 const NEMESIS_3: Row = ("nemesis-3", "xtask cluster-test --require-hosts nemesis --nodes 3 --duration 900 --release");
 #[rustfmt::skip]
+const NEMESIS_STATES: Row = ("nemesis-states", "xtask cluster-test --require-hosts states --duration 600");
+#[rustfmt::skip]
 const NEMESIS_5: Row = ("nemesis-5", "xtask cluster-test --require-hosts nemesis --nodes 5 --duration 900 --release");
 
 #[rustfmt::skip]
@@ -185,6 +195,7 @@ const PEERS: &[Row] = &[
     ("beside-etcd", "xtask cluster-test --require-hosts beside-etcd"),
     ("etcd-under-load", "xtask cluster-test --require-hosts etcd-under-load"),
     ("kafka-clients", "xtask cluster-test --require-hosts kafka-clients"),
+    ("hiqlite-clippy", "clippy --manifest-path xtask/hiqlite/Cargo.toml --target-dir target/hiqlite -- --deny warnings"),
     ("openapi", "xtask openapi --require"),
     ("fuzz", "xtask fuzz --seconds 10"),
 ];
@@ -197,6 +208,7 @@ const BENCHMARKS: &[Row] = &[
     ("bench-group", "group"),
     ("bench-store", "store"),
     ("bench-log", "log"),
+    ("bench-state", "state"),
     ("bench-swim", "swim"),
     ("bench-scale", "scale --openraft"),
 ];

@@ -67,6 +67,8 @@ pub(super) enum Scenario {
     /// random faults of nodes, disks and links stay in place: the cluster serves, its verdict is true, all is
     /// linearizable
     Nemesis,
+    /// the same with the bank and the ledger of rivven-state, and then a rolling upgrade that changes their command
+    States,
     /// an operator makes two mistakes, and follows the advice of `status`: no data is mixed, destroyed or lost in
     /// silence
     Mistakes,
@@ -108,6 +110,7 @@ impl Scenario {
             && !matches!(
                 self,
                 Self::Nemesis
+                    | Self::States
                     | Self::Mistakes
                     | Self::AllMistakes
                     | Self::BesideEtcd
@@ -121,7 +124,7 @@ impl Scenario {
     pub(super) const fn disk_mb(self) -> u64 {
         match matches!(
             self,
-            Self::Nemesis | Self::BesideEtcd | Self::UnderLoad | Self::EtcdUnderLoad
+            Self::Nemesis | Self::States | Self::BesideEtcd | Self::UnderLoad | Self::EtcdUnderLoad
         ) {
             true => 4 * DISK_MB,
             false => DISK_MB,
@@ -150,6 +153,7 @@ impl Scenario {
                 | FailedDisk
                 | Pods
                 | Self::Nemesis
+                | Self::States
                 | Self::Mistakes
                 | Self::AllMistakes
                 | Self::BesideEtcd
@@ -205,7 +209,7 @@ impl Scenario {
             Self::FailedDisk => disks::failed(context).await,
             Self::FullDisk => disks::full(context).await,
             Self::Pods => pods::run(context).await,
-            Self::Nemesis => nemesis::random::run(context).await,
+            Self::Nemesis | Self::States => nemesis::random::run(context, self == Self::States).await,
             Self::Mistakes => nemesis::mistakes::some(context).await,
             Self::AllMistakes => nemesis::mistakes::all(context).await,
             Self::BesideEtcd => nemesis::comparison::run(context).await,

@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use super::load::median;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::Bytes;
 use clap::ValueEnum as _;
@@ -176,13 +177,6 @@ async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T>
         // Long waits ask rarely, because the answers cost CPU time too.
         sleep(Duration::from_millis(10).max(began.elapsed() / 20)).await;
     }
-}
-
-/// Middle one of the values; NaN if there are none.
-fn median(values: impl IntoIterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.into_iter().collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
 fn ms_since(start: Instant) -> f64 {

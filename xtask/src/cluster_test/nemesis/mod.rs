@@ -10,9 +10,11 @@ mod fault;
 #[path = "../../../porcupine/src/history.rs"]
 mod history;
 pub(super) mod mistakes;
+pub(crate) mod node;
 mod probes;
 pub(super) mod random;
 mod schedule;
+pub(crate) mod states;
 pub(super) mod under_load;
 mod workload;
 

@@ -16,6 +16,7 @@ use super::{
     probes,
     probes::{Attempt, Probes, first_success},
     schedule::{Event, Round, Schedule},
+    states,
     workload::Workload,
 };
 use crate::cluster_test::{
@@ -39,8 +40,9 @@ const WAN_LEASE_END: Duration = Duration::from_secs(7);
 const OPERATIONS_FLOOR: usize = 2;
 
 /// State that outlasts a round.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Nemesis {
+    workload: Workload,
     /// Nodes with the profile `wan`.
     wan: BTreeSet<NodeId>,
     faults: usize,
@@ -48,15 +50,25 @@ struct Nemesis {
     further_failures: usize,
 }
 
-pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
+/// With `has_states`, the nodes also run the bank and the ledger, and are upgraded at the end.
+pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, has_states: bool) -> anyhow::Result<()> {
+    if has_states {
+        states::install(context)?;
+    }
     let checker = Checker::build(context.root)?;
     let lease_reads = context.choose(2) == 0;
     super::start(context, lease_reads).await?;
     let duration = context.duration.unwrap_or(DEFAULT_DURATION);
     let mut schedule = Schedule::new(context.choose(u64::MAX), context.harness.ids());
     let mut leader = healed(context).await?;
-    let workload = Workload::start(context).await?;
-    let (mut nemesis, began) = (Nemesis::default(), Instant::now());
+    let (workload, began) = (Workload::start(context, has_states).await?, Instant::now());
+    let mut nemesis = Nemesis {
+        workload,
+        wan: BTreeSet::new(),
+        faults: 0,
+        named: 0,
+        further_failures: 0,
+    };
     while began.elapsed() < duration || nemesis.named == 0 {
         let round = schedule.round(leader);
         say(format_args!(
@@ -72,7 +84,16 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::R
     context.facts.count("faults", nemesis.faults);
     context.facts.count("named", nemesis.named);
     context.facts.count("further failures", nemesis.further_failures);
-    let histories = workload.finish()?;
+    if has_states {
+        states::upgrade(context).await?;
+        let commands = nemesis.workload.commands().into_iter().min().unwrap_or_default();
+        context.floor(
+            "commands of each state",
+            usize::try_from(commands)?,
+            usize::try_from(began.elapsed().as_secs())?,
+        )?;
+    }
+    let histories = nemesis.workload.finish()?;
     checker.check(&histories)?;
     count_operations(context, &histories, began.elapsed())?;
     context.harness.stop_all().await
@@ -149,15 +170,29 @@ impl Nemesis {
         time * if self.wan.is_empty() { 1 } else { WAN_FACTOR }
     }
 
-    /// Checks that keys are written and all partitions are served.
+    /// Checks that keys are written, all partitions are served, and all states apply commands.
     async fn progress(&self, context: &mut Context<'_>, sick: &[Injected]) -> anyhow::Result<()> {
         let (probes, limit) = (probes(&context.harness, sick), self.scaled(PROGRESS_LIMIT));
-        let (keys, partitions) = tokio::join!(
+        let before = self.workload.commands();
+        let applied = || async {
+            let now = self.workload.commands();
+            now.iter()
+                .zip(&before)
+                .all(|(now, before)| now > before)
+                .then_some(())
+                .ok_or(format!("{before:?}, then {now:?}"))
+        };
+        let (states, keys, partitions) = tokio::join!(
+            first_success(limit, applied),
             first_success(limit, || probes.key()),
             first_success(limit, || probes.partitions())
         );
         let keys = keys.map_err(|error| anyhow!("keys are written: {error}"))?;
         let partitions = partitions.map_err(|error| anyhow!("partitions are served: {error}"))?;
+        let states = states.map_err(|error| anyhow!("states apply commands: {error}"))?;
+        if !before.is_empty() {
+            context.facts.time("states", states);
+        }
         context.facts.time("keys", keys);
         context.facts.time("partitions", partitions);
         Ok(())

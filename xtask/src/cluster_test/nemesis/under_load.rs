@@ -103,7 +103,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::R
     let checker = Checker::build(context.root)?;
     super::start(context, false).await?;
     healed(context).await?;
-    let (workload, mut faults) = (Workload::start(context).await?, Vec::new());
+    let (workload, mut faults) = (Workload::start(context, false).await?, Vec::new());
     say("| Fault | Served after | Leads nothing after | False verdicts | First line of `status` |");
     say("|---|---|---|---|---|");
     for row in rows(&context.mistakes) {

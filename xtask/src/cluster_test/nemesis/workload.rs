@@ -20,7 +20,10 @@ use rivven_cluster::{
 use rivven_node::client::{AdminClient, ReadLevel};
 use tokio::time::{Instant, sleep};
 
-use super::history::{Operation, Record, TxnAnswer, Value};
+use super::{
+    history::{Operation, Record, TxnAnswer, Value},
+    states::{self, Accounts},
+};
 use crate::cluster_test::{client::Shell, context::Context};
 
 /// Number of operations on a pair of keys before the next pair is used. Short histories keep the search of the checker
@@ -28,6 +31,9 @@ use crate::cluster_test::{client::Shell, context::Context};
 const OPERATIONS_PER_PAIR: u64 = 48;
 /// Number of workers that use the remote client. Every node also has one that uses its HTTP API.
 const REMOTE_WORKERS: usize = 2;
+/// Number of workers of each state, and the distance between the numbers of the pairs of keys and of each state.
+const STATE_WORKERS: usize = 3;
+const STATE_PAIRS: u64 = 1 << 32;
 /// Pause of a worker between operations.
 const PAUSE: Duration = Duration::from_millis(40);
 /// Time limit of an operation.
@@ -47,6 +53,8 @@ struct Shared {
     /// Number of the next operation, which is also the value that it writes.
     next: AtomicU64,
     histories: Mutex<BTreeMap<u64, Vec<Record>>>,
+    /// Number of acknowledged commands of each state; empty if the nodes have none.
+    commands: Vec<AtomicU64>,
 }
 
 /// Way of a worker to the cluster.
@@ -57,12 +65,15 @@ enum Access {
 
 impl Workload {
     /// Starts the workers, on a host of their own.
-    pub(super) async fn start(context: &Context<'_>) -> anyhow::Result<Self> {
+    pub(super) async fn start(context: &Context<'_>, has_states: bool) -> anyhow::Result<Self> {
         let shared = Arc::new(Shared {
             began: Instant::now(),
             stopped: AtomicBool::new(false),
             next: AtomicU64::new(1),
             histories: Mutex::default(),
+            commands: (0..if has_states { 2 } else { 0 })
+                .map(|_| AtomicU64::new(0))
+                .collect(),
         });
         let (shell, mut addresses, mut http) = (Shell::new(context)?, Vec::new(), Vec::new());
         // A node with a new disk has a new token of its own; a named token stays valid.
@@ -97,6 +108,15 @@ impl Workload {
         Ok(Self { shared, thread })
     }
 
+    /// Number of acknowledged commands of each state.
+    pub(super) fn commands(&self) -> Vec<u64> {
+        self.shared
+            .commands
+            .iter()
+            .map(|count| count.load(Relaxed))
+            .collect()
+    }
+
     /// Stops the workers, reads every key once more, and returns the history of each pair of keys. The cluster must
     /// be healthy.
     pub(super) fn finish(mut self) -> anyhow::Result<Vec<Vec<Record>>> {
@@ -120,17 +140,40 @@ impl Shared {
         let client = Client::connect(config).await?;
         let remote = (0..REMOTE_WORKERS).map(|_| Access::Remote(client.kv().with_timeout(LIMIT)));
         let http = http.into_iter().map(|client| Access::Http(Box::new(client)));
-        join_all(remote.chain(http).map(|access| self.work(access))).await;
+        let states = Accounts::both(&client, LIMIT)?;
+        let of_states = (1..)
+            .zip(&states)
+            .zip(&self.commands)
+            .flat_map(|state| [state; STATE_WORKERS]);
+        tokio::join!(
+            join_all(remote.chain(http).map(|access| self.work(access))),
+            join_all(of_states.map(|((number, accounts), commands)| self.pay(
+                accounts,
+                number * STATE_PAIRS,
+                commands
+            )))
+        );
         // These reads find writes that were lost long after their pair was last used.
         let pairs: Vec<u64> = self.histories().keys().copied().collect();
         for (pair, key) in pairs.into_iter().flat_map(|pair| [(pair, 0), (pair, 1)]) {
             let called_us = self.now_us();
-            let entry = client
-                .kv()
-                .get(&name(pair, key), Consistency::Linearizable)
-                .await?;
-            let found = parse(entry.map(|entry| entry.value));
-            self.record(pair, called_us, (Operation::Get { key, found }, true));
+            let read = match (pair / STATE_PAIRS, &states) {
+                (1, [accounts, _]) | (2, [_, accounts]) => accounts.balance(pair, key).await?,
+                _ => {
+                    let entry = client
+                        .kv()
+                        .get(&name(pair, key), Consistency::Linearizable)
+                        .await?;
+                    Operation::Get {
+                        key,
+                        found: parse(entry.map(|entry| entry.value)),
+                    }
+                }
+            };
+            self.record(pair, called_us, (read, true));
+        }
+        if !self.commands.is_empty() {
+            states::charge_fees(&client).await?;
         }
         client.shutdown().await;
         Ok(())
@@ -155,13 +198,39 @@ impl Shared {
         }
     }
 
+    /// Pays and reads within the pairs of accounts from `first_pair` on.
+    async fn pay(&self, accounts: &Accounts, first_pair: u64, commands: &AtomicU64) {
+        while !self.stopped.load(Relaxed) {
+            let number = self.next.fetch_add(1, Relaxed);
+            let (pair, key) = (
+                first_pair + number / (2 * OPERATIONS_PER_PAIR),
+                usize::from(number % 5 < 2),
+            );
+            let called_us = self.now_us();
+            let result = match number % 3 {
+                0 => accounts.balance(pair, key).await.ok().map(|read| (read, true)),
+                kind => accounts.pay(pair, key, kind == 1, 1 + number % 97).await,
+            };
+            if let Some(result) = result {
+                commands.fetch_add(matches!(result, (Operation::Pay { .. }, true)).into(), Relaxed);
+                self.record(pair, called_us, result);
+            }
+            sleep(if result.is_some_and(|(_, answered)| answered) {
+                PAUSE
+            } else {
+                10 * PAUSE
+            })
+            .await;
+        }
+    }
+
     /// Value of key 0 in the latest operation that had one. A transaction that expects it often succeeds.
     fn last_seen(&self, pair: u64) -> Value {
         let histories = self.histories();
         let mut records = histories.get(&pair).into_iter().flatten().rev();
         let seen = records.find_map(|record| match record.operation {
             Operation::Put { key: 0, value } | Operation::Get { key: 0, found: value } => Some(value),
-            Operation::Put { .. } | Operation::Get { .. } | Operation::Txn { .. } => None,
+            _ => None,
         });
         seen.unwrap_or(0)
     }

@@ -7,17 +7,18 @@ bin=$(dirname "$0")
 case "$*" in
 "new "* | "add "*) exec "$bin/real/cargo" --offline "$@" ;;
 "build --bin rivven-node") exec test -d crates/rivven-node ;;
-build | run) ;;
+build | run) source=src/main.rs program=target/debug/$(basename "$PWD") ;;
+"run --example "*) source=examples/$3.rs program=target/debug/$3 ;;
 *) echo "the test of the tutorial does not know: cargo $*" >&2; exit 1 ;;
 esac
 
-command=$1 program=target/debug/$(basename "$PWD")
-if [ ! -e "$program" ] || [ -n "$(find src -newer "$program")" ]; then
+command=$1
+if [ ! -e "$program" ] || [ -n "$(find "$source" -newer "$program")" ]; then
     set --
     for name in $(sed '1,/^\[dependencies]/d; /^\[/,$d; s/ .*//; y/-/_/' Cargo.toml); do
         set -- "$@" --extern "$name=$(grep "/lib$name[-.][^/]*$" "$bin/libraries")"
     done
     mkdir -p target/debug
-    rustc --edition 2024 --deny warnings -C strip=symbols -L "dependency=$bin/deps" "$@" -o "$program" src/main.rs
+    rustc --edition 2024 --deny warnings -C strip=symbols -L "dependency=$bin/deps" "$@" -o "$program" "$source"
 fi
 if [ "$command" = run ]; then exec "$program"; fi

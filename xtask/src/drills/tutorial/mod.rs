@@ -61,6 +61,12 @@ const STEPS: &[Step] = &[
     Page("bring it back", &["survives 1 more"]),
     Page("stop", &["ticker has stopped"]),
     Script("each tick is counted once", COUNTED_ONCE),
+    Page("add the crate of states", &[]),
+    Page("write the bank", &[]),
+    Page(
+        "the bank pays twice",
+        &["bob has 30", "command 2 paid: true", "bob has 60"],
+    ),
 ];
 /// State of the hosts, for failure reports.
 const REPORT: &str = "tail logs/*; for id in 1 2 3; do ssh node$id tail ticker/log || true; done";
@@ -108,10 +114,17 @@ fn scripts(page: &str) -> Result<Vec<String>> {
     Ok(scripts)
 }
 
-/// Files of the libraries that `rivven-node` is linked with.
+/// Files of the libraries that `rivven-node` and the bank are linked with.
 fn libraries(root: &Path) -> Result<Vec<PathBuf>> {
     let mut cargo = Command::new("cargo");
-    cargo.args(["build", "--bin", "rivven-node", "--message-format=json"]);
+    cargo.args([
+        "build",
+        "--bin",
+        "rivven-node",
+        "--example",
+        "bank",
+        "--message-format=json",
+    ]);
     let output = cargo.current_dir(root).output()?;
     ensure!(output.status.success(), "{cargo:?} failed");
     let mut files = Vec::new();

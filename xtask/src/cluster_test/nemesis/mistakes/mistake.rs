@@ -74,7 +74,7 @@ impl Volume {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Data => "data",
-            Self::Store => "store",
+            Self::Store => crate::cluster_test::nemesis::node::STORE,
         }
     }
 }

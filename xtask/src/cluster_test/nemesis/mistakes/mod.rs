@@ -6,7 +6,6 @@
 mod advice;
 mod clients;
 mod mistake;
-pub(crate) mod node;
 mod operator;
 mod rules;
 mod site;

@@ -1,6 +1,11 @@
-//! Node program with records, groups and the admin API. Its store is beside its data directory.
+//! Node program with the admin API, and with records and groups or with the states of a [`Release`].
 
-use std::{future::pending, io, path::PathBuf, time::Duration};
+use std::{
+    future::pending,
+    io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, anyhow};
 use rivven_admin::{AdminOptions, AdminService, AdminToken, bind_admin};
@@ -10,7 +15,10 @@ use rivven_node::harness::token_path;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use super::mistake::Volume;
+use super::states::releases::Release;
+
+/// Name of the directory of the records, which is beside the data directory.
+pub(super) const STORE: &str = "store";
 
 /// Size of a segment: four records, so that every trial seals some.
 const SEGMENT_BYTES: u64 = 350;
@@ -50,13 +58,10 @@ async fn run(args: &NodeArgs) -> Result<()> {
     let config = ClusterConfig::from_yaml_file(&args.config)?;
     let admin = bind_admin(config.admin.address, false).await?;
     let dir = config.data_dir.clone().context("set `cluster.data_dir`")?;
-    let mut options = LogOptions::default();
-    (options.upkeep_interval, options.scrub_interval) = (UPKEEP, Some(SCRUB));
-    let store = SegmentStore::open(dir.with_file_name(Volume::Store.name())).context("store-unusable")?;
-    let log = Log::open(store.with_segment_bytes(SEGMENT_BYTES), options).context("store-unusable")?;
-    let started = Cluster::start_with(config, log).await;
-    let cluster = started.map_err(|error| anyhow!("{}: {error}", error.code()))?;
-    rivven_group::serve(&cluster)?;
+    let cluster = match Release::of_process() {
+        Some(release) => release.start(config).await?,
+        None => with_records(config, &dir).await?,
+    };
     let options = AdminOptions {
         token: AdminToken::load_or_create(&token_path(&dir), AdminToken::from_random(random_bytes()?))?,
         host_names: Vec::new(),
@@ -71,6 +76,17 @@ async fn run(args: &NodeArgs) -> Result<()> {
     };
     cluster.shutdown().await;
     ended
+}
+
+async fn with_records(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
+    let mut options = LogOptions::default();
+    (options.upkeep_interval, options.scrub_interval) = (UPKEEP, Some(SCRUB));
+    let store = SegmentStore::open(dir.with_file_name(STORE)).context("store-unusable")?;
+    let log = Log::open(store.with_segment_bytes(SEGMENT_BYTES), options).context("store-unusable")?;
+    let started = Cluster::start_with(config, log).await;
+    let cluster = started.map_err(|error| anyhow!("{}: {error}", error.code()))?;
+    rivven_group::serve(&cluster)?;
+    Ok(cluster)
 }
 
 async fn end_of_stdin() -> io::Result<u64> {

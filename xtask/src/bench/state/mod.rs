@@ -1,0 +1,169 @@
+//! `cargo xtask bench state`: the bank and the ledger of `rivven-state`, against our own puts, hiqlite and a plain copy.
+
+mod hiqlite;
+mod large;
+
+use std::{path::Path, time::Duration};
+
+use anyhow::Result;
+use rivven_cluster::{Client, ClientConfig, Consistency, NodeId};
+use rivven_node::harness::{Harness, HarnessOptions};
+use rivven_state::prelude::*;
+
+use super::{
+    load::{self, median},
+    report::{CommonArgs, Report},
+    usage,
+};
+use crate::cluster_test::state_releases::{Bank, Ledger, MINT, Release, transfer};
+
+/// Numbers of callers.
+const CLIENTS: [usize; 3] = [1, 64, 256];
+
+/// Time limit of a start, a refill or a command.
+const LIMIT: Duration = Duration::from_secs(600);
+
+/// Selection of the measurements, and output.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Run only this part.
+    #[arg(long, value_name = "PART")]
+    only: Option<Part>,
+    /// Size of the large ledger in MB. The temporary directory needs three times that. Default 5,000; 100 with `--quick`.
+    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(10..))]
+    size: Option<u32>,
+    /// Do not build and measure hiqlite, which needs a C compiler and some minutes. `--quick` implies it.
+    #[arg(long)]
+    no_peers: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    Commands,
+    Large,
+}
+
+pub(super) async fn main(root: &Path, args: &Args) -> Result<()> {
+    println!("{}", usage::conditions());
+    let (mut report, quick) = (Report::new("state"), args.common.quick);
+    if args.only != Some(Part::Large) {
+        let peer = (!quick && !args.no_peers).then(|| hiqlite::build(root)).flatten();
+        let (rounds, duration) = if quick {
+            (1, Duration::from_millis(300))
+        } else {
+            (3, Duration::from_secs(2))
+        };
+        commands(&mut report, peer.as_deref(), rounds, duration).await?;
+    }
+    if args.only != Some(Part::Commands) {
+        large::run(&mut report, args.size.unwrap_or(if quick { 100 } else { 5_000 })).await?;
+    }
+    report.write(&args.common)
+}
+
+/// Starts `count` nodes with the default timeouts, and a client in this process.
+async fn start(count: u64) -> Result<(Harness, Client)> {
+    let mut options = HarnessOptions::new(std::env::current_exe()?);
+    options.nodes = count;
+    let (mut harness, mut addresses) = (Harness::prepare(options)?, Vec::new());
+    Release::First.install(harness.dir())?;
+    for node in harness.ids() {
+        addresses.push(launch(&mut harness, node)?);
+    }
+    harness.wait_ready(&harness.ids(), LIMIT).await?;
+    let client = Client::connect(ClientConfig::new(harness.dir().join("tls/admin"), addresses)).await?;
+    Ok((harness, client))
+}
+
+/// Returns the address of the node.
+fn launch(harness: &mut Harness, node: NodeId) -> Result<rivven_cluster::PeerAddr> {
+    let mut address = String::new();
+    harness.configure(node, |config| {
+        (
+            config.raft.election_timeout_min_ms,
+            config.raft.election_timeout_max_ms,
+        ) = (None, None);
+        (config.gossip.protocol_period_ms, config.gossip.suspect_timeout_ms) = (None, None);
+        address = config.bind_address.to_string();
+        Ok(())
+    })?;
+    let program = Release::First.program(harness.dir());
+    harness.node_mut(node)?.set_binary(&program);
+    harness.node_mut(node)?.start()?;
+    Ok(address.parse()?)
+}
+
+/// Measures each kind of request in turn on one cluster, with one connection.
+async fn commands(report: &mut Report, peer: Option<&Path>, rounds: usize, duration: Duration) -> Result<()> {
+    let (mut harness, client) = start(3).await?;
+    for clients in CLIENTS {
+        let mut rates: [Vec<f64>; 7] = Default::default();
+        for _ in 0..rounds {
+            let ours = measure(&client, clients, duration).await?;
+            let theirs = match peer {
+                Some(peer) => hiqlite::measure(peer, clients, duration).await?,
+                None => [f64::NAN; 2],
+            };
+            rates
+                .iter_mut()
+                .zip(ours.into_iter().chain(theirs))
+                .for_each(|(all, rate)| all.push(rate));
+        }
+        let [puts, bank, ledger, gets, queries, synced, unsynced] = rates.map(median);
+        let of_disk = [
+            ("puts", puts),
+            ("hiqlite synced", synced),
+            ("hiqlite unsynced", unsynced),
+        ];
+        report.add(
+            format!("bank, {clients} clients"),
+            "commands",
+            (bank, "1/s"),
+            &[("puts", puts)],
+        );
+        report.add(
+            format!("ledger, {clients} clients"),
+            "commands",
+            (ledger, "1/s"),
+            &of_disk,
+        );
+        report.add(
+            format!("bank, {clients} clients"),
+            "queries",
+            (queries, "1/s"),
+            &[("gets", gets)],
+        );
+    }
+    client.shutdown().await;
+    harness.stop_all().await
+}
+
+/// Rates of puts, of commands to the bank and to the ledger, and of linearizable gets and queries.
+async fn measure(client: &Client, clients: usize, duration: Duration) -> Result<[f64; 5]> {
+    let (kv, bank, ledger) = (
+        client.kv(),
+        client.state::<Bank>("bank")?,
+        client.state::<Ledger>("ledger")?,
+    );
+    let mut rates = [0.0; 5];
+    for (kind, rate) in rates.iter_mut().enumerate() {
+        let (kv, bank, ledger) = (kv.clone(), bank.clone(), ledger.clone());
+        let request = move || {
+            let (kv, bank, ledger) = (kv.clone(), bank.clone(), ledger.clone());
+            Box::pin(async move {
+                match kind {
+                    0 => drop(kv.put("balance/ann", "mint 100").await?),
+                    1 => drop(bank.propose((MINT.into(), "ann".into(), 100)).await?),
+                    2 => drop(ledger.propose(transfer(MINT, "ann", 100)).await?),
+                    3 => drop(kv.get("balance/ann", Consistency::Linearizable).await?),
+                    _ => drop(bank.query(Linearizable, "ann".into()).await?),
+                }
+                Ok(())
+            })
+        };
+        *rate = load::run(clients, duration, request).await?.per_second();
+    }
+    Ok(rates)
+}

@@ -1,0 +1,182 @@
+//! Scenario `states`: the examples of `rivven-state` under the nemesis, and through an upgrade that changes a command.
+
+#[expect(dead_code, reason = "its `main`")]
+#[path = "../../../../../crates/rivven-state/examples/bank.rs"]
+mod bank;
+#[expect(dead_code, reason = "its `main`")]
+#[path = "../../../../../crates/rivven-state/examples/ledger.rs"]
+mod ledger;
+pub(crate) mod releases;
+
+use std::{path::Path, process::Command, time::Duration};
+
+use anyhow::{Result, ensure};
+use rivven_cluster::{Client, ClusterHealth, NodeId, Outcome};
+use rivven_node::harness::until;
+use rivven_state::{Replicated, StateError, prelude::*};
+
+use self::releases::{Bank, Ledger, LedgerWithFee, MINT, Release, WithFee, transfer};
+use super::history::{Operation, Value};
+use crate::cluster_test::{
+    context::{Context, STEP_LIMIT},
+    say,
+};
+
+/// Handle of the first release, which its clients keep through the upgrade.
+pub(super) enum Accounts {
+    Bank(Replicated<Bank>),
+    Ledger(Replicated<Ledger>),
+}
+
+impl Accounts {
+    pub(super) fn both(client: &Client, limit: Duration) -> Result<[Self; 2], StateError> {
+        let (bank, ledger) = (client.state("bank")?, client.state("ledger")?);
+        Ok([
+            Self::Bank(bank.with_timeout(limit)),
+            Self::Ledger(ledger.with_timeout(limit)),
+        ])
+    }
+
+    /// Pays to the account `to` of a pair, from the other one or from the mint. `None` if that certainly had no effect.
+    pub(super) async fn pay(
+        &self,
+        pair: u64,
+        to: usize,
+        is_minted: bool,
+        cents: Value,
+    ) -> Option<(Operation, bool)> {
+        let (from, account) = (
+            if is_minted {
+                MINT.to_owned()
+            } else {
+                name(pair, 1 - to)
+            },
+            name(pair, to),
+        );
+        let receipt = match self {
+            Self::Bank(bank) => bank.propose((from, account, cents)).await,
+            Self::Ledger(ledger) => ledger.propose(transfer(&from, &account, cents)).await,
+        };
+        if receipt
+            .as_ref()
+            .is_err_and(|error| error.outcome() == Outcome::NotDone)
+        {
+            return None;
+        }
+        let paid = receipt.ok().map(|receipt| receipt.answer);
+        Some((
+            Operation::Pay {
+                to,
+                is_minted,
+                cents,
+                paid,
+            },
+            paid.is_some(),
+        ))
+    }
+
+    pub(super) async fn balance(&self, pair: u64, key: usize) -> Result<Operation, StateError> {
+        let found = match self {
+            Self::Bank(bank) => bank.query(Linearizable, name(pair, key)).await?,
+            Self::Ledger(ledger) => ledger.query(Linearizable, name(pair, key)).await?,
+        };
+        Ok(Operation::Get { key, found })
+    }
+}
+
+fn name(pair: u64, key: usize) -> String {
+    format!("{pair}/{key}")
+}
+
+/// Gives all nodes the first release.
+pub(super) fn install(context: &mut Context<'_>) -> Result<()> {
+    let program = Release::First.install(context.harness.dir())?;
+    for node in context.harness.ids() {
+        context.harness.node_mut(node)?.set_binary(&program);
+    }
+    Ok(())
+}
+
+/// Upgrades all nodes but one, goes back with one of them, and then upgrades all.
+pub(super) async fn upgrade(context: &mut Context<'_>) -> Result<()> {
+    let first = Release::First.program(context.harness.dir());
+    let (second, ids) = (
+        Release::Second.install(context.harness.dir())?,
+        context.harness.ids(),
+    );
+    for node in ids.iter().skip(1) {
+        deploy(context, *node, &second).await?;
+    }
+    await_version(context, 1).await?;
+    let mut status = Command::new(&context.binary);
+    status
+        .args(["status", "--config"])
+        .arg(&context.harness.node(1)?.spec().config);
+    let text = context.host(1)?.output(&mut status)?;
+    ensure!(
+        text.contains("serving, leader") && text.contains("2, 1 in use"),
+        "`status` lacks the states:\n{text}"
+    );
+    say(text);
+    deploy(context, 2, &first).await?;
+    for node in [1, 2] {
+        deploy(context, node, &second).await?;
+    }
+    await_version(context, 2).await
+}
+
+/// Checks the command of the second release.
+pub(super) async fn charge_fees(client: &Client) -> Result<()> {
+    let (bank, ledger) = (
+        client.state::<WithFee>("bank")?,
+        client.state::<LedgerWithFee>("ledger")?,
+    );
+    bank.propose((MINT.into(), "ann".into(), 100, 7)).await?;
+    ledger.propose((transfer(MINT, "ann", 100), 7)).await?;
+    let fees = tokio::try_join!(
+        bank.query(Linearizable, "fees".into()),
+        ledger.query(Linearizable, "fees".into())
+    )?;
+    ensure!(fees == (7, 7), "the fees are {fees:?}");
+    Ok(())
+}
+
+async fn deploy(context: &mut Context<'_>, node: NodeId, program: &Path) -> Result<()> {
+    say(format_args!(
+        "node {node} restarts as {}",
+        program.file_name().unwrap_or_default().display()
+    ));
+    let process = context.harness.node_mut(node)?;
+    let status = process.terminate(STEP_LIMIT).await?;
+    ensure!(status.success(), "node {node} ended with {status} after SIGTERM");
+    process.set_binary(program);
+    process.start()?;
+    super::healed(context).await.map(drop)
+}
+
+/// Waits until all replicas use `version`, and checks that none has ever differed.
+async fn await_version(context: &Context<'_>, version: u32) -> Result<()> {
+    let probes = super::probes(&context.harness, &[]);
+    let verdict: ClusterHealth = until("the states have their version", STEP_LIMIT, || async {
+        let verdict = probes.verdict(1).await?;
+        let versions = Vec::from_iter(
+            verdict
+                .nodes
+                .iter()
+                .flat_map(|node| &node.states)
+                .map(|state| state.cluster_version),
+        );
+        (versions == vec![version; 2 * probes.healthy.len()])
+            .then_some(verdict)
+            .ok_or(format!("{versions:?}"))
+    })
+    .await?;
+    for node in verdict.nodes.iter().filter_map(|node| node.node_id) {
+        let log = context.harness.node(node)?.log_text()?;
+        ensure!(
+            !log.contains("the replicas of a state differ"),
+            "a replica of node {node} has differed"
+        );
+    }
+    Ok(())
+}
