@@ -97,7 +97,7 @@ async fn reports(group: &Group, generation: u64) -> Reports {
 
 /// Returns whether the step was taken.
 async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: Step) -> bool {
-    let (local, text) = (&group.local, format!("{step:?}"));
+    let (local, text) = (&group.local, step.to_string());
     let change = async |change| match local.node.raft.change_state(&local.name, change).await {
         Ok(true) => Ok(()),
         Ok(false) => Err("the group was replaced".to_owned()),

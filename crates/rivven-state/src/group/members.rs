@@ -1,6 +1,6 @@
 //! [`Plan`]: the next step of the leader that makes a group more like the cluster's own.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
 use rivven_cluster::{
     NodeId,
@@ -20,6 +20,21 @@ pub(super) enum Step {
     Found,
     /// Lets it take commands of this version.
     Upgrade(u32),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Edit(MemberEdit::Finish) => f.write_str("finish a change of the voters"),
+            Self::Edit(MemberEdit::Add(node, ..)) => write!(f, "add node {node}"),
+            Self::Edit(MemberEdit::Promote(node)) => write!(f, "promote node {node}"),
+            Self::Edit(MemberEdit::Demote(node)) => write!(f, "demote node {node}"),
+            Self::Edit(MemberEdit::Remove(node)) => write!(f, "remove node {node}"),
+            Self::HandOver(node) => write!(f, "hand over to node {node}"),
+            Self::Found => f.write_str("take commands"),
+            Self::Upgrade(version) => write!(f, "use version {version}"),
+        }
+    }
 }
 
 /// Facts that the leader decides by.

@@ -8,11 +8,14 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow};
-use rivven_admin::{AdminOptions, AdminService, AdminToken, bind_admin};
+use rivven_admin::{AdminOptions, AdminService, AdminToken, HealthService, bind_admin};
 use rivven_cluster::{Cluster, ClusterConfig, transport::random_bytes};
 use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_node::harness::token_path;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    net::TcpListener,
+    signal::unix::{SignalKind, signal},
+};
 use tracing_subscriber::EnvFilter;
 
 use super::states::releases::Release;
@@ -59,7 +62,14 @@ async fn run(args: &NodeArgs) -> Result<()> {
     let admin = bind_admin(config.admin.address, false).await?;
     let dir = config.data_dir.clone().context("set `cluster.data_dir`")?;
     let cluster = match Release::of_process() {
-        Some(release) => release.start(config).await?,
+        Some(release) => {
+            let listener = TcpListener::bind(config.admin.health_address).await?;
+            let cluster = release.start(config).await?;
+            cluster
+                .tasks()
+                .spawn(HealthService::new(cluster.clone()).serve(listener, pending()));
+            cluster
+        }
         None => with_records(config, &dir).await?,
     };
     let options = AdminOptions {
