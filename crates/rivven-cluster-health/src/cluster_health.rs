@@ -16,7 +16,7 @@ mod types;
 mod users;
 
 pub use self::debug_info::{DebugInfo, NodeDebugInfo, debug_info, serve_config};
-pub use self::state_changes::{delete_state, skip_command};
+pub use self::state_changes::{check_removal, delete_state, skip_command};
 pub use self::types::{
     ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
 };

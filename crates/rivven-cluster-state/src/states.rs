@@ -35,6 +35,8 @@ pub struct StateRecord {
     pub first_index: u64,
     /// Indexes of the commands that no replica applies.
     pub skipped: BTreeSet<u64>,
+    /// Index that the group has reached at least. A group that ends before it runs on old copies.
+    pub reached: u64,
 }
 
 /// Change of one state. Variants are appended, never reordered.
@@ -57,6 +59,8 @@ pub enum StateChange {
     Skip(u64),
     /// Forgets the state.
     Delete,
+    /// Records that the group of a generation has reached an index.
+    Reach(u64, u64),
 }
 
 impl StateChange {
@@ -106,6 +110,12 @@ impl StateList {
                     record.skipped.pop_first();
                 }
             }
+            (StateChange::Reach(generation, index), Some(record)) => {
+                if record.generation != generation || index < record.first_index {
+                    return false;
+                }
+                record.reached = record.reached.max(index);
+            }
             (StateChange::Delete, Some(_)) => drop(self.records.remove(name)),
         }
         true
@@ -142,7 +152,7 @@ impl StateList {
     /// Lets the indexes of commands continue above all that the abandoned history may have used.
     pub(crate) fn refounded(&mut self, continue_at: impl Fn(u64) -> u64) {
         for record in self.records.values_mut() {
-            record.first_index = continue_at(record.first_index);
+            (record.first_index, record.reached) = (continue_at(record.first_index.max(record.reached)), 0);
         }
     }
 

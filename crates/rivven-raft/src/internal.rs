@@ -12,6 +12,7 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::RaftNode;
 
 pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_log};
+pub use crate::service::lost_entries::KEEPS_ENTRIES;
 pub use crate::{
     backup::attachments::{Attachment, WithAttachments, restored_path},
     state::applied::Consumer,

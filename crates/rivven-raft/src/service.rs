@@ -1,7 +1,7 @@
 //! Handlers for requests from peers and clients.
 
 mod client;
-mod lost_entries;
+pub(crate) mod lost_entries;
 mod observer;
 mod reject;
 mod relay;

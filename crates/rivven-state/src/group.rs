@@ -14,7 +14,10 @@ use std::{sync::Arc, time::Duration};
 
 use rivven_cluster::{
     RaftConfig, RaftNode,
-    raft::{NodeDir, internal::Attach as _},
+    raft::{
+        NodeDir,
+        internal::{Attach as _, KEEPS_ENTRIES},
+    },
     transport::CallCtx,
 };
 use rivven_cluster_state::states::StateRecord;
@@ -77,6 +80,11 @@ impl Group {
             }
             let is_ready = match trouble {
                 None => true,
+                // This log may be the last copy of acknowledged commands.
+                Some(Some(cause)) if cause.contains(KEEPS_ENTRIES) => {
+                    self.view.send_modify(|view| view.contradiction = Some(cause));
+                    return local.replaced(record.generation).await;
+                }
                 Some(cause) => {
                     failures += 1;
                     let is_missing = cause.is_none() || failures >= MAX_FAILURES;
@@ -100,8 +108,8 @@ impl Group {
 
     fn note_trouble(&self, cause: Option<String>, is_missing: bool) {
         let trouble = match &cause {
-            Some(cause) => format!("its log cannot be used: {cause}"),
-            None => "it has no log, and waits for the leader of the state to admit it".to_owned(),
+            Some(cause) => format!("its log cannot be used: {cause}; unless a leader of the state gives it a new one, put the newest copy back"),
+            None => "it has no log, and waits for a leader of the state to admit it; if no other node has a log, put it back, or restore `rivven-node snapshot save --stale FILE`".to_owned(),
         };
         if cause.is_some() && self.view.borrow().trouble.as_ref() != Some(&trouble) {
             tracing::error!(
@@ -167,6 +175,7 @@ impl Group {
                 biased;
                 cause = self.stop_reason(&raft) => Err(cause),
                 () = election::run(self, &raft) => Ok(()),
+                () = leading::record_progress(self) => Ok(()),
                 () = leading::run(self, &raft, record.generation) => Ok(()),
             }
         };

@@ -274,7 +274,7 @@ impl Queue {
     pub(crate) async fn sync(&self, is_forced: bool) -> bool {
         let (done, result) = oneshot::channel();
         let mode = self.change(|items| {
-            if items.mode == Mode::Applying {
+            if items.mode == Mode::Applying && items.generation > 0 {
                 items.push(Work::Sync(SyncRequest { is_forced, done }));
             }
             items.mode

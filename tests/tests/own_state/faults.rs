@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster::{Cluster, Outcome};
-use rivven_sim::{Faults, Volume, World};
+use rivven_sim::{Faults, World};
 use rivven_state::prelude::*;
 use tokio::time::{Instant, sleep};
 
@@ -183,10 +183,8 @@ fn a_replica_without_its_data_or_its_log_never_begins_empty() {
             rig.assert_all_have(total).await;
         }
         // The volume of the states is not mounted on any node.
-        let mut copies = Vec::new();
         for node in 1..=3 {
             rig.host(node).stop().await;
-            copies.push(rig.host(node).copy(Volume::DataDir));
             rig.remove(node, "data").await;
         }
         join_all(world.hosts::<Cluster>().iter().map(|host| host.boot())).await;
@@ -201,11 +199,6 @@ fn a_replica_without_its_data_or_its_log_never_begins_empty() {
                 .outcome(),
             Outcome::NotDone
         );
-        let own = |dir: std::path::PathBuf| async move {
-            std::fs::read_dir(dir.join("states/sum")).unwrap().count()
-        };
-        rig.host(2).stop().await;
-        assert_eq!(rig.host(2).offline(Volume::DataDir, own).await, 1);
     });
 }
 

@@ -1,7 +1,15 @@
 //! States of `rivven-state` in simulated clusters.
 
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "helpers of tests fail by panicking"
+)]
+
 mod bugs;
 mod faults;
+mod old_copies;
 mod operations;
 mod rig;
 mod states;

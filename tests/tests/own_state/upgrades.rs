@@ -1,6 +1,6 @@
 //! Programs that get a state, change it, and lose it.
 
-use rivven_cluster::{HealthState, Outcome};
+use rivven_cluster::{HealthState, MemberChange, Outcome};
 use rivven_state::prelude::*;
 use tokio::time::sleep;
 
@@ -79,6 +79,11 @@ fn a_rolling_deployment_adds_a_state_and_only_an_operator_deletes_it() {
             rig.node(1).backup(secs(10)).await.unwrap_err().code(),
             "states-not-backed-up"
         );
+        let removal = rig
+            .node(1)
+            .plan_membership(Some(MemberChange::Remove { node: 2 }), None)
+            .await;
+        assert_eq!(removal.unwrap_err().code(), "state-at-risk");
         let client: Handle = world.client().await.state(NAME).unwrap();
         assert_eq!(client.propose(Command::Add(1)).await.unwrap().answer, 6);
         rig.roll(Program::Without).await;

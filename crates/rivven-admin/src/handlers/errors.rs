@@ -214,7 +214,9 @@ impl From<MembershipError> for ApiError {
             MembershipError::Raft(Refused(MemberRefusal::UnknownMember { .. })) => StatusCode::NOT_FOUND,
             MembershipError::Raft(Refused(MemberRefusal::Refused(_))) => StatusCode::BAD_REQUEST,
             // The current membership does not allow the change.
-            MembershipError::SoleReplica { .. } | MembershipError::Raft(Refused(_)) => StatusCode::CONFLICT,
+            MembershipError::SoleReplica { .. }
+            | MembershipError::StateAtRisk { .. }
+            | MembershipError::Raft(Refused(_)) => StatusCode::CONFLICT,
             error => by_outcome(error.outcome()),
         };
         let remedy = match error.outcome() {

@@ -1,7 +1,7 @@
 //! Changes of a state of `rivven-state` by an operator, which the replicas must justify first.
 
 use rivven_cluster_client::WriteError;
-use rivven_cluster_runtime::{StateCondition, StateStatus};
+use rivven_cluster_runtime::{MembershipError, StateCondition, StateStatus};
 use rivven_cluster_state::states::StateChange;
 use rivven_raft::Refusal;
 use rivven_types::NodeId;
@@ -77,6 +77,38 @@ pub async fn delete_state(monitor: &Monitor, reporter: &Reporter, name: &str) ->
         .change_state(name, StateChange::Delete)
         .await
         .map(drop)
+}
+
+/// Checks that the states can follow the removal of `node`: only members that run them wait for that.
+///
+/// # Errors
+/// `node` runs a state that another member lacks.
+pub async fn check_removal(
+    monitor: &Monitor,
+    reporter: &Reporter,
+    node: NodeId,
+) -> Result<(), MembershipError> {
+    if monitor.published.states().records.is_empty() {
+        return Ok(());
+    }
+    let health = super::health(monitor, reporter).await;
+    for name in monitor.published.states().records.keys() {
+        let replicas = replicas(&health, name).unwrap_or_default();
+        let (missing, running): (Vec<_>, Vec<_>) = replicas
+            .into_iter()
+            .partition(|(_, replica)| replica.condition == StateCondition::Missing);
+        if let Some(&(lacking, _)) = missing
+            .first()
+            .filter(|_| running.iter().any(|(other, _)| *other == node))
+        {
+            return Err(MembershipError::StateAtRisk {
+                node,
+                name: name.clone(),
+                lacking,
+            });
+        }
+    }
+    Ok(())
 }
 
 fn replicas<'a>(health: &'a ClusterHealth, name: &str) -> Result<Vec<(NodeId, &'a StateStatus)>, WriteError> {

@@ -58,7 +58,6 @@ macro_rules! catalogue {
 
 const START: &str = "rivven-node run --config FILE";
 const CHECK_CONFIG: &str = "rivven-node config check FILE";
-const STATES: &str = "rivven-node status";
 const WATCH: &str = "rivven-node status --watch";
 const REPLACE: &str = "rivven-node member replace {node}";
 const MOVE_AWAY: &str = "mv {data_dir} {data_dir}.old";
@@ -506,46 +505,46 @@ catalogue! {
     /// A state of `rivven-state` takes no commands: it has no quorum, no leader, or no replica that applies them.
     StateUnavailable("state-unavailable", Unhealthy, "a state takes no commands") {
         remedy: "resolve the problems of its replicas",
-        command: Anywhere(STATES),
+        command: Anywhere(WATCH),
     }
-    /// The program's own code for a state has failed or panicked, or is too old for it. The rest of the node works.
+    /// The program's own code for a state has failed or panicked, or is too old for it; or the state's files are old copies. The rest of the node works.
     StateStopped("state-stopped", Degraded, "its replica of a state has stopped") {
         remedy: "deploy a program that can apply the command, or skip it as the message says",
-        command: Anywhere(STATES),
+        command: Anywhere(WATCH),
         impairs: Voting,
         explains: &[StateUnavailable],
     }
     /// The node's replica of a state starts, joins, is being refilled, or applies commands late.
     StateBehind("state-behind", Degraded, "its replica of a state is behind") {
         remedy: "wait; the message names what the replica waits for",
-        command: Anywhere(STATES),
+        command: Anywhere(WATCH),
         impairs: Voting,
     }
     /// The cluster has a state that the program of this node does not run.
     StateMissing("state-missing", Degraded, "it does not run a state") {
         remedy: "deploy a program that runs it, or delete the state as the message says",
-        command: Anywhere(STATES),
+        command: Anywhere(WATCH),
         impairs: Voting,
         explains: &[StateUnavailable],
     }
     /// The node's replica of a state differs from others. If a majority agrees, it is refilled.
     StateDiffers("state-differs", Degraded, "its replica of a state differs from others") {
         remedy: "make `apply` and the image depend on the commands alone; without a majority, move the wrong data away",
-        command: Anywhere(STATES),
+        command: Anywhere(WATCH),
     }
     /// The node cannot write an image of a state. Its replica goes on; backups, refills and comparisons need the image.
     StateImageFailed("state-image-failed", Degraded, "it cannot write an image of a state") {
         remedy: "mend the method or the disk that the message names; the log of a state in memory grows until then",
-        command: Anywhere(STATES),
+        command: Anywhere(WATCH),
     }
-    /// The node's replica of a state was damaged or differed, and was refilled. Its earlier data is kept.
+    /// The node's replica of a state was damaged, had failed, differed or was another state's, and was replaced. Its earlier data is kept.
     StateRefilled("state-refilled", Healthy, "its replica of a state was refilled") {
-        remedy: "look for the cause in the earlier data, and delete that directory",
-        command: Anywhere(STATES),
+        remedy: "once you are sure that the state lacks nothing of the earlier data, delete that directory",
+        command: Anywhere(WATCH),
     }
     /// The program of this node has a newer version of a state than another member can read.
     StateUpgradePending("state-upgrade-pending", Healthy, "a new version of a state is not in use yet") {
         remedy: "continue the upgrade, or go back; the log of a state in memory grows until then",
-        command: Anywhere(STATES),
+        command: Anywhere(WATCH),
     }
 }

@@ -79,7 +79,11 @@ impl Context {
                 };
                 images.push(image?);
             }
-            let file = self.config.data_dir.join(BACKUP_FILE);
+            // A backup is the rescue of a node whose directory was deleted.
+            let file = match rivven_disk::is_dir(&self.config.data_dir) {
+                true => self.config.data_dir.join(BACKUP_FILE),
+                false => std::env::temp_dir().join(format!("rivven-{}-{BACKUP_FILE}", self.local.instance)),
+            };
             let written = backup.with_attachments(self.local.cluster, images, file.clone(), permit);
             written
                 .await

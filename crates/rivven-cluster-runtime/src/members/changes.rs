@@ -32,6 +32,20 @@ pub enum MembershipError {
         /// Number of partitions.
         partitions: usize,
     },
+    /// The node has a replica of a state of `rivven-state` that another member lacks. Not done; deploy the state there, or
+    /// force the change with a reason.
+    #[error(
+        "node {node} runs state {name} and node {lacking} does not, so the state could lose its quorum or its only copy; \
+         deploy it on all nodes first, or force the change with a reason"
+    )]
+    StateAtRisk {
+        /// Node to remove.
+        node: NodeId,
+        /// Name of the state.
+        name: String,
+        /// Member whose program lacks it.
+        lacking: NodeId,
+    },
     /// The Raft group refused the change or did not answer.
     #[error(transparent)]
     Raft(#[from] MemberError),
@@ -42,7 +56,7 @@ impl MembershipError {
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
-            Self::NotReady { .. } | Self::SoleReplica { .. } => Outcome::NotDone,
+            Self::NotReady { .. } | Self::SoleReplica { .. } | Self::StateAtRisk { .. } => Outcome::NotDone,
             Self::Raft(error) => error.outcome(),
         }
     }
@@ -53,6 +67,7 @@ impl MembershipError {
         match self {
             Self::NotReady { .. } => "not-ready",
             Self::SoleReplica { .. } => "sole-replica",
+            Self::StateAtRisk { .. } => "state-at-risk",
             Self::Raft(error) => error.code(),
         }
     }

@@ -18,7 +18,7 @@ pub enum StateCondition {
     Founding,
     /// The replica receives its data from another node.
     Refilling,
-    /// A method of the state has failed, or the program is too old for it.
+    /// A method of the state has failed, the program is too old for it, or its files are old copies.
     Stopped,
     /// The program of this node does not run the state.
     Missing,
@@ -95,7 +95,7 @@ pub(crate) fn problems(states: &[StateStatus]) -> Vec<Problem> {
             StateCondition::Missing => Some(StateMissing),
         };
         let set_aside = state.set_aside.as_ref().map(|dir| {
-            format!("its data was damaged or differed from that of the majority, and was replaced; look at {dir}, and delete it")
+            format!("its data was replaced, for a reason that the log of the node names, and is kept in {dir}; delete that once you are sure that the state lacks nothing of it")
         });
         let found = [
             kind.zip(state.cause.clone()),

@@ -20,9 +20,7 @@ pub enum BackupError {
     #[error(transparent)]
     Raft(#[from] rivven_raft::BackupError),
     /// This node cannot add a state of `rivven-state`. Ask another node, or make room in the data directory.
-    #[error(
-        "the states cannot be backed up: {cause}; ask another node, or make room for a copy of them on this one"
-    )]
+    #[error("the states cannot be backed up: {cause}; mend that, or ask another node")]
     States {
         /// State and reason.
         cause: String,

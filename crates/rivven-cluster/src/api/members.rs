@@ -32,6 +32,7 @@ impl Cluster {
         change: Option<MemberChange>,
         force: Option<String>,
     ) -> Result<MembershipPlan, MembershipError> {
+        self.check_states(change, force.is_some()).await?;
         members::plan_membership(self.raft(), &self.0.context, &self.0.published, change, force).await
     }
 
@@ -48,6 +49,7 @@ impl Cluster {
         change: MemberChange,
         options: MemberOptions,
     ) -> Result<MemberChanged, MembershipError> {
+        self.check_states(Some(change), options.force.is_some()).await?;
         let mut drained = None;
         if let MemberChange::Remove { node } = change
             && self

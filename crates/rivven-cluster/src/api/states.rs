@@ -3,9 +3,26 @@
 use rivven_cluster_client::WriteError;
 use rivven_cluster_health::cluster_health;
 
-use crate::Cluster;
+use crate::{Cluster, MemberChange, MembershipError};
 
 impl Cluster {
+    /// Refuses a removal that the states could not follow.
+    pub(super) async fn check_states(
+        &self,
+        change: Option<MemberChange>,
+        is_forced: bool,
+    ) -> Result<(), MembershipError> {
+        let (Some(MemberChange::Remove { node }), false) = (change, is_forced) else {
+            return Ok(());
+        };
+        Box::pin(cluster_health::check_removal(
+            &self.0.monitor,
+            &self.0.reporter,
+            node,
+        ))
+        .await
+    }
+
     /// Makes all replicas of the state `name` leave out the command at which they have stopped, and go on. Works on any
     /// node. [`StateStatus::failed_index`](crate::monitoring::StateStatus::failed_index) names the command.
     ///

@@ -57,13 +57,14 @@ impl WithAttachments for Backup {
         let tasks = self.tasks.clone();
         let written = tasks.blocking(move || {
             let write = || {
+                let mut state = content(&self.data, &path)?;
                 rivven_disk::remove(&path)?;
                 let file = File::create_new(&path, 0o600)?;
                 write_snapshot::<_, LogCodec>(cluster, &self.meta, PacedWriter::new(&file), |out| {
                     for attachment in attachments {
                         write_attachment(attachment, out)?;
                     }
-                    io::copy(&mut self.data.content(), out).map(drop)
+                    io::copy(&mut state, out).map(drop)
                 })?;
                 Ok::<_, io::Error>(SnapshotData::File(SnapshotFile::open::<LogCodec>(&path)?))
             };
@@ -79,6 +80,16 @@ impl WithAttachments for Backup {
         });
         async move { written.await.map_err(io::Error::other)? }.boxed()
     }
+}
+
+/// State in the data of a backup. In memory that data has the format of a file, so it is read through `path`.
+fn content(data: &SnapshotData, path: &Path) -> io::Result<Box<dyn Read + Send>> {
+    let SnapshotData::Memory(bytes) = data else {
+        return Ok(data.content());
+    };
+    rivven_disk::remove(path)?;
+    (&File::create_new(path, 0o600)?).write_all(bytes)?;
+    Ok(SnapshotData::File(SnapshotFile::open::<LogCodec>(path)?).content())
 }
 
 fn write_attachment((name, write): Attachment, out: &mut dyn Write) -> io::Result<()> {

@@ -12,6 +12,9 @@ use crate::{
     types::{LogId, TypeConfig, term_of},
 };
 
+/// Part of the reason of a node that has stopped because its log is better than that of the leader.
+pub const KEEPS_ENTRIES: &str = "This node is intact and stops to keep them";
+
 /// Stops the node if the request of a current leader contradicts an entry that it knows to be committed.
 pub(super) fn check_leader(
     node: &Inner,
@@ -36,7 +39,7 @@ pub(super) fn check_leader(
     }
     let cause = format!(
         "node {}, the leader, lacks entry {} of term {}, which is committed: another node has lost acknowledged writes. \
-         This node is intact and stops to keep them. To continue with them, and without the writes since, stop all nodes \
+         {KEEPS_ENTRIES}. To continue with them, and without the writes since, stop all nodes \
          and run `rivven-node recover` here; to give them up, rebuild this node with `rivven-node member replace`",
         leader.voted_for,
         committed.index,

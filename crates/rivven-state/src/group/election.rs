@@ -8,6 +8,7 @@ use rivven_cluster::{
     NodeId, RaftNode,
     raft::{ReadError, internal::GroupControl as _},
 };
+use rivven_cluster_state::states::StateChange;
 use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -35,7 +36,14 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
         let seen = (own.leadership(), cluster.leadership());
         group.doubt.take();
         let leader = check(group, raft, timeout).await;
+        report_loss(group).await;
+        let is_current = group.view.borrow().start_index.is_some();
         let pause = match leader {
+            // The node has not caught up yet.
+            Some(_) if !is_current => {
+                turn = None;
+                pauses.advance()
+            }
             Some(_) => {
                 (pauses, turn) = (PAUSES, None);
                 timeout * 2
@@ -51,7 +59,7 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
                 pauses.advance()
             }
         };
-        let is_vouched_for = leader.is_some() && leader == seen.1.leader;
+        let is_vouched_for = is_current && leader.is_some() && leader == seen.1.leader;
         tokio::select! {
             biased;
             _ = own.leadership_changed(seen.0) => {}
@@ -62,11 +70,38 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     }
 }
 
+/// Stops the other replicas too if only this one has the commands that the group has lost.
+async fn report_loss(group: &Group) {
+    let (local, (generation, lost)) = (
+        &group.local,
+        (group.view.borrow().generation, group.view.borrow().lost),
+    );
+    if let Some((_, known)) =
+        lost.filter(|(_, known)| local.record().is_some_and(|record| record.reached < *known))
+    {
+        // The next check repeats it.
+        drop(
+            local
+                .node
+                .raft
+                .change_state(&local.name, StateChange::Reach(generation, known))
+                .await,
+        );
+    }
+}
+
 /// Waits for a doubt, but at least `pause`: every waiting caller may have one.
 async fn doubted(group: &Group, pause: Duration) {
     sleep(pause).await;
-    while !group.doubt.take() {
-        group.doubt.wake.notified().await;
+    let (local, signal) = (&group.local, async {
+        while !group.doubt.take() {
+            group.doubt.wake.notified().await;
+        }
+    });
+    tokio::select! {
+        biased;
+        () = signal => {}
+        () = local.await_record(|record| (record?.reached > local.queue.end()).then_some(())) => {}
     }
 }
 
@@ -79,6 +114,7 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
         .map(|voter| local.node.context.round_trip(*voter))
         .max();
     let within = within + slowest.unwrap_or_default() * 4;
+    let known = known_index(group);
     // The first check of a new group has nobody to wait for.
     let is_alone = status.leader.is_none() && status.voters.len() <= 1;
     let result = raft
@@ -86,7 +122,9 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
         .await;
     let is_proven = matches!(result, Ok(()) | Err(ReadError::Behind { .. }));
     let leader = raft.watch().leadership().leader.filter(|_| is_proven);
-    let end = result.is_ok().then(|| local.queue.end());
+    let end = known
+        .filter(|_| result.is_ok())
+        .map(|known| (local.queue.end(), known));
     group.view.send_if_modified(|view| {
         let is_unled = leader.is_none() && local.controller().is_some();
         view.unled_since = view
@@ -94,14 +132,26 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
             .or_else(|| Some(Instant::now()))
             .filter(|_| is_unled);
         let before = (view.leader, view.start_index);
-        (view.leader, view.start_index) = (leader, view.start_index.or(end));
+        view.leader = leader;
+        if let Some((end, known)) = end {
+            view.lost = (end < known).then_some((end, known));
+            view.start_index = view.start_index.or(Some(end)).filter(|_| view.lost.is_none());
+        }
         before != (view.leader, view.start_index)
     });
-    // A node that has not caught up yet must check again.
-    if leader.is_some() && group.view.borrow().start_index.is_none() {
-        group.doubt();
-    }
     leader
+}
+
+/// Index that the group must have reached. `None` while this node's view of the cluster may be old.
+fn known_index(group: &Group) -> Option<u64> {
+    let record = group
+        .local
+        .record()
+        .filter(|_| group.local.node.context.has_caught_up())?;
+    let own = group.local.progress.borrow();
+    // After a recovery, the data may be ahead of a damaged log.
+    let counts = own.generation == record.generation && own.index >= record.first_index;
+    Some(record.reached.max(if counts { own.index } else { 0 }))
 }
 
 /// Time at which this node may stand. The cluster's leader goes first, and each candidate gets longer than the last.

@@ -4,13 +4,17 @@
 use std::time::Duration;
 
 use rivven_cluster::{
-    RaftNode, disk,
+    NodeId, RaftNode, disk,
     raft::internal::{GroupControl as _, restored_path},
 };
 use rivven_cluster_state::states::{StateChange, StateRecord};
 use tokio::time::{Instant, sleep};
 
-use crate::{local::Local, sequencer::Sequencer, wire::LogState};
+use crate::{
+    local::Local,
+    sequencer::Sequencer,
+    wire::{LogState, Report},
+};
 
 /// Interval of the checks while a state has no founded group: at first, and once that has lasted for [`SILENCE`].
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -25,6 +29,10 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// Claims a group whenever the state needs one. Never returns.
 pub(crate) async fn run(local: &Local) {
     local.node.raft.started().await;
+    tokio::join!(claim_when_needed(local), remove_restored(local));
+}
+
+async fn claim_when_needed(local: &Local) {
     loop {
         local
             .await_record(|record| (!record.is_some_and(|record| record.is_founded)).then_some(()))
@@ -48,10 +56,18 @@ pub(crate) async fn run(local: &Local) {
             })
             .await;
         }
-        let restored = restored_path(&local.node.context.config.data_dir, &local.name);
-        // A majority has the data now. After a failure the next start tries again.
-        drop(local.blocking(move || disk::remove(&restored)).await);
     }
+}
+
+/// Removes the image of a restore once a majority has its data.
+async fn remove_restored(local: &Local) {
+    // Before that, the record may be the one in the backup.
+    while !local.node.context.has_caught_up() || !local.record().is_some_and(|record| record.is_founded) {
+        local.node.context.pause(LATE_INTERVAL).await;
+    }
+    let restored = restored_path(&local.node.context.config.data_dir, &local.name);
+    // After a failure the next start tries again.
+    drop(local.blocking(move || disk::remove(&restored)).await);
 }
 
 /// Reason why the state takes no commands yet.
@@ -113,6 +129,13 @@ async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
 }
 
 async fn claim(local: &Local, record: &StateRecord) {
+    // A voter with an earlier program could not read the initial state of this one, so it is left to that voter.
+    let voters = local.node.raft.started().await.status().voters;
+    let is_earlier =
+        |(node, report): (&NodeId, &Report)| voters.contains(node) && report.version < local.version;
+    if !record.has_data && local.ask_all().await.iter().any(is_earlier) {
+        return;
+    }
     let own = &local.node.context.local;
     let (after, founder) = (record.generation, (own.node, own.instance));
     let claim = StateChange::Claim {

@@ -19,6 +19,9 @@ use crate::{
 /// Pauses while the group differs from the cluster, and no step can be taken.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), IDLE_INTERVAL);
 
+/// Interval at which the progress of a busy group is recorded. Old copies of its files are noticed if they are older.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Time limit of a change of the members.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -56,6 +59,28 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u
             _ = cluster.leadership_changed(seen) => pauses = PAUSES,
             () = local.node.context.pause(IDLE_INTERVAL), if is_idle => pauses = PAUSES,
             () = sleep(pauses.advance()), if !is_idle => {}
+        }
+    }
+}
+
+/// Records the progress of the group in the cluster's log, while this node leads. Never returns.
+pub(super) async fn record_progress(group: &Group) {
+    let local = &group.local;
+    loop {
+        local.node.context.pause(PROGRESS_INTERVAL).await;
+        let (generation, end) = (group.view.borrow().generation, local.queue.end());
+        let is_news = local
+            .record()
+            .is_some_and(|record| end > record.reached && end >= record.first_index);
+        if is_news && group.view.borrow().leader == Some(local.me()) {
+            // After a failure the next round repeats it.
+            drop(
+                local
+                    .node
+                    .raft
+                    .change_state(&local.name, StateChange::Reach(generation, end))
+                    .await,
+            );
         }
     }
 }

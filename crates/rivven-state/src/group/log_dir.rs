@@ -15,6 +15,9 @@ use crate::local::{Local, remove_tree};
 /// File with the id of the cluster's founding. It is written last, so a directory without it has no log.
 const FOUNDING_FILE: &str = "founding";
 
+/// Directory beside `states` with the number of the last start of each log, which tells an old copy of that log.
+const STARTS_DIR: &str = "state-starts";
+
 #[derive(Clone)]
 pub(super) struct LogDir {
     local: Arc<Local>,
@@ -48,6 +51,7 @@ impl LogDir {
         if !disk::exists(&marker).map_err(|error| self.failed(error))? {
             return Ok(None);
         }
+        self.refuse_old_copy()?;
         let (found, dir) = (
             disk::read(&marker, 64).map_err(|error| self.failed(error))?,
             self.lock()?,
@@ -103,14 +107,53 @@ impl LogDir {
         disk::sync_dir(dir)
     }
 
+    /// Such a log has forgotten votes and entries. Without a readable record of its starts, it is not suspected.
+    fn refuse_old_copy(&self) -> Result<(), String> {
+        let record =
+            String::from_utf8(disk::read(&self.starts_file(), 128).unwrap_or_default()).unwrap_or_default();
+        let last = record.strip_prefix(&format!("{}{} ", self.prefix(), self.generation));
+        let found = NodeDir::open_existing(self.path())
+            .map_err(|error| error.to_string())?
+            .boot_epoch()
+            .0;
+        match last
+            .and_then(|last| last.parse::<u64>().ok())
+            .filter(|last| *last > found)
+        {
+            Some(last) => Err(self.failed(format!("it is an old copy, from before its start {last}"))),
+            None => Ok(()),
+        }
+    }
+
+    fn starts_file(&self) -> PathBuf {
+        self.local
+            .node
+            .context
+            .config
+            .data_dir
+            .join(STARTS_DIR)
+            .join(&self.local.name)
+    }
+
+    /// Opens the directory, and records this start of it.
     fn lock(&self) -> Result<NodeDir, String> {
         let own = &self.local.node.context.local;
         let dir = NodeDir::open(self.path(), own.cluster, own.node, own.instance.to_bytes());
         let dir = dir.map_err(|error| error.to_string())?;
-        match dir.instance() == own.instance {
-            true => Ok(dir),
-            false => Err(self.failed("it belongs to another data directory")),
+        if dir.instance() != own.instance {
+            return Err(self.failed("it belongs to another data directory"));
         }
+        let (file, start) = (
+            self.starts_file(),
+            format!("{}{} {}", self.prefix(), self.generation, dir.boot_epoch().0),
+        );
+        let written = file
+            .parent()
+            .map_or(Ok(()), disk::create_dir)
+            .and_then(|()| disk::replace(&file, start.as_bytes(), 0o600));
+        written
+            .map(|()| dir)
+            .map_err(|error| format!("{}: {error}", file.display()))
     }
 
     fn mark(&self) -> Result<(), String> {

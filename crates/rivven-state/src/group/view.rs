@@ -31,8 +31,25 @@ pub(crate) struct View {
     pub(crate) unled_since: Option<Instant>,
     /// Index that the replica must reach once after its start, to have caught up.
     pub(crate) start_index: Option<u64>,
+    /// Index of the last command of the group, and a higher one that it has had: its logs are old copies.
+    pub(crate) lost: Option<(u64, u64)>,
+    /// Reason why the node has stopped for good: the leader lacks entries that it has.
+    pub(crate) contradiction: Option<String>,
     /// Reason why the node takes no part.
     pub(crate) trouble: Option<String>,
+}
+
+impl View {
+    /// Cause and remedy, if the group has lost commands.
+    pub(crate) fn loss(&self, name: &str) -> Option<String> {
+        let Some((end, known)) = self.lost else {
+            return self.contradiction.clone();
+        };
+        Some(format!(
+            "its log ends at command {end}, but it has had command {known}: `states/{name}` is an old copy on the voters; put \
+             the newest copies back, or accept the loss by a restore of `rivven-node snapshot save --stale FILE`"
+        ))
+    }
 }
 
 /// Flag that wakes one task.
@@ -99,8 +116,9 @@ impl Group {
         if let Some(raft) = self.raft() {
             raft.shutdown().await;
         }
-        self.view
-            .send_modify(|view| (view.raft, view.leader, view.start_index) = (None, None, None));
+        self.view.send_modify(|view| {
+            (view.raft, view.leader, view.start_index, view.lost) = (None, None, None, None)
+        });
     }
 
     /// Term in which `node` may begin with an empty log, if this node leads `generation` and `node` is no member.

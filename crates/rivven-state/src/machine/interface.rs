@@ -154,7 +154,7 @@ pub(super) fn check_version<M: Messages>(image: &ImageReader<'_>) -> Result<(), 
     let (found, own) = (image.version, M::VERSION);
     match found > own {
         true => Err(Failure::new(format!(
-            "its image has version {found}, and this program has {own}"
+            "its image has version {found}, and this program has {own}; deploy the newer one"
         ))),
         false => Ok(()),
     }

@@ -66,7 +66,7 @@ pub(super) struct Applier {
     /// Command that has failed alone. The replica stops before it.
     pub(super) failed: Option<(u64, Failure)>,
     /// Size of the commands since the last sync, and the time of the first.
-    unsynced: Option<(u64, Instant)>,
+    pub(super) unsynced: Option<(u64, Instant)>,
     /// Hash of the answers since the last comparison, if they were all given by the open data.
     answers: Option<u64>,
     pub(super) retry: Backoff,
@@ -175,6 +175,8 @@ impl Applier {
         let mut records = replica.local.node.published.subscribe_states();
         records.mark_changed();
         queue.set_mode(Mode::Applying);
+        // The data may be ahead of the log.
+        replica.group.doubt();
         loop {
             if records.has_changed().unwrap_or(false) {
                 records.mark_unchanged();

@@ -53,6 +53,8 @@ impl Applier {
         });
         let index = opened.await?;
         self.opened(index);
+        // A crash of the process may have left it in the cache of the system.
+        self.unsynced = Some((0, Instant::now()));
         self.replica.note_set_aside().await;
         Ok(())
     }
@@ -101,10 +103,7 @@ impl Applier {
             match &own_failure {
                 Some(cause) if is_decided => self.stop(&trouble, cause, &reports, &sources),
                 Some(_) => {}
-                None => self.set_phase(Phase::Refilling(format!(
-                    "{}, and it waits for a replica with the data",
-                    reason(&trouble)
-                ))),
+                None => self.wait(&trouble, &reports),
             }
             sleep(pauses.advance()).await;
         }
@@ -157,6 +156,21 @@ impl Applier {
         let mut able: Vec<_> = able.collect();
         able.sort_by_key(|(node, report)| (!report.is_serving, report.leader == Some(**node)));
         able.into_iter().map(|(node, _)| *node).collect()
+    }
+
+    fn wait(&self, trouble: &Trouble, reports: &Reports) {
+        let versions = reports
+            .values()
+            .filter(|report| report.index.is_some())
+            .map(|report| report.version);
+        let own = self.replica.local.version;
+        let obstacle = match versions.min().filter(|lowest| *lowest > own) {
+            Some(lowest) => {
+                format!("the other replicas write images of version {lowest}; deploy that program here")
+            }
+            None => "it waits for a replica with the data".to_owned(),
+        };
+        self.set_phase(Phase::Refilling(format!("{}, and {obstacle}", reason(trouble))));
     }
 
     fn stop(&self, trouble: &Trouble, cause: &str, reports: &Reports, sources: &[NodeId]) {

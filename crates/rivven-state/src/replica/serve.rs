@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use rivven_cluster::{
-    Consistency, Outcome, RaftNode,
+    Consistency, Outcome, RaftNode, Role,
     raft::{ProposeOptions, internal::Attachment},
     transport::{CallCtx, Method},
 };
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::data::Replica;
 use crate::{
     error::StateError,
-    local::{Phase, Progress},
+    local::{MAX_DELAY, Phase, Progress},
     sequencer::{Entry, Sequenced, Sequencer},
     wire::{Batch, Freshness, MAX_BATCH, MAX_REPLY_BYTES, Propose, Proposed, Query, Request},
 };
@@ -260,18 +260,30 @@ impl Replica {
         if let Some(cause) = context.abandonment() {
             return Err(self.unavailable(cause));
         }
+        if self
+            .local
+            .node
+            .raft
+            .get()
+            .is_some_and(|cluster| cluster.watch().leadership().role == Role::Stopped)
+        {
+            return Err(self.unavailable("this node has stopped, or was removed from the cluster"));
+        }
         if !context.has_caught_up() {
             return Err(self.unavailable("this node has not reached a quorum of the cluster since its start"));
         }
         let view = self.group.view.borrow();
-        let raft = view
-            .raft
-            .clone()
-            .filter(|_| view.start_index.is_some() || view.leader.is_some());
+        if let Some(cause) = view.loss(&self.local.name) {
+            return Err(StateError::new("state-stopped", &self.local.name, cause));
+        }
+        if self.local.queue.delay() >= MAX_DELAY && view.leader != Some(self.local.me()) {
+            return Err(self.unavailable("this replica applies its commands late"));
+        }
+        let raft = view.raft.clone().filter(|_| view.start_index.is_some());
         let cause = || {
             view.trouble
                 .clone()
-                .unwrap_or_else(|| "this replica has found no leader since its start".into())
+                .unwrap_or_else(|| "this replica has not caught up with a leader since its start".into())
         };
         raft.ok_or_else(|| {
             self.unavailable(if view.generation == 0 {

@@ -28,7 +28,9 @@ impl Replica {
             None => None,
         };
         let progress = local.progress.borrow().clone();
-        let applies = (progress.generation, &progress.phase) == (view.generation, &Phase::Applying);
+        let is_trusted = view.log == LogState::Running && view.lost.is_none();
+        let applies =
+            is_trusted && (progress.generation, &progress.phase) == (view.generation, &Phase::Applying);
         Report {
             version: local.version,
             generation: view.generation,
@@ -62,9 +64,16 @@ impl Replica {
                     .is_some_and(|(since, _)| since.elapsed() >= PATIENCE);
                 (StateCondition::Founding, Some(self.founding_cause()), has_waited)
             }
+            _ if view.lost.is_some() || view.contradiction.is_some() => {
+                (StateCondition::Stopped, view.loss(&local.name), false)
+            }
             Phase::Refilling(cause) => (
                 StateCondition::Refilling,
-                Some(view.trouble.clone().unwrap_or_else(|| cause.clone())),
+                Some(
+                    view.trouble
+                        .as_ref()
+                        .map_or_else(|| cause.clone(), |trouble| format!("{cause}; also, {trouble}")),
+                ),
                 false,
             ),
             _ => match self.delay(&view, &progress) {

@@ -108,7 +108,7 @@ async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
     nodes[2].wait_ready(LIMIT).await.unwrap();
     assert_eq!(ledger(&nodes[2]).query(Local, "ann".into()).await, Ok(60));
 
-    let (mut backup, mut bytes) = (nodes[2].backup(LIMIT).await.unwrap(), Vec::new());
+    let (mut backup, mut bytes) = (nodes[2].backup_stale(LIMIT).await.unwrap(), Vec::new());
     while let Some(chunk) = backup.next().await.unwrap() {
         bytes.extend(chunk);
     }
@@ -137,7 +137,7 @@ async fn an_apply_that_hangs_stops_only_its_state_and_is_named() {
         Arc::new(std::sync::Barrier::new(2)),
     );
     let barriers = (Arc::clone(&held), Arc::clone(&release));
-    std::thread::spawn(move || {
+    nodes[0].tasks().blocking(move || {
         let _gate = GATE.lock();
         barriers.0.wait();
         barriers.1.wait();

@@ -6,7 +6,10 @@ mod large;
 use std::{path::Path, time::Duration};
 
 use anyhow::Result;
-use rivven_cluster::{Client, ClientConfig, Consistency, NodeId};
+use rivven_cluster::{
+    Client, ClientConfig, Consistency, NodeId,
+    identity::{self, Label, SanTemplate, Subject},
+};
 use rivven_node::harness::{Harness, HarnessOptions};
 use rivven_state::prelude::*;
 
@@ -73,7 +76,9 @@ async fn start(count: u64) -> Result<(Harness, Client)> {
         addresses.push(launch(&mut harness, node)?);
     }
     harness.wait_ready(&harness.ids(), LIMIT).await?;
-    let client = Client::connect(ClientConfig::new(harness.dir().join("tls/admin"), addresses)).await?;
+    let (tls, subject) = (harness.dir().join("tls"), Subject::Client(Label::new("bench")?));
+    identity::issue_to(&tls, &subject, &SanTemplate::default())?;
+    let client = Client::connect(ClientConfig::new(tls.join("client-bench"), addresses)).await?;
     Ok((harness, client))
 }
 

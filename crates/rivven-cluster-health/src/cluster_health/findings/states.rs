@@ -47,7 +47,8 @@ fn outage(replicas: &Replicas<'_>, is_cut_off: impl Fn(NodeId) -> bool) -> Optio
     if applying().next().is_none() {
         return Some("No replica that answers can apply commands.".into());
     }
-    let Some(informed) = applying().find(|replica| replica.leader.is_some()) else {
+    let Some(informed) = applying().find(|replica| replica.leader.is_some() && !replica.voters.is_empty())
+    else {
         return Some("Its Raft group has no leader.".into());
     };
     let runs = |voter: &NodeId| {

@@ -49,6 +49,11 @@ pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
     if is_refilling {
         out.line("refill    not complete: the log was damaged, and the node does not vote until the leader has refilled it");
     }
+    if data_dir.join("states").exists() {
+        out.line(
+            "states    not checked; the program checks them at its start, and `status` names their problems",
+        );
+    }
     out.line("the node can be started");
     Ok(())
 }
