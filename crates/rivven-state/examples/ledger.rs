@@ -18,7 +18,7 @@ const MARK: TableDefinition<'_, (), &[u8]> = TableDefinition::new("mark");
 
 /// Size in bytes of the cache, and of one transaction of a refill. They bound the memory.
 const CACHE_BYTES: usize = 32 << 20;
-const REFILL_BYTES: usize = 64 << 20;
+const REFILL_BYTES: usize = 32 << 20;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Transfer {

@@ -7,6 +7,7 @@ mod data;
 mod files;
 mod mend;
 mod pace;
+mod readers;
 mod serve;
 mod status;
 mod transfer;

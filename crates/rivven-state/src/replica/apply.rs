@@ -8,7 +8,7 @@ use rivven_transport_rpc::internal::lock;
 use rivven_types::internal::Backoff;
 use tokio::{
     sync::mpsc,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -28,6 +28,9 @@ use crate::{
 /// they share a transaction.
 const RUN_IN_MEMORY: usize = 256;
 const RUN_ON_DISK: usize = 4_096;
+
+/// Time for which a follower gathers commands.
+const GATHER_TIME: Duration = Duration::from_millis(10);
 
 /// Time after which the commands of a state on disk are made durable.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -196,6 +199,11 @@ impl Applier {
                 .filter(|_| !replica.opener.is_in_memory())
                 .map(|(_, since)| since + SYNC_INTERVAL);
             match next {
+                Next::Apply(commands) if self.may_gather(commands.len()) => tokio::select! {
+                    biased;
+                    () = replica.demand.notified() => {}
+                    () = sleep(GATHER_TIME.saturating_sub(queue.delay())) => {}
+                },
                 Next::Apply(commands) => self.apply(commands).await?,
                 Next::Compare(id) => self.compare(id).await,
                 Next::Sync(request) => drop(request.done.send(self.sync(request.is_forced).await?)),
@@ -215,6 +223,16 @@ impl Applier {
                 self.sync(true).await?;
             }
         }
+    }
+
+    /// Whether to wait for further commands: no caller waits, and one run of many costs far less than many of one.
+    fn may_gather(&self, commands: usize) -> bool {
+        let local = &self.replica.local;
+        let leads = self.replica.group.view.borrow().leader == Some(local.me());
+        !leads
+            && local.progress.receiver_count() == 0
+            && commands < RUN_IN_MEMORY
+            && local.queue.delay() < GATHER_TIME
     }
 
     fn run_length(&self, index: u64) -> usize {

@@ -5,14 +5,15 @@ use std::{
     sync::{Arc, Mutex, PoisonError, RwLock},
 };
 
+use bytes::Bytes;
 use rivven_cluster::{NodeId, transport::Offered};
 use rivven_transport_rpc::internal::lock;
 use tokio::{
-    sync::{Semaphore, oneshot, watch},
+    sync::{Notify, Semaphore, oneshot, watch},
     time::Instant,
 };
 
-use super::{answers::Answers, files, pace::Pace};
+use super::{answers::Answers, files, pace::Pace, readers::Readers};
 use crate::{
     group::Group,
     image::ImageWriter,
@@ -21,11 +22,11 @@ use crate::{
     wire::{Digest, ImageRequest},
 };
 
-/// Number of queries of one state that run at the same time.
-const QUERY_THREADS: usize = 4;
-
 /// Number of images of one state that a node sends at the same time.
 const TRANSFERS: usize = 2;
+
+/// Result of a query.
+type Reply = Result<Vec<u8>, Failure>;
 
 /// Request whose transfer may arrive, and the receiver of that transfer.
 type Expected = (ImageRequest, oneshot::Sender<(Offered, oneshot::Sender<()>)>);
@@ -55,7 +56,9 @@ pub(crate) struct Replica {
     /// Number of the data that a majority has contradicted, and that majority.
     pub(super) outvoted: watch::Sender<(u64, Vec<NodeId>)>,
     pub(super) expected: Mutex<Option<Expected>>,
-    pub(super) queries: Arc<Semaphore>,
+    readers: Readers,
+    /// A caller waits for commands to be applied.
+    pub(super) demand: Notify,
     pub(super) transfers: Arc<Semaphore>,
     pub(super) pace: Arc<Pace>,
 }
@@ -72,7 +75,8 @@ impl Replica {
             notes: Mutex::default(),
             outvoted: watch::Sender::default(),
             expected: Mutex::default(),
-            queries: Arc::new(Semaphore::new(QUERY_THREADS)),
+            readers: Readers::default(),
+            demand: Notify::new(),
             transfers: Arc::new(Semaphore::new(TRANSFERS)),
             pace: Arc::clone(pace),
         }
@@ -111,6 +115,22 @@ impl Replica {
             )
         };
         self.local.blocking(write).await
+    }
+
+    /// Begins `query`. Its result is `None` unless the data is open and has reached `lowest`: a failure may have thrown it
+    /// back. Returns `None` if too many queries wait.
+    pub(super) fn ask(
+        self: &Arc<Self>,
+        query: Bytes,
+        lowest: u64,
+    ) -> Option<oneshot::Receiver<Option<Reply>>> {
+        let this = Arc::clone(self);
+        self.readers.run(&self.local.node.tasks, move || {
+            let data = this.data.read().unwrap_or_else(PoisonError::into_inner);
+            data.as_ref()
+                .filter(|open| open.mark.index >= lowest)
+                .map(|open| open.machine.query(&query))
+        })
     }
 
     /// Image of the data as it is now.

@@ -11,7 +11,7 @@ use rivven_cluster::{
 use rivven_transport_rpc::internal::lock;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::data::Replica;
+use super::{data::Replica, readers::MAX_WAITING};
 use crate::{
     error::StateError,
     local::{MAX_DELAY, Phase, Progress},
@@ -187,21 +187,17 @@ impl Replica {
         deadline: Instant,
     ) -> Result<Bytes, StateError> {
         let (name, lowest) = (&self.local.name, self.await_fresh(freshness, deadline).await?);
-        let answer = async {
-            let permit = Arc::clone(&self.queries).acquire_owned().await;
-            // A failure may have thrown the data back meanwhile.
-            let reply = self.read(move |open| {
-                let _permit = permit;
-                (open.mark.index >= lowest)
-                    .then(|| open.machine.query(&query))
-                    .transpose()
-            });
-            reply.await.and_then(Result::transpose)
-        };
-        let answer = timeout_at(deadline, answer).await;
+        let crowded = || format!("the fixed limit of {MAX_WAITING} queries waits; back off and repeat");
+        let asked = self
+            .ask(query, lowest)
+            .ok_or_else(|| StateError::new("overloaded", name, crowded()))?;
+        let answer = timeout_at(deadline, asked).await;
         let answer =
             answer.map_err(|_| self.unavailable("the program's methods have not returned in time"))?;
-        let reply = answer.ok_or_else(|| self.unavailable("this replica loads its data"))?;
+        let reply = answer
+            .ok()
+            .flatten()
+            .ok_or_else(|| self.unavailable("this replica loads its data"))?;
         let reply = reply.map_err(|failure| StateError::new("query-failed", name, failure))?;
         match reply.len() > MAX_REPLY_BYTES {
             true => Err(StateError::too_large(
@@ -250,6 +246,9 @@ impl Replica {
             Phase::Searching => false,
             Phase::Opening | Phase::Refilling(_) | Phase::Stopped { .. } => true,
         };
+        if !has_ended(&progress.borrow()) {
+            self.demand.notify_one();
+        }
         drop(timeout_at(deadline, progress.wait_for(has_ended)).await);
         progress.borrow().clone()
     }

@@ -25,8 +25,9 @@ use crate::{
     wire::{Image, ImageRequest, SendImage},
 };
 
-/// Number of pieces between the program and the network.
-const PIECES: usize = 8;
+/// Number of pieces between the program and the network. The receiver has 32 MiB, which bridge a sync of the program.
+const SENT_PIECES: usize = 8;
+const RECEIVED_PIECES: usize = 128;
 
 /// Time limit for the other node to reach the index and to take the image, and for the program to make progress.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +46,7 @@ impl Replica {
     /// Replaces the data by an image of `source` from `lowest` on. Returns its index.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
         let (offered, done) = self.request(source, lowest).await.map_err(NotRefilled::There)?;
-        let (pieces, received) = self.pipe();
+        let (pieces, received) = self.pipe(RECEIVED_PIECES);
         let pump = async move {
             let mut incoming = offered.accept_from(0).await;
             while let Ok(Some(piece)) = incoming.chunk().await
@@ -129,7 +130,7 @@ impl Replica {
             return Err("it is behind".into());
         }
         let content = self.image().await.map_err(|failure| failure.to_string())?;
-        let ((pieces, received), tasks) = (self.pipe(), self.local.node.tasks.clone());
+        let ((pieces, received), tasks) = (self.pipe(SENT_PIECES), self.local.node.tasks.clone());
         // The receiver notices an image that ends early.
         tasks.blocking(move || content(&mut PipeWriter(pieces)));
         tasks.spawn(async move {
@@ -156,8 +157,8 @@ impl Replica {
     }
 
     /// A simulation runs blocking work at once, so there a pipe must take a whole image.
-    fn pipe(&self) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
-        mpsc::channel(if self.is_simulated() { 1 << 20 } else { PIECES })
+    fn pipe(&self, pieces: usize) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
+        mpsc::channel(if self.is_simulated() { 1 << 20 } else { pieces })
     }
 
     fn is_simulated(&self) -> bool {

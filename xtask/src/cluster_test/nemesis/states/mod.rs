@@ -12,7 +12,7 @@ use std::{path::Path, process::Command, time::Duration};
 
 use anyhow::{Result, ensure};
 use rivven_cluster::{Client, ClusterHealth, NodeId, Outcome};
-use rivven_node::harness::{token_path, until};
+use rivven_node::harness::until;
 use rivven_state::{Replicated, StateError, prelude::*};
 
 use self::releases::{Bank, Ledger, LedgerWithFee, MINT, Release, WithFee, transfer};
@@ -109,10 +109,10 @@ pub(super) async fn upgrade(context: &mut Context<'_>) -> Result<()> {
     }
     await_version(context, 1).await?;
     let mut status = Command::new(&context.binary);
-    let spec = context.harness.node(1)?.spec();
-    status
-        .args(["status", "--admin", &spec.admin.to_string(), "--token-file"])
-        .arg(token_path(&spec.data_dir));
+    let admin = context.harness.node(1)?.spec().admin.to_string();
+    // Without the environment, no saved context of the user can name another cluster.
+    status.env_clear().env("HOME", context.harness.dir());
+    status.args(["status", "--admin", &admin]);
     let text = context.host(1)?.output(&mut status)?;
     ensure!(
         text.contains("serving, leader") && text.contains("2, 1 in use"),

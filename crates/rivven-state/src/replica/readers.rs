@@ -1,0 +1,64 @@
+//! [`Readers`]: the threads that answer queries. Queries that arrive together share one, since waking a thread costs
+//! more than most queries.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+};
+
+use rivven_cluster::transport::TaskGroup;
+use rivven_transport_rpc::internal::lock;
+use tokio::sync::oneshot;
+
+/// Maximum number of threads.
+const THREADS: usize = 4;
+
+/// Number of waiting queries from which on a further one is refused.
+pub(super) const MAX_WAITING: usize = 16_384;
+
+#[derive(Default)]
+struct Line {
+    waiting: VecDeque<Box<dyn FnOnce() + Send>>,
+    threads: usize,
+    /// Whether one of them has yet to take its first query.
+    is_starting: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Readers(Arc<Mutex<Line>>);
+
+impl Readers {
+    /// Runs `work`, unless its receiver is dropped before. `None` if too many wait.
+    pub(super) fn run<T: Send + 'static>(
+        &self,
+        tasks: &TaskGroup,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<oneshot::Receiver<T>> {
+        let (done, result) = oneshot::channel();
+        let mut line = lock(&self.0);
+        if line.waiting.len() >= MAX_WAITING {
+            return None;
+        }
+        line.waiting.push_back(Box::new(move || {
+            drop((!done.is_closed()).then(|| done.send(work())))
+        }));
+        if !line.is_starting && line.threads < THREADS {
+            (line.is_starting, line.threads) = (true, line.threads + 1);
+            drop(line);
+            let line = Arc::clone(&self.0);
+            tasks.blocking(move || drain(&line));
+        }
+        Some(result)
+    }
+}
+
+fn drain(shared: &Mutex<Line>) {
+    let mut line = lock(shared);
+    line.is_starting = false;
+    while let Some(work) = line.waiting.pop_front() {
+        drop(line);
+        work();
+        line = lock(shared);
+    }
+    line.threads -= 1;
+}
