@@ -166,7 +166,7 @@ mod tests {
         pin_messages::<Program<First, First, 1>>(&dir).unwrap();
         refused(
             pin_messages::<Program<WithField, First, 1>>(&dir),
-            "+ Command/0 Pay/1 fee: u64\nraise `VERSION` to 2",
+            "+ Command/0 Pay/1 fee: u64\n+ Command/0 Pay: struct of 2\nraise `VERSION` to 2",
         );
         refused(
             pin_messages::<Program<WithVariant, First, 1>>(&dir),
