@@ -83,7 +83,23 @@ fn a_restore_has_the_state_of_its_backup_and_higher_indexes() {
             bytes.extend(chunk);
         }
         let lost = rig.handle(1).propose(Command::Add(100)).await.unwrap();
-        for host in world.hosts::<Cluster>() {
+        // Node 1 keeps the volume of its states, with the only copy of the last command.
+        rig.host(1).kill().await;
+        let states = rig.host(1).config().data_dir.unwrap().join("states/sum");
+        let keep_states = |dir: std::path::PathBuf| async move {
+            for path in std::fs::read_dir(dir)
+                .unwrap()
+                .map(|entry| entry.unwrap().path())
+                .filter(|path| !path.ends_with("states"))
+            {
+                std::fs::remove_file(&path)
+                    .or_else(|_| std::fs::remove_dir_all(&path))
+                    .unwrap();
+            }
+        };
+        rig.host(1).offline(Volume::DataDir, keep_states).await;
+        let kept = rivven_disk::names(&states).unwrap();
+        for host in world.hosts::<Cluster>().into_iter().skip(1) {
             host.kill().await;
             host.replace(Volume::DataDir, &Image::default()).await;
         }
@@ -98,6 +114,10 @@ fn a_restore_has_the_state_of_its_backup_and_higher_indexes() {
         rig.host(3).offline(Volume::DataDir, restore).await.unwrap();
         world.settle().await;
         rig.assert_all_have(7).await;
+        assert!(
+            kept.len() == 2 && kept.iter().all(|name| rivven_disk::is_dir(&states.join(name))),
+            "{kept:?}"
+        );
         assert!(rig.handle(1).propose(Command::Add(1)).await.unwrap().index > lost.index);
     });
 }

@@ -90,21 +90,13 @@ impl LogDir {
         Ok(dir)
     }
 
-    /// Removes this log, and those of earlier groups of the state, which have taken no commands.
+    /// Removes this log. Those of earlier groups stay: after a restore, they may have commands that the backup lacks.
     fn clear(&self) -> std::io::Result<()> {
-        let dir = &self.local.dir;
-        disk::create_dir(dir)?;
-        for name in disk::names(dir)? {
-            let generation = name
-                .strip_prefix(&self.prefix())
-                .and_then(|rest| rest.parse::<u64>().ok());
-            if generation.is_some_and(|generation| generation <= self.generation) {
-                disk::remove(&dir.join(&name).join(FOUNDING_FILE))?;
-                disk::sync_dir(&dir.join(&name))?;
-                remove_tree(&dir.join(name))?;
-            }
-        }
-        disk::sync_dir(dir)
+        disk::create_dir(&self.path())?;
+        disk::remove(&self.path().join(FOUNDING_FILE))?;
+        disk::sync_dir(&self.path())?;
+        remove_tree(&self.path())?;
+        disk::sync_dir(&self.local.dir)
     }
 
     /// Such a log has forgotten votes and entries. Without a readable record of its starts, it is not suspected.

@@ -126,6 +126,8 @@ impl Group {
         let raft = self
             .raft()
             .filter(|_| self.view.borrow().generation == generation)?;
+        // A group that has lost commands must not replace a log.
+        self.view.borrow().start_index?;
         self.request.set();
         let _editing = self.editing.lock().await;
         let before = raft.watch().leadership();

@@ -41,10 +41,6 @@ impl Applier {
                 .open(&dir)
                 .map_err(failed)?
                 .ok_or_else(|| lacks("no data"))?;
-            // An earlier group of the state that was never founded has had no commands.
-            if mark.id == expected.id && mark.generation < expected.generation && mark.index == 0 {
-                return Err(Trouble::Gap);
-            }
             if (mark.id, mark.generation) != (expected.id, expected.generation) {
                 return Err(lacks("the data of another cluster or an earlier state"));
             }
