@@ -56,13 +56,13 @@ impl quinn::Runtime for CallersRuntime {
         if let Some(standby) = &self.standby {
             standby.register(&driver);
         }
-        let _entered = self.handle.enter();
         let waker = Waker::from(Arc::clone(&driver));
         let runner = Runner {
             driver,
             standby: self.standby.clone(),
         };
-        TokioRuntime.spawn(Box::pin(poll_fn(move |cx| runner.poll(cx, &waker))));
+        // A runtime that has ended drops the runner at once, which enters another. Within `tokio::spawn` that would panic.
+        self.handle.spawn(poll_fn(move |cx| runner.poll(cx, &waker)));
     }
 
     fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
@@ -156,9 +156,13 @@ mod tests {
     };
 
     use quinn::Runtime as _;
+    use rivven_transport_rpc::internal::Ticks;
     use tokio::runtime::{Builder, Runtime};
 
-    use super::{super::driver::send_now, *};
+    use super::{
+        super::{driver::send_now, standby::watch},
+        *,
+    };
 
     /// Starts a runtime and a driver on it. The driver reports the thread and waker of each poll.
     fn driver() -> (Runtime, Receiver<(ThreadId, Waker)>) {
@@ -200,6 +204,20 @@ mod tests {
         runtime.shutdown_timeout(PATIENCE);
         send_now(|| waker.wake());
         assert!(seen.recv_timeout(PATIENCE).is_err(), "polled after its end");
+    }
+
+    #[test]
+    fn the_standby_takes_a_driver_that_begins_after_the_end_of_the_runtime() {
+        let [callers, own] = [(); 2].map(|()| Builder::new_multi_thread().enable_all().build().unwrap());
+        let standby = Standby::new(own.handle().clone());
+        let runtime = CallersRuntime::new(callers.handle().clone(), Some(Arc::clone(&standby)));
+        let _socket = runtime.wrap_udp_socket(std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
+        callers.shutdown_timeout(PATIENCE);
+        let (polled, seen) = channel();
+        runtime.spawn(Box::pin(async move { polled.send(()).unwrap() }));
+        let ticks = Ticks::starting_at(tokio::time::Instant::now());
+        own.spawn(watch(standby, ticks, PATIENCE));
+        seen.recv_timeout(PATIENCE).unwrap();
     }
 
     #[test]
