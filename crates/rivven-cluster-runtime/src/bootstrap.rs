@@ -193,7 +193,7 @@ async fn round(context: &Context, began: Instant) -> Option<Arc<Founding>> {
     founders.note(NOBODY, problem);
     founders.wait_for(waits);
     match step {
-        Step::Join(contacts) => joining::join(context, contacts).await,
+        Step::Join(contacts) => joining::join(context, contacts, discovery.nodes().len()).await,
         Step::Found(others) => found(context, others).await,
         Step::Wait(_) => None,
     }

@@ -193,7 +193,13 @@ fn stopping(survey: &Survey) -> Vec<HealthFinding> {
 fn emptied(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let kind = ProblemKind::InstanceDiffers;
     let emptied = survey.reports().filter(|(node, report)| {
-        let is_uninformed = report.founding.is_none() && report.problems.is_empty() && !report.is_stopping();
+        // Its other problems, such as peers that still have a connection to its predecessor, do not name the cause.
+        let refusals = [kind, ProblemKind::InstanceFenced, ProblemKind::MemberRemoved].map(Some);
+        let is_refused = report
+            .problems
+            .iter()
+            .any(|problem| refusals.contains(&problem.kind()));
+        let is_uninformed = report.founding.is_none() && !is_refused && !report.is_stopping();
         is_uninformed && group.contains(*node) && survey.other_directories.contains(node)
     });
     let findings = emptied.map(|(node, report)| {

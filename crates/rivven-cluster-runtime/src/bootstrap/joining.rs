@@ -37,8 +37,12 @@ const REFUSALS: [ProblemKind; 5] = [
 ];
 
 /// Asks the contacts to admit this node, which has an empty disk. Returns the founding of the cluster once it is
-/// admitted.
-pub(crate) async fn join(context: &Context, mut contacts: Vec<(NodeId, Founding)>) -> Option<Arc<Founding>> {
+/// admitted. `found` is the number of nodes among which the contacts were chosen.
+pub(crate) async fn join(
+    context: &Context,
+    mut contacts: Vec<(NodeId, Founding)>,
+    found: usize,
+) -> Option<Arc<Founding>> {
     while let Some((_, founding)) = contacts.first().cloned() {
         // Two clusters are never asked at once, because both might admit the node.
         let same = contacts.extract_if(.., |(_, other)| *other == founding);
@@ -51,7 +55,7 @@ pub(crate) async fn join(context: &Context, mut contacts: Vec<(NodeId, Founding)
         let (contact, asked) = tokio::select! {
             biased;
             answer = ask_in_turn(same, ask) => answer?,
-            () = further_node_found(context) => return None,
+            () = further_node_found(context, found) => return None,
         };
         note(&context.problems, asked.as_ref().err());
         if let Err(error) = asked {
@@ -71,10 +75,12 @@ pub(crate) async fn join(context: &Context, mut contacts: Vec<(NodeId, Founding)
 
 /// Completes when a further node has answered, which the next attempt can ask too. The first contact may be cut off from
 /// the leader.
-async fn further_node_found(context: &Context) {
-    let known = context.resolver.found().len();
-    while context.resolver.found().len() <= known {
+async fn further_node_found(context: &Context, known: usize) {
+    loop {
         sleep(LOOK_INTERVAL).await;
+        if context.resolver.found().len() > known {
+            return;
+        }
     }
 }
 

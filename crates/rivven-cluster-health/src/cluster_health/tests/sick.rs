@@ -312,6 +312,18 @@ fn a_member_with_an_empty_disk_is_named_before_it_has_reached_the_leader() {
         "DEGRADED · node 3: it has another data directory than before · rivven-node member replace 3",
         &["instance-differs>follower-stalled"],
     );
+    check(
+        |survey| {
+            survey.other_directories.insert(3);
+            let (code, message) = ("duplicate-node-id".to_owned(), String::new());
+            survey.change(3, |report| {
+                (report.raft, report.problems) = (None, vec![HealthProblem { code, message }])
+            });
+            survey.relieve(3);
+        },
+        "DEGRADED · node 3: it has another data directory than before · rivven-node member replace 3",
+        &["instance-differs>duplicate-node-id>follower-stalled"],
+    );
     // Its replacement was admitted, and has not registered yet.
     let mut survey = healthy();
     survey.other_directories.insert(3);
