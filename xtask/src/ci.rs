@@ -1,5 +1,6 @@
 //! `cargo xtask ci`: all checks that a change must pass. They write only to the target directory.
 
+mod causes;
 pub(crate) mod steps;
 mod times;
 
@@ -7,10 +8,10 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Stdio},
     sync::{Mutex, MutexGuard, OnceLock, PoisonError},
     thread,
-    time::{Instant, UNIX_EPOCH},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -142,10 +143,14 @@ impl<'a> Run<'a> {
         self.report(steps);
         let ended = self.ended();
         let failed = ended.iter().filter(|(_, seconds)| seconds.is_none());
-        let failed = failed
-            .map(|(name, _)| name.as_str())
-            .collect::<Vec<_>>()
-            .join(" ");
+        let failed: Vec<_> = failed.map(|(name, _)| name.as_str()).collect();
+        for name in &failed {
+            let output = fs::read(self.dir.join(format!("{name}.log"))).unwrap_or_default();
+            for cause in causes::of(&String::from_utf8_lossy(&output)) {
+                println!("{name}: {cause}");
+            }
+        }
+        let failed = failed.join(" ");
         ensure!(
             failed.is_empty(),
             "failed: {failed}; repeat with `cargo xtask ci {failed}`, and continue with --resume"
@@ -217,6 +222,8 @@ impl<'a> Run<'a> {
             let output = File::create(&log)?;
             shell.args(["nice", "-n", "19"]);
             shell.stdout(output.try_clone()?).stderr(output);
+        } else {
+            shell.stdout(Stdio::piped());
         }
         match step.mode {
             Mode::Plain | Mode::Optimised => &mut shell,
@@ -231,7 +238,15 @@ impl<'a> Run<'a> {
         if step.command.starts_with("doc ") {
             shell.env("RUSTDOCFLAGS", "--deny warnings");
         }
-        let status = shell.arg("cargo").args(step.command.split(' ')).status()?;
+        let mut child = shell.arg("cargo").args(step.command.split(' ')).spawn()?;
+        let copy = child
+            .stdout
+            .take()
+            .map(|output| causes::copy(output, &log))
+            .transpose()?;
+        let status = child.wait()?;
+        // A process that the step has left behind may keep the output open.
+        drop(copy.map(|copied| copied.recv_timeout(Duration::from_secs(1))));
         if !status.success() && step.queue == Queue::Background {
             print!("{}", String::from_utf8_lossy(&fs::read(log)?));
         }
