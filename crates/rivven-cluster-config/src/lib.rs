@@ -25,4 +25,5 @@ pub use settings::{
     audit::{AuditSection, AuditTarget},
     backup::BackupSection,
     founding::{Found, FoundingSection},
+    records::RecordsSection,
 };

@@ -5,7 +5,7 @@ use super::{
     settings::{AdminSection, ClusterConfig},
 };
 use crate::{
-    AnonymousAccess, ApiAccessSection, AuditSection, BackupSection, Found,
+    AnonymousAccess, ApiAccessSection, AuditSection, BackupSection, Found, RecordsSection,
     check::node_id::OwnId,
     yaml::value::{Value, Written},
 };
@@ -92,10 +92,9 @@ fn cluster<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), Co
         visit.field("virtual_nodes", &mut partitioning.virtual_nodes)?;
         visit.field("replication_factor", &mut partitioning.replication_factor)
     })?;
-    let section = &mut config.backup;
-    visit.section("backup", |visit| backup(visit, section))?;
-    let section = &mut config.audit;
-    visit.section("audit", |visit| audit(visit, section))?;
+    visit.section("records", |visit| records(visit, &mut config.records))?;
+    visit.section("backup", |visit| backup(visit, &mut config.backup))?;
+    visit.section("audit", |visit| audit(visit, &mut config.audit))?;
     let section = (&mut config.admin, &mut config.api_access);
     visit.section("admin", |visit| admin(visit, section))
 }
@@ -112,6 +111,11 @@ fn admin<V: Visit>(
     visit.field("anonymous", &mut anonymous)?;
     access.anonymous = anonymous.unwrap_or_default();
     Ok(())
+}
+
+fn records<V: Visit>(visit: &mut V, records: &mut RecordsSection) -> Result<(), ConfigError> {
+    visit.field("enabled", &mut records.enabled)?;
+    visit.field("dir", &mut records.dir)
 }
 
 fn backup<V: Visit>(visit: &mut V, backup: &mut BackupSection) -> Result<(), ConfigError> {

@@ -4,6 +4,7 @@ pub(super) mod api_access;
 pub(super) mod audit;
 pub(super) mod backup;
 pub(super) mod founding;
+pub(super) mod records;
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +18,7 @@ use rivven_transport::{Provider, identity::SanTemplate};
 use rivven_types::{NodeId, PeerAddr};
 
 use crate::{
-    ApiAccessSection, AuditSection, BackupSection, FoundingSection, error::origin::Origins,
+    ApiAccessSection, AuditSection, BackupSection, FoundingSection, RecordsSection, error::origin::Origins,
     yaml::value::Choice,
 };
 
@@ -106,6 +107,8 @@ pub struct ClusterConfig {
     pub gossip: GossipSection,
     /// Partition placement.
     pub partitioning: PartitioningSection,
+    /// Records and consumer groups of `rivven-node`.
+    pub records: RecordsSection,
     /// Scheduled backups.
     pub backup: BackupSection,
     /// Audit log.
@@ -143,6 +146,7 @@ impl ClusterConfig {
             founding: FoundingSection::default(),
             gossip: GossipSection::default(),
             partitioning: PartitioningSection::default(),
+            records: RecordsSection::default(),
             backup: BackupSection::default(),
             audit: AuditSection::default(),
             admin: AdminSection::default(),

@@ -3,7 +3,7 @@
 use crate::{ClusterConfig, schema};
 
 /// Keys by section. None holds a secret: `ca_key` is the path of a file.
-const SHAREABLE: [(&str, &str); 9] = [
+const SHAREABLE: [(&str, &str); 10] = [
     (
         "cluster",
         "node_id bind_address advertise_address data_dir tls_dir tls_provider zone role weight endpoints profile log \
@@ -22,6 +22,7 @@ const SHAREABLE: [(&str, &str); 9] = [
         "bind_port bind_address advertise_address known_peers protocol_period_ms suspect_timeout_ms key_rotation_hours",
     ),
     ("cluster.partitioning", "virtual_nodes replication_factor"),
+    ("cluster.records", "enabled dir"),
     ("cluster.backup", "dir interval_minutes keep"),
     ("cluster.audit", "target keys file max_size_mib keep"),
     ("cluster.admin", "address health_address insecure anonymous"),

@@ -356,6 +356,7 @@ pub(super) fn effective(config: &ClusterConfig) -> ClusterConfig {
         .unwrap_or(period.saturating_mul(SUSPECT_PERIODS));
     full.gossip.suspect_timeout_ms = Some(suspect);
     full.max_client_connections.get_or_insert(MAX_CLIENT_CONNECTIONS);
+    full.records = config.records.effective(full.data_dir.as_ref());
     full.backup = config.backup.effective();
     full.audit = config.audit.effective(full.data_dir.as_ref());
     full

@@ -9,6 +9,7 @@ mod judge;
 mod partitions;
 mod report;
 mod state_changes;
+mod streams;
 mod survey;
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@ mod own_address;
 mod scan;
 mod state_host;
 mod states;
+mod streams;
 
 use std::{
     collections::BTreeSet,
@@ -68,6 +69,8 @@ pub struct Context {
     pub machine: Option<Machine>,
     /// States of `rivven-state`.
     pub states: state_host::States,
+    /// Records and consumer groups.
+    pub streams: streams::Streams,
 }
 
 impl Context {

@@ -29,4 +29,5 @@ pub use status::{
     Check, ClusterStatus, Phase,
     backup::{BackupStatus, SavedBackup},
     states::{StateCondition, StateStatus},
+    streams::{GroupStatus, StoreStatus, TopicStatus},
 };

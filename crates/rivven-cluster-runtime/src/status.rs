@@ -2,6 +2,7 @@
 
 pub(super) mod backup;
 pub(super) mod states;
+pub(super) mod streams;
 
 use rivven_raft::{RaftStatus, Role};
 use rivven_transport::LocalIdentity;

@@ -10,3 +10,4 @@ mod members;
 mod singleton;
 pub(crate) mod start;
 mod states;
+mod streams;

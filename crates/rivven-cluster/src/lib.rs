@@ -153,7 +153,7 @@ pub mod configuration {
     pub use rivven_cluster_config::{
         AdminSection, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection,
         ConfigError, ConfigErrorKind, Found, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
-        PartitioningSection, Profile, RaftSection, Renewal, TlsSection,
+        PartitioningSection, Profile, RaftSection, RecordsSection, Renewal, TlsSection,
     };
 }
 
@@ -174,7 +174,8 @@ pub mod monitoring {
         Measurements, NodeDebugInfo, NodeHealth, PartitionCounts, PartitionHealth,
     };
     pub use rivven_cluster_runtime::{
-        Check, ClientUse, HealthState, Problem, ProblemKind, Resources, StateCondition, StateStatus, TotalUse,
+        Check, ClientUse, GroupStatus, HealthState, Problem, ProblemKind, Resources, StateCondition,
+        StateStatus, StoreStatus, TopicStatus, TotalUse,
     };
     pub use rivven_raft::{RaftStatus, Role};
     pub use rivven_transport::TraceContext;

@@ -134,9 +134,8 @@ impl LocalNode {
         let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await?;
         let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
         let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
-        let founding = dir.path().join(FOUNDING_FILE);
+        let (founding, router) = (dir.path().join(FOUNDING_FILE), Router::new());
         let founders = Arc::new(Founders::open(local.clone(), founding, tasks.clone())?);
-        let router = Router::new();
         let check = serve_founding(&router, &founders, &starts);
         let identity = IdentityWatch::from(identity);
         let (endpoints, served) = ((&local, &identity), (&router, &check));
@@ -162,6 +161,7 @@ impl LocalNode {
             stage: stage.subscribe(),
             joins: Mutex::default(),
             states: Default::default(),
+            streams: Default::default(),
             machine,
         });
         let (raft, published) = (Arc::new(RaftHandle::new(&context)), Arc::new(Published::new()));

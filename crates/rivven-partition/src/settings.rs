@@ -3,6 +3,7 @@
 pub(crate) mod keys;
 pub(super) mod policy;
 pub(crate) mod quotas;
+mod units;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,8 +12,8 @@ use thiserror::Error;
 
 use self::{
     keys::{
-        IMBALANCE, IN_FLIGHT, IN_FLIGHT_PER_NODE, IN_SYNC, Key, LEADER_LEASE, MIN_IN_SYNC, REBUILD,
-        REBUILD_HOLD, RETURN_HOLD, Scope, ZONES,
+        CLIENT_APPENDS, IMBALANCE, IN_FLIGHT, IN_FLIGHT_PER_NODE, IN_SYNC, Key, LEADER_LEASE, MIN_IN_SYNC,
+        REBUILD, REBUILD_HOLD, RETENTION_SIZE, RETENTION_TIME, RETURN_HOLD, Scope, ZONES,
     },
     policy::InSyncRule,
 };
@@ -172,6 +173,17 @@ impl Settings {
             check(scope, key, value, known).is_ok()
         });
         sound && own <= MAX_OWN_SETTINGS && self.0.as_ref().is_none_or(|map| !map.is_empty())
+    }
+
+    /// Explicit value of a setting with units, in milliseconds or bytes; [`u64::MAX`] for `unlimited`. `None` for any
+    /// other key.
+    #[must_use]
+    pub fn quantity(&self, key: &str) -> Option<u64> {
+        match key {
+            RETENTION_TIME => units::millis(self.get(key)?),
+            RETENTION_SIZE | CLIENT_APPENDS => units::bytes(self.get(key)?),
+            _ => None,
+        }
     }
 
     fn number(&self, key: &str) -> Option<u64> {

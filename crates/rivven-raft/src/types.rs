@@ -26,7 +26,8 @@ openraft::declare_raft_types!(
 
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type LogEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
-pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
+/// Not an associated type: a `From` for one conflicts with every blanket `From` in the programs that use this crate.
+pub(crate) type Vote = openraft::impls::Vote<leader_id_std::LeaderId<u64, NodeId>>;
 pub(crate) type Membership = openraft::Membership<NodeId, Member>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;

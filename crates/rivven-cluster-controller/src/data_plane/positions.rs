@@ -9,7 +9,7 @@ use rivven_transport::{CallCtx, Router, methods};
 use rivven_types::NodeId;
 
 use super::PlaneHost;
-use crate::{PartitionManager, duty::PartitionKey};
+use crate::{Extent, PartitionManager, duty::PartitionKey};
 
 /// Time for which a node may answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -20,11 +20,15 @@ methods! {
 }
 
 impl PlaneHost {
+    /// Data of the replica on this node, if its data plane tells it.
+    pub fn extent(&self, key: PartitionKey) -> Option<Extent> {
+        self.restart.is_recorded().then(|| self.plane.extent(key))?
+    }
+
     /// Answers the calls for the positions of replicas.
     pub fn serve(self: &Arc<Self>, router: &Router) {
         router.serve(AskPosition, self, async |host, key| {
-            let extent = host.restart.is_recorded().then(|| host.plane.extent(key));
-            Ok(extent.flatten().map(|extent| extent.end))
+            Ok(host.extent(key).map(|extent| extent.end))
         });
     }
 }

@@ -9,6 +9,7 @@ use super::{
     findings,
     group::Group,
     report::NodeReport,
+    streams,
     survey::{Answer, NoReport, Survey},
 };
 
@@ -49,6 +50,8 @@ pub(super) fn judge(survey: &Survey, now_s: u64) -> ClusterHealth {
         partitions,
         findings,
         nodes: rows(survey, group.as_ref()),
+        topics: streams::topics(survey),
+        groups: streams::groups(survey),
     }
 }
 
@@ -193,6 +196,7 @@ fn with_report(row: NodeHealth, report: &NodeReport, group: Option<&Group>) -> N
         backup_taken_s: report.backup_s,
         problems: report.problems.clone(),
         states: report.states.clone(),
+        store: report.store.clone(),
         ..row
     }
 }

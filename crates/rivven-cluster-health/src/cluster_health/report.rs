@@ -12,7 +12,9 @@ use rivven_cluster_config::{
     validate::CheckedConfig,
 };
 use rivven_cluster_peers::{condition::Condition, report::PeerSummary};
-use rivven_cluster_runtime::{StateStatus, context::Context, founding::Sides};
+use rivven_cluster_runtime::{
+    GroupStatus, StateStatus, StoreStatus, TopicStatus, context::Context, founding::Sides,
+};
 use rivven_partition::PartitionState;
 use rivven_raft::{Outcomes, RaftNode, RaftStatus};
 use rivven_transport::{
@@ -97,6 +99,9 @@ pub(super) struct NodeReport {
     /// Finalised level of each feature.
     pub(super) finalized: BTreeMap<String, u32>,
     pub(super) states: Vec<StateStatus>,
+    pub(super) store: Option<StoreStatus>,
+    pub(super) topics: Vec<TopicStatus>,
+    pub(super) groups: Vec<GroupStatus>,
 }
 
 /// Paths of a node that commands of the catalogue name, besides its data directory.
@@ -252,7 +257,7 @@ impl Reporter {
         }
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
         let members = context.members().list().into_iter();
-        let condition = monitor.peers.condition();
+        let (condition, (store, topics)) = (monitor.peers.condition(), context.streams.store());
         NodeReport {
             version: rivven_types::VERSION.to_owned(),
             phase: status.phase.as_str().to_owned(),
@@ -295,6 +300,9 @@ impl Reporter {
             features: raft.map(RaftNode::supported_features).unwrap_or_default(),
             finalized: finalized.unwrap_or_default(),
             states: status.states,
+            store,
+            topics,
+            groups: context.streams.groups(),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use rivven_cluster_runtime::{HealthState, Problem, ProblemKind, StateStatus};
+use rivven_cluster_runtime::{
+    GroupStatus, HealthState, Problem, ProblemKind, StateStatus, StoreStatus, TopicStatus,
+};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +36,10 @@ pub struct ClusterHealth {
     pub findings: Vec<HealthFinding>,
     /// All members, sorted by id, then addresses at which a founder is missing.
     pub nodes: Vec<NodeHealth>,
+    /// Topics with records, by name, according to the nodes that answered. Up to 10 s old.
+    pub topics: Vec<TopicStatus>,
+    /// Consumer groups, likewise.
+    pub groups: Vec<GroupStatus>,
 }
 
 /// Number of nodes that may fail, whichever they are, while keys and all partitions stay writable and no acknowledged
@@ -172,4 +178,6 @@ pub struct NodeHealth {
     pub problems: Vec<HealthProblem>,
     /// Its replicas of the states of `rivven-state`.
     pub states: Vec<StateStatus>,
+    /// Its store of records, if it has one.
+    pub store: Option<StoreStatus>,
 }

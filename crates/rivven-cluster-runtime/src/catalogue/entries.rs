@@ -396,6 +396,21 @@ catalogue! {
         remedy: "free some space, or do what the message says",
         command: OnNode("rivven-node status --node"),
     }
+    /// The disk of the records has less than a tenth of its space left, and less than 1 GiB.
+    StoreNearlyFull("store-nearly-full", Degraded, "the disk of its records is nearly full") {
+        remedy: "free some space, or lower the retention of the topics",
+        command: Anywhere("rivven-node topic list"),
+    }
+    /// `x-retention-ms` or `x-retention-bytes` is no whole number, so it deletes nothing.
+    RetentionIgnored("retention-ignored", Healthy, "a limit of retention is ignored") {
+        remedy: "set `retention-time` or `retention-size` instead",
+        command: Anywhere("rivven-node topic list"),
+    }
+    /// A worker does not take its claims, or a group with members has not committed the waiting records of a partition for five minutes.
+    GroupStalled("group-stalled", Healthy, "a consumer group makes no progress") {
+        remedy: "restart the worker that hangs",
+        command: Anywhere("rivven-node group list"),
+    }
     /// A topic was created with one replica, although the cluster has more nodes.
     SingleReplica("single-replica", Healthy, "a topic has 1 replica") {
         remedy: "raise its replication factor",

@@ -44,6 +44,11 @@ impl Cluster {
         Ok(raft.features().await)
     }
 
+    /// Whether this node knows that `level` of the feature `rivven` is finalised. Asks no other node.
+    pub async fn has_feature_level(&self, level: u32) -> bool {
+        self.raft().has_level(level).await
+    }
+
     /// Finalises `level` of `feature`, which every member must support. Cannot be undone: no member can be downgraded
     /// to a release without it afterwards.
     ///

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::units;
 use crate::MAX_REPLICATION_FACTOR;
 
 /// Levels at which a key can be set.
@@ -64,6 +65,9 @@ pub(super) const CLIENT_REQUESTS: &str = "client-requests-per-second";
 pub(super) const CLIENT_WATCHES: &str = "client-watches";
 pub(super) const TOTAL_KEYS: &str = "total-keys";
 pub(super) const TOTAL_BYTES: &str = "total-bytes";
+pub(super) const RETENTION_TIME: &str = "retention-time";
+pub(super) const RETENTION_SIZE: &str = "retention-size";
+pub(super) const CLIENT_APPENDS: &str = "client-appends-per-second";
 
 /// Largest quota of keys.
 const MAX_KEYS: u64 = 1_000_000_000;
@@ -220,6 +224,32 @@ const TABLE: &[Key] = &[
         values: "0 to 1000000000000: bytes of all keys, counted likewise, from which on clients can add none",
         default: "4294967296",
         check: |text| within(text, 0, MAX_BYTES),
+    },
+    Key {
+        name: RETENTION_TIME,
+        level: 7,
+        scope: Scope::Topic,
+        values: "unlimited, or a number with s, m (minutes), h or d, such as 7d: age from which records are deleted",
+        default: "unlimited",
+        check: |text| units::millis(text).is_some(),
+    },
+    Key {
+        name: RETENTION_SIZE,
+        level: 7,
+        scope: Scope::Topic,
+        values: "unlimited, or a number with kB, MB, GB, TB, KiB, MiB, GiB or TiB, such as 10GiB: size of a partition \
+             beyond which its oldest records are deleted",
+        default: "unlimited",
+        check: |text| units::bytes(text).is_some(),
+    },
+    Key {
+        name: CLIENT_APPENDS,
+        level: 7,
+        scope: Scope::Cluster,
+        values: "unlimited, or a number with kB, MB, GB, KiB, MiB or GiB, such as 10MiB: size of the records that one \
+             client may append at one node in a second",
+        default: "unlimited",
+        check: |text| units::bytes(text).is_some(),
     },
 ];
 

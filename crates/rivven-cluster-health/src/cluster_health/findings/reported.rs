@@ -17,7 +17,7 @@ const SURVEYED: [ProblemKind; 4] = [
 ];
 
 /// Problems between nodes: all that report one describe the same fault.
-const MUTUAL: [ProblemKind; 9] = [
+const MUTUAL: [ProblemKind; 10] = [
     ProblemKind::AuthorityMayNotSign,
     ProblemKind::ClusterRecovered,
     ProblemKind::FoundersDiffer,
@@ -27,6 +27,7 @@ const MUTUAL: [ProblemKind; 9] = [
     ProblemKind::OtherFounding,
     ProblemKind::PeerUnreachable,
     ProblemKind::ReplicasDiffer,
+    ProblemKind::RetentionIgnored,
 ];
 
 /// Command that shows all that a node knows of its problems.

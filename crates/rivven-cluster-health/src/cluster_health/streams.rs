@@ -1,0 +1,30 @@
+//! Sums of the figures that the nodes report about topics and consumer groups.
+
+use std::collections::BTreeMap;
+
+use rivven_cluster_runtime::{GroupStatus, TopicStatus};
+
+use super::survey::Survey;
+
+pub(super) fn topics(survey: &Survey) -> Vec<TopicStatus> {
+    let mut sums = BTreeMap::<&str, TopicStatus>::new();
+    for part in survey.reports().flat_map(|(_, report)| &report.topics) {
+        let sum = sums.entry(&part.name).or_default();
+        sum.name.clone_from(&part.name);
+        sum.records = sum.records.saturating_add(part.records);
+        sum.bytes = sum.bytes.saturating_add(part.bytes);
+        sum.lag = sum.lag.saturating_add(part.lag);
+    }
+    sums.into_values().collect()
+}
+
+pub(super) fn groups(survey: &Survey) -> Vec<GroupStatus> {
+    let mut sums = BTreeMap::<&str, GroupStatus>::new();
+    for part in survey.reports().flat_map(|(_, report)| &report.groups) {
+        let sum = sums.entry(&part.name).or_default();
+        sum.name.clone_from(&part.name);
+        sum.members = sum.members.max(part.members);
+        sum.lag = sum.lag.saturating_add(part.lag);
+    }
+    sums.into_values().collect()
+}

@@ -1,0 +1,44 @@
+//! Figures of the records and the consumer groups on one node, as `rivven-log` and `rivven-group` report them.
+
+use serde::{Deserialize, Serialize};
+
+/// Store of records on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StoreStatus {
+    /// Size of all replicas.
+    pub bytes: u64,
+    /// Free space of its disk; `None` if the store or the platform does not tell it.
+    pub free_bytes: Option<u64>,
+    /// Size of its disk; `None` likewise.
+    pub disk_bytes: Option<u64>,
+}
+
+/// Records of one topic, on one node or in the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TopicStatus {
+    /// Name of the topic.
+    pub name: String,
+    /// Number of records that can be read. A node counts the partitions that it leads.
+    pub records: u64,
+    /// Size of all replicas.
+    pub bytes: u64,
+    /// Records that the slowest running follower of each partition lacks, summed up.
+    pub lag: u64,
+}
+
+/// Progress of one consumer group, on one node or in the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct GroupStatus {
+    /// Name of the group.
+    pub name: String,
+    /// Number of members. Only the coordinator of the groups counts them.
+    pub members: u64,
+    /// Records after its committed offsets. A node counts the partitions that it leads.
+    pub lag: u64,
+}
