@@ -6,11 +6,10 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use rivven_cluster::LeaderEpoch;
 use serde::{Deserialize, Serialize};
 
-/// Size of the largest record.
-pub const MAX_RECORD_BYTES: usize = 1 << 20;
+use crate::record::{self, Encoded, LENGTH_BYTES, NewRecord, count_records};
 
-/// Size of the length in front of each record.
-pub(crate) const LENGTH_BYTES: usize = 4;
+/// Size of the largest record, with its key and headers.
+pub const MAX_RECORD_BYTES: usize = 1 << 20;
 
 /// Maximum size of the records of one batch, with their lengths.
 pub(crate) const MAX_BODY_BYTES: usize = MAX_RECORD_BYTES + LENGTH_BYTES;
@@ -150,16 +149,43 @@ impl Batch {
         self.header.time_ms
     }
 
+    /// First of `batches`, and those that follow while all have at most `max_bytes`.
+    pub(crate) fn first_within<'a>(batches: impl Iterator<Item = &'a Self>, max_bytes: usize) -> Vec<Self> {
+        let mut bytes = 0;
+        let fits = |batch: &&Self| {
+            let is_first = bytes == 0;
+            bytes += batch.bytes.len();
+            is_first || bytes <= max_bytes
+        };
+        batches.take_while(fits).cloned().collect()
+    }
+
     pub(crate) const fn header(&self) -> &Header {
         &self.header
     }
 
-    pub(crate) fn records(&self) -> impl Iterator<Item = Bytes> {
-        let mut rest = self.bytes.slice(Self::HEADER_BYTES..);
-        std::iter::from_fn(move || {
-            let size = rest.try_get_u32_le().ok()?;
-            Some(rest.split_to(size as usize))
-        })
+    pub(crate) fn records(&self) -> impl Iterator<Item = NewRecord> {
+        record::decode(&self.bytes, self.body())
+    }
+
+    /// Whether a record has more than a value.
+    pub(crate) fn has_attributes(&self) -> bool {
+        record::has_attributes(self.body())
+    }
+
+    /// Batch with only the values, for a reader of release 0.1.2.
+    pub(crate) fn without_attributes(self) -> Self {
+        if !self.has_attributes() {
+            return self;
+        }
+        let mut body = BytesMut::new();
+        self.records()
+            .for_each(|record| put_record(&mut body, &record.value));
+        Self::new(self.header, &body)
+    }
+
+    fn body(&self) -> &[u8] {
+        self.bytes.split_at(Self::HEADER_BYTES).1
     }
 }
 
@@ -181,19 +207,7 @@ impl<'de> Deserialize<'de> for Batch {
     }
 }
 
-/// Adds a record of at most [`MAX_RECORD_BYTES`] to the body of a batch.
-pub(crate) fn put_record(body: &mut BytesMut, record: &[u8]) {
-    body.put_u32_le(u32::try_from(record.len()).unwrap_or(u32::MAX));
-    body.put_slice(record);
-}
-
-/// Number of records in the body of a batch. `None` if it is malformed or has none.
-pub(crate) fn count_records(mut body: &[u8]) -> Option<u32> {
-    let mut count = 0;
-    while !body.is_empty() {
-        let size = body.try_get_u32_le().ok()?;
-        body = body.get(size as usize..)?;
-        count += 1;
-    }
-    (count > 0).then_some(count)
+/// Adds a record with only a value of at most [`MAX_RECORD_BYTES`] to the body of a batch.
+pub(crate) fn put_record(body: &mut BytesMut, value: &[u8]) {
+    Encoded::from(NewRecord::new(Bytes::copy_from_slice(value))).put(body);
 }

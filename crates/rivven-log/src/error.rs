@@ -42,7 +42,7 @@ pub enum LogError {
         expected: u64,
     },
     /// The disk of a replica is full, and too few others can go on without it. Reads and retention continue.
-    #[error("the disk of node {node} is full; free space there, or lower `x-retention-ms` of its topics")]
+    #[error("the disk of node {node} is full; free space there, or lower the retention of its topics")]
     DiskFull {
         /// Node of that replica.
         node: NodeId,
@@ -99,6 +99,26 @@ pub enum LogError {
         /// Position from which the reader misses no record of a later leader.
         resume_at: Position,
     },
+    /// Keys, headers, times of producers and deletions need feature level 7.
+    #[error(
+        "keys, headers, times of producers and deletions need feature level 7; upgrade all nodes, then see `rivven-node \
+         feature list`"
+    )]
+    LevelNotFinalized,
+    /// The certificate of the client does not allow deleting records of the topic.
+    #[error(
+        "this client may not delete records of topic `{topic}`; issue its certificate with `--write \
+         rivven/deleted-records/{topic}/`"
+    )]
+    DeletionNotGranted {
+        /// Topic name.
+        topic: String,
+    },
+    /// The leader of the partition runs without a [`Log`](crate::Log), or still starts.
+    #[error(
+        "the leader of the partition stores no records; set `records.enabled` on all nodes, or start them with a `Log`"
+    )]
+    NotStored,
 }
 
 impl LogError {
@@ -121,7 +141,9 @@ impl LogError {
             Self::OutOfSequence { .. } => "out-of-sequence",
             Self::DiskFull { .. } => "replica-disk-full",
             Self::Unreadable { .. } => "replica-unreadable",
-            Self::NotGranted { .. } => "topic-not-granted",
+            Self::NotGranted { .. } | Self::DeletionNotGranted { .. } => "topic-not-granted",
+            Self::LevelNotFinalized => "feature-not-finalized",
+            Self::NotStored => "records-not-stored",
             Self::TopicDeleted { .. } => "unknown-topic",
             Self::Leader(error) => error.code(),
             Self::Unavailable(error) => error.code(),
@@ -141,6 +163,9 @@ pub(crate) enum Refusal {
     Unreadable { node: NodeId, cause: String },
     NotGranted { topic: String, is_write: bool },
     TopicDeleted { topic: String },
+    // Release 0.1.2 lacks the methods that answer with the following.
+    LevelNotFinalized,
+    DeletionNotGranted { topic: String },
 }
 
 impl From<Refusal> for LogError {
@@ -153,6 +178,8 @@ impl From<Refusal> for LogError {
             Refusal::Unreadable { node, cause } => Self::Unreadable { node, cause },
             Refusal::NotGranted { topic, is_write } => Self::NotGranted { topic, is_write },
             Refusal::TopicDeleted { topic } => Self::TopicDeleted { topic },
+            Refusal::LevelNotFinalized => Self::LevelNotFinalized,
+            Refusal::DeletionNotGranted { topic } => Self::DeletionNotGranted { topic },
         }
     }
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | Store and replicate partitions on a node | [`Log`], [`SegmentStore`] |
 //! | Append, read and follow, on a node or in another program | [`LogClient`], [`PartitionLog`] |
+//! | Append to a whole topic by key; read many partitions at once | [`Producer`], [`NewRecord`], [`Reader`] |
 //! | Put a protocol of your own in front | [`PartitionLog::append_numbered`], [`PartitionLog::read`] |
 //! | Store the batches yourself | [`LogStore`], [`conformance`] |
 //! | Bring back records that an unclean election has overruled | [`SetAside`] |
@@ -19,15 +20,17 @@ mod error;
 mod node;
 pub mod offline;
 mod protocol;
+mod record;
 mod segments;
 mod set_aside;
 mod store;
 mod wire;
 
 pub use batch::{Batch, MAX_RECORD_BYTES, Sequence};
-pub use client::{Fetched, LogClient, PartitionLog, Record, Tail};
+pub use client::{Appended, Fetched, LogClient, PartitionLog, Producer, Reader, Receipt, Record, Tail};
 pub use error::LogError;
 pub use node::{Log, LogObserver, LogOptions, METRICS, ReplicaStatus};
+pub use record::NewRecord;
 pub use segments::SegmentStore;
 pub use set_aside::SetAside;
 pub use store::{LogStore, Retention, StoredLog};

@@ -2,9 +2,11 @@
 
 mod adoption;
 mod clock;
+mod deleted;
 mod disk;
 mod earlier_release;
 mod faults;
+mod full_disk;
 mod holes;
 mod leading;
 mod lost_files;
@@ -13,6 +15,9 @@ mod overruled;
 mod pace;
 mod peers;
 mod plane;
+mod report;
+mod retention;
+mod rounds;
 mod scrub;
 mod serve;
 mod state;

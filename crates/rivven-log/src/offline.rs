@@ -68,26 +68,18 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
         );
         return Err(io::Error::new(ErrorKind::AlreadyExists, message));
     }
+    // All its batches may be in the journal.
+    disk::create_dir(&place)?;
     let copy = SegmentStore::open(&work)?;
-    let checkpoint = copy.salvage(replica, &place)?;
+    let checkpoint = copy.salvage(replica, &store)?;
     Storage::salvage(copy.open(replica)?, &checkpoint)?;
     drop(copy);
     disk::create_dir(&work.join(&name))?;
-    set_incomplete(dir, replica, true)?;
+    segments::set_incomplete(dir, replica, true)?;
     disk::rename(&place, &former)?;
     disk::rename(&work.join(&name), &place)?;
     fs::remove_dir_all(&work)?;
     Ok((check_replica(&store, replica)?, former))
-}
-
-/// Writes or removes the mark that tells the next start of the node that a replica may have lost its end.
-pub(crate) fn set_incomplete(dir: &Path, (topic, partition): (TopicId, u32), is_so: bool) -> io::Result<()> {
-    let mark = dir.join(format!("{}-{partition}.incomplete", topic.0));
-    if is_so {
-        disk::replace(&mark, b"", 0o600)
-    } else {
-        disk::remove(&mark)
-    }
 }
 
 /// Appends the records in the directory of one replica, such as `records/7-3`, to the partition of `topic` with
@@ -135,8 +127,13 @@ pub async fn replay(
             .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, message))
     };
     let lacks_offsets = |start: u64, end: u64| lacks(format!("lacks the offsets {start} to {}", end - 1));
+    // Read first, because a running node moves these batches to the segments.
+    let journaled = segments::journaled(
+        replica_dir.parent().unwrap_or(replica_dir),
+        (TopicId(id), partition),
+    )?;
     let ((mut next, end), mut replay) = (segments::extent(replica_dir)?, Replay::new(&log, &[id]));
-    for batches in segments::scan(replica_dir)? {
+    for batches in segments::scan(replica_dir)?.chain([Ok(journaled)]) {
         for batch in batches?.iter().filter(|batch| !batch.is_placeholder()) {
             if batch.offset() > next {
                 lacks_offsets(next, batch.offset())?;

@@ -1,13 +1,16 @@
 //! [`SegmentStore`]: replicas in checksummed segment files. `docs/formats/log.md` describes the bytes.
 
 mod dir;
+mod format;
 mod frame;
 mod index;
+mod journal;
 mod layout;
 mod log;
 mod open_files;
 mod reader;
 mod recovery;
+mod replica;
 mod reserve;
 mod salvage;
 mod scan;
@@ -26,27 +29,33 @@ use rivven_cluster::{
     disk::{self, File},
 };
 
-pub(crate) use self::scan::{extent, scan};
+pub(crate) use self::{
+    dir::set_incomplete,
+    journal::journaled,
+    reserve::reserved,
+    scan::{extent, scan},
+};
 use self::{
     dir::{Dir, MODE, Root},
+    journal::Journal,
     log::Log,
-    state::{State, VERSION},
+    replica::Replica,
+    state::State,
 };
 use crate::{LogStore, StoredLog};
 
 const DEFAULT_SEGMENT_BYTES: u64 = 64 << 20;
 
-/// Content of the file `format`, before the version.
-const FORMAT: &str = "rivven-log ";
-
 /// [`LogStore`] that keeps each replica in a directory of checksummed segment files.
 ///
+/// - **Syncs.** Replicas that are written at the same time share a journal, and so one sync. Its batches take up to
+///   192 MiB of memory until [`LogStore::flush`] or a checkpoint moves them to their segments.
 /// - **Damage** of synced data is reported when a replica is opened, or when the bytes are read: wrong bytes, a missing
 ///   segment, or a read that the disk refuses. It costs only the batches that it touches, which can be patched in place.
 ///   A write that a power cut has interrupted is removed.
 /// - **Space.** Appends fail with [`ErrorKind::StorageFull`] while less than 64 MiB are free, or less than a quarter of
 ///   a file system below 256 MiB. Only Unix reports free space.
-/// - **Descriptors.** At most 385 files stay open, and up to two more for each call in progress.
+/// - **Descriptors.** At most 386 files stay open, and up to two more for each call in progress.
 /// - **Retention** removes whole segments. A replica exceeds its size limit by up to a quarter, or by 64 KiB if that is
 ///   more, plus one append. A record stays for up to twice the age limit. Both assume frequent calls of
 ///   [`StoredLog::trim`], and a lowered size limit applies to new segments.
@@ -62,6 +71,7 @@ const FORMAT: &str = "rivven-log ";
 #[derive(Debug)]
 pub struct SegmentStore {
     root: Arc<Root>,
+    journal: Arc<Journal>,
     segment_bytes: u64,
     /// Salt of new replicas. No decision depends on its value, so simulations stay deterministic.
     salt: u64,
@@ -77,13 +87,17 @@ impl SegmentStore {
         let dir = dir.into();
         let open = || {
             disk::create_dir(&dir)?;
-            let root = Root::new(dir.clone(), lock(&dir)?);
-            check_format(&dir.join("format"))?;
+            let (root, salt) = (
+                Arc::new(Root::new(dir.clone(), lock(&dir)?)),
+                RandomState::new().hash_one(()),
+            );
+            let journal = Arc::new(Journal::open(Arc::clone(&root), salt)?);
             dir::renew_names(&dir)?;
             Ok(Self {
-                root: Arc::new(root),
+                root,
+                journal,
                 segment_bytes: DEFAULT_SEGMENT_BYTES,
-                salt: RandomState::new().hash_one(()),
+                salt,
             })
         };
         open().map_err(|error: io::Error| {
@@ -107,13 +121,14 @@ impl SegmentStore {
 
 impl LogStore for SegmentStore {
     fn list(&self) -> io::Result<Vec<(TopicId, u32)>> {
-        let mut replicas = Vec::new();
+        let mut replicas = self.journal.replicas();
         for replica in self.root.replicas()? {
             if !self.dir_of(replica).names()?.is_empty() {
                 replicas.push(replica);
             }
         }
         replicas.sort_unstable();
+        replicas.dedup();
         Ok(replicas)
     }
 
@@ -124,12 +139,14 @@ impl LogStore for SegmentStore {
         if layout.is_stored && !is_marked {
             dir::unless_full(dir.mark())?;
         }
-        Ok(Box::new(Log::new(dir, layout, self.segment_bytes)))
+        let log = Log::new(dir, layout, self.segment_bytes);
+        Ok(Box::new(Replica::open(replica, Arc::clone(&self.journal), log)?))
     }
 
     fn delete(&self, replica: (TopicId, u32)) -> io::Result<()> {
         let dir = self.dir_of(replica);
         dir.check_mark()?;
+        self.journal.reset(replica)?;
         // A crash then leaves an empty replica. Without a readable state it is damaged, and stays so until it is gone.
         if let Ok(state) = State::load(&dir) {
             dir::unless_full(state.cleared(0).commit(&dir))?;
@@ -142,7 +159,19 @@ impl LogStore for SegmentStore {
     }
 
     fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
-        self.root.has_lost_files(replica)
+        // Lost files of the journal cost nothing: a flush writes their batches again from memory.
+        match self.journal.may_lack_files(replica) {
+            true => self.root.check_place().is_err(),
+            false => self.root.has_lost_files(replica),
+        }
+    }
+
+    fn shares_syncs(&self) -> bool {
+        true
+    }
+
+    fn flush(&self) -> io::Result<bool> {
+        self.journal.tidy()
     }
 }
 
@@ -154,25 +183,6 @@ fn lock(dir: &Path) -> io::Result<File> {
         Err(TryLockError::WouldBlock) => Err(io::Error::new(
             ErrorKind::ResourceBusy,
             "it is in use; stop the other process, or give each node its own directory",
-        )),
-    }
-}
-
-/// Checks the version of the store, or writes it if there is none.
-fn check_format(path: &Path) -> io::Result<()> {
-    let text = match disk::read(path, 64) {
-        // The state of each replica has the version too.
-        Err(error) if error.kind() == ErrorKind::NotFound || disk::is_unreadable(&error) => {
-            return disk::replace(path, format!("{FORMAT}{VERSION}\n").as_bytes(), MODE);
-        }
-        bytes => String::from_utf8(bytes?).unwrap_or_default(),
-    };
-    let version = text.trim_end().strip_prefix(FORMAT);
-    match version.and_then(|version| version.parse().ok()) {
-        Some(version) => state::check_version(path, version),
-        None => Err(io::Error::new(
-            ErrorKind::InvalidData,
-            format!("{} is damaged; remove it if this is a log store", path.display()),
         )),
     }
 }

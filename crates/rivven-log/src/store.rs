@@ -2,7 +2,10 @@
 
 use std::{io, ops::Range, path::Path};
 
-use rivven_cluster::TopicId;
+use rivven_cluster::{
+    TopicId,
+    disk::{self, Space},
+};
 
 use crate::Batch;
 
@@ -51,6 +54,30 @@ pub trait LogStore: Send + Sync + 'static {
     fn has_lost_files(&self, _replica: (TopicId, u32)) -> bool {
         false
     }
+
+    /// Space of the disk, for the status, and to give up replicas that have no room. By default that of [`Self::dir`].
+    fn space(&self) -> Option<Space> {
+        disk::space(self.dir().filter(|dir| !disk::is_simulated(dir))?).ok()
+    }
+
+    /// Whether one [`StoredLog::sync`] covers what [`StoredLog::append_shared`] has added to any replica, as with a
+    /// write-ahead log. By default `false`.
+    ///
+    /// If `true`, one thread appends to many replicas, and then syncs one after the other. That begins with feature
+    /// level 7. Otherwise each replica has a thread of its own.
+    fn shares_syncs(&self) -> bool {
+        false
+    }
+
+    /// Moves some of the shared appends to their final place. Returns whether to call again at once. By default `false`.
+    ///
+    /// The node calls it after a few MiB of such appends, and at each upkeep, from up to four threads.
+    ///
+    /// # Errors
+    /// The storage cannot be changed. No batch is lost, and the node tries again later.
+    fn flush(&self) -> io::Result<bool> {
+        Ok(false)
+    }
 }
 
 /// Batches of one replica, with consecutive offsets, and one small checkpoint.
@@ -69,6 +96,14 @@ pub trait StoredLog: Send + Sync {
     /// # Errors
     /// After [`StorageFull`](io::ErrorKind::StorageFull) none of the batches is stored, and the replica stays usable.
     fn append(&mut self, batches: &[Batch]) -> io::Result<()>;
+
+    /// Like [`Self::append`], if other replicas are synced together with this one. See [`LogStore::shares_syncs`].
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    fn append_shared(&mut self, batches: &[Batch]) -> io::Result<()> {
+        self.append(batches)
+    }
 
     /// Makes all batches durable.
     ///

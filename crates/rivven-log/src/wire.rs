@@ -5,7 +5,7 @@ use rivven_cluster::{
     InstanceId, LeaderEpoch, PartitionEpoch, Position, Start, TopicId,
     transport::{identity::Roles, methods},
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
     Batch, Sequence,
@@ -19,8 +19,14 @@ const ONE_BATCH: usize = Batch::MAX_BYTES + (60 << 10);
 /// Maximum size of the batches in the answer to a read, unless it has only one.
 pub(crate) const MAX_READ_BYTES: usize = 960 << 10;
 
-/// Maximum number of partitions in one call of [`Replicate`].
+/// Maximum number of partitions in one call of [`Replicate`], [`AppendMany`] or [`ReadMany`].
 pub(crate) const MAX_PIECES: usize = 1_024;
+
+/// Feature level from which on all nodes know attributes, journals, deleted records and streamed pieces.
+pub(crate) const LEVEL: u32 = 7;
+
+/// Code of the rejection of an append whose client has used up its rate.
+pub(crate) const APPEND_QUOTA: &str = "append-quota";
 
 methods! {
     /// Appends one batch. Returns its offset once it is committed.
@@ -51,6 +57,19 @@ methods! {
     /// Whether the cluster has ever had one of these data directories.
     pub(crate) KnowsDirectory = 0x0514, "log.knows-directory", Client, 1 << 10 => 1 << 10,
         (Target, Vec<InstanceId>) => Result<bool, Refusal>, Roles::ANY;
+    /// Appends batches to several partitions of one leader.
+    pub(crate) AppendMany = 0x0515, "log.append-many", Client, ONE_BATCH => 1 << 20,
+        Vec<AppendRequest> => Vec<Gathered>, Roles::ANY;
+    /// Reads from several partitions of one leader.
+    pub(crate) ReadMany = 0x0516, "log.read-many", Client, 512 << 10 => 2 * ONE_BATCH,
+        ReadManyRequest => ReadManyResponse, Roles::ANY, {
+        fn without_wait(request: &ReadManyRequest) -> Option<ReadManyRequest> {
+            Some(ReadManyRequest { wait_ms: 0, ..request.clone() })
+        }
+    };
+    /// Deletes the records below an offset. Returns the start of the log.
+    pub(crate) DeleteBefore = 0x0517, "log.delete-before", Client, 1 << 10 => 1 << 10,
+        (Target, u64) => Result<u64, Refusal>, Roles::ANY;
 }
 
 /// Answer to [`Verify`].
@@ -71,7 +90,15 @@ pub(crate) struct Target {
     pub(crate) partition: u32,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+/// Result of one append of [`AppendMany`]. Unless it is final, the client repeats that append alone.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Gathered {
+    Final(Result<u64, Refusal>),
+    NotDone,
+    Unknown,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct AppendRequest {
     pub(crate) target: Target,
     pub(crate) sequence: Sequence,
@@ -87,6 +114,24 @@ pub(crate) struct ReadRequest {
     pub(crate) max_bytes: u32,
     /// Time to wait if `offset` is the end.
     pub(crate) wait_ms: u32,
+    /// Whether the reader knows attributes. Release 0.1.2 neither writes nor reads this field.
+    #[serde(deserialize_with = "appended")]
+    pub(crate) takes_attributes: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ReadManyRequest {
+    /// Partitions, each with the offset of its first record. Earlier ones are served first.
+    pub(crate) parts: Vec<(Target, u64)>,
+    /// Time to wait if all offsets are the ends.
+    pub(crate) wait_ms: u32,
+}
+
+/// Partitions with news, by their index in the request. Without a response, the caller asks for that one alone.
+pub(crate) type ReadManyResponse = Vec<(u32, Option<ReadResponse>)>;
+
+fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    Ok(bool::deserialize(deserializer).unwrap_or_default())
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -16,10 +16,10 @@ use crate::{
 };
 
 /// Longest wait of one call at the leader. An idle reader makes one call in this time.
-const MAX_WAIT: Duration = Duration::from_secs(10);
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// Interval at which a reader asks again if too many others wait at the leader.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Committed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,14 @@ pub struct Record {
     pub value: Bytes,
     /// Epoch of the leader that accepted it. Another record at this offset, after an unclean election, has another.
     pub epoch: LeaderEpoch,
+    /// Key that the producer has given.
+    pub key: Option<Bytes>,
+    /// Names and values of the headers, in order.
+    pub headers: Vec<(String, Bytes)>,
+    /// Time that the producer has given, in milliseconds since 1970.
+    pub producer_time_ms: Option<u64>,
+    /// See [`NewRecord::is_tombstone`](crate::NewRecord::is_tombstone).
+    pub is_tombstone: bool,
 }
 
 impl Record {
@@ -53,6 +61,14 @@ pub struct Fetched {
     pub start: u64,
     /// Offset after the last committed record. `None` while a new leader does not know it yet.
     pub end: Option<u64>,
+}
+
+impl Fetched {
+    pub(super) fn from_offset(offset: u64, ReadResponse { start, end, batches }: ReadResponse) -> Self {
+        let records = batches.iter().flat_map(records_of);
+        let records = records.filter(|record| record.offset >= offset).collect();
+        Self { records, start, end }
+    }
 }
 
 /// Reader that follows a log. From [`PartitionLog::follow`](crate::PartitionLog::follow) or
@@ -109,6 +125,27 @@ pub(super) async fn offsets(link: &Link) -> Result<Range<u64>, LogError> {
     Ok(response.start..response.end.unwrap_or(response.start))
 }
 
+/// Bisects the batches by their times. One that cannot be read counts as late, so that it is never skipped.
+pub(super) async fn offset_at_time(link: &Link, time_ms: u64) -> Result<u64, LogError> {
+    let Range { mut start, mut end } = offsets(link).await?;
+    while start < end {
+        let middle = start.midpoint(end);
+        match call(link, Some(middle), 0, Duration::ZERO)
+            .await
+            .map(|read| read.batches.into_iter().next())
+        {
+            Ok(Some(batch)) if batch.time_ms() < time_ms => start = batch.end().max(middle + 1),
+            Ok(Some(batch)) => end = batch.offset().min(middle),
+            Err(LogError::OffsetOutOfRange { available, .. }) if middle < available.start => {
+                start = available.start
+            }
+            Ok(None) | Err(LogError::OffsetOutOfRange { .. } | LogError::Unreadable { .. }) => end = middle,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(start)
+}
+
 /// Reads like [`read`], unless the log has lost the record before `position`.
 pub(super) async fn read_after(
     link: &Link,
@@ -157,12 +194,10 @@ pub(super) async fn read(
     loop {
         let sent = Instant::now();
         let wait = until.saturating_duration_since(sent).min(MAX_WAIT);
-        let ReadResponse { start, end, batches } = call(link, Some(offset), max_bytes, wait).await?;
+        let response = call(link, Some(offset), max_bytes, wait).await?;
         // The leader waits whole milliseconds.
-        if !batches.is_empty() || Instant::now() + Duration::from_millis(1) >= until {
-            let records = batches.iter().flat_map(records_of);
-            let records = records.filter(|record| record.offset >= offset).collect();
-            return Ok(Fetched { records, start, end });
+        if !response.batches.is_empty() || Instant::now() + Duration::from_millis(1) >= until {
+            return Ok(Fetched::from_offset(offset, response));
         }
         if sent.elapsed() < wait / 2 {
             sleep_until(until.min(Instant::now() + POLL_INTERVAL)).await;
@@ -181,6 +216,7 @@ async fn call(
         offset,
         max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
         wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+        takes_attributes: true,
     };
     let response = link.call::<Read, _>(&request, link.deadline() + wait).await;
     response.map_err(|failed| failed.error)
@@ -189,10 +225,14 @@ async fn call(
 fn records_of(batch: &Batch) -> impl Iterator<Item = Record> {
     let (time_ms, epoch) = (batch.time_ms(), batch.header().epoch);
     let numbered = (batch.offset()..).zip(batch.records());
-    numbered.map(move |(offset, value)| Record {
+    numbered.map(move |(offset, record)| Record {
         offset,
         time_ms,
-        value,
+        value: record.value,
         epoch,
+        key: record.key,
+        headers: record.headers,
+        producer_time_ms: record.producer_time_ms,
+        is_tombstone: record.is_tombstone,
     })
 }

@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rivven_cluster::{
-    Client, Consistency, Lapsed, LeaderError, Outcome, TopicId, WeakCluster,
+    Client, Consistency, Lapsed, LeaderError, NodeId, Outcome, TopicId, WeakCluster,
     transport::{CallCtx, CallError, Method, TaskGroup},
 };
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    LogError, Sequence,
+    LogError,
     error::Refusal,
-    wire::{Append, AppendRequest, Target},
+    wire::{APPEND_QUOTA, Target},
 };
 
 /// Longest timeout or wait.
@@ -25,8 +24,14 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_m
 /// Time for which a client asks again for an unknown topic: the node that answers may not have applied its creation.
 const NEW_TOPIC_PATIENCE: Duration = Duration::from_secs(2);
 
+/// Time for which a node without the method may still be starting.
+const START_PATIENCE: Duration = Duration::from_secs(2);
+
 /// Time for which the answer of a replaced leader is still awaited. Every call of the log is safe to repeat.
 const REPLACED_GRACE: Duration = Duration::from_millis(100);
+
+/// Code of the rejection by a node without a method.
+pub(super) const UNKNOWN_METHOD: &str = "unknown-method";
 
 /// Way to the leaders.
 #[derive(Clone, Debug)]
@@ -78,6 +83,35 @@ impl Route {
         }
     }
 
+    /// Leader of a partition, as far as this process knows.
+    pub(super) async fn leader(&self, Target { topic, partition, .. }: &Target) -> Option<NodeId> {
+        let leader = match self {
+            Self::Client(client) => client.leader_of(topic, *partition).await,
+            Self::Node(node) => node.upgrade()?.partitions().leader(topic, *partition),
+        };
+        Some(leader.ok()?.node)
+    }
+
+    /// Number of partitions of the topic `id`, as far as this process knows.
+    pub(super) async fn partition_count(&self, topic: &str, id: TopicId) -> Result<u32, LogError> {
+        let count = match self {
+            Self::Client(client) => {
+                let leaders = client.watch_assignments(topic).await?.current();
+                u32::try_from(leaders.partition_count())
+                    .ok()
+                    .filter(|_| leaders.id() == Some(id))
+            }
+            Self::Node(node) => {
+                let map = node.upgrade().ok_or_else(stopped)?.partitions().assignments();
+                map.topic_of(id).map(|topic| topic.partition_count())
+            }
+        };
+        let deleted = || LogError::TopicDeleted {
+            topic: topic.to_owned(),
+        };
+        count.filter(|count| *count > 0).ok_or_else(deleted)
+    }
+
     pub(super) fn tasks(&self) -> TaskGroup {
         match self {
             Self::Client(_) => TaskGroup::current(),
@@ -98,7 +132,19 @@ pub(super) struct Link {
 pub(super) struct Failed {
     pub(super) error: LogError,
     /// Whether a leader may have acted on one of the attempts.
-    is_unknown: bool,
+    pub(super) is_unknown: bool,
+}
+
+impl Failed {
+    /// Error of an append.
+    pub(super) fn into_error(self) -> LogError {
+        match self.is_unknown {
+            true => LogError::Unknown {
+                cause: self.error.to_string(),
+            },
+            false => self.error,
+        }
+    }
 }
 
 impl Link {
@@ -106,35 +152,12 @@ impl Link {
         Instant::now() + self.timeout
     }
 
-    /// Appends one batch. Its number makes it safe to repeat.
-    pub(super) async fn append(
-        &self,
-        sequence: Sequence,
-        body: Bytes,
-        deadline: Instant,
-    ) -> Result<u64, LogError> {
-        let target = self.target.clone();
-        let request = AppendRequest {
-            target,
-            sequence,
-            body,
-        };
-        self.call::<Append, _>(&request, deadline)
-            .await
-            .map_err(|failed| match failed.is_unknown {
-                true => LogError::Unknown {
-                    cause: failed.error.to_string(),
-                },
-                false => failed.error,
-            })
-    }
-
     /// Calls the leader until it gives a final answer, or the deadline has passed.
     pub(super) async fn call<M, T>(&self, request: &M::Request, deadline: Instant) -> Result<T, Failed>
     where
         M: Method<Response = Result<T, Refusal>>,
     {
-        let (mut pause, mut is_unknown) = (PAUSES.0, false);
+        let (mut pause, mut is_unknown, began) = (PAUSES.0, false, Instant::now());
         loop {
             let error = match self
                 .call_once::<M>(request, CallCtx::until(deadline))
@@ -147,7 +170,9 @@ impl Link {
                     let was_executed = error.outcome() == Outcome::Unknown;
                     is_unknown |= was_executed;
                     let next = Instant::now() + pause;
-                    if next < deadline && (was_executed || error.code() == Lapsed::TooFewInSync.code()) {
+                    let is_passing = [Lapsed::TooFewInSync.code(), APPEND_QUOTA].contains(&error.code())
+                        || error.code() == UNKNOWN_METHOD && next < began + START_PATIENCE;
+                    if next < deadline && (was_executed || is_passing) {
                         sleep_until(next).await;
                         pause = PAUSES.1.min(2 * pause);
                         continue;
@@ -159,7 +184,7 @@ impl Link {
         }
     }
 
-    async fn call_once<M: Method>(
+    pub(super) async fn call_once<M: Method>(
         &self,
         request: &M::Request,
         ctx: CallCtx,
@@ -183,9 +208,10 @@ impl Link {
     fn explain(&self, error: CallError) -> LogError {
         let topic = self.target.topic.clone();
         let deleted = LogError::TopicDeleted { topic };
-        match error.code() == deleted.code() {
-            true => deleted,
-            false => error.into(),
+        match error.code() {
+            code if code == deleted.code() => deleted,
+            UNKNOWN_METHOD => LogError::NotStored,
+            _ => error.into(),
         }
     }
 }

@@ -24,7 +24,8 @@ impl Model {
     /// Follows an operation that has succeeded. `size` is that of `log` before.
     pub(crate) fn apply(&mut self, operation: &Operation, log: &dyn StoredLog, size: u64) -> Checked {
         match operation {
-            Operation::Append(batches) => self.append(batches),
+            Operation::Append(batches) | Operation::AppendShared(batches) => self.append(batches),
+            Operation::Flush => {}
             Operation::Sync => self.synced = self.offsets.end,
             Operation::Truncate(offset) => {
                 self.batches.retain(|batch| batch.offset() < *offset);
@@ -47,7 +48,7 @@ impl Model {
     pub(crate) fn reopened(&mut self, log: &dyn StoredLog, interrupted: Option<&Operation>) -> Checked {
         let found = Self::read(log)?;
         match interrupted {
-            Some(Operation::Append(batches)) => self.append(batches),
+            Some(Operation::Append(batches) | Operation::AppendShared(batches)) => self.append(batches),
             Some(Operation::Truncate(offset)) => self.synced = self.synced.min(*offset),
             Some(Operation::Clear(_) | Operation::Delete) if found.is_empty() => {
                 *self = Self::empty(found.offsets.start);
@@ -59,7 +60,13 @@ impl Model {
             Some(Operation::SaveCheckpoint(bytes)) if *bytes == found.checkpoint => {
                 self.checkpoint.clone_from(bytes);
             }
-            Some(Operation::Trim(_) | Operation::SaveCheckpoint(_) | Operation::Sync | Operation::Reopen)
+            Some(
+                Operation::Trim(_)
+                | Operation::SaveCheckpoint(_)
+                | Operation::Sync
+                | Operation::Flush
+                | Operation::Reopen,
+            )
             | None => {}
         }
         let (has, had) = (&found.offsets, &self.offsets);

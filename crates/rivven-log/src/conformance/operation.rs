@@ -17,7 +17,10 @@ const MAX_TIME_MS: u64 = 1000;
 #[derive(Debug)]
 pub(crate) enum Operation {
     Append(Vec<Batch>),
+    AppendShared(Vec<Batch>),
     Sync,
+    /// One call of [`LogStore::flush`].
+    Flush,
     Truncate(u64),
     Clear(u64),
     Trim(Retention),
@@ -32,14 +35,19 @@ impl Operation {
     pub(super) fn random(stored: &[Batch], end: u64, random: &mut SplitMix64) -> Self {
         let start = stored.first().map_or(end, Batch::offset);
         match random.below(50) {
-            0..24 => {
+            kind @ 0..24 => {
                 let mut batches: Vec<Batch> = Vec::new();
                 for _ in 0..=random.below(3) {
                     batches.push(random_batch(batches.last().map_or(end, Batch::end), random));
                 }
-                Self::Append(batches)
+                if kind < 14 {
+                    Self::Append(batches)
+                } else {
+                    Self::AppendShared(batches)
+                }
             }
-            24..32 => Self::Sync,
+            24..30 => Self::Sync,
+            30..32 => Self::Flush,
             32..36 => {
                 let batch = stored.get(below(random, stored.len()));
                 Self::Truncate(batch.map_or(end, Batch::offset))
@@ -81,7 +89,9 @@ impl Operation {
     ) -> io::Result<()> {
         match (self, open.as_mut()) {
             (Self::Append(batches), Some(log)) => log.append(batches),
+            (Self::AppendShared(batches), Some(log)) => log.append_shared(batches),
             (Self::Sync, Some(log)) => log.sync(),
+            (Self::Flush, Some(_)) => store.flush().map(drop),
             (Self::Truncate(offset), Some(log)) => log.truncate(*offset),
             (Self::Clear(offset), Some(log)) => log.clear(*offset),
             (Self::Trim(retention), Some(log)) => log.trim(*retention),
@@ -102,7 +112,9 @@ impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Append(batches) => write!(f, "append of {} batches", batches.len()),
+            Self::AppendShared(batches) => write!(f, "append_shared of {} batches", batches.len()),
             Self::Sync => write!(f, "sync"),
+            Self::Flush => write!(f, "flush"),
             Self::Truncate(offset) => write!(f, "truncate({offset})"),
             Self::Clear(offset) => write!(f, "clear({offset})"),
             Self::Trim(retention) => write!(f, "trim({retention:?})"),

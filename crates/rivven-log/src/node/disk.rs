@@ -3,7 +3,11 @@
 use std::{
     io,
     pin::pin,
-    sync::{Arc, atomic::Ordering},
+    slice,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use tokio::{
@@ -72,7 +76,23 @@ impl Node {
     ) -> Option<T> {
         let slot = Arc::clone(&replica.storage).write_owned().await;
         let thread = Arc::clone(&self.threads).acquire_owned().await.ok()?;
-        self.on_thread(replica, (thread, slot), work).await
+        let of = Arc::clone(replica);
+        self.on_thread(slice::from_ref(replica), thread, move |node| {
+            work(node, &of, slot)
+        })
+        .await
+    }
+
+    /// Runs `work` for replicas that it has locked already. It counts its steps, which show that the disk answers.
+    pub(super) async fn together(
+        self: &Arc<Self>,
+        replicas: &[Arc<Replica>],
+        work: impl FnOnce(&Arc<Self>, &AtomicU64) + Send + 'static,
+    ) -> Option<()> {
+        let (thread, steps) = (self.thread(replicas).await?, Arc::new(AtomicU64::new(0)));
+        let counted = Arc::clone(&steps);
+        let done = self.on_thread(replicas, thread, move |node| work(node, &counted));
+        self.watch(replicas, done, || steps.load(Ordering::Relaxed)).await
     }
 
     async fn run<G: Send + 'static, T: Send + 'static>(
@@ -81,40 +101,47 @@ impl Node {
         slot: impl Future<Output = G>,
         work: impl FnOnce(&Arc<Self>, &Arc<Replica>, G) -> T + Send + 'static,
     ) -> Option<T> {
-        // A long queue is no stall as long as calls return.
-        let finished = || self.finished.load(Ordering::Relaxed);
-        let thread = Arc::clone(&self.threads).acquire_owned();
-        let thread = self.watch(replica, thread, finished).await.ok()?;
-        let done = async { self.on_thread(replica, (thread, slot.await), work).await };
-        self.watch(replica, done, || 0).await
+        let (replicas, of) = (slice::from_ref(replica), Arc::clone(replica));
+        let thread = self.thread(replicas).await?;
+        let done = async {
+            let slot = slot.await;
+            self.on_thread(replicas, thread, move |node| work(node, &of, slot))
+                .await
+        };
+        self.watch(replicas, done, || 0).await
     }
 
-    async fn on_thread<G: Send + 'static, T: Send + 'static>(
+    /// Waits for a thread. A long queue is no stall as long as calls return.
+    async fn thread(&self, replicas: &[Arc<Replica>]) -> Option<OwnedSemaphorePermit> {
+        let finished = || self.finished.load(Ordering::Relaxed);
+        let thread = Arc::clone(&self.threads).acquire_owned();
+        self.watch(replicas, thread, finished).await.ok()
+    }
+
+    async fn on_thread<T: Send + 'static>(
         self: &Arc<Self>,
-        replica: &Arc<Replica>,
-        (thread, slot): (OwnedSemaphorePermit, G),
-        work: impl FnOnce(&Arc<Self>, &Arc<Replica>, G) -> T + Send + 'static,
+        replicas: &[Arc<Replica>],
+        thread: OwnedSemaphorePermit,
+        work: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
     ) -> Option<T> {
-        let (node, of) = (Arc::clone(self), Arc::clone(replica));
+        let node = Arc::clone(self);
         let done = self.tasks.blocking(move || {
-            let done = work(&node, &of, slot);
+            let done = work(&node);
             node.finished.fetch_add(1, Ordering::Relaxed);
             drop(thread);
             done
         });
         let fail = |error| {
-            self.fail(
-                replica,
-                &io::Error::other(format!("the store has ended: {error}")),
-            )
+            let error = io::Error::other(format!("the store has ended: {error}"));
+            replicas.iter().for_each(|replica| self.fail(replica, &error));
         };
         done.await.map_err(fail).ok()
     }
 
-    /// Awaits `work`, and fails the replica if `progress` stays the same for the stall limit.
+    /// Awaits `work`, and fails the replicas if `progress` stays the same for the stall limit.
     async fn watch<T>(
         &self,
-        replica: &Replica,
+        replicas: &[Arc<Replica>],
         work: impl Future<Output = T>,
         progress: impl Fn() -> u64,
     ) -> T {
@@ -130,9 +157,11 @@ impl Node {
             } else {
                 0
             };
-            if periods >= STALL_PERIODS && replica.is_intact() && !self.is_last_copy(replica.key) {
-                let cause = format!("its disk has not answered for {limit:?}, the `stall_limit`");
-                self.fail(replica, &io::Error::other(cause));
+            for replica in replicas.iter().filter(|_| periods >= STALL_PERIODS) {
+                if replica.is_intact() && !self.is_last_copy(replica.key) {
+                    let cause = format!("its disk has not answered for {limit:?}, the `stall_limit`");
+                    self.fail(replica, &io::Error::other(cause));
+                }
             }
         }
     }

@@ -24,7 +24,7 @@ impl Node {
         let (mut faults, map) = (lock(&self.faults), self.partitions.assignments());
         change(&mut faults);
         let full = faults.refused_append.or(faults.refused_piece).map(|_| {
-            "the disk of its logs is full; free some space there, or lower `x-retention-ms` of its topics"
+            "the disk of its logs is full; free some space there, or lower the retention of its topics"
                 .to_owned()
         });
         let is_open = |((key, _), hole): &(&(Key, u64), &Hole)| {

@@ -1,15 +1,11 @@
-//! Appends of a leader: from its queue to its disk, to its followers, and below the watermark.
+//! Steps of a leader: from its disk to its followers, and below the watermark.
 
-use std::{collections::VecDeque, io, sync::Arc};
+use std::{collections::VecDeque, sync::Arc};
 
-use rivven_cluster::{Lapsed, Lead, LeaderEpoch};
+use rivven_cluster::{Lapsed, Lead};
 use tokio::{sync::watch, time::Instant};
 
-use super::{
-    disk::Slot,
-    metrics::{APPENDED_BYTES, APPENDED_RECORDS},
-    state::{Due, Leading, Node, Queued, Replica, Status, Watched, lock},
-};
+use super::state::{Due, Leading, Node, Replica, Status, Watched};
 use crate::{Batch, protocol::Leader};
 
 impl Leading {
@@ -22,23 +18,13 @@ impl Leading {
             lead,
             core,
             queue: Vec::new(),
-            is_writing: false,
+            written: watch::Sender::default(),
             is_releasing: false,
             tail: VecDeque::new(),
             permits: VecDeque::new(),
             status: watch::Sender::new(status),
             wake: Arc::default(),
             watched: Watched::default(),
-        }
-    }
-
-    /// Queues an append. Those that arrive during one sync share the next.
-    pub(super) fn push(&mut self, node: &Arc<Node>, replica: &Arc<Replica>, append: Queued) {
-        self.queue.push(append);
-        if !std::mem::replace(&mut self.is_writing, true) {
-            let epoch = self.lead.epoch();
-            node.tasks
-                .spawn(write(Arc::clone(node), Arc::clone(replica), epoch));
         }
     }
 
@@ -91,77 +77,6 @@ impl Leading {
     /// Batches from `offset` on, if they are in memory: one, and further ones up to `max_bytes`.
     pub(super) fn recent(&self, offset: u64, max_bytes: usize) -> Option<Vec<Batch>> {
         let first = self.tail.binary_search_by_key(&offset, Batch::offset).ok()?;
-        let mut bytes = 0;
-        let fits = |batch: &&Batch| {
-            let is_first = bytes == 0;
-            bytes += batch.bytes().len();
-            is_first || bytes <= max_bytes
-        };
-        Some(self.tail.range(first..).take_while(fits).cloned().collect())
+        Some(Batch::first_within(self.tail.range(first..), max_bytes))
     }
-}
-
-/// Writes the queue of a leader until it is empty.
-async fn write(node: Arc<Node>, replica: Arc<Replica>, epoch: LeaderEpoch) {
-    loop {
-        let time_ms = node.time_ms().await;
-        let round = move |node: &Arc<Node>, replica: &Arc<Replica>, slot| {
-            write_once(node, replica, slot, (epoch, time_ms))
-        };
-        node.exclusively(&replica, round).await;
-        let continues = replica.leading(epoch, |leading| {
-            leading.is_writing = !leading.queue.is_empty();
-            leading.is_writing
-        });
-        if continues != Some(true) {
-            return;
-        }
-    }
-}
-
-/// Appends the queued batches, and syncs them while the followers get them. Blocks.
-fn write_once(
-    node: &Arc<Node>,
-    replica: &Arc<Replica>,
-    mut slot: Slot,
-    (epoch, time_ms): (LeaderEpoch, u64),
-) -> Option<()> {
-    let fail = |error: io::Error| node.fail(replica, &error);
-    let queue = replica.leading(epoch, |leading| std::mem::take(&mut leading.queue))?;
-    let queue = queue.into_iter().filter(|append| !append.answer.is_closed());
-    let (proposals, permits, answers): (Vec<_>, Vec<_>, Vec<_>) = queue
-        .map(|append| (append.proposal, append.permits, append.answer))
-        .collect();
-    let storage = slot.as_mut().filter(|storage| storage.is_in(epoch))?;
-    let (results, batches) = storage.accept(&proposals, time_ms).map_err(fail).ok()?;
-    drop(proposals);
-    let written = batches
-        .first()
-        .zip(batches.last())
-        .map(|(first, last)| (first.offset(), last.end()));
-    if let Some((offset, end)) = written {
-        let bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
-        metrics::counter!(APPENDED_RECORDS).increment(end - offset);
-        metrics::counter!(APPENDED_BYTES).increment(bytes as u64);
-        replica.leading(epoch, |leading| {
-            leading.core.handle_written(end);
-            leading.tail.extend(batches);
-            leading.permits.push_back((end, permits));
-            leading.settle(node, replica);
-        });
-    }
-    for (answer, result) in answers.into_iter().zip(results) {
-        // The caller may have stopped waiting.
-        let _ = answer.send(result);
-    }
-    let (_, end) = written?;
-    // Reads go on during the sync.
-    let slot = slot.downgrade();
-    let storage = slot.as_ref()?;
-    storage.sync().map_err(fail).ok()?;
-    lock(&replica.state).summary = Some(storage.summary());
-    replica.leading(epoch, |leading| {
-        leading.core.handle_synced(end);
-        leading.settle(node, replica);
-    })
 }

@@ -15,6 +15,8 @@ define_metrics! {
         "Damaged records that this node has replaced by those of another replica.";
     STORED_BYTES = "rivven_stream_stored_bytes", Gauge, &["topic"],
         "Size of the replicas on this node.";
+    DISK_FREE_BYTES = "rivven_stream_disk_free_bytes", Gauge, &[], "Free space of the disk of this node's records.";
+    DISK_SIZE_BYTES = "rivven_stream_disk_size_bytes", Gauge, &[], "Size of the disk of this node's records.";
     LAG_RECORDS = "rivven_stream_lag_records", Gauge, &["topic"],
         "Records that the slowest running follower lacks, summed over the partitions that this node leads.";
 }

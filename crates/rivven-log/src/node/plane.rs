@@ -16,11 +16,11 @@ use tokio::time::timeout;
 use super::{
     adoption,
     disk::Slot,
-    holes, overruled, peers, scrub, serve,
+    holes, overruled, peers, rounds, scrub, serve,
     state::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
     supervisor, upkeep,
 };
-use crate::{LogStore, offline, protocol::Leader};
+use crate::{LogStore, protocol::Leader, segments};
 
 /// Range of the times in [`LogOptions`].
 const TIMES: std::ops::RangeInclusive<Duration> =
@@ -89,6 +89,9 @@ impl Log {
         if was_closing {
             node.end_keeping(key);
         }
+        if let Some(lead) = &lead {
+            node.read_deleted(lead.replica().topic.as_str(), &replica).await;
+        }
         let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
             if slot.is_none() || !replica.is_intact() {
                 *slot = None;
@@ -124,7 +127,7 @@ impl Node {
     /// Blocks.
     fn set_incomplete(&self, key: Key, is_so: bool) {
         if let Some(dir) = self.replicas.store.dir()
-            && let Err(error) = offline::set_incomplete(dir, key, is_so)
+            && let Err(error) = segments::set_incomplete(dir, key, is_so)
         {
             tracing::warn!(topic_id = key.0.0, partition = key.1, %error, "cannot change the mark of a damaged replica");
         }
@@ -175,6 +178,8 @@ impl DataPlane for Log {
         node.tasks.spawn(holes::run(Arc::clone(node)));
         node.tasks.spawn(supervisor::watch_assignments(Arc::clone(node)));
         node.tasks.spawn(upkeep::run(Arc::clone(node)));
+        node.tasks.spawn(rounds::flush(Arc::clone(node)));
+        node.tasks.spawn(upkeep::await_level(Arc::clone(node)));
         node.tasks.spawn(scrub::run(Arc::clone(node)));
     }
 
@@ -224,6 +229,9 @@ impl DataPlane for Log {
         let (Some(node), replica) = (self.node.get(), self.replicas.get_or_add(failure.replica.key())) else {
             return false;
         };
+        if !Box::pin(node.may_take_back(&replica)).await {
+            return false;
+        }
         let (is_last_copy, partition) = (failure.is_last_copy, failure.replica.to_string());
         let discards = lock(&replica.state).condition == Condition::Damaged && !is_last_copy;
         if discards && !node.may_discard(&replica, &partition).await {

@@ -6,13 +6,14 @@ use std::{
     ops::Range,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use rivven_cluster::{
-    Lead, LeaderEpoch, NodeId, PartitionManager, Start, TopicId, WeakCluster, transport::TaskGroup,
+    Kv, Lead, LeaderEpoch, NodeId, PartitionManager, Position, Start, TopicId, WeakCluster,
+    transport::TaskGroup,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore, oneshot, watch},
@@ -22,7 +23,8 @@ use tokio::{
 use super::pace::Pace;
 use crate::{
     Batch, LogStore,
-    protocol::{Accepted, Leader, Order, Proposal, Storage, Summary, Watermark},
+    protocol::{Accepted, Answer, Leader, Order, Piece, Proposal, Storage, Summary, Watermark},
+    wire::LEVEL,
 };
 
 /// Maximum bytes of uncommitted appends on a node. Further appends wait.
@@ -112,6 +114,9 @@ pub(super) struct Node {
     pub(super) options: LogOptions,
     pub(super) cluster: WeakCluster,
     pub(super) partitions: PartitionManager,
+    pub(super) kv: Kv,
+    /// Whether [`LEVEL`] is known to be finalised.
+    has_level: AtomicBool,
     pub(super) tasks: TaskGroup,
     pub(super) uncommitted: Arc<Semaphore>,
     /// Large appends that are not committed.
@@ -134,6 +139,12 @@ pub(super) struct Node {
     pub(super) setting_aside: Mutex<()>,
     /// Sends the piece for a follower.
     pub(super) send: fn(&Arc<Self>, Due),
+    /// Replicas that wait for a shared round, and whether a task runs the rounds.
+    pub(super) rounds: Mutex<(VecDeque<Arc<Replica>>, bool)>,
+    /// Bytes of shared rounds since the last flush began.
+    pub(super) unflushed: AtomicUsize,
+    /// Wakes the task that flushes the store.
+    pub(super) flush: Notify,
 }
 
 /// Faults that the failure of a replica would not mend.
@@ -195,6 +206,8 @@ impl Node {
             pace: Pace::new(options.lag_limit),
             options,
             partitions: cluster.upgrade()?.partitions(),
+            kv: cluster.upgrade()?.kv(),
+            has_level: AtomicBool::new(false),
             tasks: cluster.tasks(),
             cluster: cluster.clone(),
             uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES)),
@@ -210,7 +223,25 @@ impl Node {
             clock: Mutex::default(),
             setting_aside: Mutex::default(),
             send,
+            rounds: Mutex::default(),
+            unflushed: AtomicUsize::new(0),
+            flush: Notify::new(),
         })
+    }
+
+    /// Whether [`LEVEL`] was finalised at the last [`Self::check_level`].
+    pub(super) fn has_level(&self) -> bool {
+        self.has_level.load(Ordering::Relaxed)
+    }
+
+    pub(super) async fn check_level(&self) -> bool {
+        if !self.has_level()
+            && let Some(cluster) = self.cluster.upgrade()
+            && cluster.has_feature_level(LEVEL).await
+        {
+            self.has_level.store(true, Ordering::Relaxed);
+        }
+        self.has_level()
     }
 
     /// Whether no other replica is in sync.
@@ -240,8 +271,10 @@ pub(super) struct Replica {
     pub(super) state: Mutex<State>,
     pub(super) uncommitted: Arc<Semaphore>,
     pub(super) reads: Semaphore,
-    /// Whether a piece of the leader is being stored.
+    /// Whether a piece is being prepared that may replace records.
     pub(super) is_copying: AtomicBool,
+    /// Whether a round of writes with this replica is queued or runs.
+    pub(super) is_scheduled: AtomicBool,
     /// Held while damaged batches are fetched from other replicas.
     pub(super) mending: tokio::sync::Mutex<()>,
 }
@@ -260,6 +293,24 @@ pub(super) struct State {
     pub(super) leading: Option<Leading>,
     /// Last leadership that was given up because of a full disk, and the time of that.
     pub(super) resigned: Option<(LeaderEpoch, Instant)>,
+    /// Pieces of the leader that wait for the disk.
+    pub(super) pieces: Vec<Arrived>,
+    /// Time since which all batches of the leader were refused for lack of space.
+    pub(super) full_since: Option<Instant>,
+    /// Whether the replica was failed because of that, so that another node takes it.
+    pub(super) is_given_up: bool,
+    /// Position below which an operator has deleted the records.
+    pub(super) deleted: Option<Position>,
+    /// Time of the last checkpoint of the upkeep.
+    pub(super) tidied: Option<Instant>,
+}
+
+pub(super) struct Arrived {
+    pub(super) piece: Piece,
+    /// Dropping it refuses the piece.
+    pub(super) answer: oneshot::Sender<Answer>,
+    /// Whether it waits for a piece that it has overtaken.
+    pub(super) is_early: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -290,6 +341,7 @@ impl Replica {
             uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES_OF_PARTITION)),
             reads: Semaphore::new(MAX_READS),
             is_copying: AtomicBool::new(false),
+            is_scheduled: AtomicBool::new(false),
             mending: tokio::sync::Mutex::default(),
         }
     }
@@ -342,7 +394,8 @@ pub(super) struct Leading {
     pub(super) core: Leader,
     /// Appends that wait for the disk.
     pub(super) queue: Vec<Queued>,
-    pub(super) is_writing: bool,
+    /// Changes with each write, for the appends that have overtaken an earlier one.
+    pub(super) written: watch::Sender<()>,
     /// Whether appends are refused, because another node is about to lead.
     pub(super) is_releasing: bool,
     /// Batches above the watermark, for the followers.
@@ -356,6 +409,13 @@ pub(super) struct Leading {
 }
 
 impl State {
+    /// Offset of the first record that readers get.
+    pub(super) fn start(&self) -> u64 {
+        let deleted = self.leading.as_ref().zip(self.deleted);
+        let after_deletion = deleted.map_or(0, |(leading, deleted)| leading.core.start_after(deleted));
+        after_deletion.max(self.summary.map_or(0, |summary| summary.start))
+    }
+
     /// Summary, with the watermark of the leader.
     pub(super) fn current(&self) -> Option<Summary> {
         let mut summary = self.summary?;

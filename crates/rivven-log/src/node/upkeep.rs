@@ -1,9 +1,12 @@
-//! Periodic work: checkpoints, retention, gauges, and the end of reported faults.
+//! Periodic work: checkpoints, retention, the report, and the end of reported faults.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rivven_cluster::TopicRef;
+use rivven_cluster::Position;
 use tokio::{
     task::JoinHandle,
     time::{Instant, sleep, timeout},
@@ -11,13 +14,10 @@ use tokio::{
 
 use super::{
     disk::Slot,
-    metrics::{LAG_RECORDS, STORED_BYTES},
+    report::Report,
+    retention::Limits,
     state::{Node, Replica, lock},
 };
-
-/// Settings of a topic, or of the cluster, that limit the size of each partition and the age of its records.
-const RETENTION_BYTES: &str = "x-retention-bytes";
-const RETENTION_MS: &str = "x-retention-ms";
 
 /// Number of upkeep intervals for which a full disk is reported. Only a further write can tell if there is room.
 const FULL_INTERVALS: u32 = 3;
@@ -25,30 +25,12 @@ const FULL_INTERVALS: u32 = 3;
 /// Number of replicas that are tidied at a time, so that their syncs overlap.
 const MAX_AT_ONCE: usize = 8;
 
-/// Limits of a topic; `None` keeps everything.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Limits {
-    bytes: Option<u64>,
-    ms: Option<u64>,
-}
+/// Most replicas that get a checkpoint in one upkeep, besides those above their size limit. Each costs several syncs,
+/// and saves only the time to open it. Those that have waited longest go first.
+const MAX_CHECKPOINTS: usize = 128;
 
-/// Limits and sums of the replicas of one topic.
-struct Totals {
-    limits: Limits,
-    bytes: u64,
-    /// `None` if this node leads no partition.
-    lag: Option<u64>,
-}
-
-impl Totals {
-    fn add(&mut self, replica: &Replica) {
-        let state = lock(&replica.state);
-        self.bytes += state.summary.map_or(0, |summary| summary.bytes);
-        if let Some(leading) = &state.leading {
-            *self.lag.get_or_insert(0) += leading.core.lag();
-        }
-    }
-}
+/// Interval at which the feature level is checked until it is finalised.
+const LEVEL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Check of the whole store. It runs to its end, and only once at a time, because on a hung disk it keeps a thread.
 #[derive(Default)]
@@ -64,35 +46,35 @@ impl Review {
     }
 }
 
+pub(super) async fn await_level(node: Arc<Node>) {
+    while !node.check_level().await {
+        sleep(LEVEL_INTERVAL).await;
+    }
+}
+
 /// Runs until the node stops.
 pub(super) async fn run(node: Arc<Node>) {
-    let mut earlier: BTreeMap<String, Totals> = BTreeMap::new();
-    let (mut files, mut set_aside) = (Review::default(), Review::default());
+    let [mut files, mut set_aside, mut space] = <[Review; 3]>::default();
+    let report = Arc::default();
     loop {
+        space
+            .run(&node, review_space(Arc::clone(&node), Arc::clone(&report)))
+            .await;
         sleep(node.options.upkeep_interval).await;
         review_faults(&node);
         files.run(&node, Arc::clone(&node).review_files()).await;
         drop(timeout(node.options.stall_limit, node.close_kept()).await);
         set_aside.run(&node, Arc::clone(&node).review_set_aside()).await;
-        let topics = tidy_all(&node).await;
-        for (name, before) in &earlier {
-            let now = topics.get(name);
-            let lag = before.lag.filter(|_| now.is_none_or(|now| now.lag.is_none()));
-            set_gauges(name, now.is_none().then_some(0), lag.map(|_| 0));
-        }
-        for (name, totals) in &topics {
-            set_gauges(name, Some(totals.bytes), totals.lag);
-        }
-        earlier = topics;
+        node.review_deleted().await;
+        tidy_all(&node).await;
+        node.flush.notify_one();
     }
 }
 
-fn set_gauges(topic: &str, bytes: Option<u64>, lag: Option<u64>) {
-    for (gauge, value) in [(STORED_BYTES, bytes), (LAG_RECORDS, lag)] {
-        if let Some(value) = value {
-            metrics::gauge!(gauge, "topic" => topic.to_owned()).set(value as f64);
-        }
-    }
+async fn review_space(node: Arc<Node>, report: Arc<Mutex<Report>>) {
+    let space = node.space().await;
+    node.give_up_full_replicas(space);
+    lock(&report).publish(&node, space);
 }
 
 /// Forgets the faults that are over.
@@ -105,84 +87,65 @@ fn review_faults(node: &Node) {
     });
 }
 
-/// Tidies all replicas, and returns the totals by topic.
-async fn tidy_all(node: &Arc<Node>) -> BTreeMap<String, Totals> {
-    let (mut topics, mut running) = (BTreeMap::new(), FuturesUnordered::new());
+async fn tidy_all(node: &Arc<Node>) {
     let mut replicas = node.replicas.assigned();
     // A checkpoint would fail the replica, and so close its last copy.
     replicas.retain(|replica| !lock(&node.faults).lost_files.contains_key(&replica.key));
-    let now_ms = if replicas.is_empty() {
-        None
-    } else {
-        node.read_clocks().await
-    };
+    if replicas.is_empty() {
+        return;
+    }
+    replicas.sort_by_cached_key(|replica| lock(&replica.state).tidied);
+    let (now_ms, mut running) = (node.read_clocks().await, FuturesUnordered::new());
+    let mut checkpoints = 0..MAX_CHECKPOINTS;
     for replica in replicas {
-        let map = node.partitions.assignments();
-        let Some(topic) = map.topic_of(replica.key.0) else {
+        let limits = {
+            let map = node.partitions.assignments();
+            map.topic_of(replica.key.0)
+                .map(|topic| Limits::of(&topic.settings, map.settings()))
+        };
+        let Some(limits) = limits.filter(|limits| is_due(node, &replica, *limits, &mut checkpoints)) else {
             continue;
         };
-        let name = topic.name.to_string();
-        let totals = topics.entry(name).or_insert_with(|| Totals {
-            limits: limits_of(topic),
-            bytes: 0,
-            lag: None,
-        });
-        drop(map);
-        totals.add(&replica);
         // A replica whose disk hangs must not end the retention of the others.
         running.push(timeout(
             node.options.stall_limit,
-            tidy(node, replica, totals.limits, now_ms),
+            tidy(node, replica, limits, now_ms),
         ));
         if running.len() >= MAX_AT_ONCE {
             running.next().await;
         }
     }
     while running.next().await.is_some() {}
-    topics
 }
 
-fn limits_of(topic: TopicRef<'_>) -> Limits {
-    let number = |setting| {
-        let value = topic
-            .effective()
-            .get(setting)
-            .filter(|value| *value != "unlimited")?;
-        let warn = |_| {
-            let topic = topic.name.as_str();
-            tracing::warn!(
-                topic,
-                setting,
-                ?value,
-                "ignoring a limit that is neither a whole number nor `unlimited`"
-            );
-        };
-        value.parse().map_err(warn).ok()
-    };
-    Limits {
-        bytes: number(RETENTION_BYTES),
-        ms: number(RETENTION_MS),
+/// Tells the followers of a replica what is committed. Returns whether it gets one of the `checkpoints`, or may have
+/// records to remove.
+fn is_due(node: &Arc<Node>, replica: &Arc<Replica>, limits: Limits, checkpoints: &mut impl Iterator) -> bool {
+    let mut state = lock(&replica.state);
+    if let Some(leading) = &mut state.leading {
+        leading.core.announce_watermark();
+        leading.settle(node, replica);
     }
+    let Some(summary) = state.current() else {
+        return false;
+    };
+    let has_committed = summary.start < summary.watermark;
+    let is_too_large = limits.bytes.is_some_and(|limit| summary.bytes > limit) && has_committed;
+    if summary.saved == (summary.last.offset, summary.watermark) {
+        let has_deleted = state
+            .deleted
+            .is_some_and(|deleted| summary.start < deleted.offset);
+        return is_too_large || has_committed && (limits.ms.is_some() || has_deleted);
+    }
+    let is_due = is_too_large || checkpoints.next().is_some();
+    if is_due {
+        state.tidied = Some(Instant::now());
+    }
+    is_due
 }
 
-/// Saves the checkpoint of a replica and applies the limits. Does not use the disk if neither can change anything.
-/// Without the time of the cluster, no record expires.
+/// Saves the checkpoint of a replica and applies the limits. Without the time of the cluster, no record expires.
 async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: Option<u64>) -> Option<()> {
-    let (summary, watermark) = {
-        let mut state = lock(&replica.state);
-        let watermark = state.leading.as_mut().map(|leading| {
-            leading.core.announce_watermark();
-            leading.settle(node, &replica);
-            leading.core.watermark().offset
-        });
-        let summary = state.summary?;
-        (summary, summary.watermark.max(watermark.unwrap_or(0)))
-    };
-    let is_saved = summary.saved == (summary.last.offset, watermark);
-    let may_expire = limits.ms.is_some() || limits.bytes.is_some_and(|limit| summary.bytes > limit);
-    if is_saved && !(may_expire && summary.start < watermark) {
-        return None;
-    }
     let keep_from_ms = now_ms
         .zip(limits.ms)
         .map_or(0, |(now_ms, ms)| now_ms.saturating_sub(ms));
@@ -192,6 +155,7 @@ async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: O
         if let Some(leading) = &lock(&replica.state).leading {
             storage.committed(leading.core.watermark().offset);
         }
+        storage.deleted = lock(&replica.state).deleted.unwrap_or(Position::EMPTY);
         let tidied = storage.tidy(limits.bytes.unwrap_or(u64::MAX), keep_from_ms);
         tidied.map_err(|error| node.fail(replica, &error)).ok()?;
         let (mut state, summary) = (lock(&replica.state), storage.summary());

@@ -95,6 +95,14 @@ impl Epochs {
             .filter(|shared| shared.offset == 0 || shared.epoch.0 != 0 || *shared == other)
     }
 
+    /// Start of the log if the records below `deleted` are gone. Later leaders may have given their offsets to other
+    /// records, which stay.
+    pub(crate) fn start_after(&self, deleted: Position) -> u64 {
+        let later = self.firsts.iter().find(|(epoch, _)| *epoch > deleted.epoch);
+        let end = later.map_or(self.end, |(_, first)| *first);
+        self.start.max(end.min(deleted.offset))
+    }
+
     /// Whether the value could be the result of the methods above. A decoded one may not.
     pub(crate) fn is_valid(&self) -> bool {
         let rises = self

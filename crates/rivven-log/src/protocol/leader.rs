@@ -9,7 +9,7 @@ use super::{
     epochs::Epochs,
     is_planted,
     piece::{Answer, Content, Piece},
-    progress::{Link, Next, Progress, Standing},
+    progress::{Link, Next, Progress, Sent, Standing},
     storage::Storage,
 };
 
@@ -101,7 +101,8 @@ impl Leader {
             if follower.standing != Standing::InSync {
                 // Between two views, the replica may have been removed and added again.
                 (follower.matched, follower.next) = (None, Next::PROBE_END);
-                if matches!(follower.link, Link::Sent { .. }) {
+                follower.streamed.clear();
+                if matches!(follower.link, Link::Sent(_)) {
                     follower.link = Link::Idle;
                 }
             }
@@ -134,24 +135,26 @@ impl Leader {
         let Some(follower) = self.followers.get_mut(&from) else {
             return;
         };
-        let (end, watermark) = match follower.link {
-            Link::Sent {
-                serial: sent,
-                end,
-                watermark,
-            } if sent == serial => (end, watermark),
-            Link::Sent { .. } | Link::Idle | Link::Queued | Link::Paused { .. } => return,
+        let Some((Sent { end, watermark, .. }, is_streamed)) = follower.take(serial) else {
+            return;
         };
         match answer {
             Answer::Matched(offset) if offset <= self.epochs.end() => {
-                (follower.matched, follower.told) = (Some(offset), watermark.min(offset));
+                if is_streamed {
+                    // Answers may overtake one another.
+                    follower.matched = follower.matched.max(Some(offset));
+                    follower.told = follower.told.max(watermark.min(offset));
+                } else {
+                    (follower.matched, follower.told) = (Some(offset), watermark.min(offset));
+                    follower.answered(Next::Batches(offset));
+                }
                 (follower.is_stale, follower.is_full) = (false, false);
-                follower.answered(Next::Batches(offset));
                 if follower.standing == Standing::Late && offset >= end {
                     follower.standing = Standing::Joining;
                 }
             }
             Answer::Mismatch(theirs) => {
+                follower.streamed.clear();
                 follower.matched = follower
                     .matched
                     .filter(|matched| theirs.is_some_and(|theirs| theirs.offset >= *matched));
@@ -164,6 +167,7 @@ impl Leader {
                 });
             }
             Answer::Matched(_) | Answer::Refused | Answer::Full => {
+                follower.streamed.clear();
                 follower.is_full = answer == Answer::Full;
                 follower.failed(now, self.lag_limit);
             }
@@ -174,7 +178,10 @@ impl Leader {
     pub(crate) fn announce_watermark(&mut self) {
         let (end, watermark) = (self.epochs.end(), self.watermark.offset);
         for follower in self.followers.values_mut() {
-            if follower.told < watermark && follower.next == Next::Batches(end) {
+            if follower.told < watermark
+                && follower.next == Next::Batches(end)
+                && follower.streamed.is_empty()
+            {
                 follower.next = Next::PROBE_END;
             }
         }
@@ -206,9 +213,8 @@ impl Leader {
 
     /// Returns a follower that needs a piece. The driver queues it, and later calls [`Self::order`].
     pub(crate) fn poll_due(&mut self) -> Option<Start> {
-        let caught_up = Next::Batches(self.epochs.end());
-        let mut followers = self.followers.iter_mut();
-        let (start, follower) = followers.find(|(_, of)| of.link == Link::Idle && of.next != caught_up)?;
+        let (end, mut followers) = (self.epochs.end(), self.followers.iter_mut());
+        let (start, follower) = followers.find(|(_, of)| of.is_due(end))?;
         follower.link = Link::Queued;
         Some(*start)
     }
@@ -217,11 +223,11 @@ impl Leader {
     pub(crate) fn order(&mut self, to: Start, serial: u64) -> Option<(Order, bool)> {
         let follower = self.followers.get_mut(&to).filter(|of| of.link == Link::Queued)?;
         let (end, watermark) = (self.epochs.end(), self.watermark.offset);
-        follower.link = Link::Sent {
+        follower.link = Link::Sent(Sent {
             serial,
             end,
             watermark,
-        };
+        });
         let (after, has_batches) = match follower.next {
             Next::Probe(offset) => (self.epochs.position_at(offset.min(end)), false),
             Next::Batches(offset) => (self.epochs.position_at(offset), true),
@@ -240,6 +246,27 @@ impl Leader {
                 .map(|view| view.version),
         };
         Some((order, has_batches))
+    }
+
+    /// Lets the next piece for a follower in sync begin at `end`, where the one that was just ordered ends, without
+    /// waiting for the answer. Followers of release 0.1.2 would refuse it.
+    pub(crate) fn stream(&mut self, to: Start, end: u64) {
+        if let Some(follower) = self.followers.get_mut(&to)
+            && let (Link::Sent(sent), Standing::InSync) = (follower.link, follower.standing)
+        {
+            follower.streamed.push_back(sent);
+            (follower.link, follower.next) = (Link::Idle, Next::Batches(end));
+        }
+    }
+
+    /// First offset that can be read, if the records below `deleted` are gone.
+    pub(crate) fn start_after(&self, deleted: Position) -> u64 {
+        self.epochs.start_after(deleted)
+    }
+
+    /// Position after the record before `offset`, or `None` outside the log.
+    pub(crate) fn position_at(&self, offset: u64) -> Option<Position> {
+        self.epochs.position_at(offset)
     }
 
     /// Followers to report as in sync, if they differ from the recorded ones. `are_too_few` admits evicted ones early.

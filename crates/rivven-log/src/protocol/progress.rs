@@ -1,6 +1,6 @@
 //! [`Progress`]: the state of one follower at its leader.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
@@ -14,12 +14,17 @@ const MIN_PAUSE: Duration = Duration::from_millis(10);
 /// Most lag limits for which a follower is kept out. The time doubles with each eviction that follows another soon.
 const MAX_HOLD: u32 = 32;
 
+/// Most pieces that are streamed to a follower before the first is answered.
+const MAX_STREAMED: usize = 4;
+
 #[derive(Debug)]
 pub(super) struct Progress {
     /// Offset up to which the follower has synced the leader's log, if that is known.
     pub(super) matched: Option<u64>,
     pub(super) next: Next,
     pub(super) link: Link,
+    /// Unanswered pieces that the next one does not wait for.
+    pub(super) streamed: VecDeque<Sent>,
     pub(super) standing: Standing,
     /// Watermark that the follower knows.
     pub(super) told: u64,
@@ -47,20 +52,24 @@ impl Next {
     pub(super) const PROBE_END: Self = Self::Probe(u64::MAX);
 }
 
-/// State of the one piece that a follower gets at a time.
+/// State of the next piece for a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Link {
     Idle,
     Queued,
-    /// The piece was sent when the log had this end and this watermark.
-    Sent {
-        serial: u64,
-        end: u64,
-        watermark: u64,
-    },
+    /// The next piece depends on the answer to this one.
+    Sent(Sent),
     Paused {
         until: Instant,
     },
+}
+
+/// Piece that was sent when the log had this end and this watermark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Sent {
+    pub(super) serial: u64,
+    pub(super) end: u64,
+    pub(super) watermark: u64,
 }
 
 /// Relation of a follower to the in-sync set.
@@ -90,6 +99,7 @@ impl Progress {
             matched: None,
             next: Next::PROBE_END,
             link: Link::Idle,
+            streamed: VecDeque::new(),
             standing: Standing::Late,
             told: 0,
             is_stale: false,
@@ -141,6 +151,26 @@ impl Progress {
         (self.lag, self.is_stale, self.next) = (None, true, Next::PROBE_END);
     }
 
+    /// Whether a piece can be sent now, for a log that ends at `end`. Only batches follow unanswered ones.
+    pub(super) fn is_due(&self, end: u64) -> bool {
+        let has_room = match self.next {
+            Next::Batches(offset) => offset != end && self.streamed.len() < MAX_STREAMED,
+            Next::Probe(_) | Next::Restart => self.streamed.is_empty(),
+        };
+        self.link == Link::Idle && has_room
+    }
+
+    /// Takes the piece `serial` out of the unanswered ones, and tells whether it was streamed.
+    pub(super) fn take(&mut self, serial: u64) -> Option<(Sent, bool)> {
+        match self.link {
+            Link::Sent(sent) if sent.serial == serial => Some((sent, false)),
+            Link::Sent(_) | Link::Idle | Link::Queued | Link::Paused { .. } => {
+                let at = self.streamed.iter().position(|sent| sent.serial == serial)?;
+                Some((self.streamed.remove(at)?, true))
+            }
+        }
+    }
+
     pub(super) const fn answered(&mut self, next: Next) {
         (self.next, self.link, self.pause) = (next, Link::Idle, MIN_PAUSE);
     }
@@ -174,7 +204,7 @@ impl Progress {
     pub(super) fn timeout(&self) -> Option<Instant> {
         let pause = match self.link {
             Link::Paused { until } => Some(until),
-            Link::Idle | Link::Queued | Link::Sent { .. } => None,
+            Link::Idle | Link::Queued | Link::Sent(_) => None,
         };
         let standing = match self.standing {
             Standing::Held { until } => Some(until),

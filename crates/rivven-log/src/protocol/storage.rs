@@ -33,6 +33,10 @@ pub(crate) struct Storage {
     /// Need not be stored: pieces name the start of their follower, and a leader that knows a start also knows all
     /// elections before it.
     fence: (LeaderEpoch, u64),
+    /// Whether other replicas are synced together with the next appends.
+    pub(crate) is_shared: bool,
+    /// Position below which an operator has deleted the records.
+    pub(crate) deleted: Position,
 }
 
 /// Index of the beginning of a log, so that only the rest is read when it is opened.
@@ -129,6 +133,8 @@ impl Storage {
             saved,
             fence: (index.epochs.last().epoch, 0),
             index,
+            is_shared: false,
+            deleted: Position::EMPTY,
         };
         if saved.0 > offsets.end {
             storage.save(storage.index.clone())?;
@@ -170,7 +176,7 @@ impl Storage {
                 }
             };
         let mut results: Vec<Accepted> = proposals.iter().map(&mut accept).collect();
-        if !batches.is_empty() && !had_room(self.log.append(&batches))? {
+        if !batches.is_empty() && !had_room(self.append(&batches))? {
             // No follower has seen these batches, so their offsets can be used again.
             self.index.truncate(end);
             batches.clear();
@@ -181,7 +187,14 @@ impl Storage {
         Ok((results, batches))
     }
 
-    /// Stores and syncs a piece, as a follower.
+    /// Whether `piece` has overtaken an earlier one of its leader, which it has to wait for.
+    pub(crate) fn is_early(&self, piece: &Piece) -> bool {
+        let is_beyond = matches!(&piece.content, Content::Batches { after, batches }
+            if !batches.is_empty() && after.offset > self.index.epochs.end());
+        is_beyond && piece.epoch == self.fence.0 && piece.serial > self.fence.1
+    }
+
+    /// Stores a piece, as a follower. The caller syncs it before it answers.
     pub(crate) fn copy(&mut self, piece: Piece) -> io::Result<Answer> {
         let fence = (piece.epoch, piece.serial);
         if fence <= self.fence && !(is_planted("no-epoch-check") && piece.epoch < self.fence.0) {
@@ -213,6 +226,7 @@ impl Storage {
             return Ok(None);
         }
         let answer = self.extend(LeaderEpoch(epoch.0.saturating_sub(1)), after, batches)?;
+        self.sync()?;
         Ok(matches!(answer, Answer::Matched(_)).then(|| self.index.epochs.last()))
     }
 
@@ -253,11 +267,20 @@ impl Storage {
         if self.saved != (self.index.epochs.end(), self.watermark) {
             had_room(self.save(self.index.clone()))?;
         }
-        self.log.trim(Retention {
+        let retention = Retention {
             up_to: self.watermark.min(self.saved.0),
             keep_bytes,
             keep_from_ms,
-        })?;
+        };
+        let deleted = self.index.epochs.start_after(self.deleted);
+        if deleted > self.index.epochs.start() {
+            self.log.trim(Retention {
+                up_to: retention.up_to.min(deleted),
+                keep_bytes: 0,
+                ..retention
+            })?;
+        }
+        self.log.trim(retention)?;
         self.index.epochs.trim(self.log.offsets().start);
         Ok(())
     }
@@ -305,6 +328,11 @@ impl Storage {
         self.fence.0 == epoch
     }
 
+    /// Position after the last record.
+    pub(crate) fn last(&self) -> Position {
+        self.index.epochs.last()
+    }
+
     pub(crate) fn summary(&self) -> Summary {
         Summary {
             start: self.index.epochs.start(),
@@ -330,14 +358,20 @@ impl Storage {
         }
         let new = self.unstored(batches);
         if let Some(first) = new.first() {
-            let written = self.truncate(first.offset()).and_then(|()| self.log.append(new));
+            let written = self.truncate(first.offset()).and_then(|()| self.append(new));
             if !had_room(written)? {
                 return Ok(Answer::Full);
             }
-            self.log.sync()?;
             new.iter().for_each(|batch| self.index.push(batch));
         }
         Ok(Answer::Matched(batches.last().map_or(after.offset, Batch::end)))
+    }
+
+    fn append(&mut self, batches: &[Batch]) -> io::Result<()> {
+        match self.is_shared {
+            true => self.log.append_shared(batches),
+            false => self.log.append(batches),
+        }
     }
 
     /// Whether this log has the batch, intact or not.
@@ -355,6 +389,8 @@ impl Storage {
         if offset == self.index.epochs.end() {
             return Ok(());
         }
+        // A checkpoint must not get ahead of earlier pieces of the same round.
+        self.sync()?;
         let (mut index, mut next) = (self.index.clone(), offset);
         index.truncate(offset);
         // The index has only the last batches of each producer. Damage here need not prevent the truncation.

@@ -9,7 +9,7 @@ use std::{
 
 use rivven_cluster::{
     TopicId,
-    disk::{self, File},
+    disk::{self, File, Space},
 };
 
 use super::{
@@ -47,6 +47,11 @@ impl Root {
         &self.path
     }
 
+    /// Space of the disk, if it is known.
+    pub(super) fn space(&self) -> Option<Space> {
+        (!disk::is_simulated(&self.path)).then(|| disk::space(&self.path).ok())?
+    }
+
     /// Whether the state or an open segment of a replica is no longer at its path.
     pub(super) fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
         let path = |name: Name| self.path_of(replica).join(name.to_string());
@@ -61,7 +66,7 @@ impl Root {
     }
 
     /// Checks that no other store has taken the place of this one. Only a start can tell whose that is.
-    fn check_place(&self) -> io::Result<()> {
+    pub(super) fn check_place(&self) -> io::Result<()> {
         if self.lock.is_replaced_at(&self.path.join("lock")) {
             let path = self.path.display();
             return Err(io::Error::other(format!(
@@ -71,7 +76,7 @@ impl Root {
         Ok(())
     }
 
-    fn path_of(&self, (topic, partition): (TopicId, u32)) -> PathBuf {
+    pub(super) fn path_of(&self, (topic, partition): (TopicId, u32)) -> PathBuf {
         self.path.join(format!("{}-{partition}", topic.0))
     }
 
@@ -250,9 +255,7 @@ impl Dir {
 
     /// Checks that the disk has room for `bytes` above its reserve.
     pub(super) fn claim(&self, bytes: u64) -> io::Result<()> {
-        let path = &self.root.path;
-        let space = || (!disk::is_simulated(path)).then(|| disk::space(path).ok())?;
-        self.root.reserve.claim(bytes, space)
+        self.root.reserve.claim(bytes, || self.root.space())
     }
 
     pub(super) fn damage(&self, name: Name, at: u64, cause: impl fmt::Display) -> io::Error {
@@ -287,6 +290,16 @@ impl Dir {
 impl Drop for Dir {
     fn drop(&mut self) {
         self.close_files();
+    }
+}
+
+/// Writes or removes the mark that tells the next start of the node that a replica may have lost its end.
+pub(crate) fn set_incomplete(dir: &Path, (topic, partition): (TopicId, u32), is_so: bool) -> io::Result<()> {
+    let mark = dir.join(format!("{}-{partition}.incomplete", topic.0));
+    if is_so {
+        disk::replace(&mark, b"", MODE)
+    } else {
+        disk::remove(&mark)
     }
 }
 

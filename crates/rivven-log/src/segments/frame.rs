@@ -58,6 +58,12 @@ impl Prefix {
     /// Bytes that [`Self::offset_at`] needs.
     pub(super) const LOCATED_BYTES: usize = Self::CHECKED_BYTES + 8;
 
+    /// Size of the frames of `batches`.
+    pub(super) fn size_of<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> u64 {
+        let size = |batch: &Batch| (Self::BYTES + batch.bytes().len()) as u64;
+        batches.into_iter().map(size).sum()
+    }
+
     /// Offset that the frame at the start of `bytes` claims. `None` if none begins there.
     pub(super) fn offset_at(salt: u64, position: u64, bytes: &[u8]) -> Option<u64> {
         Self::decode(salt, position, bytes)?;
@@ -92,7 +98,7 @@ impl Prefix {
     }
 }
 
-fn checksum(salt: u64, position: u64, bytes: &[u8]) -> u32 {
+pub(super) fn checksum(salt: u64, position: u64, bytes: &[u8]) -> u32 {
     let place = [salt.to_le_bytes(), position.to_le_bytes()];
     crc32c::crc32c_append(crc32c::crc32c(place.as_flattened()), bytes)
 }

@@ -70,6 +70,27 @@ impl Log {
         }
     }
 
+    /// Whether the replica has files.
+    pub(super) const fn is_stored(&self) -> bool {
+        self.layout.is_stored
+    }
+
+    /// Appends batches that continue the replica. They may take the reserve of the disk if they are `moved` there from
+    /// the journal, which frees as much.
+    pub(super) fn add(&mut self, batches: &[Batch], are_moved: bool) -> io::Result<()> {
+        let segment_bytes = (self.keep_bytes / 4).max(MIN_SEGMENT_BYTES);
+        self.refusable(|log| {
+            if !are_moved {
+                log.dir.claim(Prefix::size_of(batches))?;
+            }
+            log.store()?;
+            if log.layout.state.active_bytes() >= segment_bytes.min(log.max_segment_bytes) {
+                log.roll()?;
+            }
+            log.write(batches)
+        })
+    }
+
     /// Finds the frame that contains `offset`. Returns it with a reader of those that follow in its segment.
     fn find(&self, offset: u64, read_bytes: usize) -> io::Result<(Frame, Reader<'_>)> {
         let (segment, salt) = (self.layout.segment_of(offset), self.layout.state.salt);
@@ -154,23 +175,11 @@ impl StoredLog for Log {
     }
 
     fn append(&mut self, batches: &[Batch]) -> io::Result<()> {
-        let follow = |end, batch: &Batch| (batch.offset() == end).then(|| batch.end());
-        if batches.iter().try_fold(self.offsets().end, follow).is_none() {
-            return Err(invalid_input("the batches do not continue the replica"));
+        match end_after(self.offsets().end, batches) {
+            None => Err(not_continued()),
+            Some(_) if batches.is_empty() => Ok(()),
+            Some(_) => self.add(batches, false),
         }
-        if batches.is_empty() {
-            return Ok(());
-        }
-        let segment_bytes = (self.keep_bytes / 4).max(MIN_SEGMENT_BYTES);
-        self.refusable(|log| {
-            let size = batches.iter().map(|batch| Prefix::BYTES + batch.bytes().len());
-            log.dir.claim(size.sum::<usize>() as u64)?;
-            log.store()?;
-            if log.layout.state.active_bytes() >= segment_bytes.min(log.max_segment_bytes) {
-                log.roll()?;
-            }
-            log.write(batches)
-        })
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -309,6 +318,16 @@ impl StoredLog for Log {
     }
 }
 
+/// Offset after `batches`, if they follow one another from `offset` on.
+pub(super) fn end_after<'a>(offset: u64, batches: impl IntoIterator<Item = &'a Batch>) -> Option<u64> {
+    let follow = |end, batch: &Batch| (batch.offset() == end).then(|| batch.end());
+    batches.into_iter().try_fold(offset, follow)
+}
+
+pub(super) fn not_continued() -> io::Error {
+    invalid_input("the batches do not continue the replica")
+}
+
 fn failed_before() -> io::Error {
     io::Error::other("an earlier write to the replica has failed; open it again")
 }
@@ -317,6 +336,6 @@ fn invalid_input(message: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidInput, message)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

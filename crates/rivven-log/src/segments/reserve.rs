@@ -13,6 +13,11 @@ const RESERVE_BYTES: u64 = 64 << 20;
 /// Bytes that are appended between two looks at the free space.
 const CREDIT_BYTES: u64 = 256 << 10;
 
+/// Bytes that appends leave free on a disk of `size`.
+pub(crate) fn reserved(size: u64) -> u64 {
+    RESERVE_BYTES.min(size / 4)
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
     credit: AtomicU64,
@@ -28,7 +33,7 @@ impl Reserve {
         let Some(Space { free, size }) = space() else {
             return Ok(());
         };
-        let reserve = RESERVE_BYTES.min(size / 4);
+        let reserve = reserved(size);
         let spare = free.checked_sub(reserve + bytes);
         self.credit.store(spare.unwrap_or(0).min(CREDIT_BYTES), Relaxed);
         spare.map(drop).ok_or_else(|| {

@@ -2,7 +2,7 @@
 //!
 //! Damaged batches leave holes of their size, so a running node can still fetch them from another replica.
 
-use std::{io, path::Path};
+use std::io;
 
 use rivven_cluster::{LeaderEpoch, TopicId, disk};
 
@@ -17,8 +17,9 @@ use super::{
 use crate::{Batch, LogStore as _};
 
 impl SegmentStore {
-    /// Replaces `replica` by the intact batches of the directory `from`. Returns the checkpoint there, if that is intact.
-    pub(crate) fn salvage(&self, replica: (TopicId, u32), from: &Path) -> io::Result<Vec<u8>> {
+    /// Replaces `replica` by its intact batches in the store `of`. Returns the checkpoint there, if that is intact.
+    pub(crate) fn salvage(&self, replica: (TopicId, u32), of: &Self) -> io::Result<Vec<u8>> {
+        let from = &of.root.path_of(replica);
         self.delete(replica)?;
         let (dir, salt) = (self.dir_of(replica), self.salt);
         let mut state = State {
@@ -27,13 +28,21 @@ impl SegmentStore {
         };
         state.create(&dir)?;
         let (mut starts, mut epoch) = (Vec::<Point>::new(), LeaderEpoch(0));
-        for start in scan::starts(from)? {
+        let (mut files, mut journaled) = (scan::starts(from)?.into_iter(), of.journal.batches(replica));
+        loop {
+            let (start, frames) = match files.next() {
+                Some(start) => (start, scan::frames(from, start)?),
+                None => match next_run(&mut journaled, state.end, starts.last()) {
+                    Some(run) => run,
+                    None => break,
+                },
+            };
             let is_next = starts.last().is_none_or(|last| is_before(*last, start));
             if !is_next || !may_follow(state.end, start) && state.end != Point::default() {
                 continue;
             }
             starts.push(start);
-            let segment = Salvaged::of(scan::frames(from, start)?, start, salt, &mut epoch);
+            let segment = Salvaged::of(frames, start, salt, &mut epoch);
             let file = dir.create(Name::Segment(start))?;
             file.write_all_at(&segment.bytes, 0)?;
             file.sync_data()?;
@@ -52,6 +61,33 @@ impl SegmentStore {
         let checkpoint = checkpoint.unwrap_or_default();
         Ok(state::unseal(&checkpoint).unwrap_or_default().to_vec())
     }
+}
+
+/// Removes the first consecutive batches behind `end`, and returns them as the start and the frames of a segment.
+///
+/// The size of a hole before them is not known, so no other replica can fill it exactly.
+fn next_run(
+    batches: &mut Vec<Batch>,
+    end: Point,
+    last: Option<&Point>,
+) -> Option<(Point, Vec<(Point, Batch)>)> {
+    batches.retain(|batch| batch.offset() >= end.offset);
+    let offset = batches.first()?.offset();
+    let position = match offset == end.offset {
+        true => end.position,
+        false => last.map_or(0, |last| last.position).max(end.position) + Batch::MAX_BYTES as u64,
+    };
+    let start = Point { offset, position };
+    let (mut at, mut frames) = (start, Vec::new());
+    for batch in batches.iter() {
+        if batch.offset() != at.offset {
+            break;
+        }
+        frames.push((at, batch.clone()));
+        at = at.after(batch);
+    }
+    batches.drain(..frames.len());
+    Some((start, frames))
 }
 
 /// Content of a salvaged segment.

@@ -13,8 +13,8 @@ use super::{
     frame::Point,
 };
 
-/// Version of all files of a store.
-pub(super) const VERSION: u32 = 1;
+/// Version of the files of a replica.
+const VERSION: u32 = 1;
 
 /// Size of the unit that a disk writes atomically.
 const SECTOR_BYTES: u64 = 512;
@@ -54,7 +54,7 @@ impl State {
         let damage = || dir.damage(Name::State, 0, "its size or checksum is wrong");
         let mut fields = unseal(&bytes).ok_or_else(damage)?;
         let version = fields.try_get_u32_le().map_err(|_| damage())?;
-        check_version(&dir.path_of(Name::State), version)?;
+        check_version(&dir.path_of(Name::State), version, VERSION)?;
         Self::decode(fields).ok_or_else(damage)
     }
 
@@ -152,12 +152,13 @@ impl State {
     }
 }
 
-pub(super) fn check_version(path: &Path, version: u32) -> io::Result<()> {
-    if version == VERSION {
+/// Checks that the file at `path` has a version from 1 to `newest`.
+pub(super) fn check_version(path: &Path, version: u32, newest: u32) -> io::Result<()> {
+    if (1..=newest).contains(&version) {
         return Ok(());
     }
     let message = format!(
-        "{} has format version {version}, and this release reads version {VERSION}; run the release that wrote it",
+        "{} has format version {version}, and this release reads up to version {newest}; run the release that wrote it",
         path.display()
     );
     Err(io::Error::new(ErrorKind::Unsupported, message))

@@ -3,6 +3,7 @@
 mod crashes;
 mod damage;
 mod golden;
+mod journal;
 mod limits;
 
 use std::{
@@ -31,6 +32,12 @@ const KEEP_ALL: Retention = Retention {
 
 fn open(dir: &Path, segment_bytes: u64) -> io::Result<Box<dyn StoredLog>> {
     (SegmentStore::open(dir)?.with_segment_bytes(segment_bytes)).open(REPLICA)
+}
+
+/// Lets the journal of a store without open replicas begin a new file after `bytes`.
+fn with_journal_files(mut store: SegmentStore, bytes: u64) -> SegmentStore {
+    std::sync::Arc::get_mut(&mut store.journal).unwrap().file_bytes = bytes;
+    store
 }
 
 /// Batch of one record whose frame has `size` bytes, and whose time is its offset.
@@ -84,8 +91,8 @@ fn conforms_on_a_real_disk() {
     .unwrap();
     assert_eq!(
         std::fs::read_dir(dir.path()).unwrap().count(),
-        2,
-        "format and lock"
+        3,
+        "format, journal and lock"
     );
 }
 
@@ -95,7 +102,10 @@ fn conforms_with_power_cuts() {
         let disk = SimulatedFiles::mount(seed);
         let open = || {
             disk.cut_power();
-            Ok(SegmentStore::open(disk.path())?.with_segment_bytes(segment_bytes))
+            Ok(
+                with_journal_files(SegmentStore::open(disk.path())?, segment_bytes)
+                    .with_segment_bytes(segment_bytes),
+            )
         };
         conformance::check(seed, open).unwrap();
     }
@@ -114,7 +124,7 @@ fn directory_is_locked_while_a_replica_is_open() {
 #[test]
 fn later_or_unknown_format_is_refused_and_kept() {
     for (text, kind, message) in [
-        ("rivven-log 2\n", ErrorKind::Unsupported, "has format version 2"),
+        ("rivven-log 3\n", ErrorKind::Unsupported, "has format version 3"),
         ("rivven-lo", ErrorKind::InvalidData, "format is damaged"),
     ] {
         let disk = SimulatedFiles::mount(0);

@@ -14,4 +14,5 @@ mod metrics;
 mod mistakes;
 mod moves;
 mod rig;
+mod topics;
 mod truncations;

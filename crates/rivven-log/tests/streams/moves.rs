@@ -93,3 +93,68 @@ async fn retention_shortens_every_replica_and_a_returning_one_skips_what_is_gone
     until("all records have expired", || (1..=3).all(is_empty).then_some(())).await;
     check(&log, 300..300).await;
 }
+
+/// Provokes and resolves `store-nearly-full`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_on_a_full_disk_is_rebuilt_on_another_node() {
+    let rig = Rig::start(4).await;
+    rig.has_level_7().await;
+    let hold = BTreeMap::from([("rebuild-hold-ms".into(), Some("1000".into()))]);
+    rig.any().partitions().configure(hold).await.unwrap();
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    let [_, full, _] = rig.whole(10).await;
+    rig.nodes[&full].disk.is_full.store(true, SeqCst);
+    append(&log, 10..20).await;
+    until("the status warns", || rig.problem("store-nearly-full")).await;
+    assert!(!rig.whole(20).await.contains(&full));
+    check(&log, 0..20).await;
+
+    rig.nodes[&full].disk.is_full.store(false, SeqCst);
+    until("the warning ends", || {
+        rig.problem("store-nearly-full").is_none().then_some(())
+    })
+    .await;
+}
+
+/// Provokes and resolves `retention-ignored`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limit_that_was_ignored_is_named_and_deletes_nothing_until_a_checked_one_replaces_it() {
+    let rig = Rig::start(1).await;
+    rig.has_level_7().await;
+    let log = rig.create(&[("x-retention-ms", "1s")]).await;
+    append(&log, 0..10).await;
+    let message = until("the status names it", || rig.problem("retention-ignored")).await;
+    assert!(
+        message.contains("topic change log --set retention-time="),
+        "{message}"
+    );
+    sleep(Duration::from_millis(1_500)).await;
+    check(&log, 0..10).await;
+
+    let set = async |value: &str| {
+        let settings = BTreeMap::from([("retention-time".into(), Some(value.into()))]);
+        rig.any()
+            .partitions()
+            .change_topic(
+                "log",
+                TopicChange {
+                    settings,
+                    ..TopicChange::default()
+                },
+            )
+            .await
+    };
+    for wrong in ["7", "7 days", "-1d"] {
+        set(wrong).await.unwrap_err();
+    }
+    set("1s").await.unwrap();
+    until("all have expired", || {
+        rig.replica(1).filter(|of| of.offsets == (10..10))
+    })
+    .await;
+    until("the finding ends", || {
+        rig.problem("retention-ignored").is_none().then_some(())
+    })
+    .await;
+}

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rivven_cluster::{
     Client, ClientConfig, Cluster, ClusterConfig, NodeId, Profile, StartError, TopicId, TopicSpec,
+    disk::Space,
 };
 use rivven_log::{
     Batch, Log, LogClient, LogObserver, LogOptions, LogStore, PartitionLog, ReplicaStatus, Retention,
@@ -114,6 +115,16 @@ impl Rig {
 
     pub(crate) fn any(&self) -> &Cluster {
         &self.nodes.values().next().unwrap().cluster
+    }
+
+    pub(crate) async fn has_level_7(&self) {
+        let deadline = Instant::now() + PATIENCE;
+        for node in self.nodes.values() {
+            while !node.cluster.has_feature_level(7).await {
+                assert!(Instant::now() < deadline, "the feature level is never finalised");
+                sleep(Duration::from_millis(20)).await;
+            }
+        }
     }
 
     /// Creates the topic `log` with one partition on up to three nodes.
@@ -344,6 +355,15 @@ impl LogStore for Faulty<SegmentStore> {
 
     fn delete(&self, replica: (TopicId, u32)) -> io::Result<()> {
         self.0.delete(replica)
+    }
+
+    fn space(&self) -> Option<Space> {
+        let free = if self.1.is_full.load(Ordering::SeqCst) {
+            0
+        } else {
+            1 << 40
+        };
+        Some(Space { free, size: 1 << 40 })
     }
 
     fn has_lost_files(&self, _: (TopicId, u32)) -> bool {

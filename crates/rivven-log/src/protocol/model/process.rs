@@ -107,7 +107,13 @@ impl Process {
 
     pub(super) fn copy(&mut self, piece: Piece) -> io::Result<Answer> {
         self.step_down_before(piece.epoch)?;
-        self.storage.copy(piece)
+        // The driver lets such a piece wait, and refuses it if the earlier one does not come.
+        if self.storage.is_early(&piece) {
+            return Ok(Answer::Refused);
+        }
+        let answer = self.storage.copy(piece)?;
+        self.storage.sync()?;
+        Ok(answer)
     }
 
     pub(super) fn answered(&mut self, call: (Start, u64), answer: Answer, now: Instant) {
@@ -168,6 +174,9 @@ impl Process {
                 Some(after) => {
                     let mut batches = self.storage.read(after.offset, 512)?;
                     batches.retain(|_| has_batches);
+                    if let Some(last) = batches.last() {
+                        leading.core.stream(to, last.end());
+                    }
                     Content::Batches { after, batches }
                 }
             };

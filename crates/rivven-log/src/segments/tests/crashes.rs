@@ -11,7 +11,7 @@ use std::{
 use rivven_cluster::disk::{self, SimulatedFiles};
 use rivven_types::internal::SplitMix64;
 
-use super::REPLICA;
+use super::{REPLICA, with_journal_files};
 use crate::{
     LogStore, SegmentStore, StoredLog,
     conformance::{model::Model, operation::Operation},
@@ -57,7 +57,8 @@ impl Run {
     /// Opens the replica until that succeeds, and checks it.
     fn recover(&mut self, interrupted: Option<&Operation>, mut after_error: impl FnMut(&mut Self)) {
         self.log = None;
-        let mut attempts = 0..100;
+        // An open syncs each file of the journal, and so can fail often.
+        let mut attempts = 0..10_000;
         let log = loop {
             match self.open() {
                 Ok(log) => break log,
@@ -73,7 +74,10 @@ impl Run {
 
     fn open(&mut self) -> io::Result<Box<dyn StoredLog>> {
         if self.store.is_none() {
-            self.store = Some(SegmentStore::open(self.disk.path().join("log"))?.with_segment_bytes(1500));
+            self.store = Some(
+                with_journal_files(SegmentStore::open(self.disk.path().join("log"))?, 600)
+                    .with_segment_bytes(1500),
+            );
         }
         self.store.as_ref().unwrap().open(REPLICA)
     }
@@ -85,9 +89,10 @@ impl Run {
         let result = operation.run(self.store.as_ref().unwrap(), REPLICA, &mut self.log);
         let verdict = match (result, &operation) {
             (Ok(()), _) => (self.model).apply(&operation, self.log.as_deref().unwrap(), size),
-            (Err(error), Operation::Append(_) | Operation::SaveCheckpoint(_))
-                if error.kind() == ErrorKind::StorageFull =>
-            {
+            (
+                Err(error),
+                Operation::Append(_) | Operation::AppendShared(_) | Operation::SaveCheckpoint(_),
+            ) if error.kind() == ErrorKind::StorageFull => {
                 self.heal();
                 (self.model).check(self.log.as_deref().unwrap(), &mut self.random)
             }

@@ -66,3 +66,20 @@ fn version_1_is_written() {
         "a changed format needs a new version"
     );
 }
+
+#[test]
+fn version_2_is_read() {
+    let (dir, golden) = (tempfile::tempdir().unwrap(), golden().with_file_name("2"));
+    fs::create_dir(dir.path().join("journal")).unwrap();
+    for name in ["format", "journal/00000000000000000001-0123456789abcdef.journal"] {
+        fs::copy(golden.join(name), dir.path().join(name)).unwrap();
+    }
+    let store = SegmentStore::open(dir.path()).unwrap();
+    assert_eq!(store.list().unwrap(), [REPLICA]);
+    let (offsets, batches, _) = content(&*store.open(REPLICA).unwrap()).unwrap();
+    let records = Vec::from_iter(batches.iter().flat_map(Batch::records));
+    assert_eq!(
+        (offsets, records),
+        (0..1, vec![crate::NewRecord::new("v").key("k")])
+    );
+}

@@ -1,0 +1,214 @@
+//! [`Gather`]: sends the batches of many partitions in one call to their leader.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use rivven_cluster::{NodeId, Outcome, transport::CallCtx};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
+
+use super::route::{Failed, Link, UNKNOWN_METHOD};
+use crate::{
+    LogError, Sequence,
+    record::has_attributes,
+    wire::{Append, AppendMany, AppendRequest, Gathered, MAX_PIECES},
+};
+
+/// Number of unanswered batches of a client up to which each has a call of its own.
+const MAX_SINGLE: usize = 8;
+
+/// Size of the largest batch that shares a call.
+const MAX_BATCH_BYTES: usize = 128 << 10;
+
+/// Size from which a call takes no further batch.
+const CALL_BYTES: usize = 512 << 10;
+
+/// Number of calls to one node for which further batches wait, and the longest time for which a call counts.
+const MAX_CALLS: usize = 3;
+const CALL_PATIENCE: Duration = Duration::from_millis(100);
+
+/// Number of waiting batches that are worth a further call.
+const BATCHES_PER_CALL: usize = 64;
+
+/// Time limit of a call, after which its batches are sent one by one.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time for which a node of an earlier release is not asked again.
+const EARLIER_RELEASE_PAUSE: Duration = Duration::from_secs(30);
+
+/// Batches of all handles of one [`LogClient`](crate::LogClient) on their way.
+#[derive(Debug, Default)]
+pub(super) struct Gather {
+    unanswered: AtomicUsize,
+    lanes: Mutex<BTreeMap<NodeId, Lane>>,
+}
+
+#[derive(Debug, Default)]
+struct Lane {
+    waiting: VecDeque<Waiting>,
+    calls: usize,
+    closed_until: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    link: Arc<Link>,
+    request: AppendRequest,
+    answer: oneshot::Sender<Gathered>,
+}
+
+/// Counts an unanswered batch until it is dropped.
+struct Counted<'a>(&'a AtomicUsize);
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Gather {
+    /// Whether batches share calls at present.
+    pub(super) fn is_busy(&self) -> bool {
+        self.unanswered.load(Relaxed) > MAX_SINGLE
+    }
+
+    /// Appends one batch. Its number makes it safe to repeat.
+    pub(super) async fn append(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        (sequence, body): (Sequence, Bytes),
+        deadline: Instant,
+    ) -> Result<u64, Failed> {
+        self.unanswered.fetch_add(1, Relaxed);
+        let (_counted, target) = (Counted(&self.unanswered), link.target.clone());
+        let request = AppendRequest {
+            target,
+            sequence,
+            body,
+        };
+        let shared = match self.is_busy() && request.body.len() <= MAX_BATCH_BYTES {
+            true => tokio::time::timeout_at(deadline, self.share(link, &request))
+                .await
+                .unwrap_or(Gathered::Unknown),
+            false => Gathered::NotDone,
+        };
+        let result = match shared {
+            Gathered::Final(result) => result.map_err(|refusal| Failed {
+                error: refusal.into(),
+                is_unknown: false,
+            }),
+            Gathered::NotDone | Gathered::Unknown => {
+                let result = link.call::<Append, _>(&request, deadline).boxed().await;
+                let is_unknown = |failed: &Failed| failed.is_unknown || matches!(shared, Gathered::Unknown);
+                result.map_err(|failed| Failed {
+                    is_unknown: is_unknown(&failed),
+                    ..failed
+                })
+            }
+        };
+        result.map_err(|failed| match failed.error {
+            LogError::InvalidAppend if sequence.producer != 0 && has_attributes(&request.body) => Failed {
+                error: LogError::LevelNotFinalized,
+                ..failed
+            },
+            _ => failed,
+        })
+    }
+
+    /// Makes one attempt in a shared call.
+    async fn share(self: &Arc<Self>, link: &Arc<Link>, request: &AppendRequest) -> Gathered {
+        let Some(leader) = link.route.leader(&link.target).await else {
+            return Gathered::NotDone;
+        };
+        let (answer, answered) = oneshot::channel();
+        let starts = {
+            let mut lanes = self.lanes();
+            let lane = lanes.entry(leader).or_default();
+            if lane.closed_until.is_some_and(|until| Instant::now() < until) {
+                return Gathered::NotDone;
+            }
+            let (link, request) = (Arc::clone(link), request.clone());
+            lane.waiting.push_back(Waiting {
+                link,
+                request,
+                answer,
+            });
+            let starts = lane.calls < MAX_CALLS && lane.waiting.len() % BATCHES_PER_CALL == 1;
+            lane.calls += usize::from(starts);
+            starts
+        };
+        if starts {
+            link.route.tasks().spawn(Arc::clone(self).send_all(leader));
+        }
+        answered.await.unwrap_or(Gathered::Unknown)
+    }
+
+    /// Calls `leader` until no batch waits for it.
+    async fn send_all(self: Arc<Self>, leader: NodeId) {
+        while let Some(batches) = self.take(leader) {
+            let tasks = batches.first().map(|first| first.link.route.tasks());
+            let mut call = Arc::clone(&self).send(leader, batches).boxed();
+            if let (Err(_), Some(tasks)) = (timeout(CALL_PATIENCE, &mut call).await, tasks) {
+                tasks.spawn(call);
+            }
+        }
+    }
+
+    /// Batches for the next call. If there are none, the task of the caller no longer counts.
+    fn take(&self, leader: NodeId) -> Option<Vec<Waiting>> {
+        let mut lanes = self.lanes();
+        let (lane, mut batches, mut bytes) = (lanes.get_mut(&leader)?, Vec::new(), 0);
+        while bytes < CALL_BYTES
+            && batches.len() < MAX_PIECES
+            && let Some(waiting) = lane.waiting.pop_front()
+        {
+            if !waiting.answer.is_closed() {
+                bytes += waiting.request.body.len();
+                batches.push(waiting);
+            }
+        }
+        lane.calls -= usize::from(batches.is_empty());
+        Some(batches).filter(|batches| !batches.is_empty())
+    }
+
+    async fn send(self: Arc<Self>, leader: NodeId, batches: Vec<Waiting>) {
+        let Some(link) = batches.first().map(|first| Arc::clone(&first.link)) else {
+            return;
+        };
+        let (requests, answers): (Vec<_>, Vec<_>) =
+            batches.into_iter().map(|of| (of.request, of.answer)).unzip();
+        // The call follows the leader of the first partition. Another node answers for the others that it does not lead them.
+        let results = match link
+            .call_once::<AppendMany>(&requests, CallCtx::timeout(CALL_TIMEOUT))
+            .await
+        {
+            Ok(results) => results,
+            Err(error) if error.outcome() == Outcome::Unknown => Vec::new(),
+            Err(error) => {
+                if error.code() == UNKNOWN_METHOD {
+                    self.lanes().entry(leader).or_default().closed_until =
+                        Some(Instant::now() + EARLIER_RELEASE_PAUSE);
+                }
+                vec![Gathered::NotDone; answers.len()]
+            }
+        };
+        for (answer, result) in answers.into_iter().zip(results) {
+            // The producer may have stopped waiting.
+            let _ = answer.send(result);
+        }
+    }
+
+    fn lanes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Lane>> {
+        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,203 @@
+//! [`PartitionLog`]: appends to one partition, and reads it.
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_cluster::{InstanceId, Position, TopicId};
+
+use super::{
+    appender::{self, Appender, Receipt, Records},
+    gather::Gather,
+    reader::{self, Fetched, Tail},
+    route::{Failed, Link, Route},
+};
+use crate::{
+    LogError, NewRecord, Sequence,
+    wire::{DeleteBefore, KnowsDirectory, Target},
+};
+
+/// State that all handles of a client share.
+#[derive(Clone, Debug)]
+pub(super) struct Shared {
+    pub(super) route: Route,
+    pub(super) gather: Arc<Gather>,
+    pub(super) timeout: Duration,
+}
+
+/// Log of one partition, wherever its leader is. Clones are one producer, whose concurrent appends share batches.
+#[derive(Clone, Debug)]
+pub struct PartitionLog {
+    pub(super) link: Arc<Link>,
+    gather: Arc<Gather>,
+    appender: Appender,
+}
+
+impl PartitionLog {
+    pub(super) fn new(client: &Shared, topic: &str, (topic_id, partition): (TopicId, u32)) -> Self {
+        let link = Arc::new(Link {
+            route: client.route.clone(),
+            target: Target {
+                topic: topic.to_owned(),
+                topic_id,
+                partition,
+            },
+            timeout: client.timeout,
+        });
+        let gather = Arc::clone(&client.gather);
+        let appender = Appender::start(Arc::clone(&link), Arc::clone(&gather));
+        Self {
+            link,
+            gather,
+            appender,
+        }
+    }
+
+    /// Appends a record, and returns its offset once all in-sync replicas have synced it.
+    ///
+    /// The record is stored once, also if the call is repeated at another leader. For throughput, append from many
+    /// tasks, or use [`Self::submit`] or [`Self::append_all`]. Calls wait while 8 MiB of earlier ones are unanswered.
+    ///
+    /// Cancel safety: the record of a dropped future may be stored.
+    ///
+    /// # Errors
+    /// [`LogError`]. The record is not stored, unless it is [`LogError::Unknown`].
+    pub async fn append(&self, record: impl Into<NewRecord>) -> Result<u64, LogError> {
+        self.append_all([record]).await
+    }
+
+    /// Appends all of the records or none, in order and without others between them. Returns the offset of the first.
+    ///
+    /// # Errors
+    /// As [`Self::append`]. Together the records have the limit of one, with 4 bytes between two of them.
+    pub async fn append_all<R: Into<NewRecord>>(
+        &self,
+        records: impl IntoIterator<Item = R>,
+    ) -> Result<u64, LogError> {
+        Ok(self.appender.submit(Records::new(records)?).await?.await?.offset)
+    }
+
+    /// Queues a record behind all that were submitted before, and returns without waiting for the leader. So one task
+    /// can keep many records in flight, in their order. Await each receipt.
+    ///
+    /// # Errors
+    /// [`LogError`]. The record is not stored.
+    pub async fn submit(&self, record: impl Into<NewRecord>) -> Result<Receipt, LogError> {
+        self.appender.submit(Records::new([record])?).await
+    }
+
+    /// Appends records as a batch of a producer that numbers its batches itself, such as the client of your protocol.
+    ///
+    /// If it is one of the last five batches of that producer, nothing is appended, and its offset is returned again. A
+    /// partition remembers the 4,096 producers that have appended last. Five batches may be in flight: one that overtakes
+    /// another waits half a second for it.
+    ///
+    /// # Errors
+    /// As [`Self::append_all`], or [`LogError::OutOfSequence`].
+    pub async fn append_numbered<R: Into<NewRecord>>(
+        &self,
+        sequence: Sequence,
+        records: impl IntoIterator<Item = R>,
+    ) -> Result<u64, LogError> {
+        let body = appender::encode([&Records::new(records)?]);
+        let appended = self
+            .gather
+            .append(&self.link, (sequence, body), self.link.deadline());
+        appended.await.map_err(Failed::into_error)
+    }
+
+    /// Id of the topic. A topic that is created again has another, and needs another handle.
+    #[must_use]
+    pub fn topic_id(&self) -> TopicId {
+        self.link.target.topic_id
+    }
+
+    /// Number of the partition.
+    #[must_use]
+    pub fn partition(&self) -> u32 {
+        self.link.target.partition
+    }
+
+    /// Offset of the first record that was appended at `time_ms` or later, in milliseconds since 1970; the end of the
+    /// log if there is none. It takes one read for each doubling of the number of batches.
+    ///
+    /// The clocks of two leaders may differ by a second, and so may the result around a change of the leader.
+    ///
+    /// # Errors
+    /// As [`Self::offsets`].
+    pub async fn offset_at_time(&self, time_ms: u64) -> Result<u64, LogError> {
+        reader::offset_at_time(&self.link, time_ms).await
+    }
+
+    /// Deletes the records below `offset` for all readers, and returns the new start of the log. Replicas free the space
+    /// of whole segments at their next upkeep. Needs feature level 7, and for a restricted client the permission to
+    /// write `rivven/deleted-records/NAME/`.
+    ///
+    /// # Errors
+    /// [`LogError`], such as [`LogError::OffsetOutOfRange`] beyond the end. The call can be repeated.
+    pub async fn delete_before(&self, offset: u64) -> Result<u64, LogError> {
+        let (link, request) = (&self.link, (self.link.target.clone(), offset));
+        match link
+            .call::<DeleteBefore, _>(&request, link.deadline())
+            .await
+            .map_err(|failed| failed.error)
+        {
+            // A leader of an earlier release has only the other methods.
+            Err(LogError::NotStored) => self.offsets().await.and(Err(LogError::LevelNotFinalized)),
+            result => result,
+        }
+    }
+
+    /// Offsets of the committed records: the first that retention has kept, and the one after the last.
+    ///
+    /// # Errors
+    /// [`LogError`]. A new leader knows the end only once `min-in-sync-replicas` are in sync.
+    pub async fn offsets(&self) -> Result<std::ops::Range<u64>, LogError> {
+        reader::offsets(&self.link).await
+    }
+
+    /// Reads committed records from `offset` on: whole batches of about `max_bytes`, at least one, and at most 1 MiB.
+    /// At the end of the log it waits up to `wait` for further ones.
+    ///
+    /// An offset alone cannot show that an unclean election has replaced earlier records. To continue a read, use
+    /// [`Self::read_after`].
+    ///
+    /// # Errors
+    /// [`LogError`], such as [`LogError::OffsetOutOfRange`].
+    pub async fn read(&self, offset: u64, max_bytes: usize, wait: Duration) -> Result<Fetched, LogError> {
+        reader::read(&self.link, offset, max_bytes, wait).await
+    }
+
+    /// Reads like [`Self::read`] from the offset of `position` on, and checks that the log still has the record before
+    /// it. Take `position` from [`Record::position_after`]; one with the epoch 0 is not checked.
+    ///
+    /// # Errors
+    /// As [`Self::read`], or [`LogError::Truncated`].
+    pub async fn read_after(
+        &self,
+        position: Position,
+        max_bytes: usize,
+        wait: Duration,
+    ) -> Result<Fetched, LogError> {
+        reader::read_after(&self.link, position, max_bytes, wait).await
+    }
+
+    /// Follows the log from `offset` on, through changes of the leader.
+    #[must_use]
+    pub fn follow(&self, offset: u64) -> Tail {
+        self.resume(Position::new(Position::EMPTY.epoch, offset))
+    }
+
+    /// Follows the log from the [`Tail::position`] of an earlier reader on, with the check of [`Self::read_after`].
+    #[must_use]
+    pub fn resume(&self, position: Position) -> Tail {
+        Tail::new(Arc::clone(&self.link), position)
+    }
+
+    /// Whether the cluster has ever had one of these data directories.
+    pub(crate) async fn knows_any(&self, directories: &[InstanceId]) -> Result<bool, LogError> {
+        let request = (self.link.target.clone(), directories.to_vec());
+        let known = self
+            .link
+            .call::<KnowsDirectory, _>(&request, self.link.deadline());
+        known.await.map_err(|failed| failed.error)
+    }
+}

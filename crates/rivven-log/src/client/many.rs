@@ -1,0 +1,280 @@
+//! [`Reader`]: follows many partitions, with one call to each leader.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    fmt,
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use rivven_cluster::{NodeId, Position, TopicId, transport::CallCtx};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    handle::PartitionLog,
+    reader::{self, Fetched, MAX_WAIT, POLL_INTERVAL},
+    route::{Link, UNKNOWN_METHOD},
+};
+use crate::{
+    LogError,
+    wire::{MAX_PIECES, ReadMany, ReadManyRequest, ReadManyResponse},
+};
+
+/// Time for the answer to a shared call after its wait. Its partitions are then read one by one.
+const ANSWER_TIME: Duration = Duration::from_secs(10);
+
+/// Size of a read of a single partition, which many may make at once.
+const SINGLE_BYTES: usize = 64 << 10;
+
+type Key = (TopicId, u32);
+
+/// Partition, and the number that tells this reading of it from an earlier one.
+type Ticket = (Key, u64);
+
+/// Reader that follows any partitions of one cluster, each from its own position, with the check of
+/// [`PartitionLog::read_after`]. One call serves up to 1,024 partitions of a leader.
+///
+/// ```no_run
+/// # async fn run(client: rivven_log::LogClient) -> Result<(), rivven_log::LogError> {
+/// let mut reader = rivven_log::Reader::default();
+/// for log in client.partitions("orders").await? {
+///     reader.insert(&log, rivven_cluster::Position::EMPTY);
+/// }
+/// loop {
+///     let ((_topic, partition), fetched) = reader.next().await;
+///     println!("partition {partition} has {} more records", fetched?.records.len());
+/// }
+/// # }
+/// ```
+#[derive(Default)]
+pub struct Reader {
+    entries: BTreeMap<Key, Entry>,
+    tickets: u64,
+    /// Partitions for the next shared calls, those that were served last at the end.
+    idle: VecDeque<Ticket>,
+    shared: Vec<Shared>,
+    single: FuturesUnordered<BoxFuture<'static, (Ticket, Result<Fetched, LogError>)>>,
+    ready: VecDeque<(Ticket, Result<Fetched, LogError>)>,
+}
+
+struct Entry {
+    link: Arc<Link>,
+    position: Position,
+    ticket: u64,
+}
+
+/// Call for several partitions.
+struct Shared {
+    leader: NodeId,
+    parts: Vec<Ticket>,
+    /// Fails with the time for which the partitions then wait one by one.
+    answer: BoxFuture<'static, Result<ReadManyResponse, Duration>>,
+}
+
+impl Reader {
+    /// Follows a partition from `position` on, in place of an earlier position. One with the epoch 0 is not checked.
+    pub fn insert(&mut self, log: &PartitionLog, position: Position) {
+        self.tickets += 1;
+        let (key, link, ticket) = (
+            (log.topic_id(), log.partition()),
+            Arc::clone(&log.link),
+            self.tickets,
+        );
+        self.entries.insert(
+            key,
+            Entry {
+                link,
+                position,
+                ticket,
+            },
+        );
+        self.idle.push_back((key, ticket));
+    }
+
+    /// Stops following a partition.
+    pub fn remove(&mut self, partition: (TopicId, u32)) {
+        self.entries.remove(&partition);
+    }
+
+    /// Waits for further records of any partition, for ever if there is none. After an error that partition is removed;
+    /// insert it again to continue.
+    ///
+    /// Cancel safety: no record is lost.
+    pub async fn next(&mut self) -> ((TopicId, u32), Result<Fetched, LogError>) {
+        loop {
+            while let Some((ticket @ (key, _), result)) = self.ready.pop_front() {
+                let Some(entry) = self
+                    .entries
+                    .get_mut(&key)
+                    .filter(|entry| entry.ticket == ticket.1)
+                else {
+                    continue;
+                };
+                match result.as_ref().map(|fetched| fetched.records.last()) {
+                    Ok(None) => {
+                        self.idle.push_back(ticket);
+                        continue;
+                    }
+                    Ok(Some(last)) => {
+                        entry.position = last.position_after();
+                        self.idle.push_back(ticket);
+                    }
+                    Err(_) => self.remove(key),
+                }
+                return (key, result);
+            }
+            // Answers that have arrived meanwhile would be lost if their calls were replaced.
+            if poll_fn(|cx| Poll::Ready(self.poll_calls(cx))).await.is_pending() {
+                self.call().await;
+                poll_fn(|cx| self.poll_calls(cx)).await;
+            }
+        }
+    }
+
+    fn entry(&self, (key, ticket): Ticket) -> Option<&Entry> {
+        self.entries.get(&key).filter(|entry| entry.ticket == ticket)
+    }
+
+    /// Begins the calls for the idle partitions. They replace a call to the same leader that has room for them.
+    async fn call(&mut self) {
+        let links = self
+            .idle
+            .iter()
+            .filter_map(|ticket| Some((*ticket, Arc::clone(&self.entry(*ticket)?.link))));
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        for (ticket, link) in Vec::from_iter(links) {
+            by_leader
+                .entry(link.route.leader(&link.target).await)
+                .or_default()
+                .push(ticket);
+        }
+        self.idle.clear();
+        for (leader, mut parts) in by_leader {
+            let Some(leader) = leader else {
+                parts
+                    .into_iter()
+                    .for_each(|ticket| self.read_singly(ticket, POLL_INTERVAL));
+                continue;
+            };
+            let fits = |call: &Shared| call.leader == leader && call.parts.len() + parts.len() <= MAX_PIECES;
+            if let Some(at) = self.shared.iter().position(fits) {
+                parts.extend(self.shared.swap_remove(at).parts);
+            }
+            parts.retain(|ticket| self.entry(*ticket).is_some());
+            let calls = parts
+                .chunks(MAX_PIECES)
+                .filter_map(|parts| self.share(leader, parts));
+            let calls: Vec<_> = calls.collect();
+            self.shared.extend(calls);
+        }
+    }
+
+    fn share(&self, leader: NodeId, parts: &[Ticket]) -> Option<Shared> {
+        let (link, entries) = (Arc::clone(&self.entry(*parts.first()?)?.link), parts.iter());
+        let entries = entries.filter_map(|ticket| self.entry(*ticket));
+        let request = ReadManyRequest {
+            parts: entries
+                .map(|entry| (entry.link.target.clone(), entry.position.offset))
+                .collect(),
+            wait_ms: u32::try_from(MAX_WAIT.as_millis()).unwrap_or(u32::MAX),
+        };
+        let answer = async move {
+            let sent = Instant::now();
+            let answer = link
+                .call_once::<ReadMany>(&request, CallCtx::timeout(MAX_WAIT + ANSWER_TIME))
+                .await;
+            // Too many reads wait at this leader.
+            if answer.as_ref().is_ok_and(Vec::is_empty) && sent.elapsed() < MAX_WAIT / 2 {
+                sleep(POLL_INTERVAL).await;
+            }
+            answer.map_err(|error| {
+                if error.code() == UNKNOWN_METHOD {
+                    MAX_WAIT
+                } else {
+                    POLL_INTERVAL
+                }
+            })
+        };
+        Some(Shared {
+            leader,
+            parts: parts.to_vec(),
+            answer: answer.boxed(),
+        })
+    }
+
+    /// Reads one partition by a call that follows its leader, explains its errors, and checks for a truncation.
+    fn read_singly(&mut self, ticket: Ticket, wait: Duration) {
+        if let Some(Entry { link, position, .. }) = self.entry(ticket) {
+            let (link, position) = (Arc::clone(link), *position);
+            let read = async move {
+                (
+                    ticket,
+                    reader::read_after(&link, position, SINGLE_BYTES, wait).await,
+                )
+            };
+            self.single.push(read.boxed());
+        }
+    }
+
+    /// Handles the calls that have ended. Ready if there was one.
+    fn poll_calls(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut poll = Poll::Pending;
+        while let Poll::Ready(Some(read)) = self.single.poll_next_unpin(cx) {
+            self.ready.push_back(read);
+            poll = Poll::Ready(());
+        }
+        for mut call in std::mem::take(&mut self.shared) {
+            match call.answer.poll_unpin(cx) {
+                Poll::Pending => {
+                    self.shared.push(call);
+                    continue;
+                }
+                Poll::Ready(Ok(answers)) => self.handle(&call.parts, answers),
+                Poll::Ready(Err(wait)) => call
+                    .parts
+                    .into_iter()
+                    .for_each(|ticket| self.read_singly(ticket, wait)),
+            }
+            poll = Poll::Ready(());
+        }
+        poll
+    }
+
+    fn handle(&mut self, parts: &[Ticket], answers: ReadManyResponse) {
+        let mut answered = BTreeSet::new();
+        for (index, response) in answers {
+            let ticket = parts
+                .get(index as usize)
+                .filter(|ticket| answered.insert(**ticket));
+            let Some((&ticket, position)) =
+                ticket.and_then(|ticket| Some((ticket, self.entry(*ticket)?.position)))
+            else {
+                continue;
+            };
+            // A leader never changes what it has written, so only a change of the epoch needs a check.
+            let continues = |fetched: &Fetched| {
+                let first = fetched.records.first();
+                first.is_some_and(|first| [first.epoch, Position::EMPTY.epoch].contains(&position.epoch))
+            };
+            match response
+                .map(|response| Fetched::from_offset(position.offset, response))
+                .filter(continues)
+            {
+                Some(fetched) => self.ready.push_back((ticket, Ok(fetched))),
+                None => self.read_singly(ticket, POLL_INTERVAL),
+            }
+        }
+        self.idle
+            .extend(parts.iter().filter(|ticket| !answered.contains(ticket)));
+    }
+}
+
+impl fmt::Debug for Reader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let positions = self.entries.iter().map(|(key, entry)| (key, entry.position));
+        f.debug_map().entries(positions).finish()
+    }
+}

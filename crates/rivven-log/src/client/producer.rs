@@ -1,0 +1,126 @@
+//! [`Producer`]: appends to a whole topic.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use rivven_cluster::{TopicId, hashring::key_partition, transport::random_bytes};
+
+use super::{
+    appender::{Appended, Receipt},
+    handle::{PartitionLog, Shared},
+};
+use crate::{LogError, NewRecord};
+
+/// Size of the records without a key that go to one partition before the next, so that they share batches.
+const STICKY_BYTES: u64 = 16 << 10;
+
+/// Size that such a record counts besides its value.
+const RECORD_OVERHEAD: u64 = 16;
+
+/// Appends records to the partitions of one topic. From [`LogClient::producer`](crate::LogClient::producer); clones are
+/// one producer.
+///
+/// Records with equal keys go to the partition that `partition_for_key` of the topic names, and so stay in order until
+/// the topic gets more partitions. Records without a key go to each partition in turn, 16 KiB at a time.
+#[derive(Clone, Debug)]
+pub struct Producer(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    client: Shared,
+    topic: String,
+    topic_id: TopicId,
+    logs: Mutex<BTreeMap<u32, PartitionLog>>,
+    /// Size of all records without a key, after a random start.
+    unkeyed_bytes: AtomicU64,
+}
+
+impl Producer {
+    pub(super) fn new(client: Shared, topic: &str, topic_id: TopicId) -> Self {
+        let start = u64::from(u32::from_le_bytes(random_bytes().unwrap_or_default())) * STICKY_BYTES;
+        Self(Arc::new(Inner {
+            client,
+            topic: topic.to_owned(),
+            topic_id,
+            logs: Mutex::default(),
+            unkeyed_bytes: AtomicU64::new(start),
+        }))
+    }
+
+    /// Appends a record, and returns its place once all in-sync replicas have synced it. See [`PartitionLog::append`].
+    ///
+    /// # Errors
+    /// [`LogError`]. The record is not stored, unless it is [`LogError::Unknown`].
+    pub async fn send(&self, record: impl Into<NewRecord>) -> Result<Appended, LogError> {
+        self.submit(record).await?.await
+    }
+
+    /// Queues a record behind all that were submitted before. See [`PartitionLog::submit`].
+    ///
+    /// # Errors
+    /// [`LogError`]. The record is not stored.
+    pub async fn submit(&self, record: impl Into<NewRecord>) -> Result<Receipt, LogError> {
+        let record = record.into();
+        self.partition_for(&record).await?.submit(record).await
+    }
+
+    /// Number of partitions that the topic has now.
+    ///
+    /// # Errors
+    /// The topic was deleted, or the client has stopped.
+    pub async fn partition_count(&self) -> Result<u32, LogError> {
+        let Inner {
+            client,
+            topic,
+            topic_id,
+            ..
+        } = &*self.0;
+        client.route.partition_count(topic, *topic_id).await
+    }
+
+    /// Handle to the partition that gets `record`.
+    ///
+    /// # Errors
+    /// As [`Self::partition_count`].
+    pub async fn partition_for(&self, record: &NewRecord) -> Result<PartitionLog, LogError> {
+        let (inner, count) = (&*self.0, self.partition_count().await?);
+        let partition = match &record.key {
+            Some(key) => key_partition(key, count),
+            None => {
+                let before =
+                    (inner.unkeyed_bytes).fetch_add(record.value.len() as u64 + RECORD_OVERHEAD, Relaxed);
+                u32::try_from(before / STICKY_BYTES % u64::from(count)).unwrap_or(0)
+            }
+        };
+        Ok(self.open(partition))
+    }
+
+    /// Handle to one partition, which is the same producer as this one.
+    ///
+    /// # Errors
+    /// As [`Self::partition_count`], or [`LogError::Leader`] if the topic has no such partition.
+    pub async fn partition(&self, partition: u32) -> Result<PartitionLog, LogError> {
+        if partition >= self.partition_count().await? {
+            self.0.client.route.topic_id(&self.0.topic, partition).await?;
+        }
+        Ok(self.open(partition))
+    }
+
+    fn open(&self, partition: u32) -> PartitionLog {
+        let Inner {
+            client,
+            topic,
+            topic_id,
+            logs,
+            ..
+        } = &*self.0;
+        let mut logs = logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = || PartitionLog::new(client, topic, (*topic_id, partition));
+        logs.entry(partition).or_insert_with(open).clone()
+    }
+}

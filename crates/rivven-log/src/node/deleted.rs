@@ -1,0 +1,113 @@
+//! Records that an operator has deleted. A key of the cluster has the position below which they are gone, so that every
+//! later leader knows it, and every replica frees their space.
+
+use std::time::Duration;
+
+use rivven_cluster::{
+    Consistency, KvCompare, KvEntry, KvOp, KvTxn, LeaderEpoch, Position, TopicId, WriteError,
+};
+
+use super::state::{Key, Node, Replica, lock};
+
+/// Prefix of the keys. The name of the topic, its id and the partition follow.
+pub(super) const PREFIX: &str = "rivven/deleted-records/";
+
+/// Time limit of a read of these keys, which this node answers by itself.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Number of keys of deleted topics that one upkeep removes.
+const MAX_REMOVED: usize = 128;
+
+fn key_of(topic: &str, (id, partition): Key) -> String {
+    format!("{PREFIX}{topic}/{}/{partition}", id.0)
+}
+
+/// Topic and replica of a key.
+fn parse_key(key: &str) -> Option<(&str, Key)> {
+    let (rest, partition) = key.strip_prefix(PREFIX)?.rsplit_once('/')?;
+    let (topic, id) = rest.rsplit_once('/')?;
+    Some((topic, (TopicId(id.parse().ok()?), partition.parse().ok()?)))
+}
+
+/// A value is `OFFSET@EPOCH`.
+fn parse_value(entry: &KvEntry) -> Option<Position> {
+    let (offset, epoch) = std::str::from_utf8(&entry.value).ok()?.split_once('@')?;
+    Some(Position::new(
+        LeaderEpoch(epoch.parse().ok()?),
+        offset.parse().ok()?,
+    ))
+}
+
+impl Replica {
+    fn note_deleted(&self, position: Option<Position>) {
+        let mut state = lock(&self.state);
+        state.deleted = state.deleted.max(position);
+    }
+}
+
+impl Node {
+    /// Records that the records below `position` are gone, unless more are. Returns `false` if another call came between.
+    pub(super) async fn delete_before(
+        &self,
+        topic: &str,
+        replica: &Replica,
+        position: Position,
+    ) -> Result<bool, WriteError> {
+        let key = key_of(topic, replica.key);
+        let entry = self.kv.get(&key, Consistency::Stale).await.ok().flatten();
+        let position = entry
+            .as_ref()
+            .and_then(parse_value)
+            .map_or(position, |known| known.max(position));
+        let txn = KvTxn::new()
+            .when(KvCompare::mod_revision(
+                &key,
+                entry.map_or(0, |entry| entry.mod_revision),
+            ))
+            .then(KvOp::put(
+                &key,
+                format!("{}@{}", position.offset, position.epoch.0),
+            ));
+        let is_stored = self.kv.txn(txn).await?.succeeded;
+        replica.note_deleted(is_stored.then_some(position));
+        Ok(is_stored)
+    }
+
+    /// Learns what is deleted of one replica, before it leads.
+    pub(super) async fn read_deleted(&self, topic: &str, replica: &Replica) {
+        let kv = self.kv.clone().with_timeout(READ_TIMEOUT);
+        let entry = kv.get(&key_of(topic, replica.key), Consistency::Stale).await;
+        replica.note_deleted(entry.ok().flatten().as_ref().and_then(parse_value));
+    }
+
+    /// Learns what is deleted of all replicas, and removes the keys of deleted topics.
+    pub(super) async fn review_deleted(&self) {
+        let kv = self.kv.clone().with_timeout(READ_TIMEOUT);
+        let most = self.partitions.assignments().partition_count() + MAX_REMOVED;
+        let entries = kv.list(PREFIX, most, Consistency::Stale).await;
+        // Read after the keys, so it has each of their topics that still exists.
+        let (map, mut obsolete) = (self.partitions.assignments(), KvTxn::new());
+        for (key, entry) in entries.unwrap_or_default() {
+            let Some((name, replica)) = parse_key(&key) else {
+                continue;
+            };
+            match map.topic_of(replica.0) {
+                // The permission to write a key is that for the name in it.
+                Some(topic) if topic.name.as_str() == name => {
+                    self.replicas
+                        .get(replica)
+                        .inspect(|replica| replica.note_deleted(parse_value(&entry)));
+                }
+                None if self.replicas.get(replica).is_none() && obsolete.then.len() < MAX_REMOVED => {
+                    obsolete.then.push(KvOp::delete(key));
+                }
+                Some(_) | None => {}
+            }
+        }
+        drop(map);
+        if !obsolete.then.is_empty() {
+            // The next upkeep tries again.
+            let _ = kv.txn(obsolete).await;
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! [`Limits`]: the retention that the settings of a topic and of the cluster ask for.
+
+use rivven_cluster::partition::Settings;
+
+/// Checked setting, and the unchecked one of release 0.1.2, which is a whole number of the smallest unit.
+const TIME: (&str, &str) = ("retention-time", "x-retention-ms");
+const SIZE: (&str, &str) = ("retention-size", "x-retention-bytes");
+
+/// Limits of each partition of a topic; `None` keeps everything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Limits {
+    pub(super) bytes: Option<u64>,
+    pub(super) ms: Option<u64>,
+    /// Setting that applies but cannot be understood, with the one that replaces it. It keeps everything, as it always has.
+    pub(super) ignored: Option<(&'static str, &'static str)>,
+}
+
+impl Limits {
+    /// The settings of the topic come before those of the cluster, and within each the checked ones.
+    pub(super) fn of(topic: &Settings, cluster: &Settings) -> Self {
+        let mut ignored = None;
+        let [ms, bytes] = [TIME, SIZE].map(|(checked, unchecked)| {
+            let mut limit_in = |settings: &Settings| {
+                settings.quantity(checked).or_else(|| {
+                    let text = settings.get(unchecked)?;
+                    if text != "unlimited" && text.parse::<u64>().is_err() {
+                        ignored = Some((unchecked, checked));
+                    }
+                    Some(text.parse().unwrap_or(u64::MAX))
+                })
+            };
+            limit_in(topic)
+                .or_else(|| limit_in(cluster))
+                .filter(|limit| *limit < u64::MAX)
+        });
+        Self { bytes, ms, ignored }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_cluster::partition::Scope;
+
+    use super::*;
+
+    fn limits(topic: &str, cluster: &str) -> (Option<u64>, bool) {
+        let [topic, cluster] = [topic, cluster].map(|text| {
+            let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
+            let changes = pairs.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
+            Settings::default()
+                .with(Scope::Topic, &changes.collect())
+                .unwrap()
+        });
+        let limits = Limits::of(&topic, &cluster);
+        (limits.ms, limits.ignored.is_some())
+    }
+
+    #[test]
+    fn a_value_that_was_ignored_never_begins_to_delete() {
+        assert_eq!(limits("x-retention-ms=7d", ""), (None, true));
+        assert_eq!(limits("x-retention-ms=-1", "retention-time=1s"), (None, true));
+        assert_eq!(limits("", "x-retention-ms=7d"), (None, true));
+    }
+
+    #[test]
+    fn the_topic_comes_first_and_then_the_checked_setting() {
+        assert_eq!(
+            limits("x-retention-ms=7d retention-time=2s", ""),
+            (Some(2_000), false)
+        );
+        assert_eq!(limits("x-retention-ms=5", "retention-time=2s"), (Some(5), false));
+        assert_eq!(
+            limits("retention-time=unlimited", "x-retention-ms=5"),
+            (None, false)
+        );
+        assert_eq!(limits("", "retention-time=1m"), (Some(60_000), false));
+    }
+}

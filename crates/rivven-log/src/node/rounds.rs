@@ -1,0 +1,371 @@
+//! Rounds of writes. A round takes all appends and pieces that wait at some replicas, stores them, and then syncs.
+//!
+//! If the store [shares syncs](crate::LogStore::shares_syncs), one round takes all replicas with small writes. Any other
+//! replica has rounds of its own. Writes that arrive during a round of their replica share the next.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster::LeaderEpoch;
+use tokio::{
+    sync::{OwnedRwLockReadGuard, oneshot},
+    time::{Instant, timeout},
+};
+
+use super::{
+    disk::Slot,
+    metrics::{APPENDED_BYTES, APPENDED_RECORDS},
+    state::{Arrived, Node, Replica, State, lock},
+};
+use crate::protocol::{Answer, Storage};
+
+/// Size from which the writes of a replica are worth a sync of their own, and are then written only once.
+const LARGE_BYTES: usize = 256 << 10;
+
+/// Most replicas in a round.
+const MAX_REPLICAS: usize = 1_024;
+
+/// Share of the lag limit after which the next round begins beside one that has not ended.
+const PATIENCE_SHARE: u32 = 4;
+
+/// Bytes of shared rounds after which the store is flushed.
+const FLUSH_BYTES: usize = 4 << 20;
+
+/// Number of threads that flush, so that their syncs overlap.
+const FLUSH_THREADS: usize = 4;
+
+/// Lets a round take the waiting writes of `replica`. May be called while its state is locked.
+pub(super) fn schedule(node: &Arc<Node>, replica: &Arc<Replica>) {
+    if replica.is_scheduled.swap(true, Ordering::AcqRel) {
+        return;
+    }
+    if !(node.has_level() && node.replicas.store.shares_syncs()) {
+        node.tasks
+            .spawn(alone(Arc::clone(node), Arc::clone(replica), false));
+        return;
+    }
+    let mut rounds = lock(&node.rounds);
+    rounds.0.push_back(Arc::clone(replica));
+    if !std::mem::replace(&mut rounds.1, true) {
+        drop(rounds);
+        node.tasks.spawn(run(Arc::clone(node)));
+    }
+}
+
+/// Runs shared rounds until no replica waits.
+async fn run(node: Arc<Node>) {
+    loop {
+        let replicas: Vec<_> = {
+            let (waiting, is_running) = &mut *lock(&node.rounds);
+            *is_running = !waiting.is_empty();
+            waiting.drain(..waiting.len().min(MAX_REPLICAS)).collect()
+        };
+        if replicas.is_empty() {
+            return;
+        }
+        let mut round = Box::pin(shared(Arc::clone(&node), replicas));
+        if timeout(node.options.lag_limit / PATIENCE_SHARE, &mut round)
+            .await
+            .is_err()
+        {
+            node.tasks.spawn(round);
+        }
+    }
+}
+
+async fn shared(node: Arc<Node>, mut replicas: Vec<Arc<Replica>>) {
+    let (mut bytes, mut has_appends) = (0, false);
+    replicas.retain(|replica| {
+        let waiting = Waiting::at(&lock(&replica.state));
+        if waiting.bytes >= LARGE_BYTES {
+            node.tasks
+                .spawn(alone(Arc::clone(&node), Arc::clone(replica), false));
+            return false;
+        }
+        (bytes, has_appends) = (bytes + waiting.bytes, has_appends || waiting.has_appends);
+        true
+    });
+    let (time_ms, is_shared) = (time_if(&node, has_appends).await, replicas.len() > 1);
+    let mut locked = Vec::with_capacity(replicas.len());
+    replicas.retain(|replica| match Arc::clone(&replica.storage).try_write_owned() {
+        Ok(slot) => {
+            locked.push((slot, Turn::of(&node, replica)));
+            true
+        }
+        // A read or the upkeep must not hold up the others.
+        Err(_) => {
+            node.tasks
+                .spawn(alone(Arc::clone(&node), Arc::clone(replica), is_shared));
+            false
+        }
+    });
+    if !locked.is_empty() {
+        let work =
+            move |node: &Arc<Node>, steps: &AtomicU64| write(node, locked, (time_ms, is_shared), steps);
+        node.together(&replicas, work).await;
+    }
+    if node.unflushed.fetch_add(bytes, Ordering::Relaxed) >= FLUSH_BYTES {
+        node.flush.notify_one();
+    }
+}
+
+async fn alone(node: Arc<Node>, replica: Arc<Replica>, is_shared: bool) {
+    let has_appends = Waiting::at(&lock(&replica.state)).has_appends;
+    let (turn, time_ms) = (Turn::of(&node, &replica), time_if(&node, has_appends).await);
+    let work = move |node: &Arc<Node>, _: &Arc<Replica>, slot| {
+        write(node, vec![(slot, turn)], (time_ms, is_shared), &AtomicU64::new(0));
+    };
+    node.exclusively(&replica, work).await;
+}
+
+/// Followers need no time, and so never wait for the clocks of other nodes.
+async fn time_if(node: &Node, has_appends: bool) -> Option<u64> {
+    match has_appends {
+        true => Some(node.time_ms().await),
+        false => None,
+    }
+}
+
+/// Writes that wait at a replica.
+struct Waiting {
+    bytes: usize,
+    has_appends: bool,
+    has_pieces: bool,
+}
+
+impl Waiting {
+    fn at(state: &State) -> Self {
+        let appends = state.leading.as_ref().map_or(&[][..], |leading| &leading.queue);
+        let sizes = appends.iter().map(|append| append.proposal.body.len());
+        Self {
+            bytes: sizes
+                .chain(state.pieces.iter().map(|of| of.piece.content.size()))
+                .sum(),
+            has_appends: !appends.is_empty(),
+            has_pieces: state.pieces.iter().any(|arrived| !arrived.is_early),
+        }
+    }
+}
+
+/// Place of a replica in a round. However that ends, writes that have arrived meanwhile get another.
+struct Turn {
+    node: Arc<Node>,
+    replica: Arc<Replica>,
+}
+
+impl Turn {
+    fn of(node: &Arc<Node>, replica: &Arc<Replica>) -> Self {
+        let (node, replica) = (Arc::clone(node), Arc::clone(replica));
+        Self { node, replica }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.replica.is_scheduled.store(false, Ordering::Release);
+        let waiting = Waiting::at(&lock(&self.replica.state));
+        if waiting.has_appends || waiting.has_pieces {
+            schedule(&self.node, &self.replica);
+        }
+    }
+}
+
+/// Runs one round. Blocks.
+fn write(
+    node: &Arc<Node>,
+    locked: Vec<(Slot, Turn)>,
+    (time_ms, is_shared): (Option<u64>, bool),
+    steps: &AtomicU64,
+) {
+    let step = || steps.fetch_add(1, Ordering::Relaxed);
+    let stored = locked
+        .into_iter()
+        .filter_map(|(slot, turn)| Stored::write(slot, turn, time_ms, is_shared));
+    let stored: Vec<_> = stored.inspect(|_| _ = step()).collect();
+    let led = stored.iter().filter_map(|stored| stored.appended);
+    let (records, bytes) = led.fold((0, 0), |(records, bytes), of| {
+        (records + of.records, bytes + of.bytes)
+    });
+    if records > 0 {
+        metrics::counter!(APPENDED_RECORDS).increment(records);
+        metrics::counter!(APPENDED_BYTES).increment(bytes);
+    }
+    for stored in stored {
+        stored.sync(node);
+        step();
+    }
+}
+
+/// Writes of one replica that are not synced yet. Reads go on meanwhile.
+struct Stored {
+    // Unlocked before the next round is scheduled.
+    slot: OwnedRwLockReadGuard<Option<Storage>>,
+    turn: Turn,
+    has_changed: bool,
+    answers: Vec<(oneshot::Sender<Answer>, Answer)>,
+    appended: Option<Appended>,
+}
+
+#[derive(Clone, Copy)]
+struct Appended {
+    epoch: LeaderEpoch,
+    end: u64,
+    records: u64,
+    bytes: u64,
+}
+
+impl Stored {
+    /// `None` if the replica is closed or has failed, which refuses all that waits.
+    fn write(mut slot: Slot, turn: Turn, time_ms: Option<u64>, is_shared: bool) -> Option<Self> {
+        let (node, replica) = (&turn.node, &turn.replica);
+        let pieces = std::mem::take(&mut lock(&replica.state).pieces);
+        let Some(storage) = slot.as_mut().filter(|_| replica.is_intact()) else {
+            lock(&replica.state)
+                .leading
+                .iter_mut()
+                .for_each(|leading| leading.queue.clear());
+            return None;
+        };
+        let before = storage.last();
+        storage.is_shared = is_shared;
+        let written = copy(node, replica, storage, pieces).and_then(|answers| {
+            let appended = time_ms.map(|time_ms| accept(node, replica, storage, time_ms));
+            Ok((answers, appended.transpose()?.flatten()))
+        });
+        let (answers, appended) = written.map_err(|error| node.fail(replica, &error)).ok()?;
+        Some(Self {
+            has_changed: storage.last() != before,
+            slot: slot.downgrade(),
+            turn,
+            answers,
+            appended,
+        })
+    }
+
+    fn sync(self, node: &Arc<Node>) {
+        let (Some(storage), replica) = (self.slot.as_ref(), &self.turn.replica) else {
+            return;
+        };
+        if self.has_changed
+            && let Err(error) = storage.sync()
+        {
+            return node.fail(replica, &error);
+        }
+        let is_full = self.answers.iter().any(|(_, answer)| *answer == Answer::Full);
+        let mut state = lock(&replica.state);
+        state.summary = Some(storage.summary());
+        if is_full || self.has_changed {
+            state.full_since = is_full.then(|| state.full_since.unwrap_or_else(Instant::now));
+        }
+        if let Some((leading, appended)) = state.leading.as_mut().zip(self.appended)
+            && leading.lead.epoch() == appended.epoch
+        {
+            leading.core.handle_synced(appended.end);
+            leading.settle(node, replica);
+        }
+        drop(state);
+        if is_full {
+            node.note_refused_piece();
+        }
+        for (sender, answer) in self.answers {
+            // The leader may have stopped waiting.
+            let _ = sender.send(answer);
+        }
+    }
+}
+
+/// Stores the pieces of a leader in their order. Those that wait for an earlier one go back to the replica.
+fn copy(
+    node: &Node,
+    replica: &Replica,
+    storage: &mut Storage,
+    mut pieces: Vec<Arrived>,
+) -> io::Result<Vec<(oneshot::Sender<Answer>, Answer)>> {
+    pieces.sort_by_key(|arrived| (arrived.piece.epoch, arrived.piece.serial));
+    let mut answers = Vec::with_capacity(pieces.len());
+    for arrived in pieces {
+        if storage.is_early(&arrived.piece) {
+            let early = Arrived {
+                is_early: true,
+                ..arrived
+            };
+            lock(&replica.state).pieces.push(early);
+        } else if node.make_way_for(replica.key, storage, &arrived.piece) {
+            answers.push((arrived.answer, storage.copy(arrived.piece)?));
+        }
+    }
+    Ok(answers)
+}
+
+/// Appends the queue of a leader, and hands the batches to its followers.
+fn accept(
+    node: &Arc<Node>,
+    replica: &Arc<Replica>,
+    storage: &mut Storage,
+    time_ms: u64,
+) -> io::Result<Option<Appended>> {
+    let taken =
+        (lock(&replica.state).leading.as_mut()).map(|of| (of.lead.epoch(), std::mem::take(&mut of.queue)));
+    let Some((epoch, mut queue)) = taken.filter(|(epoch, _)| storage.is_in(*epoch)) else {
+        return Ok(None);
+    };
+    queue.retain(|append| !append.answer.is_closed());
+    // The batches of a producer may overtake one another on their way.
+    queue.sort_by_key(|append| append.proposal.sequence.number);
+    let parts = queue
+        .into_iter()
+        .map(|append| (append.proposal, append.permits, append.answer));
+    let (proposals, permits, answers): (Vec<_>, Vec<_>, Vec<_>) = parts.collect();
+    let (results, batches) = storage.accept(&proposals, time_ms)?;
+    let appended = batches.first().zip(batches.last()).map(|(first, last)| Appended {
+        epoch,
+        end: last.end(),
+        records: last.end() - first.offset(),
+        bytes: batches.iter().map(|batch| batch.bytes().len() as u64).sum(),
+    });
+    if let Some(Appended { end, .. }) = appended {
+        replica.leading(epoch, |leading| {
+            leading.core.handle_written(end);
+            leading.tail.extend(batches);
+            leading.permits.push_back((end, permits));
+            leading.written.send_replace(());
+            leading.settle(node, replica);
+        });
+    }
+    for (answer, result) in answers.into_iter().zip(results) {
+        // The caller may have stopped waiting.
+        let _ = answer.send(result);
+    }
+    Ok(appended)
+}
+
+/// Flushes the store whenever that is asked for, until the node stops.
+pub(super) async fn flush(node: Arc<Node>) {
+    let mut threads = FuturesUnordered::new();
+    loop {
+        node.flush.notified().await;
+        threads.push(flush_once(&node));
+        while let Some(has_more) = threads.next().await {
+            if has_more {
+                threads.extend((threads.len()..FLUSH_THREADS).map(|_| flush_once(&node)));
+            }
+        }
+    }
+}
+
+/// Returns whether there is more to flush.
+async fn flush_once(node: &Node) -> bool {
+    node.unflushed.store(0, Ordering::Relaxed);
+    let replicas = Arc::clone(&node.replicas);
+    let flushed = node.tasks.blocking(move || replicas.store.flush()).await;
+    flushed.unwrap_or(Ok(false)).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot flush the store of records; trying again later");
+        false
+    })
+}

@@ -1,0 +1,228 @@
+//! Appends of clients, at the leader.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster::{
+    Lapsed, Outcome,
+    identity::Principal,
+    transport::{CallError, Rejection},
+};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout, timeout_at},
+};
+
+use super::led::{Led, Stop};
+use crate::{
+    batch::MAX_BODY_BYTES,
+    error::Refusal,
+    node::{
+        rounds,
+        state::{Node, Permits, Queued, Replica, lock},
+    },
+    protocol::{Accepted, Proposal},
+    record::{count_records, has_attributes},
+    wire::{APPEND_QUOTA, AppendRequest, Gathered, MAX_PIECES},
+};
+
+/// Time in which a replica resigns only once because of a full disk. If all disks are full, they would take turns.
+const RESIGNATION_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Time for which appends are sent on to the next leader after a resignation has begun. It needs a quorum.
+const RESIGNATION_TIME: Duration = Duration::from_secs(5);
+
+/// Bytes that an append counts besides its records, so that the number of small ones is bounded too.
+const APPEND_OVERHEAD: usize = 512;
+
+/// Size from which an append waits while the followers are busy with earlier ones.
+const LARGE_APPEND_BYTES: usize = 4 << 10;
+
+/// Time for which a batch waits for the earlier ones of its producer.
+const REORDER_PATIENCE: Duration = Duration::from_millis(500);
+
+/// Shortest time for which the first result of a call with many appends waits for the others.
+const GATHER_PATIENCE: Duration = Duration::from_millis(250);
+
+/// Appends side by side. A partition that is much slower than the others does not delay their results.
+pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) -> Vec<Gathered> {
+    let (began, mut results) = (
+        Instant::now(),
+        vec![Gathered::Unknown; requests.len().min(MAX_PIECES)],
+    );
+    let appends = results.iter_mut().zip(requests).map(|(slot, request)| {
+        paced_append(node, request).map(|result| {
+            *slot = match result {
+                Ok(offset) => Gathered::Final(Ok(offset)),
+                Err(Stop::Refused(refusal)) => Gathered::Final(Err(refusal)),
+                Err(Stop::Rejected(rejection)) => match CallError::Rejected(rejection).outcome() {
+                    Outcome::Unknown => Gathered::Unknown,
+                    _ => Gathered::NotDone,
+                },
+            }
+        })
+    });
+    let mut appends: FuturesUnordered<_> = appends.collect();
+    appends.next().await;
+    let _ = timeout(GATHER_PATIENCE.max(2 * began.elapsed()), appends.count()).await;
+    results
+}
+
+/// Slows large appends to the pace at which the node commits them, so that none needs so long that a healthy follower
+/// leaves the in-sync set.
+pub(super) async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
+    let (bytes, lag_limit) = (request.body.len(), node.options.lag_limit);
+    if let Some((client, cluster)) =
+        Principal::current().and_then(|client| Some((client, node.cluster.upgrade()?)))
+        && !cluster.admit_append(&client.name, bytes)
+    {
+        let message = format!(
+            "{} appends faster than `client-appends-per-second` allows; append less, or ask an operator to raise it",
+            client.name
+        );
+        return Err(Stop::Rejected(Rejection::new(APPEND_QUOTA, message)));
+    }
+    if bytes < LARGE_APPEND_BYTES {
+        return append(node, request).await;
+    }
+    Led::find(node, &request.target, true)?;
+    let mut stuck = node.stuck.subscribe();
+    let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < lag_limit);
+    let permit = tokio::select! {
+        biased;
+        // Followers that are stuck are found only by appends that wait for them, so all partitions go on at once.
+        _ = stuck.wait_for(is_recent) => None,
+        permit = node.pace.admit(bytes) => Some(permit),
+    };
+    let mut appended = Box::pin(append(node, request));
+    let Some(permit) = permit else {
+        return appended.await;
+    };
+    let Ok(result) = timeout(node.pace.lag_limit(Instant::now()), &mut appended).await else {
+        node.stuck.send_replace(Some(Instant::now()));
+        drop(permit);
+        return appended.await;
+    };
+    result.inspect(|_| node.pace.complete(permit))
+}
+
+async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
+    let AppendRequest {
+        target,
+        sequence,
+        body,
+    } = request;
+    let mut led = Led::find(node, &target, true)?;
+    let is_valid = sequence.producer != 0 && body.len() <= MAX_BODY_BYTES;
+    let count = count_records(&body)
+        .filter(|_| is_valid)
+        .ok_or(Refusal::InvalidAppend)?;
+    // Release 0.1.2 answers the same, and the client knows why.
+    if !node.has_level() && has_attributes(&body) && !Box::pin(node.check_level()).await {
+        return Err(Refusal::InvalidAppend.into());
+    }
+    let (proposal, mut waits_until) = (
+        Proposal {
+            sequence,
+            count,
+            body,
+        },
+        None,
+    );
+    let offset = loop {
+        let (accepted, mut written) = queue(node, &led, proposal.clone()).await?;
+        // From here on the records may be in the log.
+        match accepted.await.map_err(|_| unknown(Lapsed::Superseded))? {
+            Accepted::At(offset) => break offset,
+            Accepted::DiskFull => return Err(give_way(node, &led)),
+            Accepted::OutOfSequence { expected } => {
+                let until = *waits_until.get_or_insert_with(|| Instant::now() + REORDER_PATIENCE);
+                let is_early = expected < sequence.number && Instant::now() < until;
+                if !is_early || timeout_at(until, written.changed()).await.is_err() {
+                    return Err(Refusal::OutOfSequence { expected }.into());
+                }
+            }
+        }
+    };
+    let end = offset + u64::from(count);
+    led.until(|watermark| watermark.offset >= end)
+        .await
+        .map_err(unknown)?;
+    Ok(offset)
+}
+
+fn unknown(lapsed: Lapsed) -> Stop {
+    Stop::Rejected(Rejection::maybe_executed(lapsed))
+}
+
+/// Adds a proposal to the next round. Returns the receivers of its result, and of all writes from now on.
+async fn queue(
+    node: &Arc<Node>,
+    led: &Led,
+    proposal: Proposal,
+) -> Result<(oneshot::Receiver<Accepted>, tokio::sync::watch::Receiver<()>), Stop> {
+    let permits = permits(node, &led.replica, proposal.body.len())
+        .await
+        .ok_or(Lapsed::Stopped)?;
+    led.confirm().await?;
+    if node.would_lose_appends(led.replica.key) {
+        return Err(Lapsed::TooFewInSync.into());
+    }
+    let (answer, accepted) = oneshot::channel();
+    let queued = led.replica.leading(led.lead.epoch(), |leading| {
+        if leading.is_releasing {
+            return Err(Lapsed::Released.into());
+        }
+        leading.settle(node, &led.replica);
+        if leading.status.borrow().are_too_few {
+            let full = leading.core.full_follower();
+            return Err(full.map_or(Stop::from(Lapsed::TooFewInSync), |node| {
+                Refusal::DiskFull { node }.into()
+            }));
+        }
+        leading.queue.push(Queued {
+            proposal,
+            permits,
+            answer,
+        });
+        Ok(leading.written.subscribe())
+    });
+    let written = queued.ok_or(Lapsed::Superseded)??;
+    rounds::schedule(node, &led.replica);
+    Ok((accepted, written))
+}
+
+/// Handles a full disk: resigns if the other replicas can continue without this one, and refuses the append otherwise.
+fn give_way(node: &Node, led: &Led) -> Stop {
+    let (map, lead, now) = (node.partitions.assignments(), led.lead.clone(), Instant::now());
+    let topic = map.topic_of(lead.replica().topic_id);
+    let is_spare = topic.is_some_and(|topic| lead.in_sync().len() > topic.effective().min_in_sync());
+    let mut state = lock(&led.replica.state);
+    let earlier = state.resigned.filter(|(_, at)| now < *at + RESIGNATION_INTERVAL);
+    match earlier {
+        Some((epoch, at)) if epoch == lead.epoch() && now < at + RESIGNATION_TIME => {}
+        None if is_spare => {
+            state.resigned = Some((lead.epoch(), now));
+            node.tasks.spawn(async move { lead.resign().await });
+        }
+        Some(_) | None => {
+            node.note_refused_append();
+            return Refusal::DiskFull { node: lead.me().node }.into();
+        }
+    }
+    Lapsed::Released.into()
+}
+
+/// Waits until the partition and the node have room for an append of `bytes`.
+async fn permits(node: &Node, replica: &Replica, bytes: usize) -> Option<Permits> {
+    let bytes = u32::try_from(bytes + APPEND_OVERHEAD).ok()?;
+    let of_partition = Arc::clone(&replica.uncommitted)
+        .acquire_many_owned(bytes)
+        .await
+        .ok()?;
+    let of_node = Arc::clone(&node.uncommitted)
+        .acquire_many_owned(bytes)
+        .await
+        .ok()?;
+    Some([of_partition, of_node])
+}

@@ -1,0 +1,118 @@
+//! [`Led`]: the partition that a client calls, and the ways in which a call ends without its result.
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_cluster::{Lapsed, Lead, identity::Principal, transport::Rejection};
+use tokio::{sync::watch, time::timeout};
+
+use crate::{
+    error::Refusal,
+    node::state::{Node, Replica, Status, lock},
+    protocol::Watermark,
+    wire::Target,
+};
+
+/// Time for which a call waits until a new leader is confirmed. The client then calls again, perhaps another node.
+pub(super) const NEW_LEADER_PATIENCE: Duration = Duration::from_millis(500);
+
+/// End of a call without its result.
+pub(super) enum Stop {
+    /// The client does not try again.
+    Refused(Refusal),
+    /// The client tries again, at whichever node leads then.
+    Rejected(Rejection),
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<Lapsed> for Stop {
+    fn from(lapsed: Lapsed) -> Self {
+        Self::Rejected(lapsed.into())
+    }
+}
+
+pub(super) fn respond<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, Rejection> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
+        Err(Stop::Rejected(rejection)) => Err(rejection),
+    }
+}
+
+/// Partition that this node leads.
+pub(super) struct Led {
+    pub(super) replica: Arc<Replica>,
+    pub(super) lead: Lead,
+    pub(super) status: watch::Receiver<Status>,
+}
+
+impl Led {
+    /// Finds the partition of a call, if the caller may use it.
+    pub(super) fn find(node: &Node, target: &Target, is_write: bool) -> Result<Self, Stop> {
+        let topic = || target.topic.clone();
+        if let Some(caller) = Principal::current()
+            && !caller
+                .access
+                .allows_keys(&format!("rivven/topics/{}/", target.topic), is_write)
+        {
+            return Err(Refusal::NotGranted {
+                topic: topic(),
+                is_write,
+            }
+            .into());
+        }
+        let led = node
+            .replicas
+            .get((target.topic_id, target.partition))
+            .and_then(|replica| {
+                let state = lock(&replica.state);
+                let leading = state.leading.as_ref()?;
+                let (lead, status) = (leading.lead.clone(), leading.status.subscribe());
+                drop(state);
+                Some(Self {
+                    replica,
+                    lead,
+                    status,
+                })
+            });
+        match led {
+            // The permission was checked for the name, so the id must belong to it.
+            Some(led) if led.lead.replica().topic.as_str() == target.topic => return Ok(led),
+            Some(_) => return Err(Refusal::TopicDeleted { topic: topic() }.into()),
+            None => {}
+        }
+        match node.partitions.assignments().topic(&target.topic) {
+            Some(known) if known.id > target.topic_id => Err(Refusal::TopicDeleted { topic: topic() }.into()),
+            _ => Err(Lapsed::Superseded.into()),
+        }
+    }
+
+    /// Checks the leadership, and gives a new one some time.
+    pub(super) async fn confirm(&self) -> Result<(), Lapsed> {
+        match self.lead.check() {
+            Err(Lapsed::NotOpen | Lapsed::Unconfirmed) => {
+                let ready = timeout(NEW_LEADER_PATIENCE, self.lead.ready()).await;
+                ready.unwrap_or(Err(Lapsed::Unconfirmed)).map(drop)
+            }
+            checked => checked.map(drop),
+        }
+    }
+
+    /// Waits until the status satisfies `is_reached`, or too few replicas are in sync for that.
+    pub(super) async fn until(
+        &mut self,
+        is_reached: impl Fn(Watermark) -> bool,
+    ) -> Result<Watermark, Lapsed> {
+        let status = self
+            .status
+            .wait_for(|status| is_reached(status.watermark) || status.are_too_few);
+        let watermark = status.await.map_err(|_| Lapsed::Superseded)?.watermark;
+        is_reached(watermark)
+            .then_some(watermark)
+            .ok_or(Lapsed::TooFewInSync)
+    }
+}

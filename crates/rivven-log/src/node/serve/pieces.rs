@@ -1,0 +1,112 @@
+//! Pieces of leaders, at a follower.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use rivven_cluster::PartitionMap;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
+
+use crate::{
+    node::{
+        rounds,
+        state::{Arrived, Node, Replica, lock},
+    },
+    protocol::{Answer, Content},
+    wire::{Addressed, MAX_PIECES},
+};
+
+/// Most pieces that wait at one replica. A leader sends fewer, but repeats those that are late.
+const MAX_WAITING: usize = 8;
+
+/// Stores the pieces of a call side by side. A slow one counts as refused, so that it does not delay the other answers.
+pub(super) async fn replicate(node: &Arc<Node>, pieces: Vec<Addressed>) -> Vec<Answer> {
+    let (deadline, map) = (
+        Instant::now() + node.options.lag_limit / 2,
+        node.partitions.assignments(),
+    );
+    let copies = pieces
+        .into_iter()
+        .take(MAX_PIECES)
+        .map(|piece| copy(node, &map, piece));
+    let copies: Vec<_> = copies.collect();
+    drop(map);
+    let mut answers = Vec::with_capacity(copies.len());
+    for copy in copies {
+        let answer = timeout_at(deadline, copy).await;
+        answers.push(answer.ok().and_then(Result::ok).unwrap_or(Answer::Refused));
+    }
+    answers
+}
+
+pub(super) async fn catch_up(node: &Arc<Node>, piece: Addressed) -> Answer {
+    let copy = copy(node, &node.partitions.assignments(), piece);
+    // The piece may wait for an earlier one that never comes. A disk that is this slow has failed the replica.
+    let deadline = Instant::now() + 2 * node.options.stall_limit;
+    timeout_at(deadline, copy)
+        .await
+        .ok()
+        .and_then(Result::ok)
+        .unwrap_or(Answer::Refused)
+}
+
+/// Begins to store a piece, unless its replica is unknown or busy.
+fn copy(node: &Arc<Node>, map: &PartitionMap, addressed: Addressed) -> oneshot::Receiver<Answer> {
+    let Addressed {
+        replica: key,
+        to,
+        version,
+        piece,
+    } = addressed;
+    let knows = |version| {
+        map.partition_of(key.0, key.1)
+            .is_some_and(|known| known.partition_epoch() >= version)
+    };
+    let is_mine = to == node.cluster.me() && version.is_none_or(knows);
+    let (answer, answered) = oneshot::channel();
+    let Some(replica) = node.replicas.get(key).filter(|_| is_mine) else {
+        return answered;
+    };
+    replica.step_down_before(piece.epoch);
+    let end = lock(&replica.state)
+        .summary
+        .map_or(u64::MAX, |summary| summary.last.offset);
+    let only_extends = matches!(&piece.content, Content::Batches { after, .. } if after.offset >= end);
+    let arrived = Arrived {
+        piece,
+        answer,
+        is_early: false,
+    };
+    if only_extends {
+        queue(node, &replica, arrived);
+    } else if !replica.is_copying.swap(true, Ordering::AcqRel) {
+        node.tasks.spawn(prepare(Arc::clone(node), replica, arrived));
+    }
+    answered
+}
+
+/// Queues a piece once the records that it may replace are offered to the leader, and those before them are readable.
+async fn prepare(node: Arc<Node>, replica: Arc<Replica>, arrived: Arrived) {
+    let is_prepared = node.offer_surplus(&replica, &arrived.piece).await.is_some()
+        && node
+            .mend_before_truncation(&replica, &arrived.piece)
+            .await
+            .is_some();
+    replica.is_copying.store(false, Ordering::Release);
+    if is_prepared {
+        queue(&node, &replica, arrived);
+    }
+}
+
+fn queue(node: &Arc<Node>, replica: &Arc<Replica>, arrived: Arrived) {
+    let mut state = lock(&replica.state);
+    state
+        .pieces
+        .retain(|waiting| !(waiting.is_early && waiting.answer.is_closed()));
+    if state.pieces.len() < MAX_WAITING {
+        state.pieces.push(arrived);
+        drop(state);
+        rounds::schedule(node, replica);
+    }
+}

@@ -1,0 +1,184 @@
+//! Reads of clients, at the leader.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use futures_util::{
+    StreamExt as _,
+    stream::{self, FuturesUnordered},
+};
+use rivven_cluster::Lapsed;
+use tokio::time::timeout;
+
+use super::led::{Led, NEW_LEADER_PATIENCE, Stop};
+use crate::{
+    Batch,
+    error::Refusal,
+    node::state::{Node, lock},
+    wire::{MAX_PIECES, MAX_READ_BYTES, ReadManyRequest, ReadManyResponse, ReadRequest, ReadResponse},
+};
+
+/// Number of partitions that one call reads at a time.
+const READS_AT_ONCE: usize = 8;
+
+/// Smallest share of a partition in the answer to such a call.
+const MIN_SHARE_BYTES: usize = 32 << 10;
+
+/// Time after which such a call leaves a partition to a call of its own.
+const READ_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Waits until any of the partitions has news, and reads those that have.
+pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> ReadManyResponse {
+    let parts = request.parts.into_iter().take(MAX_PIECES);
+    let mut parts: Vec<_> = parts
+        .map(|(target, offset)| (Led::find(node, &target, false).ok(), target, offset))
+        .collect();
+    if parts
+        .iter()
+        .all(|(led, _, offset)| is_at_end(led.as_ref(), *offset))
+    {
+        let changes = parts
+            .iter_mut()
+            .filter_map(|(led, _, offset)| Some((led.as_mut()?, *offset)));
+        let mut changes: FuturesUnordered<_> = changes.map(|(led, offset)| beyond(led, offset)).collect();
+        let _ = timeout(Duration::from_millis(request.wait_ms.into()), changes.next()).await;
+    }
+    let news = (0..)
+        .zip(parts)
+        .filter(|(_, (led, _, offset))| !is_at_end(led.as_ref(), *offset));
+    let news: Vec<_> = news.collect();
+    let max_bytes =
+        u32::try_from(MIN_SHARE_BYTES.max(MAX_READ_BYTES / news.len().max(1))).unwrap_or(u32::MAX);
+    let reads = news.into_iter().map(|(index, (led, target, offset))| {
+        let has_records = led.is_some_and(|led| offset < led.status.borrow().watermark.offset);
+        let request = ReadRequest {
+            target,
+            offset: Some(offset),
+            max_bytes,
+            wait_ms: 0,
+            takes_attributes: true,
+        };
+        read_part(Arc::clone(node), index, has_records.then_some(request))
+    });
+    let (mut reads, mut answers, mut bytes) = (
+        stream::iter(Vec::from_iter(reads)).buffered(READS_AT_ONCE),
+        Vec::new(),
+        0,
+    );
+    while bytes < MAX_READ_BYTES
+        && let Some(answer) = reads.next().await
+    {
+        let batches = answer.1.iter().flat_map(|response| &response.batches);
+        bytes += batches.map(|batch| batch.bytes().len()).sum::<usize>();
+        answers.push(answer);
+    }
+    answers
+}
+
+fn is_at_end(led: Option<&Led>, offset: u64) -> bool {
+    led.is_some_and(|led| {
+        let watermark = led.status.borrow().watermark;
+        let is_led = led.status.has_changed().is_ok() && led.lead.check().is_ok();
+        is_led && watermark.is_current && watermark.offset == offset
+    })
+}
+
+/// Waits until records are committed beyond `offset`, or the leadership ends.
+async fn beyond(led: &mut Led, offset: u64) {
+    let _ = led
+        .status
+        .wait_for(|status| offset < status.watermark.offset)
+        .await;
+}
+
+async fn read_part(node: Arc<Node>, index: u32, request: Option<ReadRequest>) -> (u32, Option<ReadResponse>) {
+    let response = async {
+        timeout(READ_PATIENCE, Box::pin(read(&node, request?)))
+            .await
+            .ok()?
+            .ok()
+    };
+    (index, response.await)
+}
+
+pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadResponse, Stop> {
+    let mut led = Led::find(node, &request.target, false)?;
+    let offset = request.offset.unwrap_or(u64::MAX);
+    let mut watermark = led.status.borrow().watermark;
+    // Committed records never change, so only an answer about the end needs a confirmed leader.
+    if offset >= watermark.offset {
+        led.confirm().await?;
+        let current = timeout(
+            NEW_LEADER_PATIENCE,
+            led.until(|known| known.is_current || offset < known.offset),
+        );
+        watermark = current.await.map_err(|_| Lapsed::Unconfirmed)??;
+    }
+    if offset == watermark.offset {
+        let wait = Duration::from_millis(request.wait_ms.into());
+        let more = timeout(
+            wait,
+            led.status.wait_for(|status| offset < status.watermark.offset),
+        )
+        .await;
+        if let Ok(status) = more {
+            watermark = status.map_err(|_| Lapsed::Superseded)?.watermark;
+        }
+    }
+    let max_bytes = MAX_READ_BYTES.min(request.max_bytes as usize);
+    let start = lock(&led.replica.state).start();
+    let (start, mut batches) = match (start..watermark.offset).contains(&offset) {
+        true => stored(node, &led, offset, max_bytes)
+            .await
+            .map(|(stored, batches)| (start.max(stored), batches))?,
+        false => (start, Vec::new()),
+    };
+    if !request.takes_attributes {
+        batches = batches.into_iter().map(Batch::without_attributes).collect();
+    }
+    let is_current = watermark.is_current && led.lead.check().is_ok();
+    let end = watermark.offset.max(start);
+    if batches.is_empty() && offset >= start && !is_current {
+        return Err(Lapsed::Unconfirmed.into());
+    }
+    if request.offset.is_some() && !(start..=end).contains(&offset) {
+        return Err(Refusal::OffsetOutOfRange {
+            offset,
+            available: start..end,
+        }
+        .into());
+    }
+    Ok(ReadResponse {
+        start,
+        end: is_current.then_some(end),
+        batches: batches.into_iter().filter(|batch| batch.end() <= end).collect(),
+    })
+}
+
+/// Start of the log, and batches from `offset` on.
+async fn stored(
+    node: &Arc<Node>,
+    led: &Led,
+    offset: u64,
+    max_bytes: usize,
+) -> Result<(u64, Vec<Batch>), Stop> {
+    let epoch = led.lead.epoch();
+    let read = node.read(&led.replica, offset, move |storage| {
+        let batches = storage.is_in(epoch).then(|| storage.read(offset, max_bytes));
+        Ok(batches
+            .transpose()?
+            .map(|batches| (storage.summary().start, batches)))
+    });
+    let unreadable = |offsets: Range<u64>, cause: &str| Refusal::Unreadable {
+        node: led.lead.me().node,
+        cause: format!("offsets {} to {}: {cause}", offsets.start, offsets.end - 1),
+    };
+    let read = read.await.ok_or(Lapsed::Failed)?;
+    let read = read.map_err(|hole| unreadable(hole.offsets, &hole.cause))?;
+    let (start, mut batches) = read.ok_or(Lapsed::Superseded)?;
+    if let Some(lost) = batches.first().filter(|batch| batch.is_placeholder()) {
+        let cause = "they are lost, and an operator has accepted that";
+        return Err(unreadable(lost.offset()..lost.end(), cause).into());
+    }
+    batches.truncate(batches.iter().take_while(|batch| !batch.is_placeholder()).count());
+    Ok((start, batches))
+}

@@ -1,0 +1,218 @@
+//! [`NewRecord`]: the content of a record, and its bytes in a batch.
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+
+/// Size of the length in front of each record.
+pub(crate) const LENGTH_BYTES: usize = 4;
+
+/// Bit of that length which says that attributes precede the value. Release 0.1.2 refuses such a record.
+const HAS_ATTRIBUTES: u32 = 1 << 31;
+
+/// Key, headers, time of the producer, and whether the record is a tombstone.
+type Attributes<Text, Data> = (Option<Data>, Vec<(Text, Data)>, Option<u64>, bool);
+type Borrowed<'a> = Attributes<&'a str, &'a [u8]>;
+
+/// Record to append. All that converts into [`Bytes`] converts into a record with only that value.
+///
+/// The other fields need feature level 7, and count towards [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
+///
+/// ```
+/// use rivven_log::NewRecord;
+///
+/// let record = NewRecord::new("one pizza").key("ann").header("trace", "4bf92f35");
+/// assert_eq!(record.key.unwrap(), "ann");
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewRecord {
+    /// Content.
+    pub value: Bytes,
+    /// Key, by which a [`Producer`](crate::Producer) chooses the partition.
+    pub key: Option<Bytes>,
+    /// Names and values of the headers, in order. A name may repeat.
+    pub headers: Vec<(String, Bytes)>,
+    /// Time of the event, in milliseconds since 1970. It is only passed on: retention and seeks use the time of the
+    /// append.
+    pub producer_time_ms: Option<u64>,
+    /// Whether the record tells its readers that its key has no value any more. The log deletes nothing because of it.
+    pub is_tombstone: bool,
+}
+
+impl NewRecord {
+    /// Record with only a value.
+    pub fn new(value: impl Into<Bytes>) -> Self {
+        Self {
+            value: value.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Sets the key.
+    #[must_use]
+    pub fn key(mut self, key: impl Into<Bytes>) -> Self {
+        self.key = Some(key.into());
+        self
+    }
+
+    /// Adds a header.
+    #[must_use]
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
+        self.headers.push((name.into(), value.into()));
+        self
+    }
+
+    /// Sets the time of the event.
+    #[must_use]
+    pub const fn producer_time_ms(mut self, time_ms: u64) -> Self {
+        self.producer_time_ms = Some(time_ms);
+        self
+    }
+}
+
+impl<T: Into<Bytes>> From<T> for NewRecord {
+    fn from(value: T) -> Self {
+        Self::new(value)
+    }
+}
+
+/// Record whose size is known.
+#[derive(Debug)]
+pub(crate) struct Encoded {
+    /// Empty if it has only a value.
+    attributes: Vec<u8>,
+    value: Bytes,
+}
+
+impl From<NewRecord> for Encoded {
+    fn from(record: NewRecord) -> Self {
+        let attributes = (
+            record.key,
+            record.headers,
+            record.producer_time_ms,
+            record.is_tombstone,
+        );
+        let is_plain = attributes == Attributes::default();
+        Self {
+            // Only sequences of unknown length fail to encode.
+            attributes: (!is_plain)
+                .then(|| postcard::to_allocvec(&attributes).ok())
+                .flatten()
+                .unwrap_or_default(),
+            value: record.value,
+        }
+    }
+}
+
+impl Encoded {
+    /// Size in a batch.
+    pub(crate) const fn size(&self) -> usize {
+        LENGTH_BYTES + self.attributes.len() + self.value.len()
+    }
+
+    /// Adds the record to the body of a batch, which has room for it.
+    pub(crate) fn put(&self, body: &mut BytesMut) {
+        let length = u32::try_from(self.size() - LENGTH_BYTES).unwrap_or(u32::MAX);
+        body.put_u32_le(
+            length
+                | if self.attributes.is_empty() {
+                    0
+                } else {
+                    HAS_ATTRIBUTES
+                },
+        );
+        body.put_slice(&self.attributes);
+        body.put_slice(&self.value);
+    }
+}
+
+/// Removes the first record from `body`. Returns its attributes and its value, or `None` if it is malformed.
+fn take<'a>(body: &mut &'a [u8]) -> Option<(Option<Borrowed<'a>>, &'a [u8])> {
+    let length = body.try_get_u32_le().ok()?;
+    let record = body.split_off(..(length & !HAS_ATTRIBUTES) as usize)?;
+    if length & HAS_ATTRIBUTES == 0 {
+        return Some((None, record));
+    }
+    let (attributes, value) = postcard::take_from_bytes(record).ok()?;
+    Some((Some(attributes), value))
+}
+
+/// Number of records in the body of a batch. `None` if it is malformed or has none.
+pub(crate) fn count_records(mut body: &[u8]) -> Option<u32> {
+    let mut count = 0;
+    while !body.is_empty() {
+        take(&mut body)?;
+        count += 1;
+    }
+    (count > 0).then_some(count)
+}
+
+/// Whether a record in the body of a batch has more than a value.
+pub(crate) fn has_attributes(mut body: &[u8]) -> bool {
+    std::iter::from_fn(|| take(&mut body)).any(|(attributes, _)| attributes.is_some())
+}
+
+/// Records in the body of a batch, which share its memory.
+pub(crate) fn decode<'a>(batch: &'a Bytes, mut body: &'a [u8]) -> impl Iterator<Item = NewRecord> {
+    std::iter::from_fn(move || {
+        let (attributes, value) = take(&mut body)?;
+        let (key, headers, producer_time_ms, is_tombstone) = attributes.unwrap_or_default();
+        let header = |(name, value): (&str, &[u8])| (name.to_owned(), batch.slice_ref(value));
+        Some(NewRecord {
+            value: batch.slice_ref(value),
+            key: key.map(|key| batch.slice_ref(key)),
+            headers: headers.into_iter().map(header).collect(),
+            producer_time_ms,
+            is_tombstone,
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_types::internal::SplitMix64;
+
+    use super::*;
+
+    fn body(records: &[NewRecord]) -> Bytes {
+        let mut body = BytesMut::new();
+        records
+            .iter()
+            .for_each(|record| Encoded::from(record.clone()).put(&mut body));
+        body.freeze()
+    }
+
+    fn records() -> [NewRecord; 3] {
+        let full = NewRecord::new("v")
+            .key("k")
+            .header("h", "1")
+            .producer_time_ms(300);
+        let tombstone = NewRecord {
+            is_tombstone: true,
+            ..NewRecord::new("").key("")
+        };
+        ["plain".into(), full, tombstone]
+    }
+
+    #[test]
+    fn records_have_these_bytes_for_ever() {
+        let bytes = body(&records());
+        let expected =
+            b"\x05\0\0\0plain\x0d\0\0\x80\x01\x01k\x01\x01h\x011\x01\xac\x02\0v\x05\0\0\x80\x01\0\0\0\x01";
+        assert_eq!(bytes, &expected[..]);
+        assert_eq!(Vec::from_iter(decode(&bytes, &bytes)), records());
+        assert!(has_attributes(&bytes) && !has_attributes(&bytes[..9]));
+    }
+
+    #[test]
+    fn any_body_is_refused_or_has_as_many_records_as_were_counted() {
+        let mut random = SplitMix64(1);
+        for _ in 0..5_000 {
+            let mut bytes = body(&records()).to_vec();
+            let at = usize::try_from(random.below(bytes.len() as u64)).unwrap();
+            bytes[at] = random.bits().to_le_bytes()[0];
+            let bytes = Bytes::from(bytes);
+            let decoded = u32::try_from(decode(&bytes, &bytes).count()).unwrap();
+            assert!(count_records(&bytes).is_none_or(|count| count == decoded));
+        }
+    }
+}

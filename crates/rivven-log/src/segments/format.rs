@@ -1,0 +1,65 @@
+//! [`Format`]: the version of a store, which keeps earlier releases from what they would misread.
+
+use std::{
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+    sync::Mutex,
+};
+
+use rivven_cluster::disk;
+
+use super::{dir::MODE, log::lock, state::check_version};
+
+/// Content of the file `format`, before the version.
+const NAME: &str = "rivven-log ";
+
+/// Version with a journal, and with attributes of records. A store keeps version 1 until it gets either.
+const NEWEST: u32 = 2;
+
+#[derive(Debug)]
+pub(super) struct Format {
+    path: PathBuf,
+    version: Mutex<u32>,
+}
+
+impl Format {
+    /// Checks the version of the store in `dir`, or writes it if there is none.
+    pub(super) fn open(dir: &Path) -> io::Result<Self> {
+        let path = dir.join("format");
+        let version = match disk::read(&path, 64) {
+            // The state of each replica has a version too.
+            Err(error) if error.kind() == ErrorKind::NotFound || disk::is_unreadable(&error) => {
+                write(&path, 1)?
+            }
+            bytes => {
+                let text = String::from_utf8(bytes?).unwrap_or_default();
+                let version = text
+                    .trim_end()
+                    .strip_prefix(NAME)
+                    .and_then(|rest| rest.parse().ok());
+                let message = || format!("{} is damaged; remove it if this is a log store", path.display());
+                version.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, message()))?
+            }
+        };
+        check_version(&path, version, NEWEST)?;
+        let version = Mutex::new(version);
+        Ok(Self { path, version })
+    }
+
+    /// Durably changes to the newest version, if that `is_needed`.
+    pub(super) fn upgrade_if(&self, is_needed: impl FnOnce() -> bool) -> io::Result<()> {
+        let mut version = lock(&self.version);
+        if *version < NEWEST && is_needed() {
+            *version = write(&self.path, NEWEST).map_err(|error| match disk::is_full(&error) {
+                true => io::Error::new(ErrorKind::StorageFull, error),
+                false => error,
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn write(path: &Path, version: u32) -> io::Result<u32> {
+    disk::replace(path, format!("{NAME}{version}\n").as_bytes(), MODE)?;
+    Ok(version)
+}

@@ -1,0 +1,325 @@
+//! [`Journal`]: the write-ahead log of a store, with which all replicas share a sync.
+//!
+//! A batch in the journal is durable, and stays in memory until it is *flushed* to the segments of its replica. A file
+//! is removed once all its batches are flushed.
+
+mod file;
+mod replay;
+mod tails;
+mod writer;
+
+use std::{
+    collections::BTreeMap,
+    io::{self, ErrorKind},
+    sync::{
+        Arc, Mutex, PoisonError, RwLock, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+pub(super) use self::file::Key;
+pub(crate) use self::replay::journaled;
+use self::{replay::Replayed, tails::Tails, writer::Writer};
+use super::{
+    dir::{self, Root},
+    format::Format,
+    log::{Log, end_after, lock},
+    reserve::reserved,
+    state::State,
+};
+use crate::{Batch, StoredLog as _};
+
+/// Size from which a file takes no further commit.
+pub(super) const FILE_BYTES: u64 = 32 << 20;
+
+/// Number of files beyond which the batches of the oldest are flushed.
+const MAX_FILES: usize = 4;
+
+/// Memory of the batches from which appends go straight to their segments.
+const MAX_BYTES: usize = 192 << 20;
+
+/// Segments of an open replica; `None` once it is closed.
+pub(super) type Files = RwLock<Option<Log>>;
+
+/// Locks are taken in the order `flushing`, [`Files`], `writer`, `tails`.
+#[derive(Debug)]
+pub(super) struct Journal {
+    root: Arc<Root>,
+    pub(super) format: Format,
+    flushing: Mutex<Flushing>,
+    /// Held during a commit. Those that wait share the next.
+    writer: Mutex<Writer>,
+    tails: Mutex<Tails>,
+    open: Mutex<BTreeMap<Key, Weak<Files>>>,
+    /// Whether the disk has room for a second copy of all batches, above its reserve.
+    has_room: AtomicBool,
+    pub(super) file_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Flushing {
+    /// Replicas to flush.
+    due: Vec<Key>,
+    /// Number of replicas that are being flushed.
+    running: usize,
+    /// File for whose removal that is done.
+    removes: Option<u64>,
+    /// Files below this number are emptied without delay: they are from an earlier start, or lost.
+    urgent_below: u64,
+}
+
+impl Journal {
+    /// Replays the journal of a store. Marks the replicas that may have lost their end in it.
+    pub(super) fn open(root: Arc<Root>, salt: u64) -> io::Result<Self> {
+        let format = Format::open(root.path())?;
+        let Replayed {
+            names,
+            mut tails,
+            mut lost_batches,
+            has_lost_bytes,
+        } = Replayed::recover(root.path())?;
+        format.upgrade_if(|| !names.is_empty())?;
+        lost_batches
+            .retain(|key, end| State::peek(&root.path_of(*key)).is_none_or(|state| state.end.offset < *end));
+        let mut damaged: Vec<Key> = lost_batches.into_keys().collect();
+        if has_lost_bytes {
+            damaged.extend(root.replicas()?.into_iter().chain(tails.needing(u64::MAX)));
+        }
+        let mut writer = Writer::new(file::dir_in(root.path()), names, salt);
+        if !damaged.is_empty() {
+            tracing::warn!(
+                replicas = damaged.len(),
+                "the journal is damaged; its files are kept as `*.damaged`"
+            );
+            writer.keeps_below = writer.current.number;
+        }
+        damaged
+            .into_iter()
+            .try_for_each(|key| dir::set_incomplete(root.path(), key, true))?;
+        tails.file = writer.current.number;
+        let flushing = Flushing {
+            due: Vec::new(),
+            running: 0,
+            removes: None,
+            urgent_below: tails.file,
+        };
+        let journal = Self {
+            root,
+            format,
+            flushing: Mutex::new(flushing),
+            writer: Mutex::new(writer),
+            tails: Mutex::new(tails),
+            open: Mutex::default(),
+            has_room: AtomicBool::new(false),
+            file_bytes: FILE_BYTES,
+        };
+        journal.check_room();
+        Ok(journal)
+    }
+
+    /// Replicas with batches here.
+    pub(super) fn replicas(&self) -> Vec<Key> {
+        lock(&self.tails).needing(u64::MAX)
+    }
+
+    /// Joins the segments of a replica with its batches here, which are durable then. Returns both.
+    pub(super) fn attach(&self, key: Key, log: Log) -> io::Result<(Arc<Files>, Vec<Batch>)> {
+        let end = log.offsets().end;
+        lock(&self.tails).remove_below(key, end, 0);
+        let mut batches = self.batches(key);
+        if end_after(end, &batches).is_none() {
+            if log.is_stored() || batches.first().is_some_and(|first| first.offset() == end) {
+                let path = self.root.path_of(key);
+                let message = format!(
+                    "{} and the journal lack batches from offset {end} on, or later",
+                    path.display()
+                );
+                return Err(io::Error::new(ErrorKind::InvalidData, message));
+            }
+            // The directory was removed, so the replica begins again.
+            dir::set_incomplete(self.root.path(), key, true)?;
+            let mut writer = lock(&self.writer);
+            writer.keeps_below = writer.current.number + 1;
+            drop(writer);
+            self.reset(key)?;
+            batches.clear();
+        }
+        self.sync(Some(key))?;
+        let files = Arc::new(RwLock::new(Some(log)));
+        lock(&self.open).insert(key, Arc::downgrade(&files));
+        Ok((files, batches))
+    }
+
+    /// Closes the segments of a replica, as soon as no flush uses them.
+    pub(super) fn detach(&self, key: Key, files: &Files) {
+        lock(&self.open).remove(&key);
+        files.write().unwrap_or_else(PoisonError::into_inner).take();
+    }
+
+    /// Whether an open replica has no files yet, or is being flushed.
+    pub(super) fn may_lack_files(&self, key: Key) -> bool {
+        let lacks = |log: &Option<Log>| log.as_ref().is_some_and(|log| !log.is_stored());
+        (self.files(key)).is_some_and(|files| files.try_read().ok().is_none_or(|log| lacks(&log)))
+    }
+
+    /// Adds batches to the next commit. Returns `false`, and adds none, if memory or disk have no room.
+    pub(super) fn append(&self, key: Key, batches: &[Batch]) -> io::Result<bool> {
+        if !self.has_room.load(Relaxed) {
+            return Ok(false);
+        }
+        self.format.upgrade_if(|| true)?;
+        let mut tails = lock(&self.tails);
+        let fits = tails.bytes < MAX_BYTES;
+        if fits {
+            batches
+                .iter()
+                .for_each(|batch| tails.stage((key, Some(batch.clone()))));
+        }
+        Ok(fits)
+    }
+
+    /// Durably makes the entries of a replica void, before its offsets get other batches.
+    pub(super) fn reset(&self, key: Key) -> io::Result<()> {
+        let mut tails = lock(&self.tails);
+        if tails.has_entries(key) {
+            tails.stage((key, None));
+        }
+        drop(tails);
+        self.sync(Some(key))
+    }
+
+    /// Makes the entries of a replica durable, or those of all for `None`.
+    pub(super) fn sync(&self, key: Option<Key>) -> io::Result<()> {
+        if lock(&self.tails).is_durable(key) {
+            return Ok(());
+        }
+        let (mut writer, mut tails) = (lock(&self.writer), lock(&self.tails));
+        if tails.is_durable(key) {
+            return Ok(());
+        }
+        let entries = tails.begin_commit();
+        drop(tails);
+        if writer.position == 0 {
+            self.root.check_place()?;
+        }
+        writer.commit(&entries)?;
+        lock(&self.tails).committed(entries.len());
+        if writer.position >= self.file_bytes {
+            self.roll(&mut writer);
+        }
+        self.check_room();
+        Ok(())
+    }
+
+    pub(super) fn has_batches(&self, key: Key) -> bool {
+        lock(&self.tails).has_batches(key)
+    }
+
+    pub(super) fn batches(&self, key: Key) -> Vec<Batch> {
+        lock(&self.tails).batches(key)
+    }
+
+    /// Reads from `offset` on, unless that is in the segments.
+    pub(super) fn read(&self, key: Key, offset: u64, max_bytes: usize) -> Option<Vec<Batch>> {
+        lock(&self.tails).read(key, offset, max_bytes)
+    }
+
+    /// Durably moves the batches of a replica to its segments.
+    pub(super) fn flush(&self, key: Key, log: &mut Log) -> io::Result<()> {
+        let tails = lock(&self.tails);
+        let (batches, file) = (tails.batches(key), tails.file);
+        drop(tails);
+        // A failed flush has left the log unusable.
+        if let Some(end) = end_after(log.offsets().end, &batches).filter(|_| !batches.is_empty()) {
+            log.add(&batches, true)?;
+            log.sync()?;
+            lock(&self.tails).remove_below(key, end, file);
+        } else if !batches.is_empty() {
+            return Err(io::Error::other(
+                "an earlier write to the replica has failed; open it again",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Flushes one replica, or removes one file. Returns whether there is more to do for this thread.
+    pub(super) fn tidy(&self) -> io::Result<bool> {
+        let mut flushing = lock(&self.flushing);
+        if let Some(key) = flushing.due.pop() {
+            flushing.running += 1;
+            drop(flushing);
+            if let Some(files) = self.files(key)
+                && let Some(log) = &mut *files.write().unwrap_or_else(PoisonError::into_inner)
+                && let Err(error) = self.flush(key, log)
+            {
+                tracing::debug!(topic_id = key.0.0, partition = key.1, %error, "the batches of a replica stay in the journal");
+            }
+            let mut flushing = lock(&self.flushing);
+            flushing.running -= 1;
+            return Ok(!flushing.due.is_empty() || flushing.removes.is_some());
+        }
+        if flushing.running > 0 {
+            return Ok(false);
+        }
+        match flushing.removes.take() {
+            Some(file) => self.remove(file),
+            None => Ok(self.plan(&mut flushing)),
+        }
+    }
+
+    /// Chooses the next replicas to flush. Returns whether there is anything to do.
+    fn plan(&self, flushing: &mut Flushing) -> bool {
+        self.check_room();
+        let mut writer = lock(&self.writer);
+        let Some(oldest) = writer.names.front().map(|name| name.number) else {
+            return false;
+        };
+        if writer.has_lost_files() {
+            flushing.urgent_below = writer.current.number + 1;
+        }
+        let needing = lock(&self.tails).needing(oldest);
+        let is_urgent = oldest < flushing.urgent_below || !self.has_room.load(Relaxed);
+        if !(needing.is_empty() || is_urgent || writer.names.len() > MAX_FILES) {
+            flushing.due = lock(&self.tails).ripe();
+            return !flushing.due.is_empty();
+        }
+        if writer.current.number <= oldest.max(flushing.urgent_below - 1) {
+            self.roll(&mut writer);
+        }
+        (flushing.due, flushing.removes) = (needing, Some(oldest));
+        true
+    }
+
+    /// Removes the oldest file. The batches of replicas that are closed, or cannot be written, move to the newest.
+    fn remove(&self, file: u64) -> io::Result<bool> {
+        self.root.check_place()?;
+        let mut tails = lock(&self.tails);
+        let stuck = tails.needing(file);
+        stuck.iter().for_each(|key| tails.carry_over(*key));
+        drop(tails);
+        // Also covers what an earlier attempt has carried over.
+        self.sync(None)?;
+        // Commits go on meanwhile, because freeing the blocks is slow. Files go in order, so no entry outlives its reset.
+        let oldest = lock(&self.writer).oldest();
+        oldest.map_or(Ok(()), |(path, is_kept)| writer::remove(&path, is_kept))?;
+        lock(&self.writer).names.pop_front();
+        lock(&self.tails).forget(file);
+        Ok(stuck.is_empty())
+    }
+
+    fn roll(&self, writer: &mut Writer) {
+        writer.roll();
+        lock(&self.tails).file = writer.current.number;
+    }
+
+    fn files(&self, key: Key) -> Option<Arc<Files>> {
+        lock(&self.open).get(&key)?.upgrade()
+    }
+
+    fn check_room(&self) {
+        let bytes = lock(&self.tails).bytes as u64;
+        let has_room =
+            (self.root.space()).is_none_or(|space| space.free > 2 * (reserved(space.size) + bytes));
+        self.has_room.store(has_room, Relaxed);
+    }
+}

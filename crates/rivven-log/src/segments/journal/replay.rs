@@ -1,0 +1,81 @@
+//! [`Replayed`]: the tails that the files of a journal add up to.
+
+use std::{collections::BTreeMap, io, path::Path};
+
+use rivven_cluster::disk::File;
+
+use super::{
+    file::{self, Content, Found, Key, Name},
+    tails::Tails,
+};
+use crate::{Batch, segments::dir::renew_names};
+
+#[derive(Default)]
+pub(super) struct Replayed {
+    pub(super) names: Vec<Name>,
+    pub(super) tails: Tails,
+    /// Replicas with damaged batches, and the end of the last.
+    pub(super) lost_batches: BTreeMap<Key, u64>,
+    /// Whether any replica may have lost entries.
+    pub(super) has_lost_bytes: bool,
+}
+
+impl Replayed {
+    /// Reads the journal of a locked store, and makes all that it finds durable.
+    pub(super) fn recover(store: &Path) -> io::Result<Self> {
+        let dir = file::dir_in(store);
+        let mut replayed = Self::default();
+        for name in Name::list(&dir)? {
+            let file = File::change(&name.path(&dir))?;
+            let Content {
+                parts,
+                last_commit: (position, bytes),
+            } = Content::read(&file, name)?;
+            file.write_all_at(&bytes, position)?;
+            file.set_len(position + bytes.len() as u64)?;
+            file.sync_data()?;
+            replayed.add(name, parts);
+        }
+        if rivven_cluster::disk::is_dir(&dir) {
+            renew_names(&dir)?;
+        }
+        Ok(replayed)
+    }
+
+    fn add(&mut self, name: Name, parts: Vec<Found>) {
+        self.names.push(name);
+        self.tails.file = name.number;
+        for part in parts {
+            match part {
+                Found::Entry((key, batch)) => {
+                    if batch.is_none() {
+                        self.lost_batches.remove(&key);
+                    }
+                    self.tails.apply((key, batch));
+                }
+                Found::LostBatch(key, end) => drop(self.lost_batches.insert(key, end)),
+                Found::LostBytes => self.has_lost_bytes = true,
+            }
+        }
+    }
+}
+
+/// Batches of a replica in the journal of `store`, which may be in use. Its segments may have them too.
+pub(crate) fn journaled(store: &Path, replica: Key) -> io::Result<Vec<Batch>> {
+    let dir = file::dir_in(store);
+    'again: loop {
+        let mut replayed = Replayed::default();
+        for name in Name::list(&dir)? {
+            match File::open(&name.path(&dir)) {
+                // Its batches may have moved to a file that is not listed.
+                Err(error)
+                    if error.kind() == io::ErrorKind::NotFound && !Name::list(&dir)?.contains(&name) =>
+                {
+                    continue 'again;
+                }
+                file => replayed.add(name, Content::read(&file?, name)?.parts),
+            }
+        }
+        return Ok(replayed.tails.batches(replica));
+    }
+}

@@ -1,0 +1,180 @@
+//! Replicas that share the journal.
+
+use std::{io::ErrorKind, ops::Range, path::PathBuf};
+
+use rivven_cluster::{
+    TopicId,
+    disk::{self, SimulatedFiles},
+};
+
+use super::{REPLICA, content, fill, sized, with_journal_files};
+use crate::{Batch, LogStore, SegmentStore, StoredLog};
+
+/// Size of an entry with a batch of [`sized`]`(_, 100)`.
+const ENTRY_BYTES: usize = 36 + 76;
+
+fn open_all(store: &SegmentStore, count: u32) -> Vec<Box<dyn StoredLog>> {
+    (0..count)
+        .map(|partition| store.open((TopicId(7), partition)).unwrap())
+        .collect()
+}
+
+/// For each offset, appends a batch to every replica, and then syncs them all.
+fn write_rounds(logs: &mut [Box<dyn StoredLog>], offsets: Range<u64>) {
+    for offset in offsets {
+        logs.iter_mut()
+            .for_each(|log| log.append_shared(&[sized(offset, 100)]).unwrap());
+        logs.iter().for_each(|log| log.sync().unwrap());
+    }
+}
+
+fn batches(offsets: Range<u64>) -> Vec<Batch> {
+    offsets.map(|offset| sized(offset, 100)).collect()
+}
+
+#[track_caller]
+fn assert_all_have(store: &SegmentStore, count: u32, offsets: Range<u64>) {
+    for log in open_all(store, count) {
+        assert_eq!(content(&*log).unwrap().1, batches(offsets.clone()));
+    }
+}
+
+fn flush(store: &SegmentStore) {
+    assert!(
+        (0..1_000).any(|_| !store.flush().unwrap()),
+        "the flush never ends"
+    );
+}
+
+fn journal_files(disk: &SimulatedFiles) -> Vec<PathBuf> {
+    let dir = disk.path().join("journal");
+    let mut names = disk::names(&dir).unwrap_or_default();
+    names.sort();
+    names.iter().map(|name| dir.join(name)).collect()
+}
+
+/// Disk on which two replicas have three batches each, only in the journal, where the byte `at` is wrong.
+fn damaged_at(at: usize) -> SimulatedFiles {
+    let disk = SimulatedFiles::mount(0);
+    write_rounds(&mut open_all(&SegmentStore::open(disk.path()).unwrap(), 2), 0..3);
+    let file = journal_files(&disk).remove(0);
+    let mut bytes = disk::read(&file, u64::MAX).unwrap();
+    bytes[at] ^= 1;
+    disk::replace(&file, &bytes, 0o600).unwrap();
+    disk
+}
+
+fn is_incomplete(disk: &SimulatedFiles, partition: u32) -> bool {
+    disk::exists(&disk.path().join(format!("7-{partition}.incomplete"))).unwrap()
+}
+
+#[test]
+fn sixty_replicas_share_one_sync_that_survives_a_power_cut() {
+    let disk = SimulatedFiles::mount(0);
+    let mut logs = open_all(&SegmentStore::open(disk.path()).unwrap(), 60);
+    write_rounds(&mut logs, 0..1);
+    let before = disk.counts().syncs;
+    write_rounds(&mut logs, 1..11);
+    assert_eq!(disk.counts().syncs - before, 10);
+    disk.cut_power();
+    drop(logs);
+    let store = SegmentStore::open(disk.path()).unwrap();
+    assert_eq!(store.list().unwrap().len(), 60);
+    assert_all_have(&store, 60, 0..11);
+}
+
+#[test]
+fn the_journal_stays_short_also_beside_a_closed_replica_and_is_empty_after_checkpoints() {
+    let disk = SimulatedFiles::mount(0);
+    let store = with_journal_files(SegmentStore::open(disk.path()).unwrap(), 1_000);
+    let mut logs = open_all(&store, 3);
+    write_rounds(&mut logs, 0..2);
+    logs.pop();
+    for offset in 2..100 {
+        write_rounds(&mut logs, offset..offset + 1);
+        flush(&store);
+        assert!(journal_files(&disk).len() <= 5);
+    }
+    disk.cut_power();
+    drop((logs, store));
+
+    let store = SegmentStore::open(disk.path()).unwrap();
+    open_all(&store, 3)
+        .iter_mut()
+        .for_each(|log| log.save_checkpoint(b"").unwrap());
+    flush(&store);
+    assert_eq!(journal_files(&disk), [] as [PathBuf; 0]);
+    assert_all_have(&store, 2, 0..100);
+    assert_eq!(
+        content(&*store.open((TopicId(7), 2)).unwrap()).unwrap().1,
+        batches(0..2)
+    );
+}
+
+#[test]
+fn a_journal_that_is_deleted_under_a_running_store_costs_no_batch() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = SegmentStore::open(dir.path()).unwrap();
+    let mut logs = open_all(&store, 2);
+    write_rounds(&mut logs, 0..3);
+    std::fs::remove_dir_all(dir.path().join("journal")).unwrap();
+    flush(&store);
+    write_rounds(&mut logs, 3..5);
+    drop((logs, store));
+    assert_all_have(&SegmentStore::open(dir.path()).unwrap(), 2, 0..5);
+}
+
+#[test]
+fn a_damaged_batch_fails_only_its_replica_and_a_salvage_keeps_the_others() {
+    let disk = damaged_at(2 * ENTRY_BYTES + 100);
+    let store = SegmentStore::open(disk.path()).unwrap();
+    let error = store.open((TopicId(7), 0)).err().unwrap();
+    assert_eq!(error.kind(), ErrorKind::InvalidData, "{error}");
+    assert_eq!(
+        [0, 1].map(|partition| is_incomplete(&disk, partition)),
+        [true, false]
+    );
+    assert_eq!(
+        content(&*store.open((TopicId(7), 1)).unwrap()).unwrap().1,
+        batches(0..3)
+    );
+    flush(&store);
+    assert!(
+        journal_files(&disk)[0]
+            .extension()
+            .is_some_and(|end| end == "damaged")
+    );
+
+    disk::create_dir(&disk.path().join("7-0")).unwrap();
+    let salvaged = SegmentStore::open(disk.path().join("salvage")).unwrap();
+    salvaged.salvage((TopicId(7), 0), &store).unwrap();
+    let log = salvaged.open((TopicId(7), 0)).unwrap();
+    let read = [0, 1, 2].map(|offset| log.read(offset, 0).ok());
+    assert_eq!(read, [Some(batches(0..1)), None, Some(batches(2..3))]);
+}
+
+#[test]
+fn no_wrong_byte_before_the_last_commit_shortens_a_replica_in_silence() {
+    for at in (0..4 * ENTRY_BYTES).step_by(7) {
+        let disk = damaged_at(at);
+        let store = SegmentStore::open(disk.path()).unwrap();
+        let whole = [0, 1].map(|partition| {
+            let found = store.open((TopicId(7), partition)).and_then(|log| content(&*log));
+            let is_whole = found.is_ok_and(|(_, found, _)| found == batches(0..3));
+            assert!(is_whole || is_incomplete(&disk, partition), "byte {at}");
+            is_whole
+        });
+        assert_eq!(whole.iter().filter(|is_whole| **is_whole).count(), 1, "byte {at}");
+    }
+}
+
+#[test]
+fn a_store_keeps_version_1_until_it_has_a_journal() {
+    let disk = SimulatedFiles::mount(0);
+    let format = || disk::read(&disk.path().join("format"), 100).unwrap();
+    let mut log = SegmentStore::open(disk.path()).unwrap().open(REPLICA).unwrap();
+    fill(&mut *log, 0..3, 100);
+    assert_eq!(format(), b"rivven-log 1\n");
+    log.append_shared(&batches(3..4)).unwrap();
+    assert_eq!(format(), b"rivven-log 2\n");
+}
