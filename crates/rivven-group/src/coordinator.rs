@@ -241,6 +241,13 @@ impl Coordinator {
         self.groups.values().map(Group::members).sum()
     }
 
+    /// Groups with their numbers of members.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.groups
+            .iter()
+            .map(|(name, group)| (name.as_str(), group.members()))
+    }
+
     fn enqueue(&mut self, name: &str) {
         if let Some(group) = self.groups.get_mut(name)
             && group.has_work()

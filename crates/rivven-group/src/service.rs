@@ -1,5 +1,6 @@
 //! [`serve`]: the handler of heartbeats on a node.
 
+mod report;
 pub(crate) mod state;
 mod writer;
 
@@ -48,6 +49,9 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
             Arc::clone(&handler).handle(request, caller.deadline)
         });
     let partitions = cluster.partitions();
+    cluster
+        .tasks()
+        .spawn(report::run(Arc::clone(&service), partitions.clone()));
     cluster.singleton(SINGLETON, move |run| {
         writer::coordinate(Arc::clone(&service), partitions.clone(), run)
     })

@@ -116,6 +116,9 @@ pub struct Subscription {
     pub(crate) sources: Sources,
     pub(crate) session: Option<Duration>,
     pub(crate) revoke_timeout: Duration,
+    /// Known only to the worker.
+    #[serde(skip)]
+    pub(crate) progress_timeout: Option<Duration>,
 }
 
 impl Subscription {
@@ -148,11 +151,24 @@ impl Subscription {
         self
     }
 
+    /// Makes a worker lose all its claims if one of them is not taken, committed or
+    /// [noted](crate::Claim::note_progress) for this time: 0.5 s to one hour. It joins again at its next call of
+    /// [`Worker::next`](crate::Worker::next).
+    ///
+    /// By default a claim may rest for ever. A worker then loses only claims that it leaves untaken for the
+    /// [revoke timeout](Self::revoke_timeout) while it has no other; if it has, `status` names it.
+    #[must_use]
+    pub const fn progress_timeout(mut self, timeout: Duration) -> Self {
+        self.progress_timeout = Some(timeout);
+        self
+    }
+
     const fn of(sources: Sources) -> Self {
         Self {
             sources,
             session: None,
             revoke_timeout: Duration::from_secs(30),
+            progress_timeout: None,
         }
     }
 
@@ -161,6 +177,7 @@ impl Subscription {
             .into_iter()
             .try_for_each(|time| check_timeout("session", time))?;
         check_timeout("revoke timeout", self.revoke_timeout)?;
+        (self.progress_timeout.into_iter()).try_for_each(|time| check_timeout("progress timeout", time))?;
         self.sources.check()
     }
 }

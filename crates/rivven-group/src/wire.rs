@@ -34,8 +34,11 @@ pub(crate) struct Request {
     /// Whether a node has passed the request on. No node does so a second time.
     pub(crate) is_relayed: bool,
     /// Client that has sent the request. The first node sets it from the certificate.
-    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "appended")]
     pub(crate) client: Option<String>,
+    /// Number of claims that the program of the worker has left untaken for too long.
+    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    pub(crate) untaken: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +102,7 @@ impl Request {
             wait: Duration::ZERO,
             is_relayed: false,
             client: None,
+            untaken: None,
         }
     }
 

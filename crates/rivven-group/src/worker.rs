@@ -115,6 +115,9 @@ impl Worker {
                 if let Some(failure) = state.failure() {
                     return Err(failure.clone());
                 }
+                if state.resume() {
+                    self.shared.wake.notify_one();
+                }
                 if let Some((partition, token, topic)) = state.poll_claim(now) {
                     return Ok(Claim {
                         shared: Arc::clone(&self.shared),
@@ -234,19 +237,22 @@ impl Driver {
 
     /// Waits until the program has acted or a time is over.
     async fn tick(&self) {
-        let timeout = lock(&self.0.state).poll_timeout();
+        let (timeout, stalls_at) = {
+            let state = lock(&self.0.state);
+            (state.poll_timeout(), state.stalls_at())
+        };
         tokio::select! {
             biased;
             () = self.0.wake.notified() => {}
-            () = sleep_until_some(timeout) => {}
+            () = sleep_until_some(timeout.into_iter().chain(stalls_at).min()) => {}
         }
+        let group = self.0.group.name();
         self.0.update(|state, now| {
             state.handle_timeout(now);
-            if timeout.is_some() && !state.has_session(now) {
-                tracing::warn!(
-                    group = self.0.group.name(),
-                    "a worker has lost its session, and joins again"
-                );
+            if state.handle_stall(now) {
+                tracing::warn!(group, "a worker has made no progress, and loses its claims");
+            } else if timeout.is_some() && !state.has_session(now) {
+                tracing::warn!(group, "a worker has lost its session, and joins again");
             }
         });
     }

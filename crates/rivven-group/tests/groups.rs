@@ -357,3 +357,63 @@ async fn members_and_expired_sessions_are_in_the_metrics() {
     }
     node.shutdown().await;
 }
+
+fn stalled(node: &Cluster) -> Option<String> {
+    let mut problems = node.status().problems.into_iter();
+    problems.find_map(|problem| (problem.code == "group-stalled").then_some(problem.message))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_without_progress_loses_its_claims_and_returns_when_it_asks() {
+    let (_dir, node) = start().await;
+    let (group, limit) = (
+        Groups::from(&node).group("billing").unwrap(),
+        Duration::from_secs(1),
+    );
+    let shard = || Subscription::shards(1).session(3 * limit);
+    let mut hung = group.join(shard().progress_timeout(limit)).await.unwrap();
+    let claim = next(&mut hung).await;
+    let mut other = group.join(shard()).await.unwrap();
+    let taken = next(&mut other).await;
+    assert!(taken.token() > claim.token());
+    assert_eq!(
+        code(claim.commit(1).await),
+        code(Err::<(), _>(GroupError::Fenced))
+    );
+    drop((claim, taken));
+    other.leave().await.unwrap();
+
+    let claim = next(&mut hung).await;
+    for _ in 0..30 {
+        sleep(limit / 20).await;
+        claim.note_progress();
+    }
+    claim.commit(2).await.unwrap();
+    node.shutdown().await;
+}
+
+/// Provokes and resolves `group-stalled`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_leaves_claims_untaken_is_named() {
+    let (_dir, node) = start().await;
+    let group = Groups::from(&node).group("billing").unwrap();
+    let shards = Subscription::shards(2)
+        .session(Duration::from_secs(6))
+        .revoke_timeout(Duration::from_millis(500));
+    let mut worker = group.join_as("ann", shards).await.unwrap();
+    let _first = next(&mut worker).await;
+    let until = async |is_named: bool| {
+        while stalled(&node).is_some() != is_named {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, until(true)).await.unwrap();
+    assert!(
+        stalled(&node)
+            .unwrap()
+            .starts_with("worker ann of group billing leaves 1 of")
+    );
+    let _second = next(&mut worker).await;
+    timeout(PATIENCE, until(false)).await.unwrap();
+    node.shutdown().await;
+}

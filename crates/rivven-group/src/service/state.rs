@@ -15,11 +15,13 @@ use crate::{
     coordinator::{Coordinator, Room, Timers},
     lock,
     types::TIMEOUTS,
-    wire::{Answer, NO_COORDINATOR, Request},
+    wire::{Answer, NO_COORDINATOR, Request, Step},
 };
 
 rivven_types::define_metrics! {
     MEMBERS = "rivven_group_members", Gauge, &[], "Members of all groups, on the node that coordinates them.";
+    LAG = "rivven_group_lag_records", Gauge, &["group"],
+        "Records after the committed offsets of a group, summed over the partitions that this node leads.";
     EXPIRED = "rivven_group_expired_sessions_total", Counter, &[], "Members of groups that were silent for a session.";
 }
 
@@ -48,6 +50,8 @@ pub(super) struct State {
     /// See [`Reply::nodes`](crate::wire::Reply::nodes).
     pub(super) nodes: Vec<NodeId>,
     pub(super) has_ended: bool,
+    /// Claims that each member leaves untaken, by its last heartbeat. The entry goes when the member is written.
+    pub(super) untaken: BTreeMap<(String, String), u32>,
 }
 
 impl Active {
@@ -55,12 +59,22 @@ impl Active {
     pub(super) async fn answer(&self, request: &Request, room: Option<Room>) -> Result<Answer, Rejection> {
         let now = Instant::now();
         let handled = {
-            let core = &mut lock(&self.state).core;
+            let State { core, untaken, .. } = &mut *lock(&self.state);
             let timeout = core.poll_timeout();
             let fits = room.map_or(Ok(()), |room| core.check_room(request, room));
             let handled = fits.and_then(|()| core.handle_request(now, request));
             if core.has_work() || core.poll_timeout() != timeout {
                 self.work.notify_one();
+            }
+            if handled.is_ok() && (request.untaken.is_some() || !untaken.is_empty()) {
+                let key = (request.group.clone(), request.member.name.clone());
+                match request
+                    .untaken
+                    .filter(|_| matches!(request.step, Step::Renew { .. }))
+                {
+                    Some(count) => untaken.insert(key, count),
+                    None => untaken.remove(&key),
+                };
             }
             handled
         };

@@ -80,7 +80,14 @@ fn keys_and_values_keep_their_bytes() {
 #[test]
 fn messages_keep_their_bytes() {
     let request = Request::new("g", &MemberId::named("n", "p"), Step::Leave { keeps_share: true });
-    check_sent(&request, b"\x01g\x01n\x01p\x02\x01\0\0\0");
+    let released = b"\x01g\x01n\x01p\x02\x01\0\0\0";
+    assert_eq!(postcard::from_bytes::<Request>(released).unwrap(), request);
+    check_sent(&request, &[released, &b"\0"[..]].concat());
+    let untaken = Some(3);
+    check_sent(
+        &Request { untaken, ..request },
+        &[released, &b"\0\x01\x03"[..]].concat(),
+    );
     let join = Step::Join {
         attempt: 1,
         replaces: Some("o".into()),

@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use super::{shared::Shared, state::Standing};
 use crate::{
-    error::GroupError,
+    error::{GroupError, require},
     lock,
-    offsets::puts,
+    offsets::{MAX_TXN_OPS, puts},
     record::Record,
     types::{Offset, PartitionId},
 };
@@ -88,22 +88,52 @@ impl Claim {
     /// # Errors
     /// [`GroupError::Fenced`] if the claim is lost. After other errors the commit can be repeated.
     pub async fn commit(&self, offset: impl Into<Offset>) -> Result<(), GroupError> {
-        self.check()?;
-        let Shared {
-            group, id, committer, ..
-        } = &*self.shared;
-        let puts = puts(group.name(), &[(self.partition, offset.into())])?;
-        let permit = |record: &Record| {
-            let is_owner = record.may_commit(id, self.token, &self.partition);
-            is_owner.then_some(()).ok_or(GroupError::Fenced)
+        Self::commit_all(&[(self, offset.into())]).await
+    }
+
+    /// Stores offsets of many claims of one worker, like [`Self::commit`]. Each 128 are checked and stored atomically.
+    ///
+    /// # Errors
+    /// As [`Self::commit`], if that holds for any of the claims. Earlier ones may be stored.
+    pub async fn commit_all(offsets: &[(&Self, Offset)]) -> Result<(), GroupError> {
+        let Some(shared) = offsets.first().map(|(first, _)| &first.shared) else {
+            return Ok(());
         };
-        committer
-            .commit(&puts, permit)
-            .await
-            .map_err(|error| match error {
-                GroupError::UnknownMember => GroupError::Fenced,
-                error => error,
-            })
+        require(
+            offsets
+                .iter()
+                .all(|(claim, _)| Arc::ptr_eq(&claim.shared, shared)),
+            || "the claims of one commit must be those of one worker".into(),
+        )?;
+        for offsets in offsets.chunks(MAX_TXN_OPS) {
+            offsets.iter().try_for_each(|(claim, _)| claim.check())?;
+            offsets.iter().for_each(|(claim, _)| claim.note_progress());
+            let values = offsets
+                .iter()
+                .map(|(claim, offset)| (claim.partition, offset.clone()));
+            let puts = puts(shared.group.name(), &Vec::from_iter(values))?;
+            let permit = |record: &Record| {
+                let is_owner = |(claim, _): &(&Self, Offset)| {
+                    record.may_commit(&shared.id, claim.token, &claim.partition)
+                };
+                offsets
+                    .iter()
+                    .all(is_owner)
+                    .then_some(())
+                    .ok_or(GroupError::Fenced)
+            };
+            match shared.committer.commit(&puts, permit).await {
+                Err(GroupError::UnknownMember) => return Err(GroupError::Fenced),
+                committed => committed?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells a worker with a [progress timeout](crate::Subscription::progress_timeout) that the work on this claim goes
+    /// on, although there is nothing to commit. Needs no message.
+    pub fn note_progress(&self) {
+        lock(&self.shared.state).handle_progress(Instant::now(), self.partition, self.token);
     }
 
     fn standing(&self) -> Standing {

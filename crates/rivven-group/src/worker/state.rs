@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::{
     error::GroupError,
     planted::is_planted,
-    types::{Assignment, Grants, MemberId, PartitionId, Subscription},
+    types::{Assignment, Grants, MemberId, PartitionId, Subscription, TIMEOUTS},
     wire::{Answer, Request, Step},
 };
 
@@ -52,6 +52,12 @@ pub(crate) struct WorkerState {
     is_stopping: bool,
     /// Reason for stopping, unless the program has asked for it.
     failure: Option<GroupError>,
+    /// Last time at which the program has taken or dropped a claim.
+    acted: Instant,
+    /// Last progress of each claim, if there is a timeout for that.
+    progress: BTreeMap<PartitionId, Instant>,
+    /// Whether the worker lets its session end, until the program asks for a claim.
+    is_paused: bool,
     /// Rises whenever a claim is offered, revoked or lost.
     version: u64,
 }
@@ -95,6 +101,9 @@ impl WorkerState {
             has_news: false,
             is_stopping: false,
             failure: None,
+            acted: now,
+            progress: BTreeMap::new(),
+            is_paused: false,
             version: 0,
         }
     }
@@ -146,7 +155,9 @@ impl WorkerState {
 
     /// Notes that the program has dropped a claim, which confirms its revocation.
     pub(crate) fn handle_drop(&mut self, now: Instant, partition: PartitionId, token: u64) {
+        self.acted = now;
         if self.assigned.get(&partition) == Some(&token) {
+            self.progress.remove(&partition);
             self.offers.insert((now + OFFER_PAUSE, partition));
             self.version += 1;
         } else if self
@@ -157,6 +168,51 @@ impl WorkerState {
             self.revoked.remove(&partition);
             self.has_news = true;
         }
+    }
+
+    pub(crate) fn handle_progress(&mut self, now: Instant, partition: PartitionId, token: u64) {
+        if self.subscription.progress_timeout.is_some() && self.assigned.get(&partition) == Some(&token) {
+            self.progress.insert(partition, now);
+        }
+    }
+
+    /// Time from which the program counts as hung.
+    pub(crate) fn stalls_at(&self) -> Option<Instant> {
+        let timeout = self.subscription.progress_timeout;
+        let has_none = self.offers.len() == self.assigned.len() && self.revoked.is_empty();
+        let untaken = self.untaken_from().filter(|_| has_none || timeout.is_some());
+        let silent = self.progress.values().min().zip(timeout);
+        untaken
+            .into_iter()
+            .chain(silent.map(|(last, timeout)| *last + timeout))
+            .min()
+    }
+
+    /// Loses all claims if the program hangs, and falls silent. Returns whether it does.
+    ///
+    /// It sends no leave, which could arrive after its next join.
+    pub(crate) fn handle_stall(&mut self, now: Instant) -> bool {
+        let is_stalled = self.stalls_at().is_some_and(|at| at <= now);
+        if is_stalled {
+            self.lose_session(now);
+            self.is_paused = true;
+        }
+        is_stalled
+    }
+
+    /// Ends a pause. Returns whether there was one.
+    pub(crate) fn resume(&mut self) -> bool {
+        mem::take(&mut self.is_paused)
+    }
+
+    /// Time from which the offered claims have waited too long.
+    fn untaken_from(&self) -> Option<Instant> {
+        let Subscription {
+            progress_timeout,
+            revoke_timeout,
+            ..
+        } = self.subscription;
+        Some(self.next_offer()?.max(self.acted) + progress_timeout.unwrap_or(revoke_timeout))
     }
 
     /// Revokes all claims, and leaves the group once they are gone.
@@ -175,7 +231,10 @@ impl WorkerState {
         }
         let (_, partition) = self.offers.pop_first()?;
         let topic = partition.topic.and_then(|id| self.topics.get(&id).cloned());
-        Some((partition, *self.assigned.get(&partition)?, topic))
+        let token = *self.assigned.get(&partition)?;
+        self.acted = now;
+        self.handle_progress(now, partition, token);
+        Some((partition, token, topic))
     }
 
     /// Request to send now, in place of any in flight. `None` once the worker has left.
@@ -207,8 +266,10 @@ impl WorkerState {
             }
         };
         self.in_flight = Some((now, wait));
+        let is_untaken = self.untaken_from().is_some_and(|from| from <= now);
         Some(Request {
             wait,
+            untaken: is_untaken.then(|| u32::try_from(self.offers.len()).unwrap_or(u32::MAX)),
             ..Request::new(&self.group, &self.member, step)
         })
     }
@@ -217,6 +278,7 @@ impl WorkerState {
     /// awaited, because a leave that overtook it would have no effect.
     pub(crate) fn due(&self, now: Instant) -> Option<Instant> {
         match self.in_flight {
+            None if self.is_paused && !self.is_stopping => Some(now + *TIMEOUTS.end()),
             Some((_, wait)) => (self.has_news && wait > SHORT_WAIT).then_some(now),
             None => Some(if self.has_news { now } else { self.due }),
         }
@@ -301,6 +363,7 @@ impl WorkerState {
                 (true, None) | (false, Some(_)) => {}
             }
         }
+        (self.progress).retain(|partition, _| self.assigned.get(partition) == old.get(partition));
         let granted = self
             .assigned
             .iter()
@@ -321,6 +384,7 @@ impl WorkerState {
         self.assigned.clear();
         self.offers.clear();
         self.revoked.clear();
+        self.progress.clear();
         self.version += 1;
     }
 }

@@ -1,0 +1,95 @@
+//! Task that stores the offsets of a consumer, one commit after the other, and repeats those that fail.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use rivven_cluster::Position;
+use rivven_group::{Claim, GroupError, PartitionId};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep},
+};
+
+/// Pause before a commit is repeated.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Time of failures after which the consumer is told. The commit is still repeated.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Offsets to store. A claim is dropped, which lets the next owner begin, only when its last offset is stored.
+#[derive(Debug)]
+pub(crate) struct Commit {
+    pub(crate) offsets: Vec<(Arc<Claim>, Position)>,
+    /// Gets the result of these and all earlier offsets.
+    pub(crate) done: Option<oneshot::Sender<Result<(), GroupError>>>,
+}
+
+type Offsets = BTreeMap<PartitionId, (Arc<Claim>, Position)>;
+
+/// Runs until the consumer is dropped. Each attempt takes all of `commits`, which bounds that queue.
+pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: mpsc::Sender<GroupError>) {
+    let (mut offsets, mut waiting, mut failing_since) = (Offsets::new(), Vec::new(), None);
+    loop {
+        let first = match offsets.is_empty() {
+            true => commits.recv().await,
+            false => commits.try_recv().ok(),
+        };
+        if first.is_none() && offsets.is_empty() {
+            return;
+        }
+        for commit in first
+            .into_iter()
+            .chain(std::iter::from_fn(|| commits.try_recv().ok()))
+        {
+            offsets.extend(
+                commit
+                    .offsets
+                    .into_iter()
+                    .map(|offset| (offset.0.partition(), offset)),
+            );
+            waiting.extend(commit.done);
+        }
+        let result = store(&mut offsets).await;
+        match &result {
+            Ok(()) | Err(GroupError::Fenced) => failing_since = None,
+            Err(error) => {
+                let since = *failing_since.get_or_insert_with(|| {
+                    tracing::warn!(%error, "a commit has failed, and is repeated");
+                    Instant::now()
+                });
+                sleep(PAUSE).await;
+                if since.elapsed() < PATIENCE {
+                    continue;
+                }
+                failing_since = None;
+                // One waiting failure suffices.
+                let _ = failures.try_send(error.clone());
+            }
+        }
+        waiting.drain(..).for_each(|done| drop(done.send(result.clone())));
+    }
+}
+
+/// Stores the offsets, and removes those that need no further attempt. [`GroupError::Fenced`] leaves none.
+async fn store(offsets: &mut Offsets) -> Result<(), GroupError> {
+    let all: Vec<_> = offsets
+        .values()
+        .map(|(claim, position)| (&**claim, (*position).into()))
+        .collect();
+    match Claim::commit_all(&all).await {
+        Ok(()) => {
+            offsets.clear();
+            return Ok(());
+        }
+        Err(GroupError::Fenced) => {}
+        Err(error) => return Err(error),
+    }
+    // One lost claim refuses the whole commit.
+    while let Some(first) = offsets.first_entry() {
+        let (claim, position) = first.get();
+        match claim.commit(*position).await {
+            Ok(()) | Err(GroupError::Fenced) => drop(first.remove()),
+            Err(error) => return Err(error),
+        }
+    }
+    Err(GroupError::Fenced)
+}

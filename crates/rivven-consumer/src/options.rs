@@ -1,0 +1,87 @@
+//! [`ConsumerOptions`].
+
+use std::time::Duration;
+
+use rivven_cluster::Position;
+use rivven_log::{LogError, PartitionLog};
+
+/// Settings of a [`Consumer`](crate::Consumer). The members of a group may differ in them.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConsumerOptions {
+    /// Start in a partition for which the group has no offset. Default: [`StartAt::Earliest`].
+    pub start: StartAt,
+    /// Reaction to an offset that the log no longer has. Default: [`OutOfRange::Fail`].
+    pub out_of_range: OutOfRange,
+    /// Interval of the commits, which bounds the work that is repeated after a crash. Default: 1 s; at least 10 ms.
+    pub commit_interval: Duration,
+    /// Time without a call of [`Consumer::next`](crate::Consumer::next) after which the partitions move to other
+    /// members. Default: five minutes; 0.5 s to one hour.
+    pub progress_timeout: Duration,
+    /// Stable name, with which a restart within a session moves no partition. Default: none.
+    pub name: Option<String>,
+}
+
+impl Default for ConsumerOptions {
+    fn default() -> Self {
+        Self {
+            start: StartAt::Earliest,
+            out_of_range: OutOfRange::Fail,
+            commit_interval: Duration::from_secs(1),
+            progress_timeout: Duration::from_secs(300),
+            name: None,
+        }
+    }
+}
+
+/// First record to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StartAt {
+    /// The oldest that retention has kept.
+    Earliest,
+    /// The next that is appended.
+    Latest,
+    /// The first that was appended at this time or later, in milliseconds since 1970.
+    TimeMs(u64),
+}
+
+impl StartAt {
+    /// Offset of that record in `log`.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub async fn offset_in(self, log: &PartitionLog) -> Result<u64, LogError> {
+        match self {
+            Self::Earliest => Ok(log.offsets().await?.start),
+            Self::Latest => Ok(log.offsets().await?.end),
+            Self::TimeMs(time_ms) => log.offset_at_time(time_ms).await,
+        }
+    }
+}
+
+/// Reaction to records that were deleted before they were read, and to a log that has lost its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OutOfRange {
+    /// Returns the error, and reads no further in that partition until its offset is reset.
+    Fail,
+    /// Logs a warning, and continues with the oldest record that may not have been read.
+    Earliest,
+    /// Logs a warning, and continues at the end; after a truncation, with the first record of a later leader.
+    Latest,
+}
+
+impl OutOfRange {
+    /// Position at which to continue after `error`, if this policy has one.
+    pub(crate) const fn position_after(self, error: &LogError) -> Option<Position> {
+        let offset = match (self, error) {
+            (Self::Fail, _) => return None,
+            (_, LogError::Truncated { resume_at, .. }) => return Some(*resume_at),
+            (Self::Earliest, LogError::OffsetOutOfRange { available, .. }) => available.start,
+            (Self::Latest, LogError::OffsetOutOfRange { available, .. }) => available.end,
+            _ => return None,
+        };
+        Some(Position::new(Position::EMPTY.epoch, offset))
+    }
+}

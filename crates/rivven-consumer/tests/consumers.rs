@@ -1,0 +1,211 @@
+//! Consumers on real nodes, with sockets, certificates and files.
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "helpers of tests fail by panicking"
+)]
+
+use std::{collections::BTreeSet, ops::Range, time::Duration};
+
+use futures_util::future::join_all;
+use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, Profile, TopicSpec};
+use rivven_consumer::{Consumer, ConsumerOptions, Message, OutOfRange, StartAt};
+use rivven_log::{Log, LogClient, LogOptions, NewRecord, SegmentStore};
+use tempfile::TempDir;
+use tokio::time::{sleep, timeout};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+struct Rig {
+    _dir: TempDir,
+    nodes: Vec<Cluster>,
+    client: Client,
+}
+
+impl Rig {
+    /// Starts nodes with the topic `orders`.
+    async fn start(count: u16, partitions: u32) -> Self {
+        let (dir, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
+        for mut config in ClusterConfig::dev_cluster(dir.path(), count.into()).unwrap() {
+            // A busy machine would not renew the short leases of the local profile in time.
+            config.profile = Profile::Lan;
+            let store = SegmentStore::open(dir.path().join(format!("records-{}", config.node_id))).unwrap();
+            let node = Cluster::start_with(config, Log::open(store, LogOptions::default()).unwrap())
+                .await
+                .unwrap();
+            rivven_group::serve(&node).unwrap();
+            nodes.push(node);
+        }
+        for node in &nodes {
+            node.wait_ready(PATIENCE).await.unwrap();
+            let finalised = async {
+                while !node.has_feature_level(7).await {
+                    sleep(Duration::from_millis(20)).await;
+                }
+            };
+            timeout(PATIENCE, finalised).await.unwrap();
+        }
+        let spec = TopicSpec::new(partitions).replication_factor(count);
+        nodes[0].partitions().create_topic("orders", spec).await.unwrap();
+        let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
+            .await
+            .unwrap();
+        Self {
+            _dir: dir,
+            nodes,
+            client,
+        }
+    }
+
+    /// Appends each number as the key and the value of a record.
+    async fn produce(&self, numbers: Range<u64>) {
+        let producer = LogClient::from(&self.client)
+            .with_timeout(PATIENCE)
+            .producer("orders")
+            .await
+            .unwrap();
+        let mut receipts = Vec::new();
+        for text in numbers.map(|number| number.to_string()) {
+            receipts.push(
+                producer
+                    .submit(NewRecord::new(text.clone()).key(text))
+                    .await
+                    .unwrap(),
+            );
+        }
+        join_all(receipts)
+            .await
+            .into_iter()
+            .for_each(|stored| _ = stored.unwrap());
+    }
+
+    async fn join(&self, group: &str, change: impl FnOnce(&mut ConsumerOptions)) -> Consumer {
+        let mut options = ConsumerOptions::default();
+        change(&mut options);
+        Consumer::join(&self.client, group, ["orders"], options)
+            .await
+            .unwrap()
+    }
+}
+
+fn number(message: &Message) -> u64 {
+    String::from_utf8_lossy(&message.record.value).parse().unwrap()
+}
+
+async fn next(consumer: &mut Consumer) -> u64 {
+    number(&timeout(PATIENCE, consumer.next()).await.unwrap().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_consumer_continues_after_a_close_and_repeats_after_a_drop() {
+    let rig = Rig::start(1, 1).await;
+    rig.produce(0..10).await;
+    let mut first = rig.join("billing", |_| {}).await;
+    assert_eq!([next(&mut first).await, next(&mut first).await], [0, 1]);
+    first.close().await.unwrap();
+
+    let mut second = rig
+        .join("billing", |options| options.commit_interval = PATIENCE)
+        .await;
+    assert_eq!(next(&mut second).await, 2);
+    second.commit().await.unwrap();
+    assert_eq!(next(&mut second).await, 3);
+    drop(second);
+    assert_eq!(next(&mut rig.join("billing", |_| {}).await).await, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_were_deleted_unread_are_reported_or_skipped_as_the_policy_says() {
+    let rig = Rig::start(1, 1).await;
+    rig.produce(0..10).await;
+    for group in ["earliest", "latest"] {
+        let mut consumer = rig.join(group, |_| {}).await;
+        assert_eq!(next(&mut consumer).await, 0);
+        consumer.close().await.unwrap();
+    }
+    let log = LogClient::from(&rig.client).partition("orders", 0).await.unwrap();
+    log.delete_before(5).await.unwrap();
+
+    let mut failing = rig.join("earliest", |_| {}).await;
+    for _ in 0..2 {
+        assert_eq!(
+            timeout(PATIENCE, failing.next())
+                .await
+                .unwrap()
+                .unwrap_err()
+                .code(),
+            "offset-out-of-range"
+        );
+    }
+    failing.close().await.unwrap();
+    assert_eq!(
+        next(
+            &mut rig
+                .join("earliest", |options| options.out_of_range = OutOfRange::Earliest)
+                .await
+        )
+        .await,
+        5
+    );
+
+    let skipping = rig
+        .join("latest", |options| options.out_of_range = OutOfRange::Latest)
+        .await;
+    for mut consumer in [
+        skipping,
+        rig.join("new", |options| options.start = StartAt::Latest).await,
+    ] {
+        let end = log.offsets().await.unwrap().end;
+        let produce = async {
+            for number in end.. {
+                rig.produce(number..number + 1).await;
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            first = next(&mut consumer) => assert!(first >= end, "{first} is below {end}"),
+            () = produce => {}
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_partitions_of_a_consumer_that_hangs_move_to_another() {
+    let rig = Rig::start(1, 1).await;
+    rig.produce(0..10).await;
+    let mut hung = rig
+        .join("billing", |options| {
+            options.progress_timeout = Duration::from_secs(2)
+        })
+        .await;
+    assert_eq!(next(&mut hung).await, 0);
+    assert_eq!(next(&mut rig.join("billing", |_| {}).await).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_consumers_share_all_records_through_the_death_of_a_node() {
+    let rig = Rig::start(3, 8).await;
+    let (mut ann, mut bob) = (
+        rig.join("billing", |_| {}).await,
+        rig.join("billing", |_| {}).await,
+    );
+    let produce = async {
+        rig.produce(0..500).await;
+        rig.nodes[0].kill().await;
+        rig.produce(500..1_000).await;
+    };
+    let consume = async {
+        let (mut seen, mut readers) = (BTreeSet::new(), BTreeSet::new());
+        while seen.len() < 1_000 {
+            let (reader, message) = tokio::select! {
+                message = ann.next() => ("ann", message),
+                message = bob.next() => ("bob", message),
+            };
+            seen.insert(number(&message.unwrap()));
+            readers.insert(reader);
+        }
+        readers.len()
+    };
+    let ((), readers) = tokio::join!(produce, timeout(PATIENCE, consume));
+    assert_eq!(readers.unwrap(), 2);
+}
