@@ -14,6 +14,8 @@ mod membership;
 mod quotas;
 mod snapshot;
 mod states;
+#[cfg(feature = "streams")]
+mod streams;
 mod tokens;
 mod transactions;
 
@@ -22,6 +24,8 @@ use std::{collections::BTreeMap, fmt};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "streams")]
+pub use self::streams::*;
 pub use self::{
     authorities::*, backup::*, certificates::*, drain::*, features::*, health::*, keys::*, membership::*,
     quotas::*, snapshot::*, tokens::*,
@@ -108,7 +112,7 @@ pub struct MemberBody {
     pub incarnation: u64,
 }
 
-/// Body of `POST /v1/topics`.
+/// Body of `POST /v1/topics`, without the settings of a [`NewTopicBody`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreateTopicBody {
@@ -119,6 +123,40 @@ pub struct CreateTopicBody {
     /// Replicas of each partition. Default: `partitioning.replication_factor` of the asked node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<u16>,
+}
+
+/// Body of `POST /v1/topics`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename = "CreateTopicBody")]
+#[non_exhaustive]
+pub struct NewTopicBody {
+    /// Name of the topic.
+    pub name: String,
+    /// Number of partitions.
+    pub partitions: u32,
+    /// Replicas of each partition. Default: `partitioning.replication_factor` of the asked node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_factor: Option<u16>,
+    /// Settings by key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
+}
+
+impl From<CreateTopicBody> for NewTopicBody {
+    fn from(
+        CreateTopicBody {
+            name,
+            partitions,
+            replication_factor,
+        }: CreateTopicBody,
+    ) -> Self {
+        Self {
+            name,
+            partitions,
+            replication_factor,
+            settings: BTreeMap::new(),
+        }
+    }
 }
 
 /// Body of `PATCH /v1/topics/{name}`. Fields that are left out do not change.

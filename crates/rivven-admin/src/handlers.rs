@@ -6,6 +6,8 @@ pub(crate) mod certificates;
 pub(crate) mod cluster;
 pub(crate) mod drain;
 mod errors;
+#[cfg(feature = "streams")]
+pub(crate) mod groups;
 mod key_json;
 pub(crate) mod keys;
 pub(crate) mod leases;
@@ -18,6 +20,8 @@ pub(crate) mod page;
 mod paging;
 pub(crate) mod partitions;
 pub(crate) mod quotas;
+#[cfg(feature = "streams")]
+pub(crate) mod records;
 pub(crate) mod snapshot;
 pub(crate) mod states;
 pub(crate) mod tokens;
@@ -65,6 +69,9 @@ pub(crate) struct Api {
     pub(crate) backups: Arc<Semaphore>,
     /// True once the feature level is known to keep clients with few keys to their own leases.
     pub(crate) checks_lease_owners: AtomicBool,
+    /// Producers by topic. Requests share them, because a partition remembers only so many.
+    #[cfg(feature = "streams")]
+    pub(crate) producers: Mutex<std::collections::BTreeMap<rivven_cluster::TopicId, rivven_log::Producer>>,
     /// Returns the OpenAPI document.
     pub(crate) openapi: fn() -> Result<Bytes, String>,
 }

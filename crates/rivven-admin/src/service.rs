@@ -94,6 +94,8 @@ impl AdminService {
             listings: listing::limit(),
             backups: Arc::new(Semaphore::new(MAX_BACKUPS)),
             checks_lease_owners: AtomicBool::new(false),
+            #[cfg(feature = "streams")]
+            producers: Default::default(),
             openapi: openapi::document,
         }))
     }

@@ -10,7 +10,7 @@ use rivven_cluster::{
 };
 
 use crate::{
-    api::{ChangeTopicBody, ConfigureBody, CreateTokenBody, CreateTopicBody, MakeJoinTokenBody, RevokeBody},
+    api::{ChangeTopicBody, ConfigureBody, CreateTokenBody, MakeJoinTokenBody, NewTopicBody, RevokeBody},
     error::ApiError,
 };
 
@@ -57,7 +57,7 @@ fn explained(status: StatusCode, code: &str, message: &str, transient: &str) -> 
 pub(super) fn bad_json<T: 'static>(error: &serde_json::Error) -> ApiError {
     let examples = [
         (
-            TypeId::of::<CreateTopicBody>(),
+            TypeId::of::<NewTopicBody>(),
             r#"{"name":"orders","partitions":12,"replication_factor":3}"#,
         ),
         (

@@ -17,7 +17,7 @@ use tokio::task::yield_now;
 use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
 use crate::{
     api::{
-        AssignmentsBody, ChangeTopicBody, ChangedBody, CreateTopicBody, CreatedTopicBody, PartitionBody,
+        AssignmentsBody, ChangeTopicBody, ChangedBody, CreatedTopicBody, NewTopicBody, PartitionBody,
         PlanBody, PositionBody, PositionsBody, RebalanceBody, RebalanceStateBody, TopicBody, TopicsBody,
         UncleanElectionBody, UncleanElectionsBody,
     },
@@ -105,9 +105,12 @@ pub(crate) fn topic(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
     })
 }
 
-pub(crate) fn create_topic(_: &mut Params<'_>) -> Prepared<CreatedTopicBody, CreateTopicBody> {
-    answer_to(async |api, topic: CreateTopicBody| {
-        let mut spec = TopicSpec::new(topic.partitions);
+pub(crate) fn create_topic(_: &mut Params<'_>) -> Prepared<CreatedTopicBody, NewTopicBody> {
+    answer_to(async |api, topic: NewTopicBody| {
+        let settings = topic.settings.into_iter();
+        let mut spec = settings.fold(TopicSpec::new(topic.partitions), |spec, (key, value)| {
+            spec.setting(key, value)
+        });
         if let Some(factor) = topic.replication_factor {
             spec = spec.replication_factor(factor);
         }

@@ -6,6 +6,8 @@ use rivven_cluster::{RebalanceAction, TrustChange, monitoring::DebugInfo};
 use serde_json::Value;
 
 use super::{endpoint::Endpoint, route::Route, schema::Described as _};
+#[cfg(feature = "streams")]
+use crate::handlers::{groups, records};
 use crate::{
     access::permission::Permission,
     api::*,
@@ -36,15 +38,17 @@ macro_rules! endpoints {
     (@option $value:expr) => { Some($value) };
     ($(
         #[doc = $summary:literal]
+        $(#[cfg($condition:meta)])?
         $name:ident: $method:ident $path:literal, $permission:ident, $request:ty => $answer:ty $(| $other:ty)*
         $(as $media:ident $([$($event:ty),*])?)?, $handler:expr $(, $action:literal)?;
     )*) => {
         $(
             #[doc = concat!("`", stringify!($method), " ", $path, "`:", $summary)]
+            $(#[cfg($condition)])?
             pub const $name: Endpoint<$answer, $request> = Endpoint::new(Method::$method, $path);
         )*
 
-        pub(crate) static ROUTES: &[Route] = &[$(Route {
+        pub(crate) static ROUTES: &[Route] = &[$($(#[cfg($condition)])? Route {
             name: stringify!($name),
             summary: $summary.trim_ascii(),
             method: stringify!($method),
@@ -168,7 +172,7 @@ endpoints! {
     TOPIC: GET "/v1/topics/{*name}", View, () => AssignmentsBody as EVENT_STREAM[AssignmentEventBody, ErrorBody],
         assignment_watch::of_topic;
     /// Create a topic and place its partitions.
-    CREATE_TOPIC: POST "/v1/topics", Manage, CreateTopicBody => CreatedTopicBody,
+    CREATE_TOPIC: POST "/v1/topics", Manage, NewTopicBody => CreatedTopicBody,
         partitions::create_topic, "topic.create";
     /// Change the partition count, replication factor or settings of a topic.
     CHANGE_TOPIC: PATCH "/v1/topics/{*name}", Manage, ChangeTopicBody => ChangedBody,
@@ -226,6 +230,31 @@ endpoints! {
     SKIP_COMMAND: POST "/v1/states/{*name}", Administer, () => ChangedStateBody, states::skip, "state.skip";
     /// Forget a state that no node runs any more.
     DELETE_STATE: DELETE "/v1/states/{*name}", Administer, () => ChangedStateBody, states::delete, "state.delete";
+
+    // Records and consumer groups.
+    /// Append records to a topic, each to the partition of its key.
+    #[cfg(feature = "streams")]
+    APPEND_RECORDS: POST "/v1/records/{*topic}", ChangeKeys, AppendBody => AppendedBody,
+        records::append, "key.append-records";
+    /// Read records of a partition from an offset or a time on, or wait for some (long poll).
+    #[cfg(feature = "streams")]
+    READ_RECORDS: GET "/v1/records/{*topic}", ReadKeys, () => RecordsBody, records::read, "key.read";
+    /// Delete the records of a partition below an offset.
+    #[cfg(feature = "streams")]
+    DELETE_RECORDS: DELETE "/v1/records/{*topic}", ChangeKeys, () => DeletedRecordsBody,
+        records::delete, "records.delete";
+    /// List the consumer groups, with their members and lag.
+    #[cfg(feature = "streams")]
+    GROUPS: GET "/v1/groups", View, () => GroupsBody, groups::list;
+    /// Read the members of a consumer group, and its offset and lag in each partition.
+    #[cfg(feature = "streams")]
+    GROUP: GET "/v1/groups/{*name}", View, () => GroupBody, groups::describe;
+    /// Set the offsets of a consumer group without members.
+    #[cfg(feature = "streams")]
+    RESET_GROUP: POST "/v1/groups/{*name}", ChangeKeys, () => ResetBody, groups::reset, "group.reset";
+    /// Delete a consumer group without members, and its offsets.
+    #[cfg(feature = "streams")]
+    DELETE_GROUP: DELETE "/v1/groups/{*name}", ChangeKeys, () => DeletedGroupBody, groups::delete, "group.delete";
 
     // Keys.
     /// List a page of the keys with a prefix, and their values.

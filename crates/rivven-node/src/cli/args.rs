@@ -24,7 +24,7 @@ use super::{
 use crate::client::{AdminClient, ClientError, Mount, may_name_token};
 
 /// Admin address of a node on this machine, with the default port.
-const LOCAL_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9640);
+pub(crate) const LOCAL_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9640);
 
 /// Cluster to ask.
 #[derive(Clone, Debug, Args)]
@@ -224,6 +224,9 @@ pub(crate) struct RunArgs {
     /// is deleted when the process ends.
     #[arg(long)]
     pub(crate) dev: bool,
+    /// Store the records of all topics, and serve consumer groups: the setting `records.enabled`.
+    #[arg(long)]
+    pub(crate) records: bool,
     /// Print the effective configuration, and exit.
     #[arg(long)]
     pub(crate) print_config: bool,

@@ -81,6 +81,12 @@ impl Failure {
         }
     }
 
+    /// Puts `context` in front of the cause.
+    pub(crate) fn after(mut self, context: &str) -> Self {
+        self.cause.insert_str(0, context);
+        self
+    }
+
     /// Replaces a name in the cause.
     pub(crate) fn renaming(mut self, name: &str, by: &str) -> Self {
         self.cause = self.cause.replace(name, by);

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use clap::Command;
 
 /// Commands by task, in the order of the help. A command that is not listed appears under "More".
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Run nodes", &["run", "config", "cert", "demo"]),
     ("See how the cluster is", &["status", "doctor", "debug"]),
     (
@@ -21,6 +21,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Data", &["topic", "rebalance", "ring", "kv", "lock", "election"]),
+    ("Records", &["produce", "consume", "group"]),
     (
         "Back up and repair",
         &["snapshot", "recover", "check", "store", "state", "idle"],
@@ -33,7 +34,39 @@ const MORE: &str = "More";
 
 /// Examples by command.
 pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
-    ("run", &["run --config node1.yaml", "run --dev"]),
+    ("run", &["run --config node1.yaml", "run --dev --records"]),
+    (
+        "produce",
+        &[
+            "produce orders --key-separator : --header source=shop",
+            "produce orders --json",
+        ],
+    ),
+    (
+        "consume",
+        &[
+            "consume orders --exit",
+            "consume orders --from 15m -o json",
+            "consume orders --group billing",
+        ],
+    ),
+    ("group list", &["group list"]),
+    ("group describe", &["group describe billing"]),
+    (
+        "group reset",
+        &[
+            "group reset billing --to earliest --plan",
+            "group reset billing --topic orders --to 2h",
+        ],
+    ),
+    ("group delete", &["group delete billing"]),
+    (
+        "topic trim",
+        &[
+            "topic trim orders --before 7d",
+            "topic trim orders --partition 2 --before 1500",
+        ],
+    ),
     ("config check", &["config check node1.yaml"]),
     ("cert init", &["cert init --nodes 1,2,3 --out certs"]),
     (

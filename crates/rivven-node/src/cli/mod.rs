@@ -15,6 +15,7 @@ mod runtime;
 mod snapshot;
 mod status;
 mod store;
+mod streams;
 mod token;
 mod typed;
 
@@ -61,6 +62,11 @@ use self::{
         doctor::{self, DoctorArgs},
     },
     store::StoreCommand,
+    streams::{
+        consume::{self, ConsumeArgs},
+        group::{self, GroupCommand},
+        produce::{self, ProduceArgs},
+    },
     token::TokenCommand,
 };
 
@@ -118,6 +124,13 @@ enum Command {
     /// Read, write and watch keys as a client of the cluster.
     #[command(subcommand)]
     Kv(KvCommand),
+    /// Append the lines of standard input to a topic, one record for each.
+    Produce(ProduceArgs),
+    /// Print the records of topics, one line for each, alone or as a member of a group.
+    Consume(ConsumeArgs),
+    /// List consumer groups with their lag, and reset or delete their offsets.
+    #[command(subcommand)]
+    Group(GroupCommand),
     /// Hold a lock while a command runs, so that it runs once at a time in the cluster.
     Lock(LockArgs),
     /// Run a command while this candidate leads an election, or show the leader.
@@ -233,6 +246,9 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Doctor(args) => doctor::run(&args, out),
         Command::Debug(args) => debug::run(&args, out),
         Command::Kv(command) => kv::run(command, out),
+        Command::Produce(args) => produce::run(&args, out),
+        Command::Consume(args) => consume::run(&args, out),
+        Command::Group(command) => group::run(command, out),
         Command::Lock(args) => lock::lock(&args, out),
         Command::Election(args) => lock::election(&args, out),
         Command::Completions { shell } => {

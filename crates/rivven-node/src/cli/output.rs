@@ -138,6 +138,11 @@ impl Output {
         self.write(|stdout| stdout.write_all(value).and_then(|()| stdout.write_all(end)));
     }
 
+    /// Writes `parts` unchanged, and flushes them.
+    pub(crate) fn raw(&mut self, parts: &[&[u8]]) {
+        self.write(|stdout| stdout.write_all(&parts.concat()));
+    }
+
     /// Writes a line and flushes it. With `-o json`, keeps it for the end.
     pub(crate) fn line(&mut self, text: impl fmt::Display) {
         if self.is_json() {

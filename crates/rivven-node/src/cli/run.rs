@@ -1,7 +1,7 @@
 //! `rivven-node run`: runs one node from its configuration to a clean shutdown.
 
 pub(crate) mod config;
-mod dev;
+pub(crate) mod dev;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod glibc;
 pub(crate) mod log;
@@ -13,6 +13,7 @@ use rivven_admin::{
     AdminOptions, AdminService, AdminToken, BindError, HealthService, MetricsRecorder, Startup, bind_health,
 };
 use rivven_cluster::{AnonymousAccess, Cluster, ClusterConfig, StartError};
+use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_transport::identity::dns_name;
 use tokio::{
     net::TcpListener,
@@ -167,7 +168,7 @@ async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>
             tokio::select! {
                 biased;
                 _ = &mut stopped => None,
-                started = Cluster::start(config) => Some(started),
+                started = start_node(config) => Some(started),
             }
         })
     });
@@ -184,6 +185,23 @@ async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>
             Some(Ok(None)) | None => Ok(None),
         },
     }
+}
+
+/// Starts the node, with a store of records if the configuration asks for one. Blocks.
+async fn start_node(config: ClusterConfig) -> Result<Cluster, Failure> {
+    let Some(dir) = config
+        .records
+        .dir
+        .clone()
+        .filter(|_| config.records.enabled == Some(true))
+    else {
+        return Ok(Box::pin(Cluster::start(config)).await?);
+    };
+    let log = SegmentStore::open(dir).and_then(|store| Log::open(store, LogOptions::default()));
+    let log = log.map_err(|error| Failure::runtime("store-unusable", error))?;
+    let cluster = Box::pin(Cluster::start_with(config, log)).await?;
+    rivven_group::serve(&cluster).map_err(|error| Failure::runtime(error.code(), &error))?;
+    Ok(cluster)
 }
 
 /// Makes the allocator of glibc release its free pages. That of musl does so by itself.

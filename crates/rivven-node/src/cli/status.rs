@@ -4,9 +4,10 @@ pub(crate) mod debug;
 pub(crate) mod doctor;
 mod health;
 mod node;
+pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
-pub(crate) mod text;
+mod text;
 
 use std::{collections::BTreeMap, time::Duration};
 

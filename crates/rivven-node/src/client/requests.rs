@@ -213,7 +213,8 @@ impl AdminClient {
 
     /// Creates a topic.
     pub async fn create_topic(&mut self, topic: &CreateTopicBody) -> Result<CreatedTopicBody, ClientError> {
-        self.call_with(endpoints::CREATE_TOPIC, topic).await
+        self.call_with(endpoints::CREATE_TOPIC, &topic.clone().into())
+            .await
     }
 
     /// Changes a topic.

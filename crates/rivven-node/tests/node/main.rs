@@ -34,6 +34,7 @@ mod rotation;
 mod security;
 mod sick_servers;
 mod signals;
+mod streams;
 mod support;
 mod systemd;
 mod tokens;

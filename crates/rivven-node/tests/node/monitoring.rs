@@ -17,7 +17,7 @@ const ADDED: [&str; 2] = ["job", "instance"];
 /// Compares the files with the metrics of a cluster of three nodes, and leaves it without a quorum.
 pub(crate) async fn check(harness: &mut Harness) {
     harness.client(2).unwrap().put("k", "v".into()).await.unwrap();
-    let mut reported = BTreeMap::new();
+    let mut reported = of_streams();
     // The lag of followers is reported after a second, free disk space once it is measured.
     until("all metrics of a healthy cluster", async || {
         for id in harness.ids() {
@@ -81,6 +81,15 @@ pub(crate) async fn check(harness: &mut Harness) {
             assert!(result.contains(label), "{expression} has no label {label}");
         }
     }
+}
+
+/// Names and labels of the metrics that only nodes with records report.
+fn of_streams() -> BTreeMap<String, BTreeSet<String>> {
+    let labels = |labels: &[&str]| labels.iter().map(|label| (*label).to_owned()).collect();
+    let metrics = rivven_log::METRICS.iter().chain(rivven_group::METRICS);
+    metrics
+        .map(|metric| (metric.name.to_owned(), labels(metric.labels)))
+        .collect()
 }
 
 async fn scrape(harness: &Harness, id: u64) -> anyhow::Result<String> {

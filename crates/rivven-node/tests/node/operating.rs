@@ -29,6 +29,29 @@ fn the_example_with_three_nodes_works() {
 }
 
 #[test]
+fn the_five_lines_of_the_readme_produce_and_consume() {
+    let (_, rest) = include_str!("../../../../README.md")
+        .split_once("```bash\n")
+        .unwrap();
+    let shown = execute(
+        "README.md",
+        &format!("{}kill %1; wait", rest.split_once("```").unwrap().0),
+    );
+    assert!(
+        shown.contains("pizza\n") && shown.contains("group billing · 0 members · lag 0"),
+        "{shown}"
+    );
+}
+
+#[test]
+fn the_commands_of_the_page_on_streams_work_in_order() {
+    let shown = run("streams.md", &["produce", "group reset", "topic trim", "curl"]);
+    for text in ["ann=pizza\n", "lag 3", r#""value":"soup""#] {
+        assert!(shown.contains(text), "{text}: {shown}");
+    }
+}
+
+#[test]
 fn the_commands_of_the_pages_by_task_work_in_order() {
     run("install.md", &["cert init", "config check"]);
     let shown = run("scale.md", &["member list", "member remove"]);

@@ -6,10 +6,12 @@ use clap::Args;
 use rivven_cluster::{Client, Kv, PeerAddr, ReadError, SessionId, WriteError, raft};
 
 use crate::cli::{
-    args::{duration, server::ServerArgs},
+    args::{LOCAL_ADMIN, duration, server::ServerArgs},
     failure::{Failure, unusable_certificate},
+    run::dev,
     typed::trimmed,
 };
+use crate::client::AdminClient;
 
 /// Upper limit of `--timeout`.
 const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -85,6 +87,20 @@ pub(super) async fn with_session<T>(
         result
     })
     .await
+}
+
+/// Like [`connect`]. If no cluster is named, uses the certificate of a node with `--dev` on this machine.
+pub(crate) async fn connect_or_dev(connection: &ConnectArgs) -> Result<Client, Failure> {
+    let mut connection = connection.clone();
+    if connection.node.is_empty() && connection.server.config()?.is_none() {
+        let token_file = AdminClient::new(LOCAL_ADMIN).token_file().await.ok().flatten();
+        let dir = token_file
+            .as_deref()
+            .and_then(std::path::Path::parent)
+            .map(dev::client_dir);
+        connection.server.tls_dir = dir.filter(|dir| dir.is_dir());
+    }
+    connect(&connection).await
 }
 
 pub(crate) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure> {

@@ -6,12 +6,13 @@ use std::{collections::BTreeMap, fmt::Display};
 
 use clap::{Args, Subcommand};
 use rivven_admin::{
-    AssignmentsBody, ChangeTopicBody, CreateTopicBody, TopicBody,
+    AssignmentsBody, ChangeTopicBody, CreateTopicBody, NewTopicBody, TopicBody,
     internal::{Endpoint, endpoints},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
+    cli::streams::trim,
     cli::{
         args::{AskArgs, ChangeArgs},
         failure::Failure,
@@ -32,19 +33,7 @@ pub(crate) enum TopicCommand {
         ask: AskArgs,
     },
     /// Create one or more topics.
-    Create {
-        /// Names of the topics.
-        #[arg(required = true, value_name = "NAME")]
-        names: Vec<String>,
-        /// Number of partitions of each: 1 to 16384.
-        #[arg(long, value_name = "N")]
-        partitions: u32,
-        /// Replicas of each partition: 1 to 15. Default: `partitioning.replication_factor` of the asked node.
-        #[arg(long, value_name = "N")]
-        replication_factor: Option<u16>,
-        #[command(flatten)]
-        change: ChangeArgs,
-    },
+    Create(CreateArgs),
     /// Change a topic. Partitions can only be added, and most record keys then map to other partitions.
     Change {
         /// Name of the topic.
@@ -62,6 +51,8 @@ pub(crate) enum TopicCommand {
         change: ChangeArgs,
     },
     Elect(elect::ElectArgs),
+    /// Delete the old records of a topic for all readers. Needs a certificate, as `produce` does.
+    Trim(trim::TrimArgs),
     /// Delete topics and their partitions.
     Delete {
         /// Names of the topics.
@@ -135,12 +126,7 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
             None => list(&page, &ask, out)?,
             Some(name) => show(&name, &page, &ask, out)?,
         },
-        TopicCommand::Create {
-            names,
-            partitions,
-            replication_factor,
-            change,
-        } => create(&names, (partitions, replication_factor), &change, out)?,
+        TopicCommand::Create(args) => create(&args, out)?,
         TopicCommand::Change {
             name,
             partitions,
@@ -157,6 +143,7 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
             out.done(&changed, format_args!("changed {name}"));
         }
         TopicCommand::Elect(args) => elect::run(&args, out)?,
+        TopicCommand::Trim(args) => trim::run(&args, out)?,
         TopicCommand::Delete { names, change } => {
             let mut deleted = Vec::new();
             let result = change.ask(async |client| {
@@ -252,21 +239,39 @@ struct CreatedTopic<'a> {
 }
 
 /// Creates topics with the same number of partitions and replicas.
-fn create(
-    names: &[String],
-    (partitions, replication_factor): (u32, Option<u16>),
-    change: &ChangeArgs,
-    out: &mut Output,
-) -> Result<(), Failure> {
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// Names of the topics.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Number of partitions of each: 1 to 16384.
+    #[arg(long, value_name = "N")]
+    partitions: u32,
+    /// Replicas of each partition: 1 to 15. Default: `partitioning.replication_factor` of the asked node.
+    #[arg(long, value_name = "N")]
+    replication_factor: Option<u16>,
+    /// Setting of each, as KEY=VALUE, such as retention-time=7d. May be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
+    settings: Vec<(String, Option<String>)>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+fn create(args: &CreateArgs, out: &mut Output) -> Result<(), Failure> {
     let mut created = Vec::new();
-    let result = change.ask(async |client| {
-        for name in names {
-            let body = CreateTopicBody {
+    let result = args.change.ask(async |client| {
+        for name in &args.names {
+            let mut body = NewTopicBody::from(CreateTopicBody {
                 name: name.clone(),
-                partitions,
-                replication_factor,
-            };
-            let id = client.create_topic(&body).await?.id;
+                partitions: args.partitions,
+                replication_factor: args.replication_factor,
+            });
+            body.settings.extend(
+                args.settings
+                    .iter()
+                    .filter_map(|(key, value)| Some((key.clone(), value.clone()?))),
+            );
+            let id = client.call_with(endpoints::CREATE_TOPIC, &body).await?.id;
             created.push(CreatedTopic { name, id });
         }
         Ok(())

@@ -33,6 +33,9 @@ pub(crate) fn load(args: &RunArgs) -> Result<ClusterConfig, Failure> {
     if let Some(id) = &args.node_id {
         config.set("cluster.node_id", id, "--node-id")?;
     }
+    if args.records {
+        config.set("cluster.records.enabled", "true", "--records")?;
+    }
     config.validate()?;
     Ok(config)
 }

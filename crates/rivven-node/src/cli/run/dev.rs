@@ -6,13 +6,16 @@ use std::{
 };
 
 use rivven_cluster::{ClusterConfig, Profile};
-use rivven_transport::identity::{node_dir_name, write_cluster};
+use rivven_transport::identity::{Label, SanTemplate, Subject, issue_to, node_dir_name, write_cluster};
 use tempfile::TempDir;
 
 use crate::cli::failure::Failure;
 
 /// Directory of the certificate authority that `--dev` creates, in the data directory.
 const DEV_TLS: &str = "dev-tls";
+
+/// Name of the client that `--dev` issues a certificate to.
+const CLIENT: &str = "dev";
 
 /// Configuration of node 1 on loopback, with the default ports.
 pub(crate) fn config() -> ClusterConfig {
@@ -53,9 +56,22 @@ pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Fai
         if !node_dir.exists() {
             write_cluster(&data_dir.join(DEV_TLS), &[config.node_id])?;
         }
+        if !client_dir(&data_dir).exists() {
+            let client = Label::new(CLIENT).map_err(|error| Failure::runtime("failed", error))?;
+            issue_to(
+                &data_dir.join(DEV_TLS),
+                &Subject::Client(client),
+                &SanTemplate::default(),
+            )?;
+        }
         config.tls_dir = Some(node_dir);
     }
     Ok(temporary)
+}
+
+/// Directory of the client certificate with which `produce` and `consume` reach the node in `data_dir`.
+pub(crate) fn client_dir(data_dir: &Path) -> std::path::PathBuf {
+    data_dir.join(DEV_TLS).join(format!("client-{CLIENT}"))
 }
 
 fn tls_dir(data_dir: &Path, node_id: rivven_cluster::NodeId) -> std::path::PathBuf {

@@ -4,7 +4,10 @@ use comfy_table::Table;
 use rivven_admin::HealthBody;
 use rivven_cluster::{HealthFinding, HealthState, NodeHealth};
 
-use super::text::{ago, left, millis, wrapped};
+use super::{
+    streams,
+    text::{ago, left, millis, wrapped},
+};
 use crate::cli::output::{Output, joined, table};
 
 /// Width of the longest lines of running text.
@@ -25,6 +28,9 @@ pub(super) fn text(health: &HealthBody, out: &Output) -> String {
     text.push_str(&out.fitted(nodes(health, out.is_wide())).to_string());
     if health.nodes.iter().any(|node| !node.states.is_empty()) {
         text = format!("{text}\n\n{}", out.fitted(states(health)));
+    }
+    for table in streams::tables(health, out.is_wide()) {
+        text = format!("{text}\n\n{}", out.fitted(table));
     }
     let backups = health
         .nodes
@@ -167,6 +173,7 @@ pub(super) fn lasting(health: &HealthBody) -> HealthBody {
     for node in &mut health.nodes {
         node.round_trip_us = None;
         node.lag = None;
+        node.store.iter_mut().for_each(|store| store.free_bytes = None);
         for state in &mut node.states {
             (state.index, state.waiting) = (0, 0);
         }

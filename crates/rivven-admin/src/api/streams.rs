@@ -1,0 +1,278 @@
+//! Bodies of `/v1/records` and `/v1/groups`.
+
+use bytes::Bytes;
+use data_encoding::BASE64;
+use rivven_log::{NewRecord, Record};
+use serde::{Deserialize, Serialize};
+
+/// Record. Its key, its value and those of its headers are text if they are UTF-8, and in base64 otherwise.
+///
+/// An append ignores `topic`, `offset`, `epoch` and `time_ms`, so a record that was read can be appended as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RecordBody {
+    /// Name of the topic; only from `rivven-node consume`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// Number of the partition. An append without it chooses one by the key.
+    pub partition: Option<u32>,
+    /// Position in the partition.
+    pub offset: Option<u64>,
+    /// Epoch of the leader that has accepted it.
+    pub epoch: Option<u64>,
+    /// Time of the append, in milliseconds since 1970.
+    pub time_ms: Option<u64>,
+    /// Time of the event, as the producer has given it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer_time_ms: Option<u64>,
+    /// Key, as text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Key, in base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_base64: Option<String>,
+    /// Value, as text. A tombstone has no value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// Value, in base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_base64: Option<String>,
+    /// Headers, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub headers: Vec<HeaderBody>,
+    /// Whether the record says that its key has no value any more.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_tombstone: bool,
+}
+
+/// Header of a record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct HeaderBody {
+    /// Name.
+    pub name: String,
+    /// Value, as text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// Value, in base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value_base64: Option<String>,
+}
+
+impl RecordBody {
+    /// Body of a record of `partition`.
+    #[must_use]
+    pub fn new(partition: u32, record: &Record) -> Self {
+        let (key, key_base64) = record.key.as_deref().map(encode).unwrap_or_default();
+        let has_value = !(record.is_tombstone && record.value.is_empty());
+        let (value, value_base64) = if has_value {
+            encode(&record.value)
+        } else {
+            (None, None)
+        };
+        let header = |(name, value): &(String, Bytes)| {
+            let (name, (value, value_base64)) = (name.clone(), encode(value));
+            HeaderBody {
+                name,
+                value,
+                value_base64,
+            }
+        };
+        Self {
+            topic: None,
+            partition: Some(partition),
+            offset: Some(record.offset),
+            epoch: Some(record.epoch.0),
+            time_ms: Some(record.time_ms),
+            producer_time_ms: record.producer_time_ms,
+            key,
+            key_base64,
+            value,
+            value_base64,
+            headers: record.headers.iter().map(header).collect(),
+            is_tombstone: record.is_tombstone,
+        }
+    }
+
+    /// Record to append.
+    ///
+    /// # Errors
+    /// Text that names the field which is missing, given twice, or not base64.
+    pub fn into_record(self) -> Result<NewRecord, String> {
+        let value = decode("value", self.value, self.value_base64)?;
+        let value = value.or(self.is_tombstone.then(Bytes::new));
+        let mut record = NewRecord::new(value.ok_or("it has neither `value` nor `value_base64`")?);
+        record.key = decode("key", self.key, self.key_base64)?;
+        (record.producer_time_ms, record.is_tombstone) = (self.producer_time_ms, self.is_tombstone);
+        for HeaderBody {
+            name,
+            value,
+            value_base64,
+        } in self.headers
+        {
+            record
+                .headers
+                .push((name, decode("value", value, value_base64)?.unwrap_or_default()));
+        }
+        Ok(record)
+    }
+}
+
+fn encode(bytes: &[u8]) -> (Option<String>, Option<String>) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Some(text.to_owned()), None),
+        Err(_) => (None, Some(BASE64.encode(bytes))),
+    }
+}
+
+fn decode(field: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>, String> {
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(format!("it has both `{field}` and `{field}_base64`")),
+        (text, None) => Ok(text.map(Bytes::from)),
+        (None, Some(base64)) => match BASE64.decode(base64.as_bytes()) {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(error) => Err(format!("`{field}_base64` is not base64: {error}")),
+        },
+    }
+}
+
+/// Request of `POST /v1/records/{topic}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AppendBody {
+    /// Records. Those of one partition are stored together and in order.
+    pub records: Vec<RecordBody>,
+}
+
+/// Answer of `POST /v1/records/{topic}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AppendedBody {
+    /// Place of each record, in the order of the request.
+    pub records: Vec<PlaceBody>,
+}
+
+/// Offset in a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PlaceBody {
+    /// Number of the partition.
+    pub partition: u32,
+    /// Offset.
+    pub offset: u64,
+}
+
+/// Answer of `GET /v1/records/{topic}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RecordsBody {
+    /// Records, in order. Empty at the end of the partition.
+    pub records: Vec<RecordBody>,
+    /// Offset of the oldest record.
+    pub start: u64,
+    /// Offset after the newest record; `None` while a new leader does not know it.
+    pub end: Option<u64>,
+    /// Parameter `offset` of the next request.
+    pub next_offset: u64,
+    /// Parameter `epoch` of the next request, with which a truncation is reported.
+    pub next_epoch: u64,
+}
+
+/// Answer of `DELETE /v1/records/{topic}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeletedRecordsBody {
+    /// Offset of the oldest record that is left.
+    pub start: u64,
+}
+
+/// Answer of `GET /v1/groups`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupsBody {
+    /// Groups with members or offsets, by name.
+    pub groups: Vec<GroupSummaryBody>,
+}
+
+/// Consumer group in a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupSummaryBody {
+    /// Name of the group.
+    pub name: String,
+    /// Number of its members.
+    pub members: u64,
+    /// Topics that it reads, or has offsets of.
+    pub topics: Vec<String>,
+    /// Records that it has not committed; `None` for shards, and if a leader does not answer.
+    pub lag: Option<u64>,
+}
+
+/// Answer of `GET /v1/groups/{name}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupBody {
+    /// Name of the group.
+    pub name: String,
+    /// Names of its members.
+    pub members: Vec<String>,
+    /// Records that it has not committed; `None` for shards, and if a leader does not answer.
+    pub lag: Option<u64>,
+    /// Partitions or shards with an owner or an offset.
+    pub partitions: Vec<GroupPartitionBody>,
+}
+
+/// Progress of a group in one partition or shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupPartitionBody {
+    /// Name of the topic; `None` for a shard.
+    pub topic: Option<String>,
+    /// Number of the partition or shard.
+    pub partition: u32,
+    /// Committed offset.
+    pub offset: Option<u64>,
+    /// Offset of the oldest record; `None` if the leader does not answer within two seconds.
+    pub start: Option<u64>,
+    /// Offset after the newest record; `None` likewise.
+    pub end: Option<u64>,
+    /// Records that are there to read.
+    pub lag: Option<u64>,
+    /// Member that works on it.
+    pub owner: Option<String>,
+}
+
+/// Answer of `POST /v1/groups/{name}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ResetBody {
+    /// Former and new offset of each partition.
+    pub partitions: Vec<ResetPartitionBody>,
+    /// Whether nothing was changed, because of `plan=true`.
+    pub is_plan: bool,
+}
+
+/// Change of one offset.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ResetPartitionBody {
+    /// Name of the topic.
+    pub topic: String,
+    /// Number of the partition.
+    pub partition: u32,
+    /// Offset before the change.
+    pub from: Option<u64>,
+    /// Offset after it.
+    pub to: u64,
+}
+
+/// Answer of `DELETE /v1/groups/{name}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeletedGroupBody {
+    /// Name of the group.
+    pub name: String,
+}

@@ -1,0 +1,327 @@
+//! Consumer groups of `rivven-group`, with their lag in the partitions of `rivven-log`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hyper::StatusCode;
+use rivven_cluster::TopicId;
+use rivven_group::{Group, GroupError, Groups, PartitionId};
+use rivven_log::{LogClient, LogError, PartitionLog};
+use tokio::time::{Instant, timeout_at};
+
+use super::{Api, Params, Prepared, answer, records};
+use crate::{
+    api::{
+        DeletedGroupBody, GroupBody, GroupPartitionBody, GroupSummaryBody, GroupsBody, ResetBody,
+        ResetPartitionBody,
+    },
+    error::ApiError,
+    query::bad_parameter,
+};
+
+/// Number of partitions or groups that are asked at a time.
+const AT_ONCE: usize = 64;
+
+/// Time in which the leaders must tell their offsets. A partition without a leader leaves its lag unknown.
+const OFFSETS_TIME: Duration = Duration::from_secs(2);
+
+/// Runs `work` as this node. The route has checked the caller, who may lack the permission for the keys and topics.
+async fn as_node<T: Send + 'static>(
+    api: &Api,
+    work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
+) -> Result<T, ApiError> {
+    let stopped = || {
+        ApiError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "stopped",
+            "this node has stopped",
+            "ask another node",
+        )
+    };
+    api.cluster
+        .tasks()
+        .spawn(work)
+        .await
+        .ok()
+        .flatten()
+        .ok_or_else(stopped)?
+}
+
+pub(crate) fn list(_: &mut Params<'_>) -> Prepared<GroupsBody> {
+    answer(async |api| as_node(&api, summaries(Arc::clone(&api))).await)
+}
+
+async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
+    let groups = Groups::from(&api.cluster);
+    let names = groups.list().await?.into_iter().map(|name| groups.group(name));
+    let reads = names
+        .collect::<Result<Vec<_>, _>>()?
+        .into_iter()
+        .map(|group| progress(Arc::clone(&api), group));
+    let mut all: Vec<_> = stream::iter(Vec::from_iter(reads))
+        .buffered(AT_ONCE)
+        .try_collect()
+        .await?;
+    add_lag(&api, &mut all).await;
+    let summary = |group: GroupBody| {
+        let topics: BTreeSet<_> = group
+            .partitions
+            .into_iter()
+            .filter_map(|partition| partition.topic)
+            .collect();
+        let (members, topics) = (group.members.len() as u64, topics.into_iter().collect());
+        GroupSummaryBody {
+            name: group.name,
+            members,
+            topics,
+            lag: group.lag,
+        }
+    };
+    Ok(GroupsBody {
+        groups: all.into_iter().map(summary).collect(),
+    })
+}
+
+pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
+    let name = params.name()?;
+    answer(async move |api| {
+        let (node, group) = (Arc::clone(&api), Groups::from(&api.cluster).group(name)?);
+        as_node(&api, async move {
+            require_existing(&group).await?;
+            let mut body = progress(Arc::clone(&node), group).await?;
+            add_lag(&node, std::slice::from_mut(&mut body)).await;
+            Ok(body)
+        })
+        .await
+    })
+}
+
+async fn require_existing(group: &Group) -> Result<(), ApiError> {
+    if group.offsets().await?.is_empty() && group.describe().await?.is_empty() {
+        let message = format!("there is no group {}", group.name());
+        return Err(ApiError::not_found(
+            "unknown-group",
+            message,
+            "`rivven-node group list` shows which there are",
+        ));
+    }
+    Ok(())
+}
+
+/// Members and offsets of a group, without those of deleted topics.
+async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, ApiError> {
+    let (members, offsets) = (group.describe().await?, group.offsets().await?);
+    let mut partitions = BTreeMap::<PartitionId, GroupPartitionBody>::new();
+    for (partition, offset) in offsets {
+        partitions.entry(partition).or_default().offset = Some(offset.position);
+    }
+    for member in &members {
+        for partition in member.assignment.partitions.keys().chain(&member.revoking) {
+            partitions.entry(*partition).or_default().owner = Some(member.name.clone());
+        }
+    }
+    let partitions = partitions.into_iter().filter_map(|(id, body)| {
+        let topic = match id.topic {
+            Some(topic) => Some(name_of(&api, topic)?),
+            None => None,
+        };
+        Some(GroupPartitionBody {
+            topic,
+            partition: id.number,
+            ..body
+        })
+    });
+    Ok(GroupBody {
+        name: group.name().to_owned(),
+        members: members.into_iter().map(|member| member.name).collect(),
+        lag: None,
+        partitions: partitions.collect(),
+    })
+}
+
+fn name_of(api: &Api, topic: TopicId) -> Option<String> {
+    Some(
+        api.cluster
+            .partitions()
+            .assignments()
+            .topic_of(topic)?
+            .name
+            .to_string(),
+    )
+}
+
+/// Asks the leader of each partition once for its offsets.
+async fn add_lag(api: &Api, groups: &mut [GroupBody]) {
+    let partitions = groups.iter().flat_map(|group| &group.partitions);
+    let keys: BTreeSet<_> = partitions
+        .filter_map(|of| Some((of.topic.clone()?, of.partition)))
+        .collect();
+    let (client, deadline) = (records::client(api), Instant::now() + OFFSETS_TIME);
+    let asks: Vec<_> = keys
+        .into_iter()
+        .map(|key| offsets_of(client.clone(), key, deadline))
+        .collect();
+    let known: BTreeMap<_, _> = stream::iter(asks).buffer_unordered(AT_ONCE).collect().await;
+    for group in groups {
+        for of in &mut group.partitions {
+            if let Some(Some(Range { start, end })) = of
+                .topic
+                .clone()
+                .and_then(|topic| known.get(&(topic, of.partition)))
+            {
+                let lag = end.saturating_sub(of.offset.unwrap_or(0).max(*start));
+                (of.start, of.end, of.lag) = (Some(*start), Some(*end), Some(lag));
+            }
+        }
+        let lags = group.partitions.iter().map(|partition| partition.lag);
+        group.lag = lags.sum();
+    }
+}
+
+async fn offsets_of(
+    client: LogClient,
+    key: (String, u32),
+    deadline: Instant,
+) -> ((String, u32), Option<Range<u64>>) {
+    let offsets = async { client.partition(&key.0, key.1).await?.offsets().await };
+    let offsets = timeout_at(deadline, Box::pin(offsets))
+        .await
+        .ok()
+        .and_then(Result::ok);
+    (key, offsets)
+}
+
+/// New offset of a reset.
+#[derive(Clone, Copy)]
+enum Target {
+    Earliest,
+    Latest,
+    Offset(u64),
+    TimeMs(u64),
+}
+
+/// Takes the group from the path. Its permissions are those of its keys.
+fn changed_group(params: &mut Params<'_>) -> Result<String, ApiError> {
+    let name = params.name()?;
+    params.rules.keys = format!("rivven/groups/{name}/");
+    Ok(name)
+}
+
+pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
+    let (name, query) = (changed_group(params)?, &mut params.query);
+    let targets = [
+        query.take_choice(
+            "to",
+            &[("earliest", Target::Earliest), ("latest", Target::Latest)],
+        )?,
+        query.take_number("offset")?.map(Target::Offset),
+        query.take_number("time_ms")?.map(Target::TimeMs),
+    ];
+    let (topic, partition) = (query.take("topic"), query.take_number("partition")?);
+    let is_plan = query.take_flag("plan")?;
+    answer(async move |api| {
+        let [target] = Vec::from_iter(targets.into_iter().flatten())[..] else {
+            return Err(bad_parameter(
+                "exactly one of `to`, `offset` and `time_ms` is needed",
+            ));
+        };
+        let (node, group) = (Arc::clone(&api), Groups::from(&api.cluster).group(name)?);
+        as_node(&api, async move {
+            let moves = plan(&node, &group, (topic, partition), target).await?;
+            if !is_plan {
+                let offsets: Vec<_> = moves.iter().map(|(id, change)| (*id, change.to.into())).collect();
+                group.reset(&offsets).await?;
+            }
+            Ok(ResetBody {
+                partitions: moves.into_iter().map(|(_, change)| change).collect(),
+                is_plan,
+            })
+        })
+        .await
+    })
+}
+
+/// New offsets for the named topic, or for all of which the group has offsets.
+async fn plan(
+    api: &Api,
+    group: &Group,
+    (topic, partition): (Option<String>, Option<u32>),
+    target: Target,
+) -> Result<Vec<(PartitionId, ResetPartitionBody)>, ApiError> {
+    let (offsets, client, mut moves) = (group.offsets().await?, records::client(api), Vec::new());
+    let topics: BTreeSet<String> = match topic {
+        Some(topic) => [topic].into(),
+        None => offsets.keys().filter_map(|id| name_of(api, id.topic?)).collect(),
+    };
+    if topics.is_empty() {
+        return Err(bad_parameter(format!(
+            "group {} has no offsets of a topic, so `topic` is needed",
+            group.name()
+        )));
+    }
+    for topic in topics {
+        let logs = match partition {
+            Some(partition) => vec![client.partition(&topic, partition).await?],
+            None => client.partitions(&topic).await?,
+        };
+        let seeks: Vec<_> = logs.into_iter().map(|log| seek(log, target)).collect();
+        let found: Vec<_> = stream::iter(seeks).buffered(AT_ONCE).try_collect().await?;
+        moves.extend(found.into_iter().map(|(id, to)| {
+            let (topic, from) = (topic.clone(), offsets.get(&id).map(|offset| offset.position));
+            (
+                id,
+                ResetPartitionBody {
+                    topic,
+                    partition: id.number,
+                    from,
+                    to,
+                },
+            )
+        }));
+    }
+    Ok(moves)
+}
+
+async fn seek(log: PartitionLog, target: Target) -> Result<(PartitionId, u64), LogError> {
+    let available = log.offsets().await?;
+    let offset = match target {
+        Target::Earliest => available.start,
+        Target::Latest => available.end,
+        Target::Offset(offset) if (available.start..=available.end).contains(&offset) => offset,
+        Target::Offset(offset) => return Err(LogError::OffsetOutOfRange { offset, available }),
+        Target::TimeMs(time_ms) => Box::pin(log.offset_at_time(time_ms)).await?,
+    };
+    Ok((PartitionId::of(log.topic_id(), log.partition()), offset))
+}
+
+pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<DeletedGroupBody> {
+    let name = changed_group(params)?;
+    answer(async move |api| {
+        let group = Groups::from(&api.cluster).group(&name)?;
+        require_existing(&group).await?;
+        group.delete().await?;
+        Ok(DeletedGroupBody { name })
+    })
+}
+
+impl From<GroupError> for ApiError {
+    fn from(error: GroupError) -> Self {
+        let status = match error {
+            GroupError::Read(error) => return error.into(),
+            GroupError::Write(error) => return error.into(),
+            GroupError::Invalid { .. } => StatusCode::BAD_REQUEST,
+            _ => StatusCode::CONFLICT,
+        };
+        Self::explained(
+            status,
+            error.code(),
+            &error.to_string(),
+            "correct the request, and repeat it",
+        )
+    }
+}

@@ -1,0 +1,235 @@
+//! Appends, reads and deletions of the records of `rivven-log`. This node calls the leaders of the partitions.
+
+use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
+
+use futures_util::future::join_all;
+use hyper::StatusCode;
+use rivven_cluster::{LeaderEpoch, LeaderError, Outcome, Position, identity::Principal};
+use rivven_log::{LogClient, LogError, NewRecord, PartitionLog, Producer};
+
+use super::{Api, Params, Prepared, answer, answer_to, long_poll::Wait};
+use crate::{
+    api::{AppendBody, AppendedBody, DeletedRecordsBody, PlaceBody, RecordBody, RecordsBody},
+    error::ApiError,
+    query::bad_parameter,
+};
+
+/// Time for which a request is repeated while no leader serves it.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Default size of a read.
+const READ_BYTES: usize = 256 << 10;
+
+/// Default and highest number of records in a read, which bounds its JSON.
+const MAX_RECORDS: usize = 10_000;
+
+/// Number of topics from which the producers are made anew.
+const MAX_PRODUCERS: usize = 256;
+
+pub(super) fn client(api: &Api) -> LogClient {
+    LogClient::from(&api.cluster).with_timeout(TIMEOUT)
+}
+
+/// Takes the topic from the path. Its permissions are those of the keys below `prefix`.
+fn topic(params: &mut Params<'_>, prefix: &str) -> Result<String, ApiError> {
+    let topic = params.name()?;
+    params.rules.keys = format!("{prefix}{topic}/");
+    Ok(topic)
+}
+
+pub(crate) fn append(params: &mut Params<'_>) -> Prepared<AppendedBody, AppendBody> {
+    let topic = topic(params, "rivven/topics/")?;
+    answer_to(async move |api, body: AppendBody| {
+        if body.records.is_empty() {
+            return Err(LogError::InvalidAppend.into());
+        }
+        let (producer, mut places) = (
+            producer(&api, &topic).await?,
+            vec![PlaceBody::default(); body.records.len()],
+        );
+        let (mut by_partition, mut bytes) = (
+            BTreeMap::<u32, (PartitionLog, Vec<usize>, Vec<NewRecord>)>::new(),
+            0,
+        );
+        for (index, record) in body.records.into_iter().enumerate() {
+            let partition = record.partition;
+            let record = record.into_record().map_err(|cause| {
+                ApiError::bad_request(
+                    "bad-record",
+                    format!("record {index}: {cause}"),
+                    "correct it; none is stored",
+                )
+            })?;
+            let log = match partition {
+                Some(partition) => producer.partition(partition).await?,
+                None => producer.partition_for(&record).await?,
+            };
+            bytes += size(&record);
+            let (_, indexes, records) =
+                by_partition
+                    .entry(log.partition())
+                    .or_insert((log, Vec::new(), Vec::new()));
+            indexes.push(index);
+            records.push(record);
+        }
+        admit(&api, bytes)?;
+        let appends = by_partition
+            .into_values()
+            .map(|(log, indexes, records)| append_to(log, indexes, records));
+        let results = join_all(appends).await;
+        if let Some(error) = results.iter().find_map(|result| result.as_ref().err()) {
+            let is_void = |result: &Result<_, LogError>| {
+                result.as_ref().is_err_and(|of| of.outcome() == Outcome::NotDone)
+            };
+            let cause = format!("only some of the partitions may have got theirs, since {error}");
+            return Err(if results.iter().all(is_void) {
+                error.clone()
+            } else {
+                LogError::Unknown { cause }
+            }
+            .into());
+        }
+        for (index, place) in results.into_iter().flatten().flatten() {
+            places.get_mut(index).into_iter().for_each(|slot| *slot = place);
+        }
+        Ok(AppendedBody { records: places })
+    })
+}
+
+async fn append_to(
+    log: PartitionLog,
+    indexes: Vec<usize>,
+    records: Vec<NewRecord>,
+) -> Result<Vec<(usize, PlaceBody)>, LogError> {
+    let (first, partition) = (log.append_all(records).await?, log.partition());
+    Ok(indexes
+        .into_iter()
+        .zip((first..).map(|offset| PlaceBody { partition, offset }))
+        .collect())
+}
+
+fn size(record: &NewRecord) -> usize {
+    let headers = record
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len());
+    size_of::<u32>()
+        + record.value.len()
+        + record.key.as_ref().map_or(0, |key| key.len())
+        + headers.sum::<usize>()
+}
+
+/// The leaders see only this node, so it counts the quota of the caller itself.
+fn admit(api: &Api, bytes: usize) -> Result<(), ApiError> {
+    match Principal::current().filter(|caller| !api.cluster.admit_append(&caller.name, bytes)) {
+        None => Ok(()),
+        Some(caller) => Err(ApiError::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "append-quota",
+            format!(
+                "{} appends faster than `client-appends-per-second` allows",
+                caller.name
+            ),
+            "wait a second and repeat, or ask an operator to raise it",
+        )),
+    }
+}
+
+async fn producer(api: &Api, topic: &str) -> Result<Producer, LogError> {
+    let producers = || api.producers.lock().unwrap_or_else(PoisonError::into_inner);
+    let id = || {
+        api.cluster
+            .partitions()
+            .assignments()
+            .topic(topic)
+            .map(|topic| topic.id)
+    };
+    if let Some(known) = id().and_then(|id| producers().get(&id).cloned()) {
+        return Ok(known);
+    }
+    let producer = client(api).producer(topic).await?;
+    let id = producer.partition(0).await?.topic_id();
+    let mut producers = producers();
+    if producers.len() >= MAX_PRODUCERS {
+        producers.clear();
+    }
+    Ok(producers.entry(id).or_insert(producer).clone())
+}
+
+pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
+    let (topic, query) = (topic(params, "rivven/topics/")?, &mut params.query);
+    let partition = query.require_number("partition")?;
+    let (offset, time_ms) = (query.take_number("offset")?, query.take_number("time_ms")?);
+    let epoch = LeaderEpoch(query.take_number("epoch")?.unwrap_or(0));
+    let limit = query
+        .take_number("limit")?
+        .map_or(MAX_RECORDS, |limit: u32| MAX_RECORDS.min(limit as usize));
+    let wait = Wait::of(params)?;
+    answer(async move |api| {
+        let log = client(&api).partition(&topic, partition).await?;
+        let from = match (offset, time_ms) {
+            (Some(offset), None) => Position::new(epoch, offset),
+            (None, Some(time_ms)) => Position::new(Position::EMPTY.epoch, log.offset_at_time(time_ms).await?),
+            (None, None) => Position::new(Position::EMPTY.epoch, log.offsets().await?.start),
+            (Some(_), Some(_)) => return Err(bad_parameter("`offset` and `time_ms` exclude each other")),
+        };
+        let mut fetched = log.read_after(from, READ_BYTES, Duration::ZERO).await?;
+        if fetched.records.is_empty() && !wait.is_zero() {
+            let more = async { Ok(log.read_after(from, READ_BYTES, Duration::MAX).await) };
+            fetched = wait.until(&api, Box::pin(more)).await?.unwrap_or(Ok(fetched))?;
+        }
+        fetched.records.truncate(limit);
+        let next = fetched.records.last().map_or(from, |last| last.position_after());
+        Ok(RecordsBody {
+            records: fetched
+                .records
+                .iter()
+                .map(|record| RecordBody::new(partition, record))
+                .collect(),
+            start: fetched.start,
+            end: fetched.end,
+            next_offset: next.offset,
+            next_epoch: next.epoch.0,
+        })
+    })
+}
+
+pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<DeletedRecordsBody> {
+    let topic = topic(params, "rivven/deleted-records/")?;
+    let (partition, before) = (
+        params.query.require_number("partition")?,
+        params.query.require_number("before")?,
+    );
+    answer(async move |api| {
+        let log = client(&api).partition(&topic, partition).await?;
+        Ok(DeletedRecordsBody {
+            start: log.delete_before(before).await?,
+        })
+    })
+}
+
+impl From<LogError> for ApiError {
+    fn from(error: LogError) -> Self {
+        let status = match &error {
+            LogError::Unknown { .. } => StatusCode::GATEWAY_TIMEOUT,
+            LogError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            LogError::InvalidAppend => StatusCode::BAD_REQUEST,
+            LogError::NotGranted { .. } | LogError::DeletionNotGranted { .. } => StatusCode::FORBIDDEN,
+            LogError::TopicDeleted { .. }
+            | LogError::Leader(LeaderError::UnknownTopic { .. } | LeaderError::UnknownPartition { .. }) => {
+                StatusCode::NOT_FOUND
+            }
+            LogError::OffsetOutOfRange { .. }
+            | LogError::Truncated { .. }
+            | LogError::LevelNotFinalized
+            | LogError::NotStored => StatusCode::CONFLICT,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self::explained(
+            status,
+            error.code(),
+            &error.to_string(),
+            "look at /v1/health and repeat",
+        )
+    }
+}

@@ -1,0 +1,67 @@
+//! Tables of the stores, the topics and the consumer groups in `status`.
+
+use std::cmp::Reverse;
+
+use comfy_table::Table;
+use rivven_admin::HealthBody;
+
+use crate::cli::output::{joined, printable, table};
+
+/// Most topics or groups that are shown without `-o wide`. Those with the most lag come first.
+const MAX_ROWS: usize = 10;
+
+/// Tables that have rows.
+pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item = Table> {
+    let stores = health.nodes.iter().filter_map(|node| {
+        let store = node.store.as_ref()?;
+        let [free, disk] =
+            [store.free_bytes, store.disk_bytes].map(|bytes| bytes.map_or_else(|| "-".to_owned(), size));
+        Some([joined(node.node_id, ""), size(store.bytes), free, disk])
+    });
+    let (mut topics, mut groups) = (health.topics.clone(), health.groups.clone());
+    topics.sort_by_key(|topic| Reverse((topic.lag, topic.bytes)));
+    groups.sort_by_key(|group| Reverse(group.lag));
+    let topics = topics.iter().map(|of| {
+        [
+            printable(&of.name),
+            of.records.to_string(),
+            size(of.bytes),
+            of.lag.to_string(),
+        ]
+    });
+    let groups = groups
+        .iter()
+        .map(|of| [printable(&of.name), of.members.to_string(), of.lag.to_string()]);
+    let most = if is_wide { usize::MAX } else { MAX_ROWS };
+    let tables = [
+        filled(
+            ["STORE OF NODE", "USED", "FREE", "DISK"],
+            stores.collect(),
+            usize::MAX,
+        ),
+        filled(
+            ["TOPIC", "RECORDS", "ALL REPLICAS", "LAG OF FOLLOWERS"],
+            topics.collect(),
+            most,
+        ),
+        filled(["GROUP", "MEMBERS", "LAG"], groups.collect(), most),
+    ];
+    tables.into_iter().flatten()
+}
+
+fn filled<const N: usize>(header: [&str; N], rows: Vec<[String; N]>, most: usize) -> Option<Table> {
+    let (mut table, count) = (table(header), rows.len());
+    table.add_rows(rows.into_iter().take(most));
+    if count > most {
+        table.add_row([format!("{} more with -o wide", count - most)]);
+    }
+    (count > 0).then_some(table)
+}
+
+fn size(bytes: u64) -> String {
+    let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip([10, 20, 30, 40]);
+    match units.take_while(|(_, bits)| bytes >> bits > 0).last() {
+        Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << bits) as f64),
+        None => format!("{bytes} B"),
+    }
+}

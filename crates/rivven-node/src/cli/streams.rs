@@ -1,0 +1,7 @@
+//! Commands for records and consumer groups.
+
+pub(crate) mod consume;
+pub(crate) mod group;
+mod place;
+pub(crate) mod produce;
+pub(crate) mod trim;

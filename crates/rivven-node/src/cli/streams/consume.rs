@@ -1,0 +1,287 @@
+//! `rivven-node consume`: prints records, alone or as a member of a group.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use clap::{Args, ValueEnum};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rivven_admin::RecordBody;
+use rivven_cluster::{Client, Position, TopicId};
+use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions, OutOfRange, StartAt};
+use rivven_group::{Groups, PartitionId};
+use rivven_log::{LogClient, LogError, PartitionLog, Reader, Record};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::place::{AT_ONCE, Place};
+use crate::{
+    cli::{
+        failure::Failure,
+        kv::connection::{ConnectArgs, connect_or_dev},
+        output::{Output, printable},
+        runtime::block_on,
+    },
+    signal::Stop,
+};
+
+/// Interval at which a member with `--exit` compares the offsets of its group with the ends.
+const END_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ConsumeArgs {
+    /// Topics to read.
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Share the partitions with the other members of this group, and commit what is printed.
+    #[arg(short, long, value_name = "NAME")]
+    group: Option<String>,
+    /// Read only these partitions.
+    #[arg(
+        short,
+        long,
+        value_name = "NUMBER,…",
+        value_delimiter = ',',
+        conflicts_with = "group"
+    )]
+    partition: Vec<u32>,
+    /// First record of each partition: earliest, latest, an offset, -N for the last N, an age such as 15m, or @MS for
+    /// a time in milliseconds since 1970. In a group it applies only to partitions without an offset.
+    #[arg(
+        long,
+        visible_alias = "offset",
+        value_name = "PLACE",
+        default_value = "earliest"
+    )]
+    #[arg(value_parser = Place::parse, allow_negative_numbers = true)]
+    from: Place,
+    /// Where a group continues if its offset is no longer in the log.
+    #[arg(
+        long,
+        value_enum,
+        value_name = "POLICY",
+        default_value = "fail",
+        requires = "group"
+    )]
+    out_of_range: Policy,
+    /// Exit after so many records.
+    #[arg(short = 'n', long, short_alias = 'c', value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    /// Exit when the records are read that were there at the start. Default: wait for further ones until Ctrl-C.
+    #[arg(short, long)]
+    exit: bool,
+    /// Print the key and this text before each value. `-o json` prints all fields.
+    #[arg(short = 'K', long, value_name = "TEXT")]
+    key_separator: Option<String>,
+    #[command(flatten)]
+    connection: ConnectArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Policy {
+    Fail,
+    Earliest,
+    Latest,
+}
+
+/// Partition, with its topic and its offsets at the start of the command.
+struct Source {
+    topic: String,
+    log: PartitionLog,
+    end: u64,
+}
+
+type Sources = BTreeMap<(TopicId, u32), Source>;
+
+/// Prints records until there are enough, or nobody reads them.
+struct Printer<'a> {
+    args: &'a ConsumeArgs,
+    out: &'a mut Output,
+    printed: u64,
+}
+
+pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
+    block_on(async {
+        let (client, mut stop) = (connect_or_dev(&args.connection).await?, Stop::listen()?);
+        let mut printer = Printer {
+            args,
+            out,
+            printed: 0,
+        };
+        let consumed = async {
+            let sources = sources(
+                &LogClient::from(&client).with_timeout(args.connection.timeout),
+                args,
+            )
+            .await?;
+            match &args.group {
+                Some(group) => Box::pin(in_group((&client, group), &sources, &mut printer, &mut stop)).await,
+                None => tokio::select! {
+                    biased;
+                    _ = stop.requested() => Ok(()),
+                    read = Box::pin(alone(sources, &mut printer)) => read,
+                },
+            }
+        };
+        let consumed = consumed.await;
+        client.shutdown().await;
+        consumed
+    })
+}
+
+async fn sources(client: &LogClient, args: &ConsumeArgs) -> Result<Sources, LogError> {
+    let mut logs = Vec::new();
+    for topic in &args.topics {
+        if args.partition.is_empty() {
+            logs.extend(
+                client
+                    .partitions(topic)
+                    .await?
+                    .into_iter()
+                    .map(|log| (topic, log)),
+            );
+        }
+        for partition in &args.partition {
+            logs.push((topic, client.partition(topic, *partition).await?));
+        }
+    }
+    let source = async |(topic, log): (&String, PartitionLog)| {
+        let end = if args.exit {
+            log.offsets().await?.end
+        } else {
+            u64::MAX
+        };
+        Ok((
+            (log.topic_id(), log.partition()),
+            Source {
+                topic: topic.clone(),
+                log,
+                end,
+            },
+        ))
+    };
+    stream::iter(logs)
+        .map(source)
+        .buffer_unordered(AT_ONCE)
+        .try_collect()
+        .await
+}
+
+async fn alone(mut sources: Sources, printer: &mut Printer<'_>) -> Result<(), Failure> {
+    let (from, mut reader) = (printer.args.from, Reader::default());
+    let start = async |source: &Source| from.offset_in(&source.log).await;
+    let starts: Vec<u64> = stream::iter(sources.values())
+        .map(start)
+        .buffered(AT_ONCE)
+        .try_collect()
+        .await?;
+    let mut starts = starts.into_iter();
+    sources.retain(|_, source| {
+        let start = starts.next().filter(|start| *start != source.end);
+        start
+            .inspect(|start| reader.insert(&source.log, Position::new(Position::EMPTY.epoch, *start)))
+            .is_some()
+    });
+    while !sources.is_empty() {
+        let (key, fetched) = reader.next().await;
+        let Some(Source { topic, end, .. }) = sources.get(&key) else {
+            continue;
+        };
+        let failed =
+            |error: LogError| Failure::from(error).after(&format!("cannot read {topic}/{}: ", key.1));
+        let records = fetched.map_err(failed)?.records;
+        if !records
+            .iter()
+            .filter(|record| record.offset < *end)
+            .all(|record| printer.print(topic, key.1, record))
+        {
+            break;
+        }
+        if records.last().is_some_and(|last| last.offset + 1 >= *end) {
+            reader.remove(key);
+            sources.remove(&key);
+        }
+    }
+    Ok(())
+}
+
+async fn in_group(
+    (client, group): (&Client, &str),
+    sources: &Sources,
+    printer: &mut Printer<'_>,
+    stop: &mut Stop,
+) -> Result<(), Failure> {
+    let args = printer.args;
+    let mut consumer = Consumer::join(client, group, &args.topics, options(args)?).await?;
+    let (group, mut checks) = (
+        Groups::from(client).group(group).map_err(ConsumeError::from)?,
+        interval(END_INTERVAL),
+    );
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let consumed = loop {
+        tokio::select! {
+            biased;
+            _ = stop.requested() => break Ok(()),
+            _ = checks.tick(), if args.exit => {
+                // A lost partition only shows in the offsets.
+                let _ = consumer.commit().await;
+                let offsets = group.offsets().await.map_err(ConsumeError::from)?;
+                let offset = |(topic, number)| offsets.get(&PartitionId::of(topic, number)).map(|offset| offset.position);
+                if sources.iter().all(|(key, source)| offset(*key) >= Some(source.end)) {
+                    break Ok(());
+                }
+            }
+            message = consumer.next() => match message {
+                Ok(message) if printer.print(&message.topic, message.partition, &message.record) => {}
+                // The last record has reached nobody, so it must not be committed.
+                Ok(_) if printer.out.is_lost() => return Ok(()),
+                ended => break ended.map(drop),
+            },
+        }
+    };
+    Ok(consumed.and(consumer.close().await)?)
+}
+
+fn options(args: &ConsumeArgs) -> Result<ConsumerOptions, Failure> {
+    let mut options = ConsumerOptions::default();
+    let start: Option<StartAt> = if let Place::At(start) = args.from {
+        Some(start)
+    } else {
+        None
+    };
+    let message =
+        "a group begins at earliest, latest or a time; set its offsets with `rivven-node group reset`";
+    options.start = start.ok_or_else(|| Failure::usage("bad-parameter", message))?;
+    options.out_of_range = match args.out_of_range {
+        Policy::Fail => OutOfRange::Fail,
+        Policy::Earliest => OutOfRange::Earliest,
+        Policy::Latest => OutOfRange::Latest,
+    };
+    Ok(options)
+}
+
+impl Printer<'_> {
+    /// Returns whether a further record is wanted.
+    fn print(&mut self, topic: &str, partition: u32, record: &Record) -> bool {
+        if self.out.is_json() {
+            let mut body = RecordBody::new(partition, record);
+            body.topic = Some(topic.to_owned());
+            self.out.json_line(&body);
+        } else {
+            let key = self
+                .args
+                .key_separator
+                .as_ref()
+                .map(|separator| (record.key.as_deref(), separator));
+            let (key, separator) = key.map_or((None, ""), |(key, separator)| (key, separator.as_str()));
+            let (key, value) = (key.unwrap_or_default(), &record.value[..]);
+            match self.out.is_terminal() {
+                // Records must not move the cursor.
+                true => {
+                    let [key, value] = [key, value].map(|bytes| printable(&String::from_utf8_lossy(bytes)));
+                    self.out.line(format_args!("{key}{separator}{value}"));
+                }
+                false => self.out.raw(&[key, separator.as_bytes(), value, b"\n"]),
+            }
+        }
+        self.printed += 1;
+        !self.out.is_lost() && Some(self.printed) != self.args.count
+    }
+}

@@ -1,0 +1,170 @@
+//! `rivven-node group`: consumer groups, their lag and their offsets.
+
+use clap::{Args, Subcommand};
+use rivven_admin::{GroupBody, GroupsBody, ResetBody, internal::endpoints};
+use rivven_consumer::StartAt;
+
+use super::place::Place;
+use crate::{
+    cli::{
+        args::{AskArgs, ChangeArgs},
+        failure::Failure,
+        output::{Output, printable, table},
+    },
+    client::percent_encoded,
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupCommand {
+    /// List the groups, with their members and the records that they have not committed.
+    List(AskArgs),
+    /// Show the offset, the lag and the owner of each partition of a group.
+    Describe {
+        /// Name of the group.
+        name: String,
+        #[command(flatten)]
+        ask: AskArgs,
+    },
+    /// Set the offsets of a group without members.
+    Reset(ResetArgs),
+    /// Delete a group without members, and its offsets.
+    Delete {
+        /// Name of the group.
+        name: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ResetArgs {
+    /// Name of the group.
+    name: String,
+    /// Next record to read: earliest, latest, an offset, an age such as 2h, or @MS for a time in milliseconds since 1970.
+    #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
+    to: Place,
+    /// Reset only this topic. Default: all of which the group has offsets.
+    #[arg(long)]
+    topic: Option<String>,
+    /// Reset only this partition.
+    #[arg(short, long, value_name = "NUMBER")]
+    partition: Option<u32>,
+    /// Show the new offsets, and change nothing.
+    #[arg(long)]
+    plan: bool,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub(crate) fn run(command: GroupCommand, out: &mut Output) -> Result<(), Failure> {
+    match command {
+        GroupCommand::List(ask) => list(
+            &ask.ask(async |client| client.call(endpoints::GROUPS).await)?,
+            out,
+        ),
+        GroupCommand::Describe { name, ask } => {
+            let endpoint = endpoints::GROUP.at(percent_encoded(&name));
+            describe(&ask.ask(async |client| client.call(endpoint).await)?, out);
+        }
+        GroupCommand::Reset(args) => {
+            let endpoint = endpoints::RESET_GROUP
+                .at(percent_encoded(&args.name))
+                .query(query(&args)?);
+            reset(&args.change.ask(async |client| client.call(endpoint).await)?, out);
+        }
+        GroupCommand::Delete { name, change } => {
+            let endpoint = endpoints::DELETE_GROUP.at(percent_encoded(&name));
+            let done = change.ask(async |client| client.call(endpoint).await)?;
+            out.done(&done, format!("deleted group {name}"));
+        }
+    }
+    Ok(())
+}
+
+fn query(args: &ResetArgs) -> Result<String, Failure> {
+    let to = match args.to {
+        Place::At(StartAt::Earliest) => "to=earliest".to_owned(),
+        Place::At(StartAt::Latest) => "to=latest".to_owned(),
+        Place::At(StartAt::TimeMs(time_ms)) => format!("time_ms={time_ms}"),
+        Place::Offset(offset) => format!("offset={offset}"),
+        Place::At(_) | Place::Last(_) => {
+            return Err(Failure::usage(
+                "bad-parameter",
+                "--to takes earliest, latest, an offset or a time",
+            ));
+        }
+    };
+    let topic = args
+        .topic
+        .as_ref()
+        .map(|topic| format!("&topic={}", percent_encoded(topic)));
+    let partition = args.partition.map(|partition| format!("&partition={partition}"));
+    Ok(format!(
+        "{to}{}{}&plan={}",
+        topic.unwrap_or_default(),
+        partition.unwrap_or_default(),
+        args.plan
+    ))
+}
+
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| printable(&value.to_string()))
+}
+
+fn list(body: &GroupsBody, out: &mut Output) {
+    if out.json(body) {
+        return;
+    }
+    if body.groups.is_empty() {
+        return out.line("there are no groups; `rivven-node consume TOPIC --group NAME` begins one");
+    }
+    let mut rows = table(["GROUP", "MEMBERS", "LAG", "TOPICS"]);
+    for group in &body.groups {
+        let topics = Some(group.topics.join(", ")).filter(|topics| !topics.is_empty());
+        rows.add_row([
+            group.name.clone(),
+            group.members.to_string(),
+            or_dash(group.lag),
+            or_dash(topics),
+        ]);
+    }
+    out.table(rows);
+}
+
+fn describe(group: &GroupBody, out: &mut Output) {
+    if out.json(group) {
+        return;
+    }
+    let (count, name) = (group.members.len(), &group.name);
+    let members = if count == 1 { "member" } else { "members" };
+    out.line(format_args!(
+        "group {name} · {count} {members} · lag {}\n",
+        or_dash(group.lag)
+    ));
+    let mut rows = table(["TOPIC", "PARTITION", "START", "OFFSET", "END", "LAG", "OWNER"]);
+    for of in &group.partitions {
+        let [start, offset, end, lag] = [of.start, of.offset, of.end, of.lag].map(or_dash);
+        let (topic, owner) = (or_dash(of.topic.as_ref()), or_dash(of.owner.as_ref()));
+        rows.add_row([topic, of.partition.to_string(), start, offset, end, lag, owner]);
+    }
+    out.table(rows);
+}
+
+fn reset(body: &ResetBody, out: &mut Output) {
+    if out.json(body) {
+        return;
+    }
+    let mut rows = table(["TOPIC", "PARTITION", "FROM", "TO"]);
+    for of in &body.partitions {
+        rows.add_row([
+            of.topic.clone(),
+            of.partition.to_string(),
+            or_dash(of.from),
+            of.to.to_string(),
+        ]);
+    }
+    out.table(rows);
+    if body.is_plan {
+        out.line("nothing was changed");
+    }
+}

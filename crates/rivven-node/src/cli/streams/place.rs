@@ -1,0 +1,97 @@
+//! [`Place`]: a point in a partition as users write it, and the errors of records.
+
+use std::time::Duration;
+
+use rivven_cluster::unix_ms;
+use rivven_consumer::{ConsumeError, StartAt};
+use rivven_log::{LogError, PartitionLog};
+
+use crate::cli::{args::duration, failure::Failure};
+
+/// Number of partitions that a command asks at a time.
+pub(super) const AT_ONCE: usize = 64;
+
+/// Point in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    At(StartAt),
+    Offset(u64),
+    /// So many records before the end.
+    Last(u64),
+}
+
+impl Place {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let ago =
+            |age: Duration| unix_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        let number_after = |sign| text.strip_prefix(sign)?.parse().ok();
+        let place = match text {
+            "earliest" | "beginning" | "start" => Some(Self::At(StartAt::Earliest)),
+            "latest" | "end" => Some(Self::At(StartAt::Latest)),
+            _ => (number_after("").map(Self::Offset))
+                .or_else(|| number_after("-").map(Self::Last))
+                .or_else(|| number_after("@").map(|time_ms| Self::At(StartAt::TimeMs(time_ms))))
+                .or_else(|| duration(text).ok().map(|age| Self::At(StartAt::TimeMs(ago(age))))),
+        };
+        place.ok_or_else(|| {
+            format!(
+                "`{text}` is no place in a partition; write earliest, latest, an offset, -N for the last N records, an \
+                 age such as 15m, or @MS for a time in milliseconds since 1970"
+            )
+        })
+    }
+
+    pub(super) async fn offset_in(self, log: &PartitionLog) -> Result<u64, LogError> {
+        match self {
+            Self::At(start) => Box::pin(start.offset_in(log)).await,
+            Self::Offset(offset) => Ok(offset),
+            Self::Last(count) => log
+                .offsets()
+                .await
+                .map(|all| all.end.saturating_sub(count).max(all.start)),
+        }
+    }
+}
+
+impl From<LogError> for Failure {
+    fn from(error: LogError) -> Self {
+        Self::runtime(error.code(), &error)
+    }
+}
+
+impl From<ConsumeError> for Failure {
+    fn from(error: ConsumeError) -> Self {
+        let is_lost = matches!(
+            &error,
+            ConsumeError::Partition {
+                cause: LogError::OffsetOutOfRange { .. } | LogError::Truncated { .. },
+                ..
+            }
+        );
+        let remedy = if is_lost {
+            ", with `--out-of-range earliest` or `rivven-node group reset`"
+        } else {
+            ""
+        };
+        Self::runtime(error.code(), format!("{error}{remedy}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_is_a_word_an_offset_or_a_time() {
+        let places = ["beginning", "end", "7", "-7", "@7"].map(|text| Place::parse(text).unwrap());
+        let [earliest, latest, time] =
+            [StartAt::Earliest, StartAt::Latest, StartAt::TimeMs(7)].map(Place::At);
+        assert_eq!(places, [earliest, latest, Place::Offset(7), Place::Last(7), time]);
+        assert!(
+            matches!(Place::parse("1h"), Ok(Place::At(StartAt::TimeMs(ms))) if ms <= unix_ms() - 3_600_000)
+        );
+        for wrong in ["", "-", "@", "first", "1.5h", "-1h", "2026-01-01"] {
+            assert!(Place::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

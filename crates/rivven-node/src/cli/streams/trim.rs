@@ -1,0 +1,99 @@
+//! `rivven-node topic trim`: deletes old records.
+
+use clap::Args;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rivven_log::{LogClient, LogError, PartitionLog};
+
+use super::place::{AT_ONCE, Place};
+use crate::cli::{
+    failure::Failure,
+    kv::connection::{ConnectArgs, connect_or_dev},
+    output::{Output, table},
+    runtime::block_on,
+};
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TrimArgs {
+    /// Name of the topic.
+    topic: String,
+    /// First record to keep: an offset, -N for the last N, an age such as 7d, @MS for a time in milliseconds since
+    /// 1970, or latest for none.
+    #[arg(long, value_name = "PLACE", value_parser = Place::parse, allow_negative_numbers = true)]
+    before: Place,
+    /// Trim only this partition. An offset needs it, unless the topic has only one.
+    #[arg(short, long, value_name = "NUMBER")]
+    partition: Option<u32>,
+    /// Show what would be deleted, and change nothing.
+    #[arg(long)]
+    plan: bool,
+    #[command(flatten)]
+    connection: ConnectArgs,
+}
+
+#[derive(serde::Serialize)]
+struct Trimmed {
+    partition: u32,
+    deleted: u64,
+    start: u64,
+}
+
+pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
+    let partitions = block_on(async {
+        let client = connect_or_dev(&args.connection).await?;
+        args.connection.announce();
+        let trimmed = Box::pin(trim(
+            &LogClient::from(&client).with_timeout(args.connection.timeout),
+            args,
+        ))
+        .await;
+        client.shutdown().await;
+        trimmed
+    })?;
+    if !out.json(&serde_json::json!({ "partitions": partitions, "is_plan": args.plan })) {
+        let mut rows = table(["PARTITION", "DELETED", "START"]);
+        for Trimmed {
+            partition,
+            deleted,
+            start,
+        } in partitions
+        {
+            rows.add_row([u64::from(partition), deleted, start]);
+        }
+        out.table(rows);
+        if args.plan {
+            out.line("nothing was changed");
+        }
+    }
+    Ok(())
+}
+
+async fn trim(client: &LogClient, args: &TrimArgs) -> Result<Vec<Trimmed>, Failure> {
+    let logs = match args.partition {
+        Some(partition) => vec![client.partition(&args.topic, partition).await?],
+        None => client.partitions(&args.topic).await?,
+    };
+    if logs.len() > 1 && matches!(args.before, Place::Offset(_)) {
+        return Err(Failure::usage(
+            "bad-parameter",
+            "each partition has offsets of its own; name one with --partition",
+        ));
+    }
+    let trim = async |log: PartitionLog| {
+        let (offset, available) = (args.before.offset_in(&log).await?, log.offsets().await?);
+        let start = match args.plan {
+            true if offset > available.end => return Err(LogError::OffsetOutOfRange { offset, available }),
+            true => offset.max(available.start),
+            false => log.delete_before(offset).await?,
+        };
+        Ok(Trimmed {
+            partition: log.partition(),
+            deleted: start.saturating_sub(available.start),
+            start,
+        })
+    };
+    Ok(stream::iter(logs)
+        .map(trim)
+        .buffered(AT_ONCE)
+        .try_collect()
+        .await?)
+}

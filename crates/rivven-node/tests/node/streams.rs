@@ -1,0 +1,276 @@
+//! Nodes that store records, used through the commands and over HTTP.
+
+use std::{
+    fs::{self, File},
+    process::Command,
+};
+
+use anyhow::Context as _;
+use rivven_cluster::ClusterConfig;
+use rivven_node::harness::Harness;
+use serde_json::{Value, json};
+
+use crate::support::{LIMIT, fails, options, prints, program, until};
+
+struct Shell(Harness);
+
+impl Shell {
+    /// Starts a node with records, the topic `orders` of two partitions, and the clients `app` and `eyes`.
+    async fn start() -> Self {
+        let mut harness = Harness::prepare(options(1)).unwrap();
+        let enable = |config: &mut ClusterConfig| {
+            config.records.enabled = Some(true);
+            Ok(())
+        };
+        harness.configure(1, enable).unwrap();
+        harness.start_all().unwrap();
+        harness.wait_ready(&[1], LIMIT).await.unwrap();
+        let shell = Self(harness);
+        let create = "topic create orders --partitions 2 --replication-factor 1 --set retention-time=7d";
+        let created = async || {
+            shell
+                .admin(create)
+                .output()?
+                .status
+                .success()
+                .then_some(())
+                .context("refused")
+        };
+        until("the level is finalised", created).await;
+        prints(&mut shell.command("cert issue --ca tls --client app"));
+        prints(&mut shell.command("cert issue --ca tls --client eyes --read rivven/topics/orders/"));
+        shell
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let mut command = program(words.split(' '));
+        command.current_dir(self.0.dir());
+        command
+    }
+
+    fn admin(&self, words: &str) -> Command {
+        self.command(&format!(
+            "{words} --admin {}",
+            self.0.node(1).unwrap().spec().admin
+        ))
+    }
+
+    /// Command of the client `name`, which reads `input`.
+    fn client(&self, name: &str, words: &str, input: &[u8]) -> Command {
+        let server = ClusterConfig::from_yaml_file(&self.0.node(1).unwrap().spec().config)
+            .unwrap()
+            .bind_address;
+        let mut command = self.command(&format!("{words} --server {server} --tls-dir tls/client-{name}"));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, input).unwrap();
+        command.stdin(File::open(file).unwrap());
+        command
+    }
+
+    fn app(&self, words: &str, input: &[u8]) -> String {
+        prints(&mut self.client("app", words, input))
+    }
+
+    /// Status and body of the answer to `request`, which is a method and a path.
+    fn http(&self, token: &str, request: &str, body: &str) -> (u16, Value) {
+        let ((method, path), admin) = (
+            request.split_once(' ').unwrap(),
+            self.0.node(1).unwrap().spec().admin,
+        );
+        let mut curl = Command::new("curl");
+        curl.args([
+            "--silent",
+            "--write-out",
+            "%{http_code}",
+            "--request",
+            method,
+            "--data",
+            body,
+        ]);
+        curl.args(["--header", &format!("Authorization: Bearer {}", token.trim())]);
+        let answer = prints(curl.arg(format!("http://{admin}/v1/{path}")));
+        let (body, status) = answer.split_at(answer.len() - 3);
+        (status.parse().unwrap(), serde_json::from_str(body).unwrap())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_pass_through_pipes_and_groups_are_watched_and_reset() {
+    let mut shell = Shell::start().await;
+    pipes(&shell);
+    groups(&shell).await;
+    shell.0.kill_all().unwrap();
+    shell.0.start_all().unwrap();
+    shell.0.wait_ready(&[1], LIMIT).await.unwrap();
+
+    let trim = "topic trim orders -p 0 --before -1";
+    fails(&mut shell.client("eyes", trim, b""), 1, "topic-not-granted");
+    assert!(
+        shell
+            .app(&format!("{trim} --plan"), b"")
+            .ends_with("nothing was changed\n")
+    );
+    assert_eq!(shell.app("consume orders -p 0 -e", b""), "pizza\npasta\nno key\n");
+    shell.app(trim, b"");
+    assert_eq!(shell.app("consume orders -p 0 -e", b""), "no key\n");
+    shell.0.stop_all().await.unwrap();
+}
+
+/// Leaves three records in partition 0, and four in partition 1.
+fn pipes(shell: &Shell) {
+    shell.app(
+        "produce orders -p 0 -K : -H shop=north",
+        b"ann:pizza\r\n\nbob:pasta\nno key",
+    );
+    assert_eq!(
+        shell.app("consume orders -e -K =", b""),
+        "ann=pizza\nbob=pasta\n=no key\n"
+    );
+    assert_eq!(shell.app("consume orders -p 0 --from -2 -n 1", b""), "pasta\n");
+    assert_eq!(shell.app("consume orders -e --from latest", b""), "");
+
+    let place = shell.app("produce orders -p 1 -o json", b"\xff\0\n");
+    assert_eq!(
+        serde_json::from_str::<Value>(&place).unwrap(),
+        json!({"partition": 1, "offset": 0})
+    );
+    let exported = shell.app("consume orders -p 0 -e -o json", b"");
+    shell.app("produce orders -p 1 --json", exported.as_bytes());
+    let copied = shell.app("consume orders -p 1 -e -o json", b"");
+    let copied: Vec<Value> = copied
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    assert_eq!(
+        (copied.len(), &copied[0]["value_base64"], &copied[1]["key"]),
+        (4, &json!("/wA="), &json!("ann"))
+    );
+    assert_eq!(copied[1]["headers"], json!([{"name": "shop", "value": "north"}]));
+
+    let said = fails(
+        &mut shell.client("app", "produce orders --json", b"\npizza\n"),
+        2,
+        "bad-record",
+    );
+    assert!(
+        said.contains("line 2 has failed, and 0 records are stored"),
+        "{said}"
+    );
+    fails(
+        &mut shell.client("app", "produce oders", b"pizza\n"),
+        1,
+        "unknown-topic",
+    );
+    fails(
+        &mut shell.client("eyes", "produce orders", b"pizza\n"),
+        1,
+        "topic-not-granted",
+    );
+    let read = shell
+        .client("eyes", "consume orders -p 1 -n 1", b"")
+        .output()
+        .unwrap();
+    assert_eq!(read.stdout, b"\xff\0\n");
+}
+
+async fn groups(shell: &Shell) {
+    let json = |words: &str| serde_json::from_str::<Value>(&prints(&mut shell.admin(words))).unwrap();
+    let consume = || {
+        let output = shell
+            .client("app", "consume orders -g billing -e", b"")
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        output.stdout.iter().filter(|byte| **byte == b'\n').count()
+    };
+    assert_eq!([consume(), consume()], [7, 0]);
+    assert_eq!(
+        json("group list -o json")["groups"],
+        json!([{"name": "billing", "members": 0, "topics": ["orders"], "lag": 0}])
+    );
+    prints(&mut shell.admin("group reset billing --to earliest --plan"));
+    prints(&mut shell.admin("group reset billing --to 1 -p 0"));
+    assert!(
+        prints(&mut shell.admin("group describe billing")).starts_with("group billing · 0 members · lag 2\n")
+    );
+    until("status and metrics show it", async || {
+        let health = shell.0.client(1)?.text("/v1/health").await?.1;
+        let health: Value = serde_json::from_str(&health)?;
+        anyhow::ensure!(
+            health["groups"][0]["lag"] == 2 && health["topics"][0]["records"] == 7,
+            "{health}"
+        );
+        Ok(())
+    })
+    .await;
+    let metrics = shell.0.client(1).unwrap().text("/metrics").await.unwrap().1;
+    assert!(
+        metrics.contains("\nrivven_group_lag_records{group=\"billing\"} 2\n"),
+        "{metrics}"
+    );
+    let status = String::from_utf8(shell.admin("status").output().unwrap().stdout).unwrap();
+    assert!(
+        ["STORE OF NODE", "LAG OF FOLLOWERS", "billing"]
+            .iter()
+            .all(|text| status.contains(text)),
+        "{status}"
+    );
+
+    assert_eq!(consume(), 2);
+    prints(&mut shell.admin("group delete billing"));
+    fails(&mut shell.admin("group describe billing"), 1, "unknown-group");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn routes_check_permissions_and_quotas() {
+    let mut shell = Shell::start().await;
+    let token = |name: &str, rights: &str| {
+        prints(&mut shell.admin(&format!("token create {name} {rights} --out {name}.token")));
+        fs::read_to_string(shell.0.dir().join(format!("{name}.token"))).unwrap()
+    };
+    let (shop, viewer) = (
+        token("shop", "--role client --write rivven/topics/orders/"),
+        token("eyes", "--role viewer"),
+    );
+    let body = r#"{"records":[{"key":"ann","value":"pizza","partition":1},{"value":"tea","partition":1}]}"#;
+    let (status, appended) = shell.http(&shop, "POST records/orders", body);
+    assert_eq!(
+        (status, &appended["records"][1]),
+        (200, &json!({"partition": 1, "offset": 1}))
+    );
+    let (_, read) = shell.http(&shop, "GET records/orders?partition=1&limit=1", "");
+    assert_eq!(
+        (&read["records"][0]["key"], &read["next_offset"]),
+        (&json!("ann"), &json!(1))
+    );
+
+    for (token, request, body, status) in [
+        (&viewer, "POST records/orders", body, 403),
+        (&viewer, "GET records/orders?partition=1", "", 403),
+        (&viewer, "DELETE groups/billing", "", 403),
+        (&viewer, "GET groups", "", 200),
+        (&shop, "POST records/orders-2", body, 403),
+        (&shop, "DELETE records/orders?partition=1&before=1", "", 403),
+        (&shop, "POST groups/billing?to=earliest&topic=orders", "", 403),
+        (
+            &shop,
+            "POST records/orders",
+            r#"{"records":[{"value":"a"},{"key":"b"}]}"#,
+            400,
+        ),
+        (&shop, "GET records/orders?partition=2", "", 404),
+        (&shop, "GET records/orders?partition=1&offset=3", "", 409),
+    ] {
+        let answer = shell.http(token, request, body);
+        assert_eq!(answer.0, status, "{request}: {}", answer.1);
+    }
+    assert_eq!(shell.app("consume orders -e", b""), "pizza\ntea\n");
+
+    prints(&mut shell.admin("settings set client-appends-per-second 1kB"));
+    let large = json!({"records": [{"value": "x".repeat(100_000)}]}).to_string();
+    assert_eq!(
+        [0, 1].map(|_| shell.http(&shop, "POST records/orders", &large).0),
+        [200, 429]
+    );
+    shell.0.stop_all().await.unwrap();
+}
