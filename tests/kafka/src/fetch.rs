@@ -127,6 +127,10 @@ async fn offset_at(broker: &Broker, topic: &str, partition: &ListOffsetsPartitio
     match partition.timestamp {
         EARLIEST => Ok(offsets.start),
         LATEST => Ok(offsets.end),
+        time_ms @ 0.. => log
+            .offset_at_time(time_ms.cast_unsigned())
+            .await
+            .map_err(log_error),
         _ => Err(ResponseError::UnsupportedForMessageFormat),
     }
 }

@@ -1,6 +1,6 @@
 //! Translation between batches of Kafka and records of the log.
 //!
-//! Each Kafka record is one record of the log, so both have the same offsets.
+//! Each Kafka record is one record of the log, with its key, headers and time, so both have the same offsets.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::{
@@ -10,19 +10,18 @@ use kafka_protocol::{
         RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
     },
 };
-use rivven_log::Sequence;
+use rivven_log::{NewRecord, Sequence};
 
 use crate::broker::{Answer, text};
 
 /// Bits of a producer id. With the 16 of its epoch they make the producer of the log.
 pub(crate) const PRODUCER_BITS: u32 = 47;
 
-/// Stored record, in postcard: time, key, value and headers.
-type Stored<'a> = (i64, Field<'a>, Field<'a>, Vec<(&'a str, Field<'a>)>);
-type Field<'a> = Option<&'a [u8]>;
+/// First character of the stored name of a header whose value is null. The log has no such values.
+const NULL_HEADER: char = '\0';
 
 /// Decodes the batch of a producer: its number if the producer is idempotent, and its records.
-pub(crate) fn from_batch(mut batch: Bytes) -> Answer<(Option<Sequence>, Vec<Vec<u8>>)> {
+pub(crate) fn from_batch(mut batch: Bytes) -> Answer<(Option<Sequence>, Vec<NewRecord>)> {
     let headers = RecordBatchDecoder::decode_batch_info(&mut batch.clone());
     let headers = headers.map_err(|_| ResponseError::CorruptMessage)?;
     let [header] = headers.as_slice() else {
@@ -51,7 +50,7 @@ pub(crate) fn from_batch(mut batch: Bytes) -> Answer<(Option<Sequence>, Vec<Vec<
 
 /// Encodes consecutive records of the log as a batch.
 pub(crate) fn to_batch(records: &[rivven_log::Record]) -> Answer<Bytes> {
-    let records: Vec<_> = (0..).zip(records).map(load).collect::<Answer<_>>()?;
+    let records: Vec<_> = (0..).zip(records).map(load).collect();
     let options = RecordEncodeOptions {
         version: 2,
         compression: Compression::None,
@@ -61,30 +60,32 @@ pub(crate) fn to_batch(records: &[rivven_log::Record]) -> Answer<Bytes> {
     Ok(batch.freeze())
 }
 
-fn store(record: &Record) -> Answer<Vec<u8>> {
-    // The encoder subtracts the times of a batch from each other, which must not overflow.
-    let time = record.timestamp.clamp(-1, i64::MAX - 1);
-    let headers = record.headers.iter();
-    let headers = headers.map(|(name, value)| (name.as_str(), value.as_deref()));
-    let stored: Stored<'_> = (
-        time,
-        record.key.as_deref(),
-        record.value.as_deref(),
-        headers.collect(),
-    );
-    postcard::to_allocvec(&stored).map_err(|_| ResponseError::InvalidRecord)
+fn store(record: &Record) -> Answer<NewRecord> {
+    let mut stored = NewRecord::new(record.value.clone().unwrap_or_default());
+    (stored.key, stored.is_tombstone) = (record.key.clone(), record.value.is_none());
+    stored.producer_time_ms = u64::try_from(record.timestamp).ok();
+    for (name, value) in &record.headers {
+        stored.headers.push(match value {
+            _ if name.starts_with(NULL_HEADER) => return Err(ResponseError::InvalidRecord),
+            Some(value) => (name.to_string(), value.clone()),
+            None => (format!("{NULL_HEADER}{}", name.as_str()), Bytes::new()),
+        });
+    }
+    Ok(stored)
 }
 
 /// The encoder begins a new batch unless `sequence` counts up with the offsets.
-fn load((sequence, record): (i32, &rivven_log::Record)) -> Answer<Record> {
-    let stored: Stored<'_> =
-        postcard::from_bytes(&record.value).map_err(|_| ResponseError::CorruptMessage)?;
-    let (timestamp, key, value, headers) = stored;
-    let share = |field: Field<'_>| field.map(|field| record.value.slice_ref(field));
-    let headers = headers
-        .into_iter()
-        .map(|(name, value)| (text(name), share(value)));
-    Ok(Record {
+fn load((sequence, record): (i32, &rivven_log::Record)) -> Record {
+    let header = |(name, value): &(String, Bytes)| match name.strip_prefix(NULL_HEADER) {
+        Some(name) => (text(name), None),
+        None => (text(name), Some(value.clone())),
+    };
+    // The encoder subtracts the times of a batch from each other, which must not overflow.
+    let time_ms = record
+        .producer_time_ms
+        .unwrap_or(record.time_ms)
+        .min(u64::MAX / 2 - 1);
+    Record {
         transactional: false,
         control: false,
         delete_horizon: false,
@@ -94,9 +95,9 @@ fn load((sequence, record): (i32, &rivven_log::Record)) -> Answer<Record> {
         timestamp_type: TimestampType::Creation,
         offset: record.offset.cast_signed(),
         sequence,
-        timestamp,
-        key: share(key),
-        value: share(value),
-        headers: headers.collect(),
-    })
+        timestamp: time_ms.cast_signed(),
+        key: record.key.clone(),
+        value: (!record.is_tombstone).then(|| record.value.clone()),
+        headers: record.headers.iter().map(header).collect(),
+    }
 }

@@ -38,6 +38,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("nemesis-3", Plain, Some("optimised"), &[&[NEMESIS_3]])),
     (Foreground, ("nemesis-5", Plain, Some("optimised"), &[&[NEMESIS_5]])),
     (Foreground, ("nemesis-states", Plain, None, &[&[NEMESIS_STATES]])),
+    (Foreground, ("nemesis-records", Plain, Some("optimised"), &[&[NEMESIS_RECORDS]])),
     (Foreground, ("under-load", Plain, Some("optimised"), &[UNDER_LOAD])),
     (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
@@ -74,6 +75,7 @@ const LINTS: &[Row] = &[
     ("docs", "doc --workspace --no-deps"),
     ("swim-no-std", "check -p rivven-swim --no-default-features"),
     ("hashring-no-std", "check -p rivven-hashring --no-default-features"),
+    ("admin-no-streams", "check -p rivven-admin"),
     ("raft-no-signatures", "check -p rivven-raft --no-default-features"),
     ("cluster-alone", "clippy -p rivven-cluster -- --deny warnings"),
     ("swim-no-tls", "check -p rivven-swim"),
@@ -101,7 +103,7 @@ const COMPONENT_TESTS: &[Row] = &[
 const CLUSTER_TESTS: &[Row] = &[
     ("test-problems", "test --workspace --test problems"),
     ("test-cluster", "test --workspace --test cluster"),
-    ("test-streams", "test --workspace --test streams --test groups --test states"),
+    ("test-streams", "test --workspace --test streams --test groups --test consumers --test states"),
     ("test-admin", "test --workspace --test api --test embedded"),
     ("test-node", "test --workspace --test node"),
 ];
@@ -138,6 +140,7 @@ const HOSTS: &[Row] = &[
     ("cluster-test", "xtask cluster-test --require-hosts"),
     ("nemesis", "xtask cluster-test --require-hosts nemesis --nodes 5 --seed 1"),
     ("states", "xtask cluster-test --require-hosts states --seed 1 --duration 20"),
+    ("records", "xtask cluster-test --require-hosts records --seed 1 --duration 20"),
     ("mistakes", "xtask cluster-test --require-hosts mistakes --seed 1"),
     ("tutorial", "xtask tutorial"),
     ("kubernetes", "xtask kubernetes --require"),
@@ -181,6 +184,8 @@ const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts a
 const NEMESIS_3: Row = ("nemesis-3", "xtask cluster-test --require-hosts nemesis --nodes 3 --duration 900 --release");
 #[rustfmt::skip]
 const NEMESIS_STATES: Row = ("nemesis-states", "xtask cluster-test --require-hosts states --duration 600");
+#[rustfmt::skip]
+const NEMESIS_RECORDS: Row = ("nemesis-records", "xtask cluster-test --require-hosts records --duration 600 --release");
 #[rustfmt::skip]
 const NEMESIS_5: Row = ("nemesis-5", "xtask cluster-test --require-hosts nemesis --nodes 5 --duration 900 --release");
 

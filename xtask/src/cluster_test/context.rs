@@ -28,7 +28,7 @@ const WRITES_AFTER: u64 = 100;
 /// Minimum number of acknowledged writes per second of load. A scenario with fewer fails.
 const TRAFFIC_FLOOR_PER_SECOND: u64 = 50;
 /// Name and size of the topic that scenarios create.
-const TOPIC: &str = "orders";
+pub(super) const TOPIC: &str = "orders";
 pub(super) const PARTITIONS: u32 = 12;
 
 /// Waits until the cluster has acknowledged [`WRITES_AFTER`] further writes.

@@ -49,7 +49,7 @@ pub(crate) use self::nemesis::{etcd::Etcd, node as embedding_node, states::relea
 /// Selection and settings of the scenarios.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, the mistakes, `under-load`, those with etcd and
+    /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, `records`, the mistakes, `under-load`, those with etcd and
     /// `kafka-clients`, which need further programs.
     #[arg(value_name = "NAME")]
     names: Vec<Scenario>,
@@ -66,7 +66,7 @@ pub(crate) struct Args {
     /// with each number of partitions. A multiple of four lets `fail-over` measure all cases.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Duration of the load before a fault is injected, in seconds; default 1. For `nemesis` and `states`, the duration of the
+    /// Duration of the load before a fault is injected, in seconds; default 1. For `nemesis`, `states` and `records`, the duration of the
     /// whole run; default 60.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
     duration: Option<u64>,

@@ -7,7 +7,9 @@ use super::{
     context::Context,
     cuts, disks, fail_over, foreign_nodes,
     hosts::{Capability, DISK_MB},
-    idle_strangers, kafka, kill_leader, members, nemesis, pods, restart, smoke, upgrade,
+    idle_strangers, kafka, kill_leader, members, nemesis,
+    nemesis::Extra,
+    pods, restart, smoke, upgrade,
 };
 
 /// Scenario: a fault, and the properties that must hold despite it.
@@ -69,6 +71,8 @@ pub(super) enum Scenario {
     Nemesis,
     /// the same with the bank and the ledger of rivven-state, and then a rolling upgrade that changes their command
     States,
+    /// the same with records in `rivven-node`: each partition takes some, and none is lost, doubled or skipped by a group
+    Records,
     /// an operator makes two mistakes, and follows the advice of `status`: no data is mixed, destroyed or lost in
     /// silence
     Mistakes,
@@ -111,6 +115,7 @@ impl Scenario {
                 self,
                 Self::Nemesis
                     | Self::States
+                    | Self::Records
                     | Self::Mistakes
                     | Self::AllMistakes
                     | Self::BesideEtcd
@@ -124,7 +129,12 @@ impl Scenario {
     pub(super) const fn disk_mb(self) -> u64 {
         match matches!(
             self,
-            Self::Nemesis | Self::States | Self::BesideEtcd | Self::UnderLoad | Self::EtcdUnderLoad
+            Self::Nemesis
+                | Self::States
+                | Self::Records
+                | Self::BesideEtcd
+                | Self::UnderLoad
+                | Self::EtcdUnderLoad
         ) {
             true => 4 * DISK_MB,
             false => DISK_MB,
@@ -154,6 +164,7 @@ impl Scenario {
                 | Pods
                 | Self::Nemesis
                 | Self::States
+                | Self::Records
                 | Self::Mistakes
                 | Self::AllMistakes
                 | Self::BesideEtcd
@@ -209,7 +220,9 @@ impl Scenario {
             Self::FailedDisk => disks::failed(context).await,
             Self::FullDisk => disks::full(context).await,
             Self::Pods => pods::run(context).await,
-            Self::Nemesis | Self::States => nemesis::random::run(context, self == Self::States).await,
+            Self::Nemesis => nemesis::random::run(context, Extra::Nothing).await,
+            Self::States => nemesis::random::run(context, Extra::States).await,
+            Self::Records => nemesis::random::run(context, Extra::Records).await,
             Self::Mistakes => nemesis::mistakes::some(context).await,
             Self::AllMistakes => nemesis::mistakes::all(context).await,
             Self::BesideEtcd => nemesis::comparison::run(context).await,

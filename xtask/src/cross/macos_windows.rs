@@ -16,7 +16,7 @@ const CONDA: [&str; 3] = [
 ];
 
 /// Packages that depend on all libraries except the simulator.
-const PACKAGES: [&str; 3] = ["rivven-node", "rivven-group", "rivven-state"];
+const PACKAGES: [&str; 2] = ["rivven-node", "rivven-state"];
 
 pub(crate) fn main(root: &Path) -> Result<()> {
     let dir = program::target_directory(root)?.join("cross");

@@ -10,7 +10,12 @@ use std::sync::{
 use anyhow::{Context as _, Result};
 use futures_util::future::try_join_all;
 
-use super::{RECORD, Setup, files, jetstream::JetStream, median, nodes::Nodes};
+use super::{
+    RECORD, Setup, files,
+    jetstream::{self, JetStream},
+    median,
+    nodes::Nodes,
+};
 use crate::bench::{
     cost::Cost,
     load::{self, LoadResults},
@@ -110,6 +115,7 @@ impl Samples {
 const OURS: &str = "nodes";
 const PUT: &str = "kv put";
 const JETSTREAM: &str = "JetStream";
+const SYNCED: &str = "JetStream, synced";
 const FILES: &str = "files";
 
 /// Numbers of records in flight for the references: those of the loads, and one between, where JetStream may be best.
@@ -135,7 +141,13 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
             );
         };
         let best = (load.in_flight() > 1).then_some(("JetStream at its best", best));
-        add("rate", "1/s", |of| of.per_second, &[JETSTREAM, FILES], best);
+        add(
+            "rate",
+            "1/s",
+            |of| of.per_second,
+            &[JETSTREAM, SYNCED, FILES],
+            best,
+        );
         add("p50", "us", |of| of.p50_us, &[JETSTREAM, FILES, PUT], None);
         add("p99", "us", |of| of.p99_us, &[JETSTREAM, FILES, PUT], None);
         add("cpu", "us each", |of| of.cpu_us, &[JETSTREAM, PUT], None);
@@ -176,13 +188,18 @@ async fn nodes(setup: &Setup, samples: &mut Samples) -> Result<()> {
 }
 
 async fn references(setup: &Setup, samples: &mut Samples) -> Result<()> {
-    if let Some(program) = &setup.nats {
-        let servers = JetStream::start(program, &setup.dir).await?;
+    for (system, program) in setup
+        .nats
+        .iter()
+        .flat_map(|program| [(JETSTREAM, program), (SYNCED, program)])
+    {
+        if system == SYNCED && !jetstream::version(program)?.1 {
+            continue;
+        }
+        let servers = JetStream::start(program, &setup.dir, system == SYNCED).await?;
         for window in WINDOWS {
             let load = servers.connect().await?.load(window, setup.sizes.load);
-            samples
-                .take((JETSTREAM, window), (&servers.pids(), 1), load)
-                .await?;
+            samples.take((system, window), (&servers.pids(), 1), load).await?;
         }
     }
     for window in WINDOWS {

@@ -1,16 +1,12 @@
 //! Many idle partitions that each hold a record, beside the same nodes without a topic; then the kill of a node.
 
 use anyhow::{Result, ensure};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::NodeId;
 use rivven_log::PartitionLog;
 use tokio::time::{Instant, sleep};
 
 use super::{RECORD, Setup, ms_since, nodes::Nodes};
 use crate::bench::{cost::Cost, report::Report};
-
-/// Number of partitions that are called at a time.
-const AT_A_TIME: usize = 256;
 
 /// Node that is killed. It leads Raft, and a third of the partitions.
 const KILLED: NodeId = 1;
@@ -23,12 +19,11 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
     let began = Instant::now();
     nodes.create(count).await?;
     report.add(&case, "create", (ms_since(began), "ms"), &[]);
-    let logs = stream::iter(0..count).then(|number| nodes.partition(number));
-    let logs: Vec<_> = logs.try_collect().await?;
+    let logs = nodes.partitions().await?;
     let began = Instant::now();
     append_to_each(&logs, 0).await?;
     report.add(&case, "first append", (ms_since(began), "ms"), &[]);
-    // One pass of the upkeep tells the followers what is committed. The next saves that, and takes as long.
+    // One pass of the upkeep tells the followers what is committed. Later ones save checkpoints, a few at a time.
     let began = Instant::now();
     nodes.wait_settled().await?;
     report.add(&case, "settled", (ms_since(began), "ms"), &[]);
@@ -46,6 +41,7 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
     nodes.make_raft_leader(KILLED).await?;
     let began = Instant::now();
     append_to_each(&logs, 1).await?;
+    report.add(&case, "later append", (ms_since(began), "ms"), &[]);
     let (unharmed, case) = ([("no kill", ms_since(began))], format!("{case}, a node killed"));
     let (killed, process) = (Instant::now(), nodes.kill(KILLED)?);
     append_to_each(&logs, 2).await?;
@@ -76,10 +72,13 @@ async fn rest(setup: &Setup, nodes: &Nodes) -> Result<[(&'static str, f64, &'sta
 
 /// Appends one record to each partition, which must get the offset `expected`.
 async fn append_to_each(logs: &[PartitionLog], expected: u64) -> Result<()> {
-    let appends = stream::iter(logs).map(async |log| {
-        let offset = log.append(RECORD).await?;
+    let mut receipts = Vec::new();
+    for log in logs {
+        receipts.push(log.submit(RECORD).await?);
+    }
+    for receipt in receipts {
+        let offset = receipt.await?.offset;
         ensure!(offset == expected, "record {expected} has the offset {offset}");
-        Ok(())
-    });
-    appends.buffer_unordered(AT_A_TIME).try_collect().await
+    }
+    Ok(())
 }

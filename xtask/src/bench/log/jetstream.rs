@@ -1,6 +1,6 @@
 //! NATS JetStream with three servers and one stream in files on all of them, and a client for it.
 //!
-//! The settings are the defaults, so nothing is synced before it is acknowledged. The client is one loop without TLS
+//! With the default settings nothing is synced before it is acknowledged. The client is one loop without TLS
 //! and without callers to wake, and is connected to the leader of the stream.
 
 use std::{collections::VecDeque, net::Ipv4Addr, path::Path, time::Duration};
@@ -34,13 +34,23 @@ pub(super) struct JetStream {
 
 impl JetStream {
     /// Starts the servers with files below `parent`, and creates the stream.
-    pub(super) async fn start(program: &Path, parent: &Path) -> Result<Self> {
+    pub(super) async fn start(program: &Path, parent: &Path, is_synced: bool) -> Result<Self> {
         let (dir, ports) = (tempfile::tempdir_in(parent)?, free_ports::<2>()?);
+        let config = dir.path().join("nats.conf");
+        std::fs::write(
+            &config,
+            if is_synced {
+                "jetstream { sync_interval: always }"
+            } else {
+                "debug: false"
+            },
+        )?;
         let url = |port: u16| format!("nats://{}:{port}", Ipv4Addr::LOCALHOST);
         let mut processes = Vec::new();
         for (index, [client, route]) in ports.into_iter().enumerate() {
             let data = dir.path().join(index.to_string());
             let args = [
+                ("config", config.display().to_string()),
                 ("jetstream", true.to_string()),
                 ("name", index.to_string()),
                 ("store_dir", data.display().to_string()),
@@ -97,6 +107,22 @@ impl JetStream {
             .await
             .context("JetStream does not answer")?
     }
+}
+
+/// Version of the program, and whether it can sync each write, which began with 2.10.
+pub(super) fn version(program: &Path) -> Result<(String, bool)> {
+    let text = String::from_utf8(
+        std::process::Command::new(program)
+            .arg("--version")
+            .output()?
+            .stdout,
+    )?;
+    let version = text.trim().rsplit('v').next().unwrap_or_default().to_owned();
+    let numbers: Vec<u32> = version
+        .split('.')
+        .map_while(|number| number.parse().ok())
+        .collect();
+    Ok((version, numbers >= vec![2, 10]))
 }
 
 /// Connection that has subscribed to its answers.

@@ -8,6 +8,7 @@ mod jetstream;
 mod large;
 mod node;
 mod nodes;
+mod spread;
 
 use std::{
     fs,
@@ -60,6 +61,8 @@ pub(crate) struct Args {
 enum Row {
     /// Rate and latency of appends to one partition.
     Appends,
+    /// The same load over 1,000 partitions, beside one.
+    Spread,
     /// A partition of 1 GB: memory, reading, following, and kills of its leader.
     Large,
     /// 10,000 idle partitions, and the kill of a node.
@@ -125,8 +128,9 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
         .clone()
         .or_else(|| in_path("nats-server"))
         .or_else(debian);
-    if nats.is_none() {
-        println!("JetStream: not measured; install nats-server, or name its program with --nats");
+    match &nats {
+        Some(program) => println!("JetStream: nats-server {}", jetstream::version(program)?.0),
+        None => println!("JetStream: not measured; install nats-server, or name its program with --nats"),
     }
     let isolated = hosts::isolate();
     if let Err(reason) = &isolated {
@@ -156,6 +160,7 @@ impl Row {
         let measured = async {
             match self {
                 Self::Appends => Box::pin(appends::measure(setup, report)).await,
+                Self::Spread => Box::pin(spread::measure(setup, report)).await,
                 Self::Large => Box::pin(large::measure(setup, report)).await,
                 Self::FullLink => Box::pin(full_link::measure(setup, report)).await,
                 Self::Idle => Box::pin(idle::measure(setup, report)).await,

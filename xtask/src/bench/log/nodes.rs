@@ -80,6 +80,14 @@ impl Nodes {
         Ok(client.partition(TOPIC, number).await?)
     }
 
+    /// Producers of all partitions, whose batches share calls.
+    pub(super) async fn partitions(&self) -> Result<Vec<PartitionLog>> {
+        Ok(LogClient::from(&self.client)
+            .with_timeout(STEP_LIMIT)
+            .partitions(TOPIC)
+            .await?)
+    }
+
     pub(super) async fn make_raft_leader(&self, node: NodeId) -> Result<()> {
         eventually(async || self.call::<TakeOver>(node, &()).await).await
     }

@@ -13,6 +13,9 @@ import confluent_kafka as kafka  # type: ignore[import-not-found, unused-ignore]
 
 GROUPS = ("kcat", "python")
 
+# Time of the first record, as in `history.rs`. Each further one is a millisecond later.
+FIRST_TIME_MS = 1_600_000_000_000
+
 
 def say(*words: object) -> None:
     """Prints a line with one write, because all clients share the pipe."""
@@ -32,7 +35,10 @@ def produce(topic: str, settings: dict[str, Any]) -> None:
 
     for line in sys.stdin:
         key, value = line.rstrip().split(":", 1)
-        producer.produce(topic, value, key, on_delivery=delivered)
+        time_ms = FIRST_TIME_MS + int(value.split()[0].split("-")[1])
+        producer.produce(
+            topic, value, key, on_delivery=delivered, timestamp=time_ms, headers={"from": "python"}
+        )
         producer.poll(0)
     producer.flush()
 

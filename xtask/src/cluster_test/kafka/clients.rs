@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::history::{CLIENTS, History, KCAT, PYTHON};
+use super::history::{CLIENTS, History, KCAT, KEYS, PYTHON};
 use crate::{
     cluster_test::{context::STEP_LIMIT, hosts::Host},
     program::{self, packages},
@@ -36,9 +36,6 @@ const DEBIAN: [&str; 4] = ["kcat=1.7.1-*", "librdkafka1=2.0.2-*", "libyajl2", "l
 const SCRIPT: &str = "xtask/src/cluster_test/kafka/client.py";
 
 pub(super) const TOPIC: &str = "orders";
-
-/// One key for each partition of the topic, by the partitioner of librdkafka.
-pub(super) const KEYS: [&str; 6] = ["7", "2", "17", "9", "4", "0"];
 
 /// Interval at which each producer sends one record to each partition.
 const ROUND: Duration = Duration::from_millis(200);
@@ -123,7 +120,7 @@ impl Clients {
         reader.spawn(move || read(lines, transcript, &observed))?;
         clients.spawn("watch", clients.python("watch", "watch", &[]))?;
         let mut kcat = clients.kcat(KCAT, PRODUCER, false);
-        kcat.args(["-P", "-vv", "-K:", "-t", TOPIC]);
+        kcat.args(["-P", "-vv", "-K:", "-H", "from=kcat", "-t", TOPIC]);
         let mut inputs = Vec::new();
         for (name, command) in [
             (KCAT, kcat),
@@ -179,7 +176,7 @@ impl Clients {
             "-o",
             "beginning",
             "-f",
-            "stored %p %o %s\n",
+            "stored %p %o %s\nattributes %k %T %h %s\n",
             "-t",
             TOPIC,
         ]);

@@ -10,6 +10,7 @@
 //! | `committed GROUP PARTITION OFFSET` | the group had this offset a moment ago |
 //! | `killed NAME` | the process of a consumer has ended |
 //! | `stored PARTITION OFFSET VALUE` | the log has this record at the end |
+//! | `attributes KEY TIME HEADERS VALUE` | that record has these |
 //!
 //! kcat has its own words for the first three. Each client has a producer and a group of its name, and consumers of its
 //! name with a number. The value of a record is `CLIENT-NUMBER`.
@@ -22,6 +23,9 @@ use tokio::time::Instant;
 pub(super) const KCAT: &str = "kcat";
 pub(super) const PYTHON: &str = "python";
 pub(super) const CLIENTS: [&str; 2] = [KCAT, PYTHON];
+
+/// One key for each partition of the topic, by the partitioner of librdkafka.
+pub(super) const KEYS: [&str; 6] = ["7", "2", "17", "9", "4", "0"];
 
 /// Partition and offset.
 type Position = (u64, u64);
@@ -99,6 +103,7 @@ impl History {
                 self.stored
                     .insert((partition.parse()?, offset.parse()?), value.to_owned());
             }
+            ["attributes", ref attributes @ ..] => check_attributes(attributes)?,
             _ => {}
         }
         Ok(())
@@ -239,6 +244,27 @@ fn client_of(name: &str) -> Result<&'static str> {
 /// Numbers among `words`; kcat puts the topic before each.
 fn numbers(words: &[&str]) -> impl Iterator<Item = u64> {
     words.iter().filter_map(|word| word.parse().ok())
+}
+
+/// Checks that a record has come back with the key, the time and the header that its producer has given it.
+fn check_attributes(words: &[&str]) -> Result<()> {
+    /// Time of the first record of the Python producer. kcat takes that of its clock.
+    const FIRST_TIME_MS: usize = 1_600_000_000_000;
+    let is_right = || {
+        let [key, time_ms, header, value, ..] = *words else {
+            return None;
+        };
+        let (client, number) = value.split_once('-')?;
+        let (number, time_ms): (usize, usize) = (number.parse().ok()?, time_ms.parse().ok()?);
+        let has_time = (time_ms == FIRST_TIME_MS + number) == (client == PYTHON);
+        Some(has_time && key == *KEYS.get(number % KEYS.len())? && header == format!("from={client}"))
+    };
+    ensure!(
+        is_right() == Some(true),
+        "a record has other attributes than it was sent with: {:?}",
+        words.get(..4)
+    );
+    Ok(())
 }
 
 #[cfg(test)]

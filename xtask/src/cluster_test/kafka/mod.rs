@@ -15,8 +15,8 @@ use rivven_node::{client::ReadLevel, harness::until};
 use tokio::time::sleep;
 
 use self::{
-    clients::{Clients, KEYS, Observed, Programs, TOPIC, consumers},
-    history::CLIENTS,
+    clients::{Clients, Observed, Programs, TOPIC, consumers},
+    history::{CLIENTS, KEYS},
 };
 use super::context::{Context, STEP_LIMIT};
 

@@ -13,6 +13,7 @@ pub(super) mod mistakes;
 pub(crate) mod node;
 mod probes;
 pub(super) mod random;
+mod records;
 mod schedule;
 pub(crate) mod states;
 pub(super) mod under_load;
@@ -23,6 +24,7 @@ use std::time::Duration;
 use rivven_cluster::{HealthState, NodeId};
 use rivven_node::harness::{Harness, until};
 
+pub(super) use self::workload::Extra;
 use self::{fault::Injected, probes::Probes};
 use super::{context::Context, hosts};
 

@@ -50,7 +50,7 @@ impl Probes<'_> {
 
     /// Checks that every partition has a leader that could acknowledge a write.
     ///
-    /// `rivven-node` stores no records, so the probe checks what a write needs: the node runs, its disk works, and
+    /// The nodes may store no records, so the probe checks what a write needs: the node runs, its disk works, and
     /// after a linearizable read, by which leaders renew their leases, it still finds itself as the leader.
     pub(super) async fn partitions(&self) -> Attempt {
         let mut answers: FuturesUnordered<_> = self.writable.iter().map(|node| self.led_by(*node)).collect();

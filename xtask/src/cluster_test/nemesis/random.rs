@@ -15,9 +15,10 @@ use super::{
     history::{Operation, Record, TxnAnswer},
     probes,
     probes::{Attempt, Probes, first_success},
+    records,
     schedule::{Event, Round, Schedule},
     states,
-    workload::Workload,
+    workload::{Extra, Workload},
 };
 use crate::cluster_test::{
     context::{Context, STEP_LIMIT},
@@ -50,18 +51,23 @@ struct Nemesis {
     further_failures: usize,
 }
 
-/// With `has_states`, the nodes also run the bank and the ledger, and are upgraded at the end.
-pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, has_states: bool) -> anyhow::Result<()> {
-    if has_states {
-        states::install(context)?;
+/// With states, the nodes are upgraded at the end.
+pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra) -> anyhow::Result<()> {
+    match extra {
+        Extra::States => states::install(context)?,
+        Extra::Records => records::enable(context)?,
+        Extra::Nothing => {}
     }
     let checker = Checker::build(context.root)?;
     let lease_reads = context.choose(2) == 0;
     super::start(context, lease_reads).await?;
     let duration = context.duration.unwrap_or(DEFAULT_DURATION);
     let mut schedule = Schedule::new(context.choose(u64::MAX), context.harness.ids());
+    if extra == Extra::Records {
+        records::require_majority(context).await?;
+    }
     let mut leader = healed(context).await?;
-    let (workload, began) = (Workload::start(context, has_states).await?, Instant::now());
+    let (workload, began) = (Workload::start(context, extra).await?, Instant::now());
     let mut nemesis = Nemesis {
         workload,
         wan: BTreeSet::new(),
@@ -84,7 +90,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, has_states: 
     context.facts.count("faults", nemesis.faults);
     context.facts.count("named", nemesis.named);
     context.facts.count("further failures", nemesis.further_failures);
-    if has_states {
+    if extra == Extra::States {
         states::upgrade(context).await?;
         let commands = nemesis.workload.commands().into_iter().min().unwrap_or_default();
         context.floor(
@@ -93,7 +99,10 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, has_states: 
             usize::try_from(began.elapsed().as_secs())?,
         )?;
     }
-    let histories = nemesis.workload.finish()?;
+    let (histories, stored) = nemesis.workload.finish()?;
+    if extra == Extra::Records {
+        context.floor("records", stored, usize::try_from(began.elapsed().as_secs())?)?;
+    }
     checker.check(&histories)?;
     count_operations(context, &histories, began.elapsed())?;
     context.harness.stop_all().await
@@ -170,7 +179,7 @@ impl Nemesis {
         time * if self.wan.is_empty() { 1 } else { WAN_FACTOR }
     }
 
-    /// Checks that keys are written, all partitions are served, and all states apply commands.
+    /// Checks that keys are written, all partitions are served, and all states or partitions take writes.
     async fn progress(&self, context: &mut Context<'_>, sick: &[Injected]) -> anyhow::Result<()> {
         let (probes, limit) = (probes(&context.harness, sick), self.scaled(PROGRESS_LIMIT));
         let before = self.workload.commands();
@@ -189,9 +198,9 @@ impl Nemesis {
         );
         let keys = keys.map_err(|error| anyhow!("keys are written: {error}"))?;
         let partitions = partitions.map_err(|error| anyhow!("partitions are served: {error}"))?;
-        let states = states.map_err(|error| anyhow!("states apply commands: {error}"))?;
+        let states = states.map_err(|error| anyhow!("all states or partitions take writes: {error}"))?;
         if !before.is_empty() {
-            context.facts.time("states", states);
+            context.facts.time("own writes", states);
         }
         context.facts.time("keys", keys);
         context.facts.time("partitions", partitions);

@@ -15,7 +15,7 @@ use super::{
     fault::{Fault, Injected},
     healed, probes,
     probes::{Attempt, Probes},
-    workload::Workload,
+    workload::{Extra, Workload},
 };
 use crate::{
     cluster_test::{context::Context, say},
@@ -103,7 +103,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::R
     let checker = Checker::build(context.root)?;
     super::start(context, false).await?;
     healed(context).await?;
-    let (workload, mut faults) = (Workload::start(context, false).await?, Vec::new());
+    let (workload, mut faults) = (Workload::start(context, Extra::Nothing).await?, Vec::new());
     say("| Fault | Served after | Leads nothing after | False verdicts | First line of `status` |");
     say("|---|---|---|---|---|");
     for row in rows(&context.mistakes) {
@@ -111,7 +111,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::R
         faults.extend(found.into_iter().map(|fault| format!("{}: {fault}", row.0)));
     }
     healed(context).await?;
-    checker.check(&workload.finish()?)?;
+    checker.check(&workload.finish()?.0)?;
     ensure!(faults.is_empty(), "{}", faults.join("\n"));
     context.harness.stop_all().await
 }

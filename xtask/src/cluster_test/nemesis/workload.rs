@@ -22,9 +22,13 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     history::{Operation, Record, TxnAnswer, Value},
+    records,
     states::{self, Accounts},
 };
-use crate::cluster_test::{client::Shell, context::Context};
+use crate::cluster_test::{
+    client::Shell,
+    context::{Context, PARTITIONS},
+};
 
 /// Number of operations on a pair of keys before the next pair is used. Short histories keep the search of the checker
 /// short, which is exponential in the operations of unknown outcome.
@@ -39,11 +43,20 @@ const PAUSE: Duration = Duration::from_millis(40);
 /// Time limit of an operation.
 const LIMIT: Duration = Duration::from_secs(3);
 
+/// What the nodes keep besides keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster_test) enum Extra {
+    Nothing,
+    /// The bank and the ledger of `rivven-state`.
+    States,
+    Records,
+}
+
 /// Running clients. They stop when this is dropped.
 #[derive(Debug)]
 pub(super) struct Workload {
     shared: Arc<Shared>,
-    thread: Option<JoinHandle<anyhow::Result<()>>>,
+    thread: Option<JoinHandle<anyhow::Result<usize>>>,
 }
 
 #[derive(Debug)]
@@ -53,7 +66,8 @@ struct Shared {
     /// Number of the next operation, which is also the value that it writes.
     next: AtomicU64,
     histories: Mutex<BTreeMap<u64, Vec<Record>>>,
-    /// Number of acknowledged commands of each state; empty if the nodes have none.
+    extra: Extra,
+    /// Number of acknowledged writes of each state or partition; empty if the nodes have only keys.
     commands: Vec<AtomicU64>,
 }
 
@@ -65,15 +79,19 @@ enum Access {
 
 impl Workload {
     /// Starts the workers, on a host of their own.
-    pub(super) async fn start(context: &Context<'_>, has_states: bool) -> anyhow::Result<Self> {
+    pub(super) async fn start(context: &Context<'_>, extra: Extra) -> anyhow::Result<Self> {
+        let counters = match extra {
+            Extra::Nothing => 0,
+            Extra::States => 2,
+            Extra::Records => PARTITIONS,
+        };
         let shared = Arc::new(Shared {
             began: Instant::now(),
             stopped: AtomicBool::new(false),
             next: AtomicU64::new(1),
             histories: Mutex::default(),
-            commands: (0..if has_states { 2 } else { 0 })
-                .map(|_| AtomicU64::new(0))
-                .collect(),
+            extra,
+            commands: (0..counters).map(|_| AtomicU64::new(0)).collect(),
         });
         let (shell, mut addresses, mut http) = (Shell::new(context)?, Vec::new(), Vec::new());
         // A node with a new disk has a new token of its own; a named token stays valid.
@@ -108,7 +126,7 @@ impl Workload {
         Ok(Self { shared, thread })
     }
 
-    /// Number of acknowledged commands of each state.
+    /// Number of acknowledged writes of each state or partition.
     pub(super) fn commands(&self) -> Vec<u64> {
         self.shared
             .commands
@@ -117,15 +135,15 @@ impl Workload {
             .collect()
     }
 
-    /// Stops the workers, reads every key once more, and returns the history of each pair of keys. The cluster must
-    /// be healthy.
-    pub(super) fn finish(mut self) -> anyhow::Result<Vec<Vec<Record>>> {
+    /// Stops the workers, reads every key once more, and returns the history of each pair of keys, and the number of
+    /// checked records. The cluster must be healthy.
+    pub(super) fn finish(mut self) -> anyhow::Result<(Vec<Vec<Record>>, usize)> {
         self.shared.stopped.store(true, Relaxed);
         let ended = self.thread.take().map(JoinHandle::join);
-        ended
+        let records = ended
             .and_then(Result::ok)
             .context("the workload has panicked")??;
-        Ok(self.shared.histories().values().cloned().collect())
+        Ok((self.shared.histories().values().cloned().collect(), records))
     }
 }
 
@@ -136,7 +154,7 @@ impl Drop for Workload {
 }
 
 impl Shared {
-    async fn run(&self, config: ClientConfig, http: Vec<AdminClient>) -> anyhow::Result<()> {
+    async fn run(&self, config: ClientConfig, http: Vec<AdminClient>) -> anyhow::Result<usize> {
         let client = Client::connect(config).await?;
         let remote = (0..REMOTE_WORKERS).map(|_| Access::Remote(client.kv().with_timeout(LIMIT)));
         let http = http.into_iter().map(|client| Access::Http(Box::new(client)));
@@ -144,8 +162,16 @@ impl Shared {
         let of_states = (1..)
             .zip(&states)
             .zip(&self.commands)
+            .filter(|_| self.extra == Extra::States)
             .flat_map(|state| [state; STATE_WORKERS]);
-        tokio::join!(
+        let records = async {
+            match self.extra {
+                Extra::Records => Box::pin(records::run(&client, &self.stopped, &self.commands)).await,
+                Extra::Nothing | Extra::States => Ok(0),
+            }
+        };
+        let (records, ..) = tokio::join!(
+            records,
             join_all(remote.chain(http).map(|access| self.work(access))),
             join_all(of_states.map(|((number, accounts), commands)| self.pay(
                 accounts,
@@ -172,11 +198,11 @@ impl Shared {
             };
             self.record(pair, called_us, (read, true));
         }
-        if !self.commands.is_empty() {
+        if self.extra == Extra::States {
             states::charge_fees(&client).await?;
         }
         client.shutdown().await;
-        Ok(())
+        records
     }
 
     async fn work(&self, mut access: Access) {
