@@ -144,3 +144,39 @@ groups:
           description: >-
             `rivven-node doctor` compares the disks of all nodes with the election timeout. Move the data directory to a
             faster disk, or other programs away from this one.
+
+  # Only nodes that store records report these metrics.
+  - name: rivven-streams
+    rules:
+      - alert: RivvenStoreSpace
+        expr: rivven_stream_disk_free_bytes / rivven_stream_disk_size_bytes < 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The records of {{ $labels.instance }} have {{ $value | humanizePercentage }} of their disk left
+          description: >-
+            Enlarge the disk, or lower `retention-time` or `retention-size` of the topics: docs/operating/streams.md.
+
+      - alert: RivvenFollowersLag
+        expr: sum by (job, topic) (min_over_time(rivven_stream_lag_records[10m])) > 10000
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Followers of the topic {{ $labels.topic }} lack {{ $value | humanize }} records
+          description: >-
+            A replica is being copied, or its disk or link is too slow. `rivven-node status` names the node.
+
+      - alert: RivvenGroupLagGrows
+        expr: >-
+          sum by (job, group) (rivven_group_lag_records) > 10000
+          and sum by (job, group) (rivven_group_lag_records) > sum by (job, group) (rivven_group_lag_records offset 10m)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The group {{ $labels.group }} is {{ $value | humanize }} records behind, and falls further
+          description: >-
+            `rivven-node group describe` shows the partitions and their owners. Start further consumers, or delete a
+            group that nobody uses.
