@@ -143,8 +143,9 @@ impl Registrar<'_> {
             own.is_some_and(|own| own.weight() > 0)
         });
         let missing = rule == InSyncRule::Reported && !holds_data && gets_replicas;
-        let problem = "the other nodes store partition data, and this one has no data plane: the partitions that it \
-                       leads are blocked; start it with a data plane, or give it the weight 0";
+        let problem = "the cluster stores partition data, and this node has no data plane: the partitions that it \
+                       leads are blocked; start it with a data plane (`rivven-node run --records`), or give it the weight 0 \
+                       if other nodes have one";
         let problems = &self.context.problems;
         problems.note(ProblemKind::NoDataPlane, missing.then(|| problem.to_owned()));
         if rule == InSyncRule::Reported || !holds_data {

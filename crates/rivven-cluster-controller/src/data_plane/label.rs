@@ -18,6 +18,9 @@ const FILE: &str = "owner.json";
 /// End of the name of a file that marks the replica `TOPIC_ID-PARTITION` as repaired, perhaps without its last data.
 const INCOMPLETE: &str = ".incomplete";
 
+/// Name of that mark for all replicas.
+const ALL_INCOMPLETE: &str = "all.incomplete";
+
 /// Limit for reading the file, in bytes.
 const MAX_BYTES: u64 = 16 << 10;
 
@@ -54,6 +57,7 @@ pub(super) struct Store {
     me: Start,
     /// Replicas that are marked as [`INCOMPLETE`].
     pub(super) incomplete: Vec<PartitionKey>,
+    pub(super) are_all_incomplete: bool,
 }
 
 impl Store {
@@ -85,6 +89,7 @@ impl Store {
             .filter_map(marked)
             .collect();
         Self {
+            are_all_incomplete: rivven_disk::exists(&dir.join(ALL_INCOMPLETE)).unwrap_or(false),
             dir,
             found,
             own,
@@ -169,6 +174,7 @@ impl Store {
         for (topic, partition) in &self.incomplete {
             rivven_disk::remove(&self.dir.join(format!("{}-{partition}{INCOMPLETE}", topic.0)))?;
         }
+        rivven_disk::remove(&self.dir.join(ALL_INCOMPLETE))?;
         rivven_disk::sync_dir(&self.dir)
     }
 

@@ -167,7 +167,11 @@ impl Restart {
         }
         self.claim_store().await?;
         *stored = self.write(holdings).await?;
-        if let Some(store) = self.store.clone().filter(|store| !store.incomplete.is_empty()) {
+        if let Some(store) = self
+            .store
+            .clone()
+            .filter(|store| store.are_all_incomplete || !store.incomplete.is_empty())
+        {
             // A mark that stays only makes the next start as careful as this one.
             drop(self.tasks.blocking(move || store.remove_marks()).await);
         }
@@ -190,11 +194,16 @@ impl Restart {
         map: &PartitionMap,
         registered: Option<BootEpoch>,
     ) -> (Holdings, BootEpoch) {
+        let incomplete = match &self.store {
+            Some(store) if store.are_all_incomplete => held(map, self.me.node).collect(),
+            Some(store) => store.incomplete.clone(),
+            None => Vec::new(),
+        };
         let found = Found {
             boot_epoch: self.me.boot_epoch,
             store: self.store.as_ref().and_then(Store::id),
             positions: self.positions.as_deref().unwrap_or_default(),
-            incomplete: self.store.as_ref().map_or(&[], |store| &store.incomplete),
+            incomplete: &incomplete,
             has_changed: registered.is_some_and(|registered| registered < self.intact_since),
         };
         // A plane that names no storage and no extent may keep its data in memory, and expects to lead without it.

@@ -167,7 +167,7 @@ impl PartitionLog {
     }
 
     /// Reads like [`Self::read`] from the offset of `position` on, and checks that the log still has the record before
-    /// it. Take `position` from [`Record::position_after`]; one with the epoch 0 is not checked.
+    /// it. Take `position` from [`position_after`](crate::Record::position_after); one with the epoch 0 is not checked.
     ///
     /// # Errors
     /// As [`Self::read`], or [`LogError::Truncated`].

@@ -10,14 +10,19 @@ use super::{
     state::{Node, lock},
 };
 
-/// Topics of the last report.
+const LOG_TARGET: &str = "rivven_log::node::upkeep";
+
+/// Content of the last report.
 #[derive(Default)]
-pub(super) struct Report(Vec<String>);
+pub(super) struct Report {
+    topics: Vec<String>,
+    ignored: Option<String>,
+}
 
 impl Report {
     pub(super) fn publish(&mut self, node: &Node, space: Option<Space>) {
         let (topics, ignored) = sum_up(node);
-        let gone = self.0.drain(..).filter(|name| !topics.contains_key(name));
+        let gone = self.topics.drain(..).filter(|name| !topics.contains_key(name));
         let figures = topics
             .values()
             .map(|topic| (topic.name.clone(), topic.bytes, topic.lag));
@@ -25,7 +30,11 @@ impl Report {
             metrics::gauge!(STORED_BYTES, "topic" => name.clone()).set(bytes as f64);
             metrics::gauge!(LAG_RECORDS, "topic" => name).set(lag as f64);
         }
-        self.0.extend(topics.keys().cloned());
+        self.topics.extend(topics.keys().cloned());
+        if let Some(cause) = ignored.as_ref().filter(|_| ignored != self.ignored) {
+            tracing::warn!(target: LOG_TARGET, cause, "ignoring a limit that is neither a whole number nor `unlimited`");
+        }
+        self.ignored.clone_from(&ignored);
         if let Some(Space { free, size }) = space {
             metrics::gauge!(DISK_FREE_BYTES).set(free as f64);
             metrics::gauge!(DISK_SIZE_BYTES).set(size as f64);

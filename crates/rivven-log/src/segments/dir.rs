@@ -303,6 +303,11 @@ pub(crate) fn set_incomplete(dir: &Path, (topic, partition): (TopicId, u32), is_
     }
 }
 
+/// Writes that mark for all replicas, also those that have left no file.
+pub(super) fn set_all_incomplete(dir: &Path) -> io::Result<()> {
+    disk::replace(&dir.join("all.incomplete"), b"", MODE)
+}
+
 /// As [`disk::renew_names`], which needs space. On a full disk a plain sync must do, or nothing could be freed.
 pub(super) fn renew_names(dir: &Path) -> io::Result<()> {
     match disk::renew_names(dir) {

@@ -81,21 +81,20 @@ impl Journal {
         format.upgrade_if(|| !names.is_empty())?;
         lost_batches
             .retain(|key, end| State::peek(&root.path_of(*key)).is_none_or(|state| state.end.offset < *end));
-        let mut damaged: Vec<Key> = lost_batches.into_keys().collect();
-        if has_lost_bytes {
-            damaged.extend(root.replicas()?.into_iter().chain(tails.needing(u64::MAX)));
-        }
         let mut writer = Writer::new(file::dir_in(root.path()), names, salt);
-        if !damaged.is_empty() {
+        if has_lost_bytes || !lost_batches.is_empty() {
             tracing::warn!(
-                replicas = damaged.len(),
-                "the journal is damaged; its files are kept as `*.damaged`"
+                "the journal is damaged, or lacks a file; its other files are kept as `*.damaged`"
             );
             writer.keeps_below = writer.current.number;
         }
-        damaged
-            .into_iter()
+        lost_batches
+            .into_keys()
             .try_for_each(|key| dir::set_incomplete(root.path(), key, true))?;
+        if has_lost_bytes {
+            dir::set_all_incomplete(root.path())?;
+            writer.write_list()?;
+        }
         tails.file = writer.current.number;
         let flushing = Flushing {
             due: Vec::new(),
@@ -300,7 +299,7 @@ impl Journal {
         // Also covers what an earlier attempt has carried over.
         self.sync(None)?;
         // Commits go on meanwhile, because freeing the blocks is slow. Files go in order, so no entry outlives its reset.
-        let oldest = lock(&self.writer).oldest();
+        let oldest = lock(&self.writer).release_oldest()?;
         oldest.map_or(Ok(()), |(path, is_kept)| writer::remove(&path, is_kept))?;
         lock(&self.writer).names.pop_front();
         lock(&self.tails).forget(file);
@@ -321,5 +320,21 @@ impl Journal {
         let has_room =
             (self.root.space()).is_none_or(|space| space.free > 2 * (reserved(space.size) + bytes));
         self.has_room.store(has_room, Relaxed);
+    }
+}
+
+impl Drop for Journal {
+    /// Writes the batches again if another program has removed their files.
+    fn drop(&mut self) {
+        let mut writer = lock(&self.writer);
+        if !writer.has_lost_files() {
+            return;
+        }
+        let files: Vec<u64> = writer.names.iter().map(|name| name.number).collect();
+        self.roll(&mut writer);
+        drop(writer);
+        if let Err(error) = files.into_iter().try_for_each(|file| self.remove(file).map(drop)) {
+            tracing::warn!(%error, "cannot write the journal again, whose files were removed");
+        }
     }
 }

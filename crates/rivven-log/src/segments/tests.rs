@@ -91,8 +91,8 @@ fn conforms_on_a_real_disk() {
     .unwrap();
     assert_eq!(
         std::fs::read_dir(dir.path()).unwrap().count(),
-        3,
-        "format, journal and lock"
+        4,
+        "format, lock, the journal and its list"
     );
 }
 

@@ -169,3 +169,32 @@ async fn a_client_beyond_its_quota_is_slowed_down_and_a_node_is_not() {
     .await;
     assert!(began.elapsed() < PATIENCE);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_partition_leads_without_its_last_records_after_a_crash_and_the_removal_of_the_journal() {
+    let mut rig = Rig::start_as(1, true, |options| options.upkeep_interval = PATIENCE).await;
+    rig.has_level_7().await;
+    let spec = TopicSpec::new(PARTITIONS).replication_factor(1);
+    rig.any().partitions().create_topic("log", spec).await.unwrap();
+    let producer = LogClient::from(&rig.client)
+        .with_timeout(PATIENCE)
+        .producer("log")
+        .await
+        .unwrap();
+    while !rig.store_dir(1).join("journal").exists() {
+        let sent = join_all((0..KEYS).map(|number| producer.send(numbered(number)))).await;
+        sent.into_iter().for_each(|stored| _ = stored.unwrap());
+    }
+    rig.kill_all().await;
+    std::fs::remove_dir_all(rig.store_dir(1).join("journal")).unwrap();
+    rig.boot_all().await;
+    let all_wait = || {
+        let map = rig.any().partitions().assignments();
+        let waits = |number| {
+            map.partition("log", number)
+                .is_some_and(|of| of.leader().is_none() && of.lacking().count() == 1)
+        };
+        (0..PARTITIONS).all(waits).then_some(())
+    };
+    until("all partitions wait for their records", all_wait).await;
+}

@@ -29,6 +29,11 @@ pub(super) fn dir_in(store: &Path) -> PathBuf {
     store.join("journal")
 }
 
+/// List of the files that the journal in `dir` must have. It is outside of it, so that it outlives their removal.
+pub(super) fn list_of(dir: &Path) -> PathBuf {
+    dir.with_extension("list")
+}
+
 /// Name of a file. The checksums include its secret salt, so bytes in a record cannot pass for an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
@@ -39,17 +44,32 @@ pub(super) struct Name {
 impl Name {
     /// Files in `dir`, oldest first.
     pub(super) fn list(dir: &Path) -> io::Result<Vec<Self>> {
-        let parse = |text: &String| {
-            let (number, salt) = text.strip_suffix(".journal")?.split_once('-')?;
-            let (number, salt) = (number.parse().ok()?, u64::from_str_radix(salt, 16).ok()?);
-            Some(Self { number, salt }).filter(|name| name.to_string() == *text && number < u64::MAX / 2)
-        };
         let mut names: Vec<_> = match disk::names(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            texts => texts?.iter().filter_map(parse).collect(),
+            texts => texts?.iter().filter_map(|text| Self::parse(text)).collect(),
         };
         names.sort_unstable();
         Ok(names)
+    }
+
+    /// Files in the list of `dir`.
+    pub(super) fn expected(dir: &Path) -> io::Result<Vec<Self>> {
+        let bytes = match disk::read(&list_of(dir), u64::MAX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound || disk::is_unreadable(&error) => {
+                Vec::new()
+            }
+            bytes => bytes?,
+        };
+        Ok(String::from_utf8_lossy(&bytes)
+            .lines()
+            .filter_map(Self::parse)
+            .collect())
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (number, salt) = text.strip_suffix(".journal")?.split_once('-')?;
+        let (number, salt) = (number.parse().ok()?, u64::from_str_radix(salt, 16).ok()?);
+        Some(Self { number, salt }).filter(|name| name.to_string() == text && number < u64::MAX / 2)
     }
 
     pub(super) fn path(self, dir: &Path) -> PathBuf {

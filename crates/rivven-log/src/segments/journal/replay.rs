@@ -36,6 +36,9 @@ impl Replayed {
             file.sync_data()?;
             replayed.add(name, parts);
         }
+        replayed.has_lost_bytes |= Name::expected(&dir)?
+            .iter()
+            .any(|name| !replayed.names.contains(name));
         if rivven_cluster::disk::is_dir(&dir) {
             renew_names(&dir)?;
         }

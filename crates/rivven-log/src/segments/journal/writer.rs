@@ -8,7 +8,7 @@ use std::{
 
 use rivven_cluster::disk::{self, File};
 
-use super::file::{Entry, Name};
+use super::file::{Entry, Name, list_of};
 use crate::segments::dir::MODE;
 
 /// Zeroes behind a small commit that extends its file. The next syncs then write no metadata.
@@ -27,6 +27,8 @@ pub(super) struct Writer {
     size: u64,
     /// Files below this number are renamed instead of removed, since they may have what no replica has got.
     pub(super) keeps_below: u64,
+    /// Files below this number are being removed, and so are not in the list.
+    listed_from: u64,
 }
 
 impl Writer {
@@ -40,6 +42,7 @@ impl Writer {
             position: 0,
             size: 0,
             keeps_below: 0,
+            listed_from: 0,
         }
     }
 
@@ -71,10 +74,30 @@ impl Writer {
         self.current.salt = self.current.salt.wrapping_add(1);
     }
 
-    /// Path of the oldest file, and whether it has to be kept.
-    pub(super) fn oldest(&self) -> Option<(PathBuf, bool)> {
-        let name = self.names.front()?;
-        Some((name.path(&self.dir), name.number < self.keeps_below))
+    /// Takes the oldest file off the list. Returns its path, and whether it has to be kept.
+    pub(super) fn release_oldest(&mut self) -> io::Result<Option<(PathBuf, bool)>> {
+        let Some(name) = self.names.front().copied() else {
+            return Ok(None);
+        };
+        self.listed_from = name.number + 1;
+        self.write_list()?;
+        Ok(Some((name.path(&self.dir), name.number < self.keeps_below)))
+    }
+
+    /// Durably lists the files that a start must find. A full disk does without a list, or no file could be removed.
+    pub(super) fn write_list(&self) -> io::Result<()> {
+        let listed = self.names.iter().filter(|name| name.number >= self.listed_from);
+        let (path, lines) = (
+            list_of(&self.dir),
+            Vec::from_iter(listed.map(|name| format!("{name}\n"))),
+        );
+        match disk::replace(&path, lines.concat().as_bytes(), MODE) {
+            Err(error) if disk::is_full(&error) => {
+                disk::remove(&path)?;
+                path.parent().map_or(Ok(()), crate::segments::dir::renew_names)
+            }
+            written => written,
+        }
     }
 
     /// Whether a file was deleted or replaced by another program.
@@ -84,17 +107,18 @@ impl Writer {
         self.names.iter().any(is_gone) || self.file.as_ref().is_some_and(is_elsewhere)
     }
 
-    /// Creates the current file with a durable name. One from a failed attempt is replaced.
+    /// Creates the current file with a durable name, unless an earlier attempt has, and lists it.
     fn create(&mut self) -> io::Result<File> {
         let path = self.current.path(&self.dir);
-        disk::create_dir(&self.dir)?;
-        disk::remove(&path)?;
         if self.names.back() != Some(&self.current) {
+            disk::create_dir(&self.dir)?;
+            disk::remove(&path)?;
+            File::create_new(&path, MODE)?;
+            disk::sync_dir(&self.dir)?;
             self.names.push_back(self.current);
         }
-        let file = File::create_new(&path, MODE)?;
-        disk::sync_dir(&self.dir)?;
-        Ok(file)
+        self.write_list()?;
+        File::change(&path)
     }
 }
 

@@ -67,6 +67,8 @@ impl Run {
             }
             after_error(self);
         };
+        let mark = self.disk.path().join("log/all.incomplete");
+        assert!(!disk::exists(&mark).unwrap(), "{}: a false alarm", self.name);
         let verdict = self.model.reopened(&*log, interrupted);
         verdict.unwrap_or_else(|rule| panic!("{}, {interrupted:?}: {rule}", self.name));
         self.log = Some(log);

@@ -65,7 +65,10 @@ fn damaged_at(at: usize) -> SimulatedFiles {
 }
 
 fn is_incomplete(disk: &SimulatedFiles, partition: u32) -> bool {
-    disk::exists(&disk.path().join(format!("7-{partition}.incomplete"))).unwrap()
+    let marks = [format!("7-{partition}.incomplete"), "all.incomplete".into()];
+    marks
+        .iter()
+        .any(|mark| disk::exists(&disk.path().join(mark)).unwrap())
 }
 
 #[test]
@@ -113,15 +116,40 @@ fn the_journal_stays_short_also_beside_a_closed_replica_and_is_empty_after_check
 
 #[test]
 fn a_journal_that_is_deleted_under_a_running_store_costs_no_batch() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = SegmentStore::open(dir.path()).unwrap();
-    let mut logs = open_all(&store, 2);
-    write_rounds(&mut logs, 0..3);
-    std::fs::remove_dir_all(dir.path().join("journal")).unwrap();
-    flush(&store);
-    write_rounds(&mut logs, 3..5);
-    drop((logs, store));
-    assert_all_have(&SegmentStore::open(dir.path()).unwrap(), 2, 0..5);
+    for flushes in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = SegmentStore::open(dir.path()).unwrap();
+        let mut logs = open_all(&store, 2);
+        write_rounds(&mut logs, 0..3);
+        std::fs::remove_dir_all(dir.path().join("journal")).unwrap();
+        if flushes {
+            flush(&store);
+        }
+        write_rounds(&mut logs, 3..5);
+        drop((logs, store));
+        assert_all_have(&SegmentStore::open(dir.path()).unwrap(), 2, 0..5);
+        assert!(!dir.path().join("all.incomplete").exists());
+    }
+}
+
+#[test]
+fn each_file_that_is_removed_from_a_stopped_store_is_noticed_once() {
+    for missing in 0..3 {
+        let disk = SimulatedFiles::mount(0);
+        write_rounds(
+            &mut open_all(
+                &with_journal_files(SegmentStore::open(disk.path()).unwrap(), 1),
+                2,
+            ),
+            0..3,
+        );
+        disk::remove(&journal_files(&disk)[missing]).unwrap();
+        for is_noticed in [true, false] {
+            SegmentStore::open(disk.path()).unwrap();
+            assert_eq!(is_incomplete(&disk, 9), is_noticed);
+            disk::remove(&disk.path().join("all.incomplete")).unwrap();
+        }
+    }
 }
 
 #[test]
