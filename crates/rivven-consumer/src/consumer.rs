@@ -205,12 +205,19 @@ impl Consumer {
     /// As [`Self::commit`] and [`Worker::leave`].
     pub async fn close(mut self) -> Result<(), ConsumeError> {
         let committed = self.commit().await;
+        committed.and(self.leave().await)
+    }
+
+    /// Leaves the group without a further commit, as after a record that could not be processed.
+    ///
+    /// # Errors
+    /// As [`Worker::leave`].
+    pub async fn leave(self) -> Result<(), ConsumeError> {
         let Self {
             worker, owned, tasks, ..
         } = self;
         drop((owned, tasks));
-        let left = worker.leave().await;
-        committed.and(Ok(left?))
+        Ok(worker.leave().await?)
     }
 
     fn mark_processed(&mut self) {

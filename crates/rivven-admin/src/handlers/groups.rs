@@ -259,6 +259,7 @@ async fn plan(
         None => offsets.keys().filter_map(|id| name_of(api, id.topic?)).collect(),
     };
     if topics.is_empty() {
+        require_existing(group).await?;
         return Err(bad_parameter(format!(
             "group {} has no offsets of a topic, so `topic` is needed",
             group.name()

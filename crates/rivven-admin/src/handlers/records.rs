@@ -225,11 +225,11 @@ impl From<LogError> for ApiError {
             | LogError::NotStored => StatusCode::CONFLICT,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self::explained(
-            status,
-            error.code(),
-            &error.to_string(),
-            "look at /v1/health and repeat",
-        )
+        let remedy = if status.is_client_error() {
+            "correct the request"
+        } else {
+            "look at /v1/health and repeat"
+        };
+        Self::explained(status, error.code(), &error.to_string(), remedy)
     }
 }

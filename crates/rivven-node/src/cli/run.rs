@@ -187,6 +187,26 @@ async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>
     }
 }
 
+/// Refuses to hide a store because a flag was forgotten.
+fn check_no_records(config: &ClusterConfig) -> Result<(), Failure> {
+    let dir = config
+        .records
+        .dir
+        .clone()
+        .or_else(|| Some(config.data_dir.as_ref()?.join("records")));
+    match dir.filter(|dir| config.records.enabled.is_none() && dir.join("owner.json").exists()) {
+        None => Ok(()),
+        Some(dir) => Err(Failure::usage(
+            "records-not-enabled",
+            format!(
+                "{} is a store of records, which this node would not serve; pass --records, or set `records.enabled` to \
+                 true. With false it starts without them",
+                dir.display()
+            ),
+        )),
+    }
+}
+
 /// Starts the node, with a store of records if the configuration asks for one. Blocks.
 async fn start_node(config: ClusterConfig) -> Result<Cluster, Failure> {
     let Some(dir) = config
@@ -195,6 +215,7 @@ async fn start_node(config: ClusterConfig) -> Result<Cluster, Failure> {
         .clone()
         .filter(|_| config.records.enabled == Some(true))
     else {
+        check_no_records(&config)?;
         return Ok(Box::pin(Cluster::start(config)).await?);
     };
     let log = SegmentStore::open(dir).and_then(|store| Log::open(store, LogOptions::default()));

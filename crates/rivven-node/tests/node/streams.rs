@@ -100,6 +100,12 @@ async fn records_pass_through_pipes_and_groups_are_watched_and_reset() {
     pipes(&shell);
     groups(&shell).await;
     shell.0.kill_all().unwrap();
+    let spec = shell.0.node(1).unwrap().spec();
+    fails(
+        shell.command("run --dev --data-dir").arg(&spec.data_dir),
+        2,
+        "records-not-enabled",
+    );
     shell.0.start_all().unwrap();
     shell.0.wait_ready(&[1], LIMIT).await.unwrap();
 
@@ -119,8 +125,8 @@ async fn records_pass_through_pipes_and_groups_are_watched_and_reset() {
 /// Leaves three records in partition 0, and four in partition 1.
 fn pipes(shell: &Shell) {
     shell.app(
-        "produce orders -p 0 -K : -H shop=north",
-        b"ann:pizza\r\n\nbob:pasta\nno key",
+        "produce orders -p 0 -K \\t -H shop=north",
+        b"ann\tpizza\r\n\nbob\tpasta\nno key",
     );
     assert_eq!(
         shell.app("consume orders -e -K =", b""),
@@ -183,6 +189,17 @@ async fn groups(shell: &Shell) {
         assert!(output.status.success(), "{output:?}");
         output.stdout.iter().filter(|byte| **byte == b'\n').count()
     };
+    let mut unread = shell.client("app", "consume orders -g billing -e", b"");
+    let (_, closed) = std::io::pipe().unwrap();
+    unread.stdout(closed).output().unwrap();
+    assert_eq!(
+        json("group list -o json")["groups"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|group| group["members"] != 0),
+        None
+    );
     assert_eq!([consume(), consume()], [7, 0]);
     assert_eq!(
         json("group list -o json")["groups"],

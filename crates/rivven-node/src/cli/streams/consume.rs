@@ -11,7 +11,10 @@ use rivven_group::{Groups, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog, Reader, Record};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::place::{AT_ONCE, Place};
+use super::{
+    place::{AT_ONCE, Place},
+    produce::separator,
+};
 use crate::{
     cli::{
         failure::Failure,
@@ -68,7 +71,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(short, long)]
     exit: bool,
     /// Print the key and this text before each value. `-o json` prints all fields.
-    #[arg(short = 'K', long, value_name = "TEXT")]
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = separator)]
     key_separator: Option<String>,
     #[command(flatten)]
     connection: ConnectArgs,
@@ -231,7 +234,7 @@ async fn in_group(
             message = consumer.next() => match message {
                 Ok(message) if printer.print(&message.topic, message.partition, &message.record) => {}
                 // The last record has reached nobody, so it must not be committed.
-                Ok(_) if printer.out.is_lost() => return Ok(()),
+                Ok(_) if printer.out.is_lost() => return Ok(consumer.leave().await?),
                 ended => break ended.map(drop),
             },
         }

@@ -38,9 +38,9 @@ pub(crate) struct ProduceArgs {
     /// Key of all records.
     #[arg(short, long, conflicts_with_all = ["key_separator", "json"])]
     key: Option<String>,
-    /// Text that ends the key at the beginning of each line. A line without it has no key.
+    /// Text that ends the key at the beginning of each line; `\t` is a tab. A line without it has no key.
     #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "json")]
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(value_parser = separator)]
     key_separator: Option<String>,
     /// Header of all records. May be repeated.
     #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = header)]
@@ -51,6 +51,12 @@ pub(crate) struct ProduceArgs {
     json: bool,
     #[command(flatten)]
     connection: ConnectArgs,
+}
+
+pub(super) fn separator(text: &str) -> Result<String, &'static str> {
+    Some(text.replace("\\t", "\t"))
+        .filter(|text| !text.is_empty())
+        .ok_or("a separator must not be empty")
 }
 
 fn header(text: &str) -> Result<(String, String), String> {
