@@ -145,6 +145,8 @@ async fn a_program_serves_the_api_and_records_every_series_of_the_alerts() {
         .filter_map(|name| name.split(' ').next())
         .collect();
     let alerts = include_str!("../../../docs/monitoring/alerts.yml");
+    // This program stores no records. The tests of `rivven-node` check the other alerts.
+    let (alerts, _) = alerts.split_once("name: rivven-streams").unwrap();
     let words = alerts.split(|char: char| !char.is_ascii_alphanumeric() && char != '_');
     let used: BTreeSet<_> = words.filter(|word| word.starts_with("rivven_")).collect();
     let missing: Vec<_> = used.difference(&recorded).collect();

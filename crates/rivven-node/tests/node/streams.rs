@@ -225,6 +225,12 @@ async fn groups(shell: &Shell) {
         metrics.contains("\nrivven_group_lag_records{group=\"billing\"} 2\n"),
         "{metrics}"
     );
+    let alerts = include_str!("../../../../docs/monitoring/alerts.yml");
+    let (_, alerts) = alerts.split_once("name: rivven-streams").unwrap();
+    let words = alerts.split(|char: char| !char.is_ascii_alphanumeric() && char != '_');
+    for series in words.filter(|word| word.starts_with("rivven_")) {
+        assert!(metrics.contains(&format!("\n{series}")), "{series}");
+    }
     let status = String::from_utf8(shell.admin("status").output().unwrap().stdout).unwrap();
     assert!(
         ["STORE OF NODE", "LAG OF FOLLOWERS", "billing"]
