@@ -25,7 +25,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 /// Partition and offset.
 type Place = (u32, u64);
 
-/// What the producer of one partition was told about each of its records, which are numbered in their order.
+/// Outcomes of the appends to one partition, by the number of the record.
 #[derive(Debug, Default)]
 struct Told {
     acknowledged: BTreeMap<u64, u64>,

@@ -43,7 +43,7 @@ const PAUSE: Duration = Duration::from_millis(40);
 /// Time limit of an operation.
 const LIMIT: Duration = Duration::from_secs(3);
 
-/// What the nodes keep besides keys.
+/// Workload that runs beside the reads and writes of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster_test) enum Extra {
     Nothing,

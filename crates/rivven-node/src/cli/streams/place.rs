@@ -16,7 +16,7 @@ pub(super) const AT_ONCE: usize = 64;
 pub(super) enum Place {
     At(StartAt),
     Offset(u64),
-    /// So many records before the end.
+    /// Number of records before the end of the partition.
     Last(u64),
 }
 
