@@ -4,6 +4,7 @@
 //! is removed once all its batches are flushed.
 
 mod file;
+mod list;
 mod replay;
 mod tails;
 mod writer;
@@ -73,15 +74,15 @@ impl Journal {
     pub(super) fn open(root: Arc<Root>, salt: u64) -> io::Result<Self> {
         let format = Format::open(root.path())?;
         let Replayed {
-            names,
+            ends,
             mut tails,
             mut lost_batches,
             has_lost_bytes,
         } = Replayed::recover(root.path())?;
-        format.upgrade_if(|| !names.is_empty())?;
+        format.upgrade_if(|| !ends.is_empty())?;
         lost_batches
             .retain(|key, end| State::peek(&root.path_of(*key)).is_none_or(|state| state.end.offset < *end));
-        let mut writer = Writer::new(file::dir_in(root.path()), names, salt);
+        let mut writer = Writer::new(file::dir_in(root.path()), ends, salt);
         if has_lost_bytes || !lost_batches.is_empty() {
             tracing::warn!(
                 "the journal is damaged, or lacks a file; its other files are kept as `*.damaged`"
@@ -270,7 +271,7 @@ impl Journal {
     fn plan(&self, flushing: &mut Flushing) -> bool {
         self.check_room();
         let mut writer = lock(&self.writer);
-        let Some(oldest) = writer.names.front().map(|name| name.number) else {
+        let Some(oldest) = writer.ends.keys().next().map(|name| name.number) else {
             return false;
         };
         if writer.has_lost_files() {
@@ -278,7 +279,7 @@ impl Journal {
         }
         let needing = lock(&self.tails).needing(oldest);
         let is_urgent = oldest < flushing.urgent_below || !self.has_room.load(Relaxed);
-        if !(needing.is_empty() || is_urgent || writer.names.len() > MAX_FILES) {
+        if !(needing.is_empty() || is_urgent || writer.ends.len() > MAX_FILES) {
             flushing.due = lock(&self.tails).ripe();
             return !flushing.due.is_empty();
         }
@@ -301,7 +302,7 @@ impl Journal {
         // Commits go on meanwhile, because freeing the blocks is slow. Files go in order, so no entry outlives its reset.
         let oldest = lock(&self.writer).release_oldest()?;
         oldest.map_or(Ok(()), |(path, is_kept)| writer::remove(&path, is_kept))?;
-        lock(&self.writer).names.pop_front();
+        lock(&self.writer).ends.pop_first();
         lock(&self.tails).forget(file);
         Ok(stuck.is_empty())
     }
@@ -330,7 +331,7 @@ impl Drop for Journal {
         if !writer.has_lost_files() {
             return;
         }
-        let files: Vec<u64> = writer.names.iter().map(|name| name.number).collect();
+        let files: Vec<u64> = writer.ends.keys().map(|name| name.number).collect();
         self.roll(&mut writer);
         drop(writer);
         if let Err(error) = files.into_iter().try_for_each(|file| self.remove(file).map(drop)) {

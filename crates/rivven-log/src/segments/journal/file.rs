@@ -29,11 +29,6 @@ pub(super) fn dir_in(store: &Path) -> PathBuf {
     store.join("journal")
 }
 
-/// List of the files that the journal in `dir` must have. It is outside of it, so that it outlives their removal.
-pub(super) fn list_of(dir: &Path) -> PathBuf {
-    dir.with_extension("list")
-}
-
 /// Name of a file. The checksums include its secret salt, so bytes in a record cannot pass for an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
@@ -52,21 +47,7 @@ impl Name {
         Ok(names)
     }
 
-    /// Files in the list of `dir`.
-    pub(super) fn expected(dir: &Path) -> io::Result<Vec<Self>> {
-        let bytes = match disk::read(&list_of(dir), u64::MAX) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound || disk::is_unreadable(&error) => {
-                Vec::new()
-            }
-            bytes => bytes?,
-        };
-        Ok(String::from_utf8_lossy(&bytes)
-            .lines()
-            .filter_map(Self::parse)
-            .collect())
-    }
-
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let (number, salt) = text.strip_suffix(".journal")?.split_once('-')?;
         let (number, salt) = (number.parse().ok()?, u64::from_str_radix(salt, 16).ok()?);
         Some(Self { number, salt }).filter(|name| name.to_string() == text && number < u64::MAX / 2)
@@ -115,12 +96,13 @@ pub(super) enum Found {
 /// Content of a file, without an interrupted commit at its end.
 pub(super) struct Content {
     pub(super) parts: Vec<Found>,
-    /// Position and bytes of the last commit, whose sync may have failed.
+    /// Position and bytes of the last commit, if its sync may have failed. Otherwise the end, and no bytes.
     pub(super) last_commit: (u64, Vec<u8>),
 }
 
 impl Content {
-    pub(super) fn read(file: &File, name: Name) -> io::Result<Self> {
+    /// Reads a file that was synced up to `known_end` at least.
+    pub(super) fn read(file: &File, name: Name, known_end: u64) -> io::Result<Self> {
         let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
         read_sectors(file, &mut bytes, 0)?;
         let used = bytes
@@ -139,6 +121,11 @@ impl Content {
             parts.push((at, part));
             (at, synced) = (at + size, synced.max(commit.min(at)));
         }
+        let known_end = usize::try_from(known_end).map_err(io::Error::other)?;
+        if at < known_end {
+            parts.push((at, Found::LostBytes));
+        }
+        (at, synced) = (at.max(known_end), synced.max(known_end));
         // A power cut keeps any part of the last commit. Each earlier one was synced before the next began.
         let is_torn = |(at, part): &(usize, Found)| *at >= synced && !matches!(part, Found::Entry(_));
         let end = parts.iter().find(|part| is_torn(part)).map_or(at, |(at, _)| *at);

@@ -6,13 +6,14 @@ use rivven_cluster::disk::File;
 
 use super::{
     file::{self, Content, Found, Key, Name},
+    list::{Ends, List},
     tails::Tails,
 };
 use crate::{Batch, segments::dir::renew_names};
 
 #[derive(Default)]
 pub(super) struct Replayed {
-    pub(super) names: Vec<Name>,
+    pub(super) ends: Ends,
     pub(super) tails: Tails,
     /// Replicas with damaged batches, and the end of the last.
     pub(super) lost_batches: BTreeMap<Key, u64>,
@@ -24,21 +25,21 @@ impl Replayed {
     /// Reads the journal of a locked store, and makes all that it finds durable.
     pub(super) fn recover(store: &Path) -> io::Result<Self> {
         let dir = file::dir_in(store);
-        let mut replayed = Self::default();
+        let (mut replayed, mut listed) = (Self::default(), List::of(&dir).read()?);
         for name in Name::list(&dir)? {
             let file = File::change(&name.path(&dir))?;
             let Content {
                 parts,
                 last_commit: (position, bytes),
-            } = Content::read(&file, name)?;
+            } = Content::read(&file, name, listed.remove(&name).unwrap_or(0))?;
+            let end = position + bytes.len() as u64;
             file.write_all_at(&bytes, position)?;
-            file.set_len(position + bytes.len() as u64)?;
+            file.set_len(end.min(file.size()?))?;
             file.sync_data()?;
+            replayed.ends.insert(name, end);
             replayed.add(name, parts);
         }
-        replayed.has_lost_bytes |= Name::expected(&dir)?
-            .iter()
-            .any(|name| !replayed.names.contains(name));
+        replayed.has_lost_bytes |= !listed.is_empty();
         if rivven_cluster::disk::is_dir(&dir) {
             renew_names(&dir)?;
         }
@@ -46,7 +47,6 @@ impl Replayed {
     }
 
     fn add(&mut self, name: Name, parts: Vec<Found>) {
-        self.names.push(name);
         self.tails.file = name.number;
         for part in parts {
             match part {
@@ -67,8 +67,9 @@ impl Replayed {
 pub(crate) fn journaled(store: &Path, replica: Key) -> io::Result<Vec<Batch>> {
     let dir = file::dir_in(store);
     'again: loop {
-        let mut replayed = Replayed::default();
+        let (mut replayed, mut listed) = (Replayed::default(), List::of(&dir).read()?);
         for name in Name::list(&dir)? {
+            let known_end = listed.remove(&name).unwrap_or(0);
             match File::open(&name.path(&dir)) {
                 // Its batches may have moved to a file that is not listed.
                 Err(error)
@@ -76,7 +77,7 @@ pub(crate) fn journaled(store: &Path, replica: Key) -> io::Result<Vec<Batch>> {
                 {
                     continue 'again;
                 }
-                file => replayed.add(name, Content::read(&file?, name)?.parts),
+                file => replayed.add(name, Content::read(&file?, name, known_end)?.parts),
             }
         }
         return Ok(replayed.tails.batches(replica));

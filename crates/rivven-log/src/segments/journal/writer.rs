@@ -1,14 +1,16 @@
 //! [`Writer`]: appends commits to the files of the journal, and removes old files.
 
 use std::{
-    collections::VecDeque,
     io,
     path::{Path, PathBuf},
 };
 
 use rivven_cluster::disk::{self, File};
 
-use super::file::{Entry, Name, list_of};
+use super::{
+    file::{Entry, Name},
+    list::{Ends, List},
+};
 use crate::segments::dir::MODE;
 
 /// Zeroes behind a small commit that extends its file. The next syncs then write no metadata.
@@ -17,8 +19,9 @@ const PADDING_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct Writer {
     dir: PathBuf,
-    /// Files on the disk, oldest first.
-    pub(super) names: VecDeque<Name>,
+    /// Files on the disk.
+    pub(super) ends: Ends,
+    list: List,
     /// File that takes commits, which may not exist yet.
     pub(super) current: Name,
     file: Option<File>,
@@ -32,11 +35,12 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(dir: PathBuf, names: Vec<Name>, salt: u64) -> Self {
-        let number = names.last().map_or(1, |last| last.number + 1);
+    pub(super) fn new(dir: PathBuf, ends: Ends, salt: u64) -> Self {
+        let number = ends.keys().next_back().map_or(1, |last| last.number + 1);
         Self {
+            list: List::of(&dir),
             dir,
-            names: names.into(),
+            ends,
             current: Name { number, salt },
             file: None,
             position: 0,
@@ -64,6 +68,8 @@ impl Writer {
         file.write_all_at(&bytes, self.position)?;
         file.sync_data()?;
         (self.size, self.position) = (self.size.max(self.position + bytes.len() as u64), end);
+        self.ends.insert(self.current, end);
+        self.list.note(self.current, end);
         Ok(())
     }
 
@@ -76,7 +82,7 @@ impl Writer {
 
     /// Takes the oldest file off the list. Returns its path, and whether it has to be kept.
     pub(super) fn release_oldest(&mut self) -> io::Result<Option<(PathBuf, bool)>> {
-        let Some(name) = self.names.front().copied() else {
+        let Some(name) = self.ends.keys().next().copied() else {
             return Ok(None);
         };
         self.listed_from = name.number + 1;
@@ -84,38 +90,34 @@ impl Writer {
         Ok(Some((name.path(&self.dir), name.number < self.keeps_below)))
     }
 
-    /// Durably lists the files that a start must find. A full disk does without a list, or no file could be removed.
-    pub(super) fn write_list(&self) -> io::Result<()> {
-        let listed = self.names.iter().filter(|name| name.number >= self.listed_from);
-        let (path, lines) = (
-            list_of(&self.dir),
-            Vec::from_iter(listed.map(|name| format!("{name}\n"))),
-        );
-        match disk::replace(&path, lines.concat().as_bytes(), MODE) {
-            Err(error) if disk::is_full(&error) => {
-                disk::remove(&path)?;
-                path.parent().map_or(Ok(()), crate::segments::dir::renew_names)
-            }
-            written => written,
-        }
+    /// Durably lists the files that a start must find.
+    pub(super) fn write_list(&mut self) -> io::Result<()> {
+        let listed = self
+            .ends
+            .iter()
+            .filter(|(name, _)| name.number >= self.listed_from);
+        self.list.write(listed)
     }
 
-    /// Whether a file was deleted or replaced by another program.
+    /// Whether a file was deleted, cut short or replaced by another program.
     pub(super) fn has_lost_files(&self) -> bool {
-        let is_gone = |name: &Name| matches!(disk::exists(&name.path(&self.dir)), Ok(false));
+        let is_gone = |(name, end): (&Name, &u64)| match File::open(&name.path(&self.dir)) {
+            Ok(file) => file.size().is_ok_and(|size| size < *end),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
         let is_elsewhere = |file: &File| matches!(file.is_at(&self.current.path(&self.dir)), Ok(false));
-        self.names.iter().any(is_gone) || self.file.as_ref().is_some_and(is_elsewhere)
+        self.ends.iter().any(is_gone) || self.file.as_ref().is_some_and(is_elsewhere)
     }
 
     /// Creates the current file with a durable name, unless an earlier attempt has, and lists it.
     fn create(&mut self) -> io::Result<File> {
         let path = self.current.path(&self.dir);
-        if self.names.back() != Some(&self.current) {
+        if !self.ends.contains_key(&self.current) {
             disk::create_dir(&self.dir)?;
             disk::remove(&path)?;
             File::create_new(&path, MODE)?;
             disk::sync_dir(&self.dir)?;
-            self.names.push_back(self.current);
+            self.ends.insert(self.current, 0);
         }
         self.write_list()?;
         File::change(&path)

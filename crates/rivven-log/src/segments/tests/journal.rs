@@ -153,6 +153,49 @@ fn each_file_that_is_removed_from_a_stopped_store_is_noticed_once() {
 }
 
 #[test]
+fn a_file_that_is_cut_short_is_noticed_and_kept() {
+    for size in (0..6 * ENTRY_BYTES as u64).step_by(ENTRY_BYTES / 4) {
+        let disk = SimulatedFiles::mount(0);
+        write_rounds(&mut open_all(&SegmentStore::open(disk.path()).unwrap(), 2), 0..3);
+        let file = journal_files(&disk).remove(0);
+        disk::File::change(&file).unwrap().set_len(size).unwrap();
+        let rest = disk::read(&file, u64::MAX).unwrap();
+        flush(&SegmentStore::open(disk.path()).unwrap());
+        assert!(is_incomplete(&disk, 1), "{size} bytes");
+        let kept = disk::read(&file.with_extension("damaged"), u64::MAX).unwrap();
+        assert!(kept.starts_with(&rest), "{size} bytes");
+    }
+}
+
+#[test]
+fn a_file_that_is_emptied_under_a_running_store_costs_no_batch() {
+    let disk = SimulatedFiles::mount(0);
+    let store = SegmentStore::open(disk.path()).unwrap();
+    let mut logs = open_all(&store, 2);
+    write_rounds(&mut logs, 0..3);
+    disk::File::change(&journal_files(&disk)[0])
+        .unwrap()
+        .set_len(0)
+        .unwrap();
+    drop((logs, store));
+    assert_all_have(&SegmentStore::open(disk.path()).unwrap(), 2, 0..3);
+    assert!(!is_incomplete(&disk, 0));
+}
+
+#[test]
+fn a_damaged_end_in_the_list_puts_no_replica_in_doubt() {
+    for at in 46..63 {
+        let disk = SimulatedFiles::mount(0);
+        write_rounds(&mut open_all(&SegmentStore::open(disk.path()).unwrap(), 2), 0..3);
+        let list = disk::File::change(&disk.path().join("journal.list")).unwrap();
+        assert_eq!(list.size().unwrap(), 64);
+        list.write_all_at(b"f", at).unwrap();
+        assert_all_have(&SegmentStore::open(disk.path()).unwrap(), 2, 0..3);
+        assert!(!is_incomplete(&disk, 0), "byte {at}");
+    }
+}
+
+#[test]
 fn a_damaged_batch_fails_only_its_replica_and_a_salvage_keeps_the_others() {
     let disk = damaged_at(2 * ENTRY_BYTES + 100);
     let store = SegmentStore::open(disk.path()).unwrap();
@@ -182,8 +225,8 @@ fn a_damaged_batch_fails_only_its_replica_and_a_salvage_keeps_the_others() {
 }
 
 #[test]
-fn no_wrong_byte_before_the_last_commit_shortens_a_replica_in_silence() {
-    for at in (0..4 * ENTRY_BYTES).step_by(7) {
+fn no_wrong_byte_shortens_a_replica_in_silence() {
+    for at in (0..6 * ENTRY_BYTES).step_by(7) {
         let disk = damaged_at(at);
         let store = SegmentStore::open(disk.path()).unwrap();
         let whole = [0, 1].map(|partition| {

@@ -1,0 +1,95 @@
+//! [`List`]: the files that a journal must have, each with the position up to which it is synced.
+//!
+//! Without it, a start would take a file that is cut short for an interrupted write, and would miss a removed one.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+};
+
+use rivven_cluster::disk::{self, File};
+
+use super::file::Name;
+use crate::segments::dir::{MODE, renew_names};
+
+/// Files of a journal, oldest first, with their synced ends.
+pub(super) type Ends = BTreeMap<Name, u64>;
+
+/// Size of a line. It divides that of a sector, so a power cut tears none.
+const LINE_BYTES: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct List {
+    path: PathBuf,
+    /// File as it was last written, and the position of its last line.
+    last_line: Option<(File, u64)>,
+}
+
+impl List {
+    /// List of the journal in `dir`. It is outside of that, and so outlives its removal.
+    pub(super) fn of(dir: &Path) -> Self {
+        Self {
+            path: dir.with_extension("list"),
+            last_line: None,
+        }
+    }
+
+    /// Durably replaces the list. A full disk does without one, or no file could be removed.
+    pub(super) fn write<'a>(&mut self, ends: impl Iterator<Item = (&'a Name, &'a u64)>) -> io::Result<()> {
+        let text = String::from_iter(ends.map(|(name, end)| line(*name, *end)));
+        self.last_line = None;
+        match disk::replace(&self.path, text.as_bytes(), MODE) {
+            Err(error) if disk::is_full(&error) => {
+                disk::remove(&self.path)?;
+                return self.path.parent().map_or(Ok(()), renew_names);
+            }
+            written => written?,
+        }
+        if let Some(position) = text.len().checked_sub(LINE_BYTES) {
+            self.last_line = Some((File::change(&self.path)?, position as u64));
+        }
+        Ok(())
+    }
+
+    /// Overwrites the end of the newest file, without a sync. The former end stays true, so an error does no harm.
+    pub(super) fn note(&self, newest: Name, end: u64) {
+        if let Some((file, position)) = &self.last_line
+            && let Err(error) = file.write_all_at(line(newest, end).as_bytes(), *position)
+        {
+            tracing::debug!(%error, "cannot note the end of the journal");
+        }
+    }
+
+    pub(super) fn read(&self) -> io::Result<Ends> {
+        let bytes = match disk::read(&self.path, u64::MAX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound || disk::is_unreadable(&error) => {
+                Vec::new()
+            }
+            bytes => bytes?,
+        };
+        let parse = |line: &str| {
+            let (name, end) = line.split_once(' ').unwrap_or((line, ""));
+            let end = u32::from_str_radix(end.split(' ').next()?, 16).map_or(0, u64::from);
+            let name = Name::parse(name)?;
+            Some((
+                name,
+                if self::line(name, end).trim_end() == line {
+                    end
+                } else {
+                    0
+                },
+            ))
+        };
+        Ok(String::from_utf8_lossy(&bytes)
+            .lines()
+            .filter_map(parse)
+            .collect())
+    }
+}
+
+/// The end has a checksum, because a wrong one would put all replicas in doubt.
+fn line(name: Name, end: u64) -> String {
+    let text = format!("{name} {:08x}", end.min(u32::MAX.into()));
+    format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))
+}
