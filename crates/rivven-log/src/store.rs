@@ -138,8 +138,8 @@ pub trait StoredLog: Send + Sync {
         Ok(first.unwrap_or(offset)..last + 1)
     }
 
-    /// Durably replaces damaged batches by these intact copies. The first begins where a range of [`Self::damage_at`]
-    /// does, and the last ends within it. A crash leaves each of them intact or damaged.
+    /// Durably replaces damaged batches by these intact copies. They lie within a range of [`Self::damage_at`], and
+    /// begin or end where it does. A crash leaves each of them intact or damaged.
     ///
     /// # Errors
     /// By default [`Unsupported`](io::ErrorKind::Unsupported): a damaged replica is then deleted and copied whole, if

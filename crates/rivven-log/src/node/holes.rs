@@ -165,7 +165,9 @@ impl Node {
             match self.patch(replica, &damage.offsets).await? {
                 Ok(true) => {
                     self.change_faults(|faults| drop(faults.holes.remove(&(key, start))));
-                    let rest = self.inspect(replica, move |storage| find(storage, end - 1));
+                    let rest = self.inspect(replica, move |storage| {
+                        find(storage, end - 1).or_else(|| find(storage, start))
+                    });
                     if let Some(rest) = rest.await? {
                         self.note_hole(key, &rest, None);
                     }
@@ -179,12 +181,12 @@ impl Node {
         }
     }
 
-    /// Replaces the first batches of a hole. `false` if no other replica has them, and an error if they can only be
-    /// copied with the whole replica.
+    /// Replaces the first or last batches of a hole. `false` if no other replica has them, and an error if they can only
+    /// be copied with the whole replica.
     async fn patch(self: &Arc<Self>, replica: &Arc<Replica>, hole: &Range<u64>) -> Option<io::Result<bool>> {
         let mut result = Ok(false);
         for peer in self.other_replicas(replica.key) {
-            let batches = match self.fetch(peer, replica.key, hole).await {
+            let batches = match self.fetch_edge(peer, replica.key, hole).await {
                 Ok(Some(batches)) if !batches.is_empty() => batches,
                 Ok(None) => {
                     result = Err(io::Error::other(format!("node {peer} runs an earlier release")));
@@ -192,7 +194,10 @@ impl Node {
                 }
                 Ok(_) | Err(_) => continue,
             };
-            let (start, end) = (hole.start, batches.last()?.end().min(hole.end));
+            let (start, end) = (
+                batches.first()?.offset().max(hole.start),
+                batches.last()?.end().min(hole.end),
+            );
             let patch = move |storage: &mut Storage| match storage.patch(start, &batches) {
                 Err(error)
                     if matches!(
@@ -226,6 +231,35 @@ impl Node {
             }
         }
         Some(result)
+    }
+
+    /// Batches of `peer` at the beginning of a hole, or else at its end. `None` if it runs an earlier release.
+    async fn fetch_edge(
+        &self,
+        peer: NodeId,
+        key: Key,
+        hole: &Range<u64>,
+    ) -> Result<Option<Vec<Batch>>, CallError> {
+        let first = self.fetch(peer, key, hole).await?;
+        if !first.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(first);
+        }
+        // The peer has a hole there too, whose end is unknown. Each try reaches twice as far back.
+        let (mut last, mut from) = (Vec::new(), hole.end - 1);
+        while from > hole.start {
+            let batches = self
+                .fetch(peer, key, &(from..hole.end))
+                .await?
+                .unwrap_or_default();
+            match batches.first().zip(batches.last()) {
+                Some((first, end)) if first.offset() <= from && end.end() >= hole.end => {
+                    from = first.offset().saturating_sub(hole.end - first.offset());
+                }
+                Some(_) | None => break,
+            }
+            last = batches;
+        }
+        Ok(Some(last))
     }
 
     /// Batches of `peer` from the beginning of a hole on. `None` if it runs an earlier release.

@@ -245,16 +245,17 @@ impl Storage {
     }
 
     /// Replaces the damaged batches from `offset` on by those of another replica, as far as they are the same ones.
-    /// Returns whether there were any.
+    /// Returns whether there were any at the beginning or the end of the hole.
     pub(crate) fn patch(&mut self, offset: u64, batches: &[Batch]) -> io::Result<bool> {
         let hole = self.log.damage_at(offset)?;
-        let mut next = hole.start;
+        let mut next = offset;
         let is_missed = |batch: &&Batch| {
             let follows = std::mem::replace(&mut next, batch.end()) == batch.offset();
             follows && batch.end() <= hole.end && self.has(batch) && !batch.is_placeholder()
         };
         let missed = batches.split_at(batches.iter().take_while(is_missed).count()).0;
-        Ok(!missed.is_empty() && had_room(self.log.patch(missed))?)
+        let is_at_edge = (missed.last()).is_some_and(|last| offset == hole.start || last.end() == hole.end);
+        Ok(is_at_edge && had_room(self.log.patch(missed))?)
     }
 
     /// Notes that the records below `watermark` are committed.

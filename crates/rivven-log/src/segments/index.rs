@@ -12,10 +12,11 @@ use bytes::Buf as _;
 
 use super::{
     dir::{Dir, Name},
-    frame::{Frame, Point},
+    frame::{Frame, Point, Prefix},
     layout::Segment,
     reader::Reader,
 };
+use crate::Batch;
 
 const STEP_BYTES: u64 = 64 << 10;
 const SLOT_BYTES: usize = 16;
@@ -46,6 +47,26 @@ pub(super) struct Hole {
     pub(super) newest_ms: u64,
     /// Damage of the first one.
     pub(super) error: io::Error,
+}
+
+impl Hole {
+    /// Part that `batches` fill, if they are its first or last ones. The position of any others is unknown.
+    pub(super) fn part_for(self, batches: &[Batch]) -> Option<Self> {
+        let (start, end, offset) = (self.frames.start, self.frames.end, batches.first()?.offset());
+        let position = match offset == start.offset {
+            true => start.position,
+            false => end.position.checked_sub(Prefix::size_of(batches))?,
+        };
+        let first = Point { offset, position };
+        let follow = |at: Point, batch: &Batch| (batch.offset() == at.offset).then(|| at.after(batch));
+        let last = batches.iter().try_fold(first, follow)?;
+        let in_order =
+            |one: Point, next: Point| one == next || one.offset < next.offset && one.position < next.position;
+        (in_order(start, first) && in_order(last, end)).then_some(Self {
+            frames: first..last,
+            ..self
+        })
+    }
 }
 
 /// Finds `offset` in its segment.

@@ -221,13 +221,7 @@ impl StoredLog for Log {
             return Ok(());
         };
         let hole = self.hole_at(first.offset())?;
-        let fits = |hole: &Hole| {
-            let Range { start, end } = hole.frames;
-            let follow = |at: Point, batch: &Batch| (batch.offset() == at.offset).then(|| at.after(batch));
-            (batches.iter().try_fold(start, follow))
-                .is_some_and(|last| last == end || last.offset < end.offset && last.position < end.position)
-        };
-        let hole = hole.filter(fits);
+        let hole = hole.and_then(|hole| hole.part_for(batches));
         let hole = hole.ok_or_else(|| invalid_input("the batches do not fit the damaged ones"))?;
         self.forget();
         self.refusable(|log| log.overwrite(&hole, batches))

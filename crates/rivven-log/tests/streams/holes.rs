@@ -107,6 +107,31 @@ async fn damage_in_different_places_of_all_replicas_is_mended_in_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_hole_is_mended_although_no_replica_has_its_beginning() {
+    let mut rig = Rig::plain(3).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..100).await;
+    rig.whole(100).await;
+    rig.stop_all().await;
+    fs::remove_file(&rig.segments(1)[1]).unwrap();
+    fs::write(&rig.segments(2)[1], "").unwrap();
+    flip_a_bit(&rig.segments(3)[1]);
+    rig.boot_all().await;
+    let is_mended = || {
+        (1..=3)
+            .all(|node| has(&rig, node, 40) && has(&rig, node, 59))
+            .then_some(())
+    };
+    until("each replica has the end", is_mended).await;
+    let lost = || {
+        rig.problem("plane-cannot-serve")
+            .filter(|message| message.contains("offset 30 to 39"))
+    };
+    until("only the beginning is reported", lost).await;
+    assert!(log.follow(40).next().await.unwrap().value == record(40));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn salvaged_replicas_get_their_damaged_records_from_each_other() {
     let mut rig = Rig::plain(3).await;
     let log = rig.create(&[]).await;

@@ -15,9 +15,13 @@ use crate::{
         frame::Prefix,
         index::{self, Hole},
         layout::Layout,
+        reader::read_sectors,
         state::State,
     },
 };
+
+/// Size of a block of the file system.
+const BLOCK_BYTES: u64 = 4 << 10;
 
 impl Log {
     /// Runs an operation that a full disk may refuse, and that then has no effect.
@@ -108,9 +112,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the frames of `batches` over the beginning of a hole, and syncs them.
-    ///
-    /// One write covers a bad sector whole, so the file system need not read it first.
+    /// Writes the frames of `batches` over a hole of their size, and syncs them.
     pub(super) fn overwrite(&mut self, hole: &Hole, batches: &[Batch]) -> io::Result<()> {
         self.sync().map_err(|error| self.fail(error))?;
         let (end, newest_ms) = (hole.frames.start, hole.newest_ms);
@@ -128,7 +130,7 @@ impl Log {
             end.position,
             batches,
         );
-        file.write_all_at(&bytes, end.position - start.position)?;
+        write_blocks(&file, &bytes, end.position - start.position)?;
         file.sync_data().map_err(|error| self.fail(error))?;
         if self.layout.state.sealed == self.layout.sealed.len() as u64 {
             return Ok(());
@@ -177,6 +179,24 @@ impl Log {
         }
         error
     }
+}
+
+/// Overwrites whole blocks in one write, because the file system would have to read a bad one to change a part of it.
+fn write_blocks(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
+    let (size, end) = (file.size()?, at + bytes.len() as u64);
+    let read = |from: u64, to: u64| -> io::Result<Vec<u8>> {
+        let length = |to: u64| usize::try_from(to.saturating_sub(from)).map_err(io::Error::other);
+        let mut kept = vec![0; length(to.min(size))?];
+        read_sectors(file, &mut kept, from)?;
+        kept.resize(length(to)?, 0);
+        Ok(kept)
+    };
+    let start = at - at % BLOCK_BYTES;
+    let (before, after) = (
+        read(start, at)?,
+        read(end, end.next_multiple_of(BLOCK_BYTES).min(size))?,
+    );
+    file.write_all_at(&[&before, bytes, &after].concat(), start)
 }
 
 /// Frames of `batches`, and the state with them.

@@ -93,7 +93,8 @@ fn a_missing_active_segment_is_reported_after_a_power_cut() {
     }
 }
 
-/// Checks that the batches outside `hole` can be read, and that patches of `step` batches bring back the rest.
+/// Checks that the batches outside `hole` can be read, and that patches of `step` batches, from both ends in turn,
+/// bring back the rest.
 fn check_hole(disk: &SimulatedFiles, (count, size): (u64, usize), hole: Range<u64>, step: usize) {
     let mut log = open(disk.path(), 200).unwrap();
     for offset in (0..count).rev() {
@@ -116,9 +117,11 @@ fn check_hole(disk: &SimulatedFiles, (count, size): (u64, usize), hole: Range<u6
         ErrorKind::InvalidInput
     );
     let copies: Vec<_> = hole.map(|offset| sized(offset, size)).collect();
-    copies
-        .chunks(step)
-        .for_each(|batches| log.patch(batches).unwrap());
+    let mut patches = copies.chunks(step);
+    while let Some(last) = patches.next_back() {
+        log.patch(last).unwrap();
+        log.patch(patches.next().unwrap_or_default()).unwrap();
+    }
     fill(&mut *log, count..count + 1, size);
     drop(log);
     disk.cut_power();
@@ -170,7 +173,7 @@ fn a_page_that_the_disk_cannot_read_is_a_hole() {
         fill(&mut *open(disk.path(), u64::MAX).unwrap(), 0..30, 3_000);
         let segment = disk.path().join("7-3").join(&files(disk.path())[1].0);
         disk.make_unreadable(&segment, byte).unwrap();
-        check_hole(&disk, (30, 3_000), hole, usize::MAX);
+        check_hole(&disk, (30, 3_000), hole, 1);
     }
 }
 
