@@ -9,6 +9,8 @@
 
 #[path = "released/data.rs"]
 mod data;
+#[path = "released/stream_client.rs"]
+mod stream_client;
 
 include!("../released/1f99e114/all.rs");
 include!("../released/210dbfa/all.rs");

@@ -53,10 +53,11 @@ fn build_with(root: &Path, name: &str, options: &[&str], profile: Option<&str>) 
 
 /// Builds the program `name` of an earlier commit, and returns its path. Its source and builds are kept in the target
 /// directory.
-pub(crate) fn build_commit(root: &Path, commit: &str, name: &str) -> Result<PathBuf> {
+pub(crate) fn build_commit(root: &Path, commit: &str, name: &str, options: &[&str]) -> Result<PathBuf> {
     let source = check_out(root, commit)?;
     let status = Command::new("cargo")
         .args(["build", "--quiet", "--locked", "--bin", name])
+        .args(options)
         .env("CARGO_TARGET_DIR", source.join("target"))
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
         .env("CARGO_INCREMENTAL", "0")

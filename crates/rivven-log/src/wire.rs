@@ -59,17 +59,18 @@ methods! {
         (Target, Vec<InstanceId>) => Result<bool, Refusal>, Roles::ANY;
     /// Appends batches to several partitions of one leader.
     pub(crate) AppendMany = 0x0515, "log.append-many", Client, ONE_BATCH => 1 << 20,
-        Vec<AppendRequest> => Vec<Gathered>, Roles::ANY;
+        Vec<AppendRequest> => Vec<Gathered>, Roles::ANY, { const HAS_FALLBACK: bool = true; };
     /// Reads from several partitions of one leader.
     pub(crate) ReadMany = 0x0516, "log.read-many", Client, 512 << 10 => 2 * ONE_BATCH,
         ReadManyRequest => ReadManyResponse, Roles::ANY, {
+        const HAS_FALLBACK: bool = true;
         fn without_wait(request: &ReadManyRequest) -> Option<ReadManyRequest> {
             Some(ReadManyRequest { wait_ms: 0, ..request.clone() })
         }
     };
     /// Deletes the records below an offset. Returns the start of the log.
     pub(crate) DeleteBefore = 0x0517, "log.delete-before", Client, 1 << 10 => 1 << 10,
-        (Target, u64) => Result<u64, Refusal>, Roles::ANY;
+        (Target, u64) => Result<u64, Refusal>, Roles::ANY, { const HAS_FALLBACK: bool = true; };
 }
 
 /// Answer to [`Verify`].

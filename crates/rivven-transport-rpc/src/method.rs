@@ -70,6 +70,9 @@ pub trait Method: Send + Sync + 'static {
     /// Earlier name of [`Self::WITHOUT_CERTIFICATE`].
     #[deprecated(note = "renamed to `WITHOUT_CERTIFICATE`")]
     const STRANGERS: bool = false;
+    /// Whether callers have a fallback for nodes of a release without the method. `call_leader` then fails with
+    /// `unknown-method` at once. By default it takes such a node for one that is starting, and repeats the call.
+    const HAS_FALLBACK: bool = false;
     /// Request body.
     type Request: Serialize + DeserializeOwned + Send + Sync + 'static;
     /// Response body.

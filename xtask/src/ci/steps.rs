@@ -171,6 +171,7 @@ const SICK_SEEDS: &[Row] = &[
 #[rustfmt::skip]
 const UPGRADES: &[Row] = &[
     ("upgrade", "xtask cluster-test --require-hosts upgrade"),
+    ("upgrade-records", "xtask cluster-test --require-hosts upgrade-records"),
     ("upgrade-from-wire1", "xtask cluster-test --require-hosts upgrade-from-wire1"),
     ("upgrade-from-wire0", "xtask cluster-test --require-hosts upgrade-from-wire0"),
 ];

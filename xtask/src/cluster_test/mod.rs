@@ -198,7 +198,7 @@ async fn run(
     let began = Instant::now();
     let mut facts = Facts::default();
     let first = match scenario.earlier_release() {
-        Some(commit) => program::build_commit(root, commit, "rivven-node"),
+        Some(commit) => program::build_commit(root, commit, "rivven-node", &[]),
         None if scenario == Scenario::KafkaClients => {
             program::build_with_feature(root, kafka::PROGRAM, args.release.then_some("sweep"))
         }

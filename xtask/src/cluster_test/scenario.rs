@@ -92,6 +92,8 @@ pub(super) enum Scenario {
     Upgrade,
     /// the same with nodes of commit 210dbfa
     UpgradeFromWire1,
+    /// like `upgrade`, while clients of both releases produce and consume: no record is lost, doubled or held up
+    UpgradeRecords,
     /// all nodes of commit 44a43d7 stop and start with this release: no acknowledged write is lost
     UpgradeFromWire0,
 }
@@ -144,7 +146,7 @@ impl Scenario {
     /// Commit of the release with which the scenario starts.
     pub(super) const fn earlier_release(self) -> Option<&'static str> {
         match self {
-            Self::Upgrade => Some(upgrade::PREVIOUS_RELEASE),
+            Self::Upgrade | Self::UpgradeRecords => Some(upgrade::PREVIOUS_RELEASE),
             Self::UpgradeFromWire1 => Some(upgrade::WIRE_VERSION_1),
             Self::UpgradeFromWire0 => Some(upgrade::WIRE_VERSION_0),
             _ => None,
@@ -171,6 +173,7 @@ impl Scenario {
                 | Self::UnderLoad
                 | Self::EtcdUnderLoad
                 | Self::KafkaClients
+                | Self::UpgradeRecords
         ) {
             Capability::Disks
         } else if matches!(
@@ -230,6 +233,7 @@ impl Scenario {
             Self::EtcdUnderLoad => nemesis::under_load::run_etcd(context).await,
             Self::KafkaClients => kafka::run(context).await,
             Self::Upgrade | Self::UpgradeFromWire1 => upgrade::rolling(context).await,
+            Self::UpgradeRecords => upgrade::records::run(context).await,
             Self::UpgradeFromWire0 => upgrade::from_wire_version_0(context).await,
         }
     }

@@ -1,5 +1,7 @@
 //! Upgrades from earlier releases, whose programs are built from their commits.
 
+pub(super) mod records;
+
 use rivven_node::harness::{STOP_GRACE, until};
 
 use super::{

@@ -185,7 +185,8 @@ impl Retry {
             CallError::Rejected(Rejection { code, .. }) => {
                 let lapsed = NOT_LEADING.map(Lapsed::code);
                 lapsed.contains(&code.as_str())
-                    || ["shutting-down", "unknown-method"].contains(&code.as_str())
+                    || code == "shutting-down"
+                    || code == "unknown-method" && !M::HAS_FALLBACK
             }
             CallError::NotSent { .. } => {
                 postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)

@@ -13,7 +13,7 @@ pub(super) mod mistakes;
 pub(crate) mod node;
 mod probes;
 pub(super) mod random;
-mod records;
+pub(super) mod records;
 mod schedule;
 pub(crate) mod states;
 pub(super) mod under_load;

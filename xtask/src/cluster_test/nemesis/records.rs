@@ -42,7 +42,7 @@ pub(super) fn enable(context: &mut Context<'_>) -> Result<()> {
 }
 
 /// Gives every node a replica, and requires a majority of them, so that any minority may fail.
-pub(super) async fn require_majority(context: &Context<'_>) -> Result<()> {
+pub(in crate::cluster_test) async fn require_majority(context: &Context<'_>) -> Result<()> {
     let (nodes, mut change) = (
         context.harness.ids().len(),
         rivven_admin::ChangeTopicBody::default(),
