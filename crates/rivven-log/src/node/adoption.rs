@@ -1,4 +1,4 @@
-//! Records from before a recovery or a restore that a follower has beyond the end of its leader.
+//! Records from before an unclean election, a recovery or a restore that a follower has beyond the end of its leader.
 //!
 //! That leader was elected before the follower could be compared. Until it has appended a record of its own, it takes
 //! these over at their offsets, as if it had had them at its election. Afterwards they can only be set aside.
@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use rivven_cluster::transport::Router;
 
 use super::{
-    overruled::is_refounded_between,
+    overruled::is_unclean_between,
     state::{Node, Replica, lock},
 };
 use crate::{
@@ -50,7 +50,8 @@ impl Node {
             Content::Batches { after, batches } if batches.is_empty() => *after,
             Content::Batches { .. } | Content::Restart(_) => return Some(()),
         };
-        while after.offset < last.offset && is_refounded_between(last.epoch, epoch) {
+        let was_unclean = is_unclean_between(&self.partitions.assignments(), key, last.epoch, epoch);
+        while was_unclean && last.epoch < epoch && after.offset < last.offset {
             let read = move |storage: &Storage| {
                 let is_shared = storage.last_shared(after) == Some(after);
                 is_shared

@@ -309,16 +309,16 @@ fn may_be_acknowledged(
 }
 
 /// Whether an unclean election, a recovery or a restore may lie between two epochs of a partition.
-fn is_unclean_between(map: &PartitionMap, key: Key, written: LeaderEpoch, now: LeaderEpoch) -> bool {
+pub(super) fn is_unclean_between(
+    map: &PartitionMap,
+    key: Key,
+    written: LeaderEpoch,
+    now: LeaderEpoch,
+) -> bool {
     // A partition epoch is never below the leader epoch of its time.
     let mut elections = map.unclean_elections().iter();
-    is_refounded_between(written, now)
-        || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written.0)
-}
-
-/// Whether a recovery or a restore lies between two epochs of a partition.
-pub(super) const fn is_refounded_between(written: LeaderEpoch, now: LeaderEpoch) -> bool {
     now.0.saturating_sub(written.0) >= REFOUNDING_LEAP
+        || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written.0)
 }
 
 /// Next batches from `offset` on that are not damaged.

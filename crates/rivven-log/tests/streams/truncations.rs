@@ -2,7 +2,7 @@
 
 use rivven_log::{LogError, Tail};
 
-use crate::rig::{Rig, append, record};
+use crate::rig::{Rig, append, check, record, until};
 
 async fn read_up_to(tail: &mut Tail, end: u64) {
     while tail.offset() < end {
@@ -43,4 +43,19 @@ async fn a_reader_learns_of_a_truncation_also_after_the_log_has_grown_again() {
     }
     let first = early.next().await.unwrap();
     assert_eq!((first.offset, first.value), (10, "new".into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_return_before_the_next_append_keep_their_offsets() {
+    let mut rig = Rig::plain(3).await;
+    let (log, [behind, best]) = rig.create_on_two(0..10).await;
+    rig.stop(behind).await;
+    append(&log, 10..20).await;
+    rig.stop(best).await;
+    rig.elect_on_return(behind).await;
+    assert_eq!(log.offsets().await.unwrap(), 0..10);
+    rig.boot(best).await;
+    until("it is in sync", || rig.in_sync().contains(&best).then_some(())).await;
+    append(&log, 20..30).await;
+    check(&log, 0..30).await;
 }
