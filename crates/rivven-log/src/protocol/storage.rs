@@ -265,14 +265,28 @@ impl Storage {
 
     /// Saves a checkpoint, and removes committed batches that are beyond the limits. All batches must be synced.
     pub(crate) fn tidy(&mut self, keep_bytes: u64, keep_from_ms: u64) -> io::Result<()> {
-        if self.saved != (self.index.epochs.end(), self.watermark) {
-            had_room(self.save(self.index.clone()))?;
-        }
-        let retention = Retention {
-            up_to: self.watermark.min(self.saved.0),
+        let retention = |up_to| Retention {
+            up_to,
             keep_bytes,
             keep_from_ms,
         };
+        self.try_save()?;
+        self.trim(retention(self.watermark.min(self.saved.0)))?;
+        if !self.try_save()? {
+            // Only batches that no checkpoint covers can make room for one.
+            self.trim(retention(self.watermark))?;
+            self.try_save()?;
+        }
+        Ok(())
+    }
+
+    /// Brings the checkpoint up to date. Returns `false` if the disk has no room for it.
+    fn try_save(&mut self) -> io::Result<bool> {
+        Ok(self.saved == (self.index.epochs.end(), self.watermark)
+            || had_room(self.save(self.index.clone()))?)
+    }
+
+    fn trim(&mut self, retention: Retention) -> io::Result<()> {
         let deleted = self.index.epochs.start_after(self.deleted);
         if deleted > self.index.epochs.start() {
             self.log.trim(Retention {

@@ -11,7 +11,7 @@ use rivven_cluster::{
 };
 
 use super::{KEEP_ALL, REPLICA, files, fill, open, sized};
-use crate::{LogStore, Retention, SegmentStore, segments::reserve::Reserve};
+use crate::{LogStore, Retention, SegmentStore, protocol::Storage, segments::reserve::Reserve};
 
 /// Extensions or names of the files that `run` changes or syncs, once for each call.
 fn writes(disk: &SimulatedFiles, run: impl FnOnce()) -> Vec<String> {
@@ -148,6 +148,23 @@ fn full_disk_refuses_appends_and_lets_all_else_work() {
     drop(log);
     store.delete(REPLICA).unwrap();
     assert!(!disk::is_dir(&disk.path().join("7-3")));
+}
+
+#[test]
+fn retention_frees_a_disk_that_has_no_room_for_a_checkpoint() {
+    let disk = SimulatedFiles::mount(0);
+    fill(&mut *open(disk.path(), 200).unwrap(), 0..8, 100);
+    let opened = || Storage::open(open(disk.path(), 200).unwrap()).unwrap();
+    let mut storage = opened();
+    let last = storage.last();
+    storage.committed(6);
+    disk.fill(true);
+    storage.tidy(0, 0).unwrap();
+    assert_eq!(storage.summary().saved, (0, 0));
+    disk.cut_power();
+    drop(storage);
+    let summary = opened().summary();
+    assert_eq!((summary.start, summary.last), (6, last));
 }
 
 #[test]
