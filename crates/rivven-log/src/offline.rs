@@ -30,6 +30,8 @@ pub struct ReplicaCheck {
     pub lost: Vec<Range<u64>>,
     /// Reason why the replica cannot be opened. A running node copies it from its leader, if it has one.
     pub error: Option<String>,
+    /// Whether its last records may be missing, as after damage of the journal. Not set once it is salvaged.
+    pub may_lack_end: bool,
 }
 
 /// Reads every record of the store in `dir`. Changes only what a start would: it completes interrupted writes.
@@ -38,8 +40,13 @@ pub struct ReplicaCheck {
 /// There is no store, it is in use, or the disk fails for another reason than damage.
 pub fn check(dir: &Path) -> io::Result<Vec<ReplicaCheck>> {
     let store = open(dir)?;
-    let replicas = store.list()?.into_iter();
-    replicas.map(|replica| check_replica(&store, replica)).collect()
+    let check = |replica: (TopicId, u32)| {
+        let mut check = check_replica(&store, replica)?;
+        let is_salvaged = disk::is_dir(&dir.join(format!("{}-{}.damaged", replica.0.0, replica.1)));
+        check.may_lack_end = check.error.is_none() && !is_salvaged && segments::is_incomplete(dir, replica)?;
+        Ok(check)
+    };
+    store.list()?.into_iter().map(check).collect()
 }
 
 /// Builds a replica that cannot be opened anew from the intact batches in its files. The others stay damaged, so a
@@ -174,6 +181,7 @@ fn check_replica(store: &SegmentStore, replica: (TopicId, u32)) -> io::Result<Re
         damaged: Vec::new(),
         lost: Vec::new(),
         error: None,
+        may_lack_end: false,
     };
     let storage = match store.open(replica).and_then(Storage::open) {
         Err(error) if is_damage(&error) => {

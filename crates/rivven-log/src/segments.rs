@@ -29,18 +29,18 @@ use rivven_cluster::{
     disk::{self, File},
 };
 
-pub(crate) use self::{
-    dir::set_incomplete,
-    journal::journaled,
-    reserve::reserved,
-    scan::{extent, scan},
-};
 use self::{
     dir::{Dir, MODE, Root},
     journal::Journal,
     log::Log,
     replica::Replica,
     state::State,
+};
+pub(crate) use self::{
+    dir::{is_incomplete, set_incomplete},
+    journal::journaled,
+    reserve::reserved,
+    scan::{extent, scan},
 };
 use crate::{LogStore, StoredLog};
 

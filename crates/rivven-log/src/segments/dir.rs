@@ -308,6 +308,12 @@ pub(super) fn set_all_incomplete(dir: &Path) -> io::Result<()> {
     disk::replace(&dir.join("all.incomplete"), b"", MODE)
 }
 
+/// Whether a replica has one of these marks.
+pub(crate) fn is_incomplete(dir: &Path, (topic, partition): (TopicId, u32)) -> io::Result<bool> {
+    let has_mark = |name: &str| disk::exists(&dir.join(format!("{name}.incomplete")));
+    Ok(has_mark("all")? || has_mark(&format!("{}-{partition}", topic.0))?)
+}
+
 /// As [`disk::renew_names`], which needs space. On a full disk a plain sync must do, or nothing could be freed.
 pub(super) fn renew_names(dir: &Path) -> io::Result<()> {
     match disk::renew_names(dir) {

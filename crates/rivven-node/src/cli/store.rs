@@ -138,6 +138,7 @@ fn show(replicas: &[ReplicaCheck], out: &mut Output) {
             damaged,
             lost,
             error,
+            may_lack_end,
             ..
         } = replica;
         let name = format!("{}-{}", replica.topic_id.0, replica.partition);
@@ -148,16 +149,20 @@ fn show(replicas: &[ReplicaCheck], out: &mut Output) {
         }];
         facts.extend((!damaged.is_empty()).then(|| format!("damaged: {}", ranges(damaged))));
         facts.extend((!lost.is_empty()).then(|| format!("given up: {}", ranges(lost))));
+        facts.extend(may_lack_end.then(|| "later records may be missing".to_owned()));
         out.line(format_args!("{name}  {}", facts.join("; ")));
-        fields.push(
-            json!({ "replica": name, "offsets": offsets, "damaged": damaged, "lost": lost, "error": error }),
-        );
+        fields.push(json!({
+            "replica": name, "offsets": offsets, "damaged": damaged, "lost": lost, "error": error,
+            "may_lack_end": may_lack_end,
+        }));
     }
     out.fields(json!({ "replicas": fields }));
 }
 
 fn conclude(replicas: &[ReplicaCheck], out: &mut Output) -> Result<(), Failure> {
-    let is_damaged = |replica: &&ReplicaCheck| replica.error.is_some() || !replica.damaged.is_empty();
+    let is_damaged = |replica: &&ReplicaCheck| {
+        replica.error.is_some() || replica.may_lack_end || !replica.damaged.is_empty()
+    };
     let count = replicas.iter().filter(is_damaged).count();
     if count == 0 {
         out.line("no replica is damaged");

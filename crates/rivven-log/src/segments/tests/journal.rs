@@ -65,10 +65,7 @@ fn damaged_at(at: usize) -> SimulatedFiles {
 }
 
 fn is_incomplete(disk: &SimulatedFiles, partition: u32) -> bool {
-    let marks = [format!("7-{partition}.incomplete"), "all.incomplete".into()];
-    marks
-        .iter()
-        .any(|mark| disk::exists(&disk.path().join(mark)).unwrap())
+    crate::segments::is_incomplete(disk.path(), (TopicId(7), partition)).unwrap()
 }
 
 #[test]
@@ -162,6 +159,8 @@ fn a_file_that_is_cut_short_is_noticed_and_kept() {
         let rest = disk::read(&file, u64::MAX).unwrap();
         flush(&SegmentStore::open(disk.path()).unwrap());
         assert!(is_incomplete(&disk, 1), "{size} bytes");
+        let checked = crate::offline::check(disk.path()).unwrap();
+        assert!(checked.iter().all(|of| of.may_lack_end || of.offsets == (0..3)));
         let kept = disk::read(&file.with_extension("damaged"), u64::MAX).unwrap();
         assert!(kept.starts_with(&rest), "{size} bytes");
     }
