@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::Position;
+use rivven_cluster::{Lapsed, Position};
 use rivven_log::{LogError, PartitionLog};
 
 /// Settings of a [`Consumer`](crate::Consumer). The members of a group may differ in them.
@@ -53,7 +53,16 @@ impl StartAt {
     /// The log cannot be read.
     pub async fn offset_in(self, log: &PartitionLog) -> Result<u64, LogError> {
         match self {
-            Self::Earliest => Ok(log.offsets().await?.start),
+            Self::Earliest => match log.offsets().await {
+                // Such a leader does not know the end of the log, but serves committed records.
+                Err(error) if error.code() == Lapsed::TooFewInSync.code() => {
+                    match log.read(0, 0, Duration::ZERO).await {
+                        Err(LogError::OffsetOutOfRange { available, .. }) => Ok(available.start),
+                        fetched => Ok(fetched?.start),
+                    }
+                }
+                offsets => Ok(offsets?.start),
+            },
             Self::Latest => Ok(log.offsets().await?.end),
             Self::TimeMs(time_ms) => log.offset_at_time(time_ms).await,
         }

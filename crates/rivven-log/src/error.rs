@@ -24,7 +24,7 @@ pub enum LogError {
     InvalidAppend,
     /// Retention has removed the offset, or it is beyond the end.
     #[error(
-        "offset {offset} is outside the log, which begins at {} and ends at {}; read from an offset between them",
+        "offset {offset} is outside the log, which begins at {} and ends at {}; use an offset between them",
         available.start, available.end
     )]
     OffsetOutOfRange {

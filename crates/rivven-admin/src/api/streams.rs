@@ -207,7 +207,7 @@ pub struct GroupSummaryBody {
     pub members: u64,
     /// Topics that it reads, or has offsets of.
     pub topics: Vec<String>,
-    /// Records that it has not committed; `None` for shards, and if a leader does not answer.
+    /// Records that it has not committed; `None` for shards, if a leader does not answer, or an offset is beyond the end.
     pub lag: Option<u64>,
 }
 
@@ -219,7 +219,7 @@ pub struct GroupBody {
     pub name: String,
     /// Names of its members.
     pub members: Vec<String>,
-    /// Records that it has not committed; `None` for shards, and if a leader does not answer.
+    /// Records that it has not committed; `None` for shards, if a leader does not answer, or an offset is beyond the end.
     pub lag: Option<u64>,
     /// Partitions or shards with an owner or an offset.
     pub partitions: Vec<GroupPartitionBody>,

@@ -174,8 +174,8 @@ async fn add_lag(api: &Api, groups: &mut [GroupBody]) {
                 .clone()
                 .and_then(|topic| known.get(&(topic, of.partition)))
             {
-                let lag = end.saturating_sub(of.offset.unwrap_or(0).max(*start));
-                (of.start, of.end, of.lag) = (Some(*start), Some(*end), Some(lag));
+                let lag = end.checked_sub(of.offset.unwrap_or(0).max(*start));
+                (of.start, of.end, of.lag) = (Some(*start), Some(*end), lag);
             }
         }
         let lags = group.partitions.iter().map(|partition| partition.lag);

@@ -24,7 +24,7 @@ const STALL_LIMIT: Duration = Duration::from_secs(300);
 /// Group, topic and partition.
 type Key = (String, TopicId, u32);
 
-/// Offsets of groups with members that have records behind them, each with the time since which it is unchanged.
+/// Offsets of groups with members that are not at the end of their partition, each with the time since which it is unchanged.
 #[derive(Default)]
 struct Waiting(BTreeMap<Key, (u64, Instant)>);
 
@@ -71,8 +71,8 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
         let stalled = waiting.update(Instant::now(), offsets).and_then(|(group, topic, partition)| {
             let topic = partitions.assignments().topic_of(*topic)?.name.to_string();
             Some(format!(
-                "group {group} has members, but has not committed the waiting records of {topic}/{partition} for five \
-                 minutes; `rivven-node group describe {group}` names the owner"
+                "group {group} has members, but its offset of {topic}/{partition} is not at the end, and has not moved \
+                 for five minutes; `rivven-node group describe {group}` names the owner"
             ))
         });
         let stalled = add_members(&service, &mut groups).or(stalled);
@@ -116,7 +116,7 @@ async fn lags(
         });
         for (topic, number, offset, end) in led {
             groups.entry(name.clone()).or_default().lag += end.saturating_sub(offset);
-            waiting.extend((has_members && offset < end).then(|| ((name.clone(), topic, number), offset)));
+            waiting.extend((has_members && offset != end).then(|| ((name.clone(), topic, number), offset)));
         }
     }
     Ok((groups, waiting))

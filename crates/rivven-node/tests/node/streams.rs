@@ -6,7 +6,8 @@ use std::{
 };
 
 use anyhow::Context as _;
-use rivven_cluster::ClusterConfig;
+use rivven_cluster::{Client, ClientConfig, ClusterConfig};
+use rivven_group::{Groups, PartitionId};
 use rivven_node::harness::Harness;
 use serde_json::{Value, json};
 
@@ -15,16 +16,16 @@ use crate::support::{LIMIT, fails, options, prints, program, until};
 struct Shell(Harness);
 
 impl Shell {
-    /// Starts a node with records, the topic `orders` of two partitions, and the clients `app` and `eyes`.
-    async fn start() -> Self {
-        let mut harness = Harness::prepare(options(1)).unwrap();
+    /// Starts nodes with records, the topic `orders` of two partitions, and the clients `app` and `eyes`.
+    async fn start(nodes: u64) -> Self {
+        let mut harness = Harness::prepare(options(nodes)).unwrap();
         let enable = |config: &mut ClusterConfig| {
             config.records.enabled = Some(true);
             Ok(())
         };
-        harness.configure(1, enable).unwrap();
+        (1..=nodes).for_each(|node| harness.configure(node, enable).unwrap());
         harness.start_all().unwrap();
-        harness.wait_ready(&[1], LIMIT).await.unwrap();
+        harness.wait_ready(&harness.ids(), LIMIT).await.unwrap();
         let shell = Self(harness);
         let create = "topic create orders --partitions 2 --replication-factor 1 --set retention-time=7d";
         let created = async || {
@@ -55,11 +56,14 @@ impl Shell {
         ))
     }
 
+    fn server(&self) -> String {
+        let config = ClusterConfig::from_yaml_file(&self.0.node(1).unwrap().spec().config);
+        config.unwrap().bind_address.to_string()
+    }
+
     /// Command of the client `name`, which reads `input`.
     fn client(&self, name: &str, words: &str, input: &[u8]) -> Command {
-        let server = ClusterConfig::from_yaml_file(&self.0.node(1).unwrap().spec().config)
-            .unwrap()
-            .bind_address;
+        let server = self.server();
         let mut command = self.command(&format!("{words} --server {server} --tls-dir tls/client-{name}"));
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, input).unwrap();
@@ -96,7 +100,7 @@ impl Shell {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_pass_through_pipes_and_groups_are_watched_and_reset() {
-    let mut shell = Shell::start().await;
+    let mut shell = Shell::start(1).await;
     pipes(&shell);
     groups(&shell).await;
     shell.0.kill_all().unwrap();
@@ -240,13 +244,83 @@ async fn groups(shell: &Shell) {
     );
 
     assert_eq!(consume(), 2);
+    offset_beyond_the_end(shell).await;
     prints(&mut shell.admin("group delete billing"));
     fails(&mut shell.admin("group describe billing"), 1, "unknown-group");
 }
 
+async fn offset_beyond_the_end(shell: &Shell) {
+    let server = shell.server().parse().unwrap();
+    let config = ClientConfig::new(shell.0.dir().join("tls/client-app"), vec![server]);
+    let client = Client::connect(config).await.unwrap();
+    let partition = PartitionId::of(client.topic_id("orders").await.unwrap(), 0);
+    let group = Groups::from(&client).group("billing").unwrap();
+    group.reset(&[(partition, 9.into())]).await.unwrap();
+    let described = prints(&mut shell.admin("group describe billing"));
+    assert!(
+        described.contains("lag -\n") && described.contains("outside its partition"),
+        "{described}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consume_prints_all_that_can_be_read_and_then_fails() {
+    let mut shell = Shell::start(3).await;
+    prints(&mut shell.admin("topic create wide --partitions 12 --replication-factor 1"));
+    let lines = (0..12).map(|number| format!("{}\n", json!({"partition": number, "value": "tea"})));
+    shell.app("produce wide --json", String::from_iter(lines).as_bytes());
+    prints(
+        &mut shell
+            .admin("topic create strict --partitions 3 --replication-factor 3 --set min-in-sync-replicas=3"),
+    );
+    let strict = shell
+        .0
+        .client(1)
+        .unwrap()
+        .topic("strict")
+        .await
+        .unwrap()
+        .partitions;
+    let led = strict.iter().position(|of| of.leader != Some(3)).unwrap();
+    shell.app(&format!("produce strict -p {led}"), b"soup\n");
+    let topic = shell.0.client(1).unwrap().topic("wide").await.unwrap();
+    let lost = topic.partitions.iter().filter(|of| of.leader == Some(3)).count();
+    shell.0.node_mut(3).unwrap().kill().unwrap();
+    until("its replicas are out of sync", async || {
+        let all = shell.0.client(1)?.topic("strict").await?.partitions;
+        anyhow::ensure!(all.iter().all(|of| of.isr.len() == 2), "{all:?}");
+        Ok(())
+    })
+    .await;
+    for words in [
+        "consume wide -e --timeout 4s",
+        "consume wide -e --timeout 4s -g billing",
+    ] {
+        let output = shell.client("app", words, b"").output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            said.contains(&format!("cannot read {lost} of 12 partitions")),
+            "{said}"
+        );
+        assert_eq!(
+            (output.status.code(), &output.stdout),
+            (Some(1), &b"tea\n".repeat(12 - lost))
+        );
+    }
+    let output = shell
+        .client("app", "consume strict -e --timeout 2s", b"")
+        .output()
+        .unwrap();
+    assert_eq!(
+        (output.status.code(), &output.stdout[..]),
+        (Some(1), &b"soup\n"[..]),
+        "{output:?}"
+    );
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_check_permissions_and_quotas() {
-    let mut shell = Shell::start().await;
+    let mut shell = Shell::start(1).await;
     let token = |name: &str, rights: &str| {
         prints(&mut shell.admin(&format!("token create {name} {rights} --out {name}.token")));
         fs::read_to_string(shell.0.dir().join(format!("{name}.token"))).unwrap()

@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, ValueEnum};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use rivven_admin::RecordBody;
-use rivven_cluster::{Client, Position, TopicId};
+use rivven_cluster::{Client, Lapsed, Position, TopicId};
 use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions, OutOfRange, StartAt};
 use rivven_group::{Groups, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog, Reader, Record};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{
     place::{AT_ONCE, Place},
@@ -109,19 +109,17 @@ pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
             printed: 0,
         };
         let consumed = async {
-            let sources = sources(
-                &LogClient::from(&client).with_timeout(args.connection.timeout),
-                args,
-            )
-            .await?;
-            match &args.group {
+            let (sources, unavailable) = sources(&client, args).await?;
+            let read = match &args.group {
+                _ if sources.is_empty() => Ok(()),
                 Some(group) => Box::pin(in_group((&client, group), &sources, &mut printer, &mut stop)).await,
                 None => tokio::select! {
                     biased;
                     _ = stop.requested() => Ok(()),
                     read = Box::pin(alone(sources, &mut printer)) => read,
                 },
-            }
+            };
+            read.and(unavailable.map_or(Ok(()), Err))
         };
         let consumed = consumed.await;
         client.shutdown().await;
@@ -129,7 +127,10 @@ pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
     })
 }
 
-async fn sources(client: &LogClient, args: &ConsumeArgs) -> Result<Sources, LogError> {
+async fn partitions<'a>(
+    client: &LogClient,
+    args: &'a ConsumeArgs,
+) -> Result<Vec<(&'a String, PartitionLog)>, LogError> {
     let mut logs = Vec::new();
     for topic in &args.topics {
         if args.partition.is_empty() {
@@ -145,51 +146,73 @@ async fn sources(client: &LogClient, args: &ConsumeArgs) -> Result<Sources, LogE
             logs.push((topic, client.partition(topic, *partition).await?));
         }
     }
-    let source = async |(topic, log): (&String, PartitionLog)| {
-        let end = if args.exit {
-            log.offsets().await?.end
-        } else {
-            u64::MAX
-        };
-        Ok((
-            (log.topic_id(), log.partition()),
-            Source {
-                topic: topic.clone(),
-                log,
-                end,
-            },
-        ))
+    Ok(logs)
+}
+
+/// Partitions to read. With `--exit`, those whose end is unknown are left out, and the failure names the first.
+async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option<Failure>), LogError> {
+    let (timeout, began) = (args.connection.timeout, Instant::now());
+    let logs = partitions(&LogClient::from(client).with_timeout(timeout), args).await?;
+    let end_of = async |(topic, log): &(&String, PartitionLog)| {
+        if !args.exit {
+            return Ok(u64::MAX);
+        }
+        // Any number of partitions without a leader wait for one together.
+        if began.elapsed() > timeout / 2 {
+            client.leader_of(topic, log.partition()).await?;
+        }
+        match log.offsets().await {
+            // Committed records can be read, and the read after them fails.
+            Err(error) if error.code() == Lapsed::TooFewInSync.code() && args.group.is_none() => Ok(u64::MAX),
+            offsets => offsets.map(|offsets| offsets.end),
+        }
     };
-    stream::iter(logs)
-        .map(source)
-        .buffer_unordered(AT_ONCE)
-        .try_collect()
-        .await
+    let ends: Vec<_> = stream::iter(&logs).map(end_of).buffered(AT_ONCE).collect().await;
+    let missing = ends.iter().filter(|end| end.is_err()).count();
+    let (all, mut sources, mut unavailable) = (logs.len(), Sources::new(), None);
+    for ((topic, log), end) in logs.into_iter().zip(ends) {
+        let (topic, number) = (topic.clone(), log.partition());
+        match end {
+            Ok(end) => drop(sources.insert((log.topic_id(), number), Source { topic, log, end })),
+            Err(error) => {
+                let which = format!("cannot read {missing} of {all} partitions, first {topic}/{number}: ");
+                unavailable.get_or_insert(Failure::from(error).after(&which));
+            }
+        }
+    }
+    Ok((sources, unavailable))
 }
 
 async fn alone(mut sources: Sources, printer: &mut Printer<'_>) -> Result<(), Failure> {
     let (from, mut reader) = (printer.args.from, Reader::default());
     let start = async |source: &Source| from.offset_in(&source.log).await;
-    let starts: Vec<u64> = stream::iter(sources.values())
+    let starts: Vec<_> = stream::iter(sources.values())
         .map(start)
         .buffered(AT_ONCE)
-        .try_collect()
-        .await?;
-    let mut starts = starts.into_iter();
-    sources.retain(|_, source| {
-        let start = starts.next().filter(|start| *start != source.end);
-        start
-            .inspect(|start| reader.insert(&source.log, Position::new(Position::EMPTY.epoch, *start)))
-            .is_some()
-    });
-    while !sources.is_empty() {
-        let (key, fetched) = reader.next().await;
+        .collect()
+        .await;
+    let mut failure = None;
+    for (key, start) in Vec::from_iter(sources.keys().copied()).into_iter().zip(starts) {
+        match (start, sources.get(&key)) {
+            (Ok(start), Some(source)) if start != source.end => {
+                reader.insert(&source.log, Position::new(Position::EMPTY.epoch, start));
+            }
+            (Ok(_), _) => drop(sources.remove(&key)),
+            (Err(error), _) => failure = failure.or(give_up(&mut sources, key, error)),
+        }
+    }
+    // Without `--exit`, a failure that waited for the other partitions would never show.
+    while !sources.is_empty() && (printer.args.exit || failure.is_none()) {
+        let (key, records) = match reader.next().await {
+            (key, Ok(fetched)) => (key, fetched.records),
+            (key, Err(error)) => {
+                failure = failure.or(give_up(&mut sources, key, error));
+                continue;
+            }
+        };
         let Some(Source { topic, end, .. }) = sources.get(&key) else {
             continue;
         };
-        let failed =
-            |error: LogError| Failure::from(error).after(&format!("cannot read {topic}/{}: ", key.1));
-        let records = fetched.map_err(failed)?.records;
         if !records
             .iter()
             .filter(|record| record.offset < *end)
@@ -202,7 +225,13 @@ async fn alone(mut sources: Sources, printer: &mut Printer<'_>) -> Result<(), Fa
             sources.remove(&key);
         }
     }
-    Ok(())
+    failure.map_or(Ok(()), Err)
+}
+
+/// Removes a partition that cannot be read, and names it.
+fn give_up(sources: &mut Sources, key: (TopicId, u32), error: LogError) -> Option<Failure> {
+    let topic = sources.remove(&key)?.topic;
+    Some(Failure::from(error).after(&format!("cannot read {topic}/{}: ", key.1)))
 }
 
 async fn in_group(

@@ -148,6 +148,14 @@ fn describe(group: &GroupBody, out: &mut Output) {
         rows.add_row([topic, of.partition.to_string(), start, offset, end, lag, owner]);
     }
     out.table(rows);
+    if (group.partitions.iter())
+        .any(|of| of.offset.and(of.end).is_some() && !(of.start..=of.end).contains(&of.offset))
+    {
+        out.line(format_args!(
+            "\nan offset is outside its partition, whose records were deleted or lost; choose another with \
+             `rivven-node group reset {name}`"
+        ));
+    }
 }
 
 fn reset(body: &ResetBody, out: &mut Output) {
