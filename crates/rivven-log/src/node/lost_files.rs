@@ -47,7 +47,7 @@ impl Node {
     }
 }
 
-fn has_records(replica: &Replica) -> bool {
+pub(super) fn has_records(replica: &Replica) -> bool {
     lock(&replica.state)
         .summary
         .is_some_and(|summary| summary.start < summary.last.offset)

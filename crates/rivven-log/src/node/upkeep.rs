@@ -14,6 +14,7 @@ use tokio::{
 
 use super::{
     disk::Slot,
+    lost_files::has_records,
     report::Report,
     retention::Limits,
     state::{Node, Replica, lock},
@@ -89,7 +90,7 @@ fn review_faults(node: &Node) {
 
 async fn tidy_all(node: &Arc<Node>) {
     let mut replicas = node.replicas.assigned();
-    // A checkpoint would fail the replica, and so close its last copy.
+    // A checkpoint needs the directory, and retention could remove a part of the last copy.
     replicas.retain(|replica| !lock(&node.faults).lost_files.contains_key(&replica.key));
     if replicas.is_empty() {
         return;
@@ -156,8 +157,13 @@ async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: O
             storage.committed(leading.core.watermark().offset);
         }
         storage.deleted = lock(&replica.state).deleted.unwrap_or(Position::EMPTY);
-        let tidied = storage.tidy(limits.bytes.unwrap_or(u64::MAX), keep_from_ms);
-        tidied.map_err(|error| node.fail(replica, &error)).ok()?;
+        if let Err(error) = storage.tidy(limits.bytes.unwrap_or(u64::MAX), keep_from_ms) {
+            // Open files may be the last copy, so the next check of the files decides when they are closed.
+            if !(has_records(replica) && node.replicas.store.has_lost_files(replica.key)) {
+                node.fail(replica, &error);
+            }
+            return None;
+        }
         let (mut state, summary) = (lock(&replica.state), storage.summary());
         state.summary = Some(summary);
         state.leading.as_mut()?.core.handle_trimmed(summary.start);

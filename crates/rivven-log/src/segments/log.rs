@@ -296,6 +296,11 @@ impl StoredLog for Log {
         if bytes.len() > MAX_CHECKPOINT_BYTES {
             return Err(invalid_input("a checkpoint has at most 4 MiB"));
         }
+        // Found later, this would stop all writes to the open files.
+        if self.layout.is_stored && !disk::exists(self.dir.path())? {
+            let message = format!("{} is missing", self.dir.path().display());
+            return Err(io::Error::new(ErrorKind::NotFound, message));
+        }
         self.refusable(|log| {
             log.store()?;
             log.dir.check_place()?;

@@ -434,13 +434,6 @@ async fn stores_that_are_deleted_under_all_running_nodes_are_filled_from_the_ope
     append(&log, 0..20).await;
     rig.whole(20).await;
     let has_file = |rig: &Rig, node, name| rig.store_dir(node).join("0-0").join(name).exists();
-    // Until the last checkpoint, the nodes would write to the directories and so notice by themselves.
-    let is_committed = |node| rig.replica(node).is_some_and(|of| of.watermark == 20);
-    until("all know the watermark", || {
-        (1..=3).all(is_committed).then_some(())
-    })
-    .await;
-    sleep(Duration::from_secs(3)).await;
     (1..=3).for_each(|node| unmount(&rig.store_dir(node)));
     let are_back = || (1..=3).all(|node| has_file(&rig, node, "state")).then_some(());
     until("all stores are written again", are_back).await;
@@ -452,20 +445,18 @@ async fn stores_that_are_deleted_under_all_running_nodes_are_filled_from_the_ope
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_last_copy_without_files_is_read_and_takes_no_appends() {
-    let rig = Rig::start_as(1, true, |_| {}).await;
-    let log = rig.create(&[]).await;
+    let rig = Rig::start(1).await;
+    let (log, dir) = (rig.create(&[]).await, rig.store_dir(1));
+    // The worst moment: after the check of the files, and before a write that needs the directory.
+    let vanishes = &rig.nodes[&1].disk.vanishes;
+    vanishes.set((dir.clone(), away(&dir))).unwrap();
     append(&log, 0..10).await;
-    // A checkpoint that is under way would close the replica.
-    let checkpoint = rig.segments(1)[0].with_file_name("checkpoint");
-    until("the checkpoint is saved", || checkpoint.exists().then_some(())).await;
-    sleep(5 * rig.options.upkeep_interval).await;
-    unmount(&rig.store_dir(1));
     let message = until("the loss is named", || rig.problem("plane-cannot-serve")).await;
     assert!(message.contains("deleted or replaced"), "{message}");
     let hasty = open(&rig, Duration::from_secs(1)).await;
     hasty.append("lost at a restart").await.unwrap_err();
     check(&log, 0..10).await;
-    fs::rename(away(&rig.store_dir(1)), rig.store_dir(1)).unwrap();
+    fs::rename(away(&dir), dir).unwrap();
     append(&log, 10..20).await;
 }
 

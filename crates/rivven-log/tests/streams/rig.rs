@@ -6,7 +6,7 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -52,6 +52,9 @@ pub(crate) struct Disk {
     pub(crate) written: AtomicU64,
     /// Number of checks for lost files that are under way.
     pub(crate) checking: AtomicU64,
+    /// Directory that the next checkpoint moves first, and its new place.
+    pub(crate) vanishes: OnceLock<(PathBuf, PathBuf)>,
+    has_vanished: AtomicBool,
 }
 
 impl Disk {
@@ -366,11 +369,11 @@ impl LogStore for Faulty<SegmentStore> {
         Some(Space { free, size: 1 << 40 })
     }
 
-    fn has_lost_files(&self, _: (TopicId, u32)) -> bool {
+    fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
         self.1.checking.fetch_add(1, Ordering::SeqCst);
         self.1.wait_while_hung();
         self.1.checking.fetch_sub(1, Ordering::SeqCst);
-        false
+        self.1.has_vanished.load(Ordering::SeqCst) && self.0.has_lost_files(replica)
     }
 }
 
@@ -418,6 +421,11 @@ impl StoredLog for Faulty<Box<dyn StoredLog>> {
     }
 
     fn save_checkpoint(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if let Some((dir, away)) = self.1.vanishes.get()
+            && !self.1.has_vanished.swap(true, Ordering::SeqCst)
+        {
+            std::fs::rename(dir, away)?;
+        }
         self.0.save_checkpoint(bytes)
     }
 }
