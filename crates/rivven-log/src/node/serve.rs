@@ -75,7 +75,7 @@ async fn delete_before(node: &Arc<Node>, target: Target, offset: u64) -> Result<
         return Err(Refusal::DeletionNotGranted { topic }.into());
     }
     let led = Led::find(node, &target, false)?;
-    if !node.check_level().await {
+    if !Box::pin(node.confirm_level()).await? {
         return Err(Refusal::LevelNotFinalized.into());
     }
     let request = ReadRequest {

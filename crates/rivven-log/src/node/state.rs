@@ -12,8 +12,8 @@ use std::{
 };
 
 use rivven_cluster::{
-    Kv, Lead, LeaderEpoch, NodeId, PartitionManager, Position, Start, TopicId, WeakCluster,
-    transport::TaskGroup,
+    Consistency, Kv, Lapsed, Lead, LeaderEpoch, NodeId, PartitionManager, Position, Start, TopicId,
+    WeakCluster, transport::TaskGroup,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore, oneshot, watch},
@@ -242,6 +242,16 @@ impl Node {
             self.has_level.store(true, Ordering::Relaxed);
         }
         self.has_level()
+    }
+
+    /// Whether [`LEVEL`] was finalised before this call, also if this node has not applied that yet.
+    pub(super) async fn confirm_level(&self) -> Result<bool, Lapsed> {
+        if !self.check_level().await {
+            // A linearizable read of any key waits until this node has applied all acknowledged changes.
+            let read = self.kv.get("rivven/", Consistency::Linearizable).await;
+            read.map_err(|_| Lapsed::Unconfirmed)?;
+        }
+        Ok(self.check_level().await)
     }
 
     /// Whether no other replica is in sync.

@@ -118,7 +118,7 @@ async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
         .filter(|_| is_valid)
         .ok_or(Refusal::InvalidAppend)?;
     // Release 0.1.2 answers the same, and the client knows why.
-    if !node.has_level() && has_attributes(&body) && !Box::pin(node.check_level()).await {
+    if !node.has_level() && has_attributes(&body) && !Box::pin(node.confirm_level()).await? {
         return Err(Refusal::InvalidAppend.into());
     }
     let (proposal, mut waits_until) = (
