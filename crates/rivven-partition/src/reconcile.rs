@@ -48,7 +48,8 @@ const FILL_LIMIT_MS: u64 = 60_000;
 ///   replica returns; those stay recorded.
 /// - A replica whose process has crashed leads only if no intact one can, and a failed one never.
 /// - Replicas on nodes that were removed, have weight 0, or have been down for longer than a delay (which doubles with
-///   each flap) are rebuilt elsewhere, as are those that stay failed.
+///   each flap) are rebuilt elsewhere, as are those that stay failed. If a new replica stays failed, this reconciler
+///   chooses its node last for an hour.
 ///   Replication factors are restored, and a running rebalance continues, within the
 ///   limits of the settings. A replica is removed only when its replacement is in sync.
 /// - If nothing else is left to do, leaders are balanced over nodes that have been alive for a while.
@@ -60,6 +61,7 @@ pub struct Reconciler {
     policy: Policy,
     index: Index,
     slow: BTreeSet<NodeId>,
+    failed_targets: repair::FailedTargets,
     /// State that balancing last failed to improve.
     last_attempt: Option<balance::LastAttempt>,
 }
@@ -104,7 +106,7 @@ impl Reconciler {
         let repairs = self.repairs(&mut view);
         let quiet = repairs.elections.is_empty() && repairs.others.is_empty();
         let steps = if repairs.is_complete {
-            repair::steps(&mut self.index, &mut view)
+            repair::steps(&mut self.index, &mut view, &mut self.failed_targets)
         } else {
             Vec::new()
         };

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use rivven_types::NodeId;
+
 use super::{
     batch::Change,
     index::Index,
@@ -10,7 +12,7 @@ use super::{
     view::{Availability, View},
 };
 use crate::{
-    MovePhase, NodeStatus, RebalanceStatus, Step, ZoneRule,
+    FLAP_MEMORY_MS, MovePhase, NodeStatus, RebalanceStatus, Step, ZoneRule,
     cell::{Cell, Slot},
     ids::PartitionKey,
 };
@@ -18,14 +20,30 @@ use crate::{
 /// Maximum number of partitions for which one round searches replicas; the next round continues after them.
 const MAX_TRIED: usize = 4_096;
 
-/// Remaining moves that may start.
-struct Budget {
+/// Nodes on which a new replica has stayed failed, as on a full disk, with the last time of that.
+///
+/// The move is reverted, and the map keeps no trace of it. The node then has the lowest load, and would be chosen again.
+#[derive(Debug, Default)]
+pub(super) struct FailedTargets(BTreeMap<NodeId, u64>);
+
+impl FailedTargets {
+    fn note(&mut self, view: &View<'_>, cell: &Cell) {
+        let nodes = &view.map.nodes;
+        let has_failed = |slot: &Slot| cell.failed_at_ms(*slot, nodes).is_some() && view.is_lost(cell, *slot);
+        let failed = cell.adding().filter(has_failed);
+        self.0.extend(failed.map(|slot| (nodes.id(slot), view.now_ms)));
+    }
+}
+
+/// Remaining moves that may start, and the nodes that get them last.
+struct Budget<'a> {
     moves: usize,
     per_node: usize,
     arrivals: BTreeMap<Slot, usize>,
+    failed: &'a FailedTargets,
 }
 
-impl Budget {
+impl Budget<'_> {
     fn takes(&self, slot: Slot) -> bool {
         self.arrivals.get(&slot).copied().unwrap_or(0) < self.per_node
     }
@@ -47,18 +65,24 @@ impl Budget {
 }
 
 /// Next steps of partitions that are moving or need to move.
-pub(super) fn steps(index: &mut Index, view: &mut View<'_>) -> Vec<Change> {
+pub(super) fn steps(index: &mut Index, view: &mut View<'_>, failed: &mut FailedTargets) -> Vec<Change> {
     let mut changes = Vec::new();
+    failed
+        .0
+        .retain(|_, at_ms| view.now_ms.abs_diff(*at_ms) < FLAP_MEMORY_MS);
+    for key in &index.active {
+        if let Some(cell) = view.map.topics.cell(*key) {
+            failed.note(view, cell);
+            changes.extend(view.continue_move(*key, cell));
+        }
+    }
     let effective = view.map.effective();
     let mut budget = Budget {
         moves: effective.moves_in_flight().saturating_sub(index.active.len()),
         per_node: effective.moves_in_flight_per_node(),
         arrivals: index.arrivals(view.map),
+        failed,
     };
-    for key in &index.active {
-        let cell = view.map.topics.cell(*key);
-        changes.extend(cell.and_then(|cell| view.continue_move(*key, cell)));
-    }
     repairs(index, view, &mut budget, &mut changes);
     match view.map.rebalance().map(|running| running.status) {
         Some(RebalanceStatus::Running) => {
@@ -75,7 +99,7 @@ pub(super) fn steps(index: &mut Index, view: &mut View<'_>) -> Vec<Change> {
 }
 
 /// Starts replacing replicas, in round-robin order over all partitions that need it.
-fn repairs(index: &mut Index, view: &mut View<'_>, budget: &mut Budget, changes: &mut Vec<Change>) {
+fn repairs(index: &mut Index, view: &mut View<'_>, budget: &mut Budget<'_>, changes: &mut Vec<Change>) {
     let cursor = index.cursor.take();
     let after = index.unfit.iter().filter(|key| Some(**key) > cursor);
     let before = index.unfit.iter().take_while(|key| Some(**key) <= cursor);
@@ -165,7 +189,7 @@ impl View<'_> {
     }
 
     /// Starts a move of the rebalance or its reversal; drops the move if it has become impossible.
-    fn begin_planned(&self, key: PartitionKey, budget: &mut Budget) -> Option<Change> {
+    fn begin_planned(&self, key: PartitionKey, budget: &mut Budget<'_>) -> Option<Change> {
         let cell = self.map.topics.cell(key)?;
         let moving = cell.moving()?;
         let target = match moving.phase {
@@ -189,7 +213,7 @@ impl View<'_> {
     }
 
     /// Starts moving a partition to suitable replicas, if there are any.
-    fn replace(&mut self, key: PartitionKey, cell: &Cell, budget: &mut Budget) -> Option<Change> {
+    fn replace(&mut self, key: PartitionKey, cell: &Cell, budget: &mut Budget<'_>) -> Option<Change> {
         // Running moves and leader changes come first.
         if cell.active_move().is_some() || !matches!(self.need(cell), Need::Settled) {
             return None;
@@ -226,7 +250,7 @@ impl View<'_> {
 
     /// Suitable replicas of a partition: existing ones keep their positions, lost ones are replaced if possible,
     /// missing ones are appended, surplus ones are dropped.
-    fn target(&self, key: PartitionKey, cell: &Cell, budget: &Budget) -> Option<Vec<Slot>> {
+    fn target(&self, key: PartitionKey, cell: &Cell, budget: &Budget<'_>) -> Option<Vec<Slot>> {
         let topic = self.map.topic_of(key.topic())?;
         let (wanted, zones) = (usize::from(topic.replication_factor), topic.effective().zones());
         let rebuilds = self.map.effective().rebuilds();
@@ -267,8 +291,9 @@ impl View<'_> {
         target.iter().copied().max_by_key(rank)
     }
 
-    /// Node for an additional replica besides `others`: in the zone with the fewest of them, then the least loaded.
-    fn pick(&self, cell: &Cell, others: &[Slot], zones: ZoneRule, budget: &Budget) -> Option<Slot> {
+    /// Node for an additional replica besides `others`: one without a failed new replica, then in the zone with the
+    /// fewest of them, then the least loaded.
+    fn pick(&self, cell: &Cell, others: &[Slot], zones: ZoneRule, budget: &Budget<'_>) -> Option<Slot> {
         let nodes = &self.map.nodes;
         let zone = |slot: Slot| nodes.at(slot).and_then(|node| node.zone());
         let crowd = |slot: Slot| others.iter().filter(|other| zone(**other) == zone(slot)).count();
@@ -282,9 +307,10 @@ impl View<'_> {
                 && (zones == ZoneRule::Preferred || crowd(*slot) == 0)
         };
         let slots = (0..).map_while(|slot| nodes.at(slot).map(|_| slot));
+        let has_failed = |slot: Slot| budget.failed.0.contains_key(&nodes.id(slot));
         slots
             .filter(fit)
-            .min_by_key(|slot| (crowd(*slot), self.replica_load(*slot)))
+            .min_by_key(|slot| (has_failed(*slot), crowd(*slot), self.replica_load(*slot)))
     }
 
     /// Change that only executes `step`, without affecting leader and in-sync replicas.

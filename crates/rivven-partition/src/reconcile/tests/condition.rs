@@ -374,6 +374,26 @@ fn a_replica_that_stays_failed_is_rebuilt_elsewhere() {
 }
 
 #[test]
+fn a_node_whose_new_replica_stays_failed_is_not_chosen_again_while_another_is_free() {
+    let mut world = World::new("1", &[&[1, 2]]);
+    world.fail(2);
+    world.now_ms = REBUILD_HOLD_MS;
+    world.settle();
+    assert!(world.partition().replicas().eq([1, 2, 3]));
+    world.fail(3);
+    world.now_ms = 2 * REBUILD_HOLD_MS;
+    // Without the comparison of `control`: a new controller would try node 3 once more.
+    for _ in 0..2 {
+        for command in (world.reconciler).reconcile(&world.state, &world.members, world.now_ms) {
+            apply(&mut world.state, command);
+        }
+    }
+    world.report(&[1, 4]).unwrap();
+    world.settle();
+    assert!(world.partition().replicas().eq([1, 4]));
+}
+
+#[test]
 fn the_last_copy_is_kept_and_leads_after_its_repair() {
     let mut world = World::three("1");
     (1..=3).for_each(|node| world.fail(node));
