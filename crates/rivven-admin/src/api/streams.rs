@@ -103,7 +103,9 @@ impl RecordBody {
     pub fn into_record(self) -> Result<NewRecord, String> {
         let value = decode("value", self.value, self.value_base64)?;
         let value = value.or(self.is_tombstone.then(Bytes::new));
-        let mut record = NewRecord::new(value.ok_or("it has neither `value` nor `value_base64`")?);
+        let mut record = NewRecord::new(
+            value.ok_or("it has neither `value` nor `value_base64`, and `is_tombstone` is not true")?,
+        );
         record.key = decode("key", self.key, self.key_base64)?;
         (record.producer_time_ms, record.is_tombstone) = (self.producer_time_ms, self.is_tombstone);
         for HeaderBody {
@@ -239,7 +241,7 @@ pub struct GroupPartitionBody {
     pub start: Option<u64>,
     /// Offset after the newest record; `None` likewise.
     pub end: Option<u64>,
-    /// Records that are there to read.
+    /// Records after the offset, deleted ones too; without an offset, all that are there.
     pub lag: Option<u64>,
     /// Member that works on it.
     pub owner: Option<String>,

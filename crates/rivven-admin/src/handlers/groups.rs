@@ -174,7 +174,7 @@ async fn add_lag(api: &Api, groups: &mut [GroupBody]) {
                 .clone()
                 .and_then(|topic| known.get(&(topic, of.partition)))
             {
-                let lag = end.checked_sub(of.offset.unwrap_or(0).max(*start));
+                let lag = end.checked_sub(of.offset.unwrap_or(*start));
                 (of.start, of.end, of.lag) = (Some(*start), Some(*end), lag);
             }
         }

@@ -41,7 +41,8 @@ pub(crate) fn append(params: &mut Params<'_>) -> Prepared<AppendedBody, AppendBo
     let topic = topic(params, "rivven/topics/")?;
     answer_to(async move |api, body: AppendBody| {
         if body.records.is_empty() {
-            return Err(LogError::InvalidAppend.into());
+            let (code, remedy) = (LogError::InvalidAppend.code(), "send at least one record");
+            return Err(ApiError::bad_request(code, "`records` is empty", remedy));
         }
         let (producer, mut places) = (
             producer(&api, &topic).await?,

@@ -244,9 +244,23 @@ async fn groups(shell: &Shell) {
     );
 
     assert_eq!(consume(), 2);
+    deleted_records_count_as_lag(shell);
     offset_beyond_the_end(shell).await;
     prints(&mut shell.admin("group delete billing"));
     fails(&mut shell.admin("group describe billing"), 1, "unknown-group");
+}
+
+/// As in the status and the metrics, so that a group which has missed records does not look up to date.
+fn deleted_records_count_as_lag(shell: &Shell) {
+    prints(&mut shell.admin("topic create short --partitions 1 --replication-factor 1"));
+    shell.app("produce short", b"pizza\npasta\n");
+    prints(&mut shell.admin("group reset late --topic short --to earliest"));
+    shell.app("topic trim short --before latest", b"");
+    let described = prints(&mut shell.admin("group describe late"));
+    assert!(
+        described.contains("lag 2\n") && described.contains("outside its partition"),
+        "{described}"
+    );
 }
 
 async fn offset_beyond_the_end(shell: &Shell) {
