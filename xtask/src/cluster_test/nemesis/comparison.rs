@@ -20,7 +20,7 @@ use crate::{
     program::in_path,
 };
 
-/// Time for which each fault is observed.
+/// Time for which each fault is observed, and the longest pause that counts as served.
 const WINDOW: Duration = Duration::from_secs(15);
 /// Age of a fault at which the verdict is taken.
 const VERDICT_AFTER: Duration = Duration::from_secs(5);
@@ -36,6 +36,19 @@ struct Row {
     links: Vec<Fault>,
     /// Whether a value of the largest size is written at the beginning.
     large_value: bool,
+}
+
+impl Row {
+    /// [`WINDOW`], and the time that thin links need for the large value: from the client to a follower, from there to
+    /// the leader, and to each follower.
+    fn window(&self, nodes: usize) -> Duration {
+        let bits = (8 * MAX_VALUE_BYTES * (nodes + 1)) as u64;
+        let transfers = self.links.iter().filter_map(|fault| match fault {
+            Fault::Thin { kbit } if self.large_value => Some(Duration::from_millis(bits / u64::from(*kbit))),
+            _ => None,
+        });
+        WINDOW + transfers.sum::<Duration>()
+    }
 }
 
 fn rows(nodes: NodeId) -> Vec<Row> {
@@ -185,21 +198,23 @@ async fn observe(context: &Context<'_>, etcd: &Etcd, row: &Row, sick: &[Injected
         sleep(VERDICT_AFTER).await;
         tokio::join!(probes.verdict(asked), etcd.passing_health_checks())
     };
-    let mut client = context.harness.node(asked)?.client().with_timeout(WINDOW);
+    let (name, members) = (row.name, context.harness.ids().len());
+    let window = row.window(members);
+    let mut client = context.harness.node(asked)?.client().with_timeout(window);
     let large = client.put("large", Bytes::from(vec![b'x'; MAX_VALUE_BYTES]));
     let ours = Box::pin(async {
         tokio::join!(
-            longest_pause(WINDOW, || probes.key()),
-            longest_pause(WINDOW, || probes.partitions()),
+            longest_pause(window, || probes.key()),
+            longest_pause(window, || probes.partitions()),
             verdicts,
-            OptionFuture::from(row.large_value.then(|| timed(large)))
+            OptionFuture::from(row.large_value.then(|| timed(window, large)))
         )
     });
     let theirs = async {
         let large = etcd.put(std::slice::from_ref(&asked), MAX_VALUE_BYTES);
         tokio::join!(
-            longest_pause(WINDOW, || etcd.put(&probes.healthy, 3)),
-            OptionFuture::from(row.large_value.then(|| timed(large)))
+            longest_pause(window, || etcd.put(&probes.healthy, 3)),
+            OptionFuture::from(row.large_value.then(|| timed(window, large)))
         )
     };
     // The two large values would share the links.
@@ -213,20 +228,21 @@ async fn observe(context: &Context<'_>, etcd: &Etcd, row: &Row, sick: &[Injected
     let written = written.unwrap_or_default();
     let [ours, led, theirs] = [keys, partitions, theirs].map(|pause| match pause {
         Some(pause) => format!("{:.1} s", pause.as_secs_f64()),
-        None => format!("not within {} s", WINDOW.as_secs()),
+        None => format!("not within {} s", window.as_secs()),
     });
     let verdict = verdict.map_or_else(|error| error, |verdict| verdict.summary);
-    let (name, members) = (row.name, context.harness.ids().len());
     say(format_args!(
         "| {name}{written} | {ours} | {led} | {verdict} | {theirs} | {passing} of {members} |"
     ));
-    Ok(keys.is_some() && partitions.is_some())
+    Ok([keys, partitions]
+        .iter()
+        .all(|pause| pause.is_some_and(|pause| pause <= WINDOW)))
 }
 
 /// Result of a write, as a remark for the table.
-async fn timed<T, E>(write: impl Future<Output = Result<T, E>>) -> String {
+async fn timed<T, E>(limit: Duration, write: impl Future<Output = Result<T, E>>) -> String {
     let began = Instant::now();
-    match timeout(WINDOW, write).await {
+    match timeout(limit, write).await {
         Ok(Ok(_)) => format!("written in {:.1} s", began.elapsed().as_secs_f64()),
         Ok(Err(_)) | Err(_) => "not acknowledged".to_owned(),
     }
