@@ -37,9 +37,6 @@ struct Known {
     identity: Option<PeerIdentity>,
     /// Connections for calls that have not ended, in both directions, oldest first.
     connections: Vec<(Dialler, Connection)>,
-    /// Number of connections that this node has dialled.
-    #[cfg(test)]
-    dialled: u64,
 }
 
 impl Peer {
@@ -109,10 +106,6 @@ impl Peer {
         known.admit(identity)?;
         known.make_room(dialler);
         known.connections.push((dialler, connection.clone()));
-        #[cfg(test)]
-        {
-            known.dialled += u64::from(dialler == Dialler::Us);
-        }
         drop(known);
         self.port.forget();
         Ok(Registration {
@@ -186,10 +179,10 @@ impl Peer {
             .count()
     }
 
-    /// Number of connections that this node has dialled.
+    /// Number of connections that this node has dialled and then used for its calls.
     #[cfg(test)]
     pub(super) fn dialled(&self) -> u64 {
-        lock(&self.known).dialled
+        *lock(&self.main.used) + *lock(&self.bulk.used)
     }
 
     /// Makes this node replace the connection in use.

@@ -34,6 +34,9 @@ pub(super) struct Route {
     started: AtomicBool,
     /// Queue that the peer has [told of](super::crowd) on the newest connection.
     pub(super) queue: Mutex<Duration>,
+    /// Number of connections that have been in use.
+    #[cfg(test)]
+    pub(super) used: Mutex<u64>,
 }
 
 /// State of a [`Route`].
@@ -100,6 +103,8 @@ impl Route {
             retry: Notify::new(),
             started: AtomicBool::new(false),
             queue: Mutex::default(),
+            #[cfg(test)]
+            used: Mutex::default(),
         }
     }
 
@@ -196,6 +201,12 @@ impl Route {
 
     /// Uses `connection` for all further calls. The previous connection is closed once its calls have ended.
     pub(super) fn replace(&self, connection: &Arc<Outbound>) {
+        // Locked until the end, so that a test that sees the new number also sees the replacement.
+        #[cfg(test)]
+        let _used = self.used.lock().map(|mut used| {
+            *used += 1;
+            used
+        });
         let before = self.link.send_replace(Link::Up(Arc::clone(connection)));
         if let Link::Up(before) = before {
             before.leave(Leave::Replaced);
