@@ -46,7 +46,8 @@ pub struct RequestOutcomes {
     pub refused: u64,
     /// Mean latency of the answered ones, in microseconds.
     pub mean_us: u64,
-    /// Age of the oldest request that still waits, in milliseconds, rounded down by up to 250 ms.
+    /// Age of the oldest request that still waits, in milliseconds, rounded down by up to 250 ms. If a new leader
+    /// has answered none for a second, those that waited for its predecessor count too.
     pub waiting_ms: u64,
 }
 
@@ -63,6 +64,8 @@ struct Slots {
     term: u64,
     /// Number of waiting requests, by the slot in which they began.
     waiting: BTreeMap<u32, u64>,
+    /// Slot of the oldest request that waited when the term began, until one is answered or none waits.
+    inherited: Option<u32>,
     /// Ended requests, by the slot in which they ended.
     ended: BTreeMap<u32, Ended>,
 }
@@ -109,6 +112,7 @@ impl Recorder {
         if term > slots.term {
             *slots = Slots {
                 term,
+                inherited: slots.inherited.or(slots.waiting.keys().next().copied()),
                 ..Slots::default()
             };
         }
@@ -136,8 +140,11 @@ impl Recorder {
         }
         let mean_us = total.as_micros().checked_div(outcomes.answered.into());
         outcomes.mean_us = mean_us.and_then(|mean| mean.try_into().ok()).unwrap_or(0);
-        let oldest = slots.waiting.keys().next();
-        let waited = SLOT * oldest.map_or(0, |began| now.saturating_sub(began + 1));
+        let age = |began: &u32| SLOT * now.saturating_sub(began + 1);
+        let waited = match slots.waiting.keys().next().map_or(Duration::ZERO, age) {
+            waited if waited >= MIN_WAIT => slots.inherited.as_ref().map_or(waited, age),
+            waited => waited,
+        };
         outcomes.waiting_ms = waited.as_millis().try_into().unwrap_or(u64::MAX);
         outcomes
     }
@@ -169,6 +176,9 @@ impl Drop for Request<'_> {
         match slots.waiting.get_mut(&began) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(slots.waiting.remove(&began)),
+        }
+        if self.end == End::Answered || slots.waiting.is_empty() {
+            slots.inherited = None;
         }
         let (ended, took) = (slots.ended.entry(slot).or_default(), now - self.began);
         match self.end {
@@ -220,5 +230,20 @@ mod tests {
         recorder.begin(2).end(End::Answered);
         earlier.end(End::Unanswered);
         assert_eq!(numbers(&recorder, 2), [1, 0, 0, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_election_does_not_hide_a_wait_that_goes_on_under_the_next_leader() {
+        let recorder = Recorder::default();
+        let earlier = recorder.begin(1);
+        advance(Duration::from_secs(2)).await;
+        let _later = recorder.begin(2);
+        drop(earlier);
+        advance(Duration::from_secs(1)).await;
+        assert_eq!(recorder.outcomes(2).waiting_ms, 750);
+        advance(SLOT).await;
+        assert_eq!(recorder.outcomes(2).waiting_ms, 3_000);
+        recorder.begin(2).end(End::Answered);
+        assert_eq!(recorder.outcomes(2).waiting_ms, 1_000);
     }
 }
