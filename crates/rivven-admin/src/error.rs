@@ -6,7 +6,7 @@ use http_body_util::{BodyExt as _, Empty, Full, combinators::UnsyncBoxBody};
 use hyper::{
     Response, StatusCode,
     body::{Body as _, Bytes},
-    header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue},
+    header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER},
 };
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +120,10 @@ impl ApiError {
     pub(crate) fn into_response(self) -> Response<Body> {
         let mut response = json(self.status, &self.body);
         response.headers_mut().extend(self.headers);
+        // All quotas are rates per second.
+        if self.status == StatusCode::TOO_MANY_REQUESTS {
+            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
+        }
         response
     }
 }

@@ -84,6 +84,7 @@ impl Shell {
         let mut curl = Command::new("curl");
         curl.args([
             "--silent",
+            "--include",
             "--write-out",
             "%{http_code}",
             "--request",
@@ -93,7 +94,9 @@ impl Shell {
         ]);
         curl.args(["--header", &format!("Authorization: Bearer {}", token.trim())]);
         let answer = prints(curl.arg(format!("http://{admin}/v1/{path}")));
-        let (body, status) = answer.split_at(answer.len() - 3);
+        let (head, rest) = answer.rsplit_once("\r\n\r\n").unwrap();
+        let (body, status) = rest.split_at(rest.len() - 3);
+        assert_eq!(head.contains("retry-after: 1"), status == "429", "{head}");
         (status.parse().unwrap(), serde_json::from_str(body).unwrap())
     }
 }
