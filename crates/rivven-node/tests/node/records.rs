@@ -76,7 +76,8 @@ async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() 
         fails(&mut command(&elect), 1, "no-replica-to-elect");
         let said = prints(&mut command(&format!("{elect} --accept-loss")));
         assert!(
-            said.contains("leads orders/0 (node 1 ends at offset 0 of epoch 0, node 2"),
+            said.contains("leads orders/0 (node 1 ends at offset 0 of epoch 0, node 2")
+                && said.contains("the new leader of orders/0 has no record (such partitions: 1)"),
             "{said}"
         );
     });

@@ -249,6 +249,19 @@ fn show(elections: &[Election], is_plan: bool, out: &mut Output) {
             None => out.line(format_args!("{topic}/{partition} stays without a leader{facts}")),
         }
     }
+    let is_empty = |of: &&Election| {
+        of.positions
+            .iter()
+            .any(|at| Some(at.node) == of.node && at.offset == 0)
+    };
+    let mut empty = elections.iter().filter(is_empty);
+    if let Some(Election { topic, partition, .. }) = empty.next() {
+        out.line(format_args!(
+            "the new leader of {topic}/{partition} has no record (such partitions: {}); if there were any, a volume may \
+             not be mounted, or files were deleted",
+            1 + empty.count()
+        ));
+    }
 }
 
 #[cfg(test)]
