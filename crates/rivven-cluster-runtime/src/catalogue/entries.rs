@@ -213,7 +213,7 @@ catalogue! {
         remedy: "check the speed of its network card, limits on its traffic, and other users of its link",
         command: OnNode("ip -s link && tc -s qdisc"),
         impairs: Voting,
-        explains: &[LeaseNotRenewed, WritesSlow, RequestsFailing],
+        explains: &[MemberUnreachable, LeaseNotRenewed, GossipBlocked, WritesSlow, RequestsFailing],
     }
     /// Requests are slow or fail while a link is full, and no voter has a much faster one.
     LinkFull("link-full", Degraded, "its link is full") {

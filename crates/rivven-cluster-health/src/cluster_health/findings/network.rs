@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivven_cluster_runtime::ProblemKind;
 use rivven_types::NodeId;
 
+use super::speed::slowness;
 use crate::cluster_health::{
     HealthFinding,
     finding::nodes,
@@ -69,11 +70,12 @@ fn cut_links(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let mut cuts = cuts(survey);
     let mut findings = Vec::new();
     loop {
-        // Among equals, the node that is less useful: its state is unknown, it does not vote, it does not lead.
+        // Among equals, the node that is less useful: it is slow, its state is unknown, it does not vote, it does not lead.
         let blame = |(node, peers): &(&NodeId, &BTreeMap<NodeId, Failed<'_>>)| {
             let votes = group.voters.contains(node);
             (
                 peers.len(),
+                slowness(survey, group, **node).is_some(),
                 survey.is_cut_off(**node),
                 !votes,
                 group.leader != Some(**node),

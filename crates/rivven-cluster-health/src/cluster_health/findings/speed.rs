@@ -30,8 +30,7 @@ const GIVES_WAY: &str =
 /// Findings about slow processes, disks and links. They explain the conclusions of the controller, and add the faults
 /// that most voters share.
 pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
-    let controller = group.leader.and_then(|leader| survey.report(leader));
-    let slowness = |node: NodeId| controller?.peers.get(&node)?.slowness;
+    let slowness = |node| slowness(survey, group, node);
     let suffers = group.leader.is_none()
         || running(survey).any(|(_, report)| is_slow(report) || fails(report).is_some());
     let mut findings = Vec::new();
@@ -75,23 +74,26 @@ pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
         };
         findings.push(explain(titled(survey, kind, &[node]), &facts));
     }
-    let flapping = survey
-        .answers
-        .keys()
-        .filter(|node| slowness(**node) == Some(Slowness::Flapping));
+    // The report of a node may be lost on just such a link.
+    findings.extend(survey.answers.keys().filter_map(|&node| {
+        let kind = match slowness(node)? {
+            Slowness::Flapping => ProblemKind::LinkFlapping,
+            Slowness::Bandwidth if survey.report(node).is_none() => ProblemKind::BandwidthLow,
+            Slowness::Bandwidth | Slowness::Process | Slowness::Disk | Slowness::Other => return None,
+        };
+        Some(explain(titled(survey, kind, &[node]), GIVES_WAY))
+    }));
     findings
-        .extend(flapping.map(|node| explain(titled(survey, ProblemKind::LinkFlapping, &[*node]), GIVES_WAY)));
-    findings
+}
+
+/// Way in which the controller finds `node` clearly worse than the others.
+pub(super) fn slowness(survey: &Survey, group: &Group, node: NodeId) -> Option<Slowness> {
+    survey.report(group.leader?)?.peers.get(&node)?.slowness
 }
 
 /// Nodes that are slower than others. Leaders of partitions may go on without them, so they stand in for no other node.
 pub(super) fn impaired(survey: &Survey, group: &Group) -> Vec<NodeId> {
-    let controller = group.leader.and_then(|leader| survey.report(leader));
-    let is_ranked = |node| {
-        controller
-            .and_then(|report| report.peers.get(&node)?.slowness)
-            .is_some()
-    };
+    let is_ranked = |node| slowness(survey, group, node).is_some();
     let is_shared = running(survey).all(|(_, report)| report.is_disk_slow);
     let slow =
         running(survey).filter(|(node, report)| is_ranked(*node) || (report.is_disk_slow && !is_shared));

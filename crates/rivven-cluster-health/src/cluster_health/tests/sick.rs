@@ -352,3 +352,32 @@ fn the_link_of_a_leader_is_not_called_full_while_writers_wait_for_a_thin_followe
     assert_eq!(codes(true).first(), Some(&("bandwidth-low".to_owned(), vec![3])));
     assert!(codes(true).iter().all(|(code, _)| code != "link-full"));
 }
+
+#[test]
+fn a_thin_link_is_named_although_calls_get_lost_on_it() {
+    let thin = |survey: &mut Survey| {
+        let (own, of_others) = (100_000, Some(900_000));
+        survey.change(1, |report| {
+            report.condition.bandwidth = Some(Bandwidth { own, of_others })
+        });
+        survey.change(2, |report| {
+            report.peers.entry(1).or_default().slowness = Some(Slowness::Bandwidth)
+        });
+        survey.relieve(1);
+        survey.asked = 3;
+    };
+    let faults: [fn(&mut Survey); 2] = [|survey| cut(survey, 3, 1), |survey| survey.lose(1, "no answer")];
+    for fault in faults {
+        let change = |survey: &mut Survey| {
+            thin(survey);
+            fault(survey);
+        };
+        check(
+            change,
+            "DEGRADED · node 1: its link is much slower than the others · on node 1 (10.0.0.1:9093): ip -s link && \
+             tc -s qdisc",
+            &["bandwidth-low>member-unreachable"],
+        );
+        assert_eq!(survives(change).1, "2 of 3 voters, 2 must agree");
+    }
+}
