@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rivven_cluster::{NodeStatus, disk::Space};
 
 use super::state::{Key, Node, Replica, lock};
-use crate::segments::reserved;
+use crate::{Batch, segments::reserved};
 
 /// Number of upkeep intervals for which a replica must have had no room.
 const FULL_INTERVALS: u32 = 3;
@@ -21,6 +21,17 @@ impl Node {
     pub(super) async fn space(&self) -> Option<Space> {
         let replicas = Arc::clone(&self.replicas);
         self.tasks.blocking(move || replicas.store.space()).await.ok()?
+    }
+
+    /// Goes on reporting a refused append while the next would be refused too, and no other replica can take it.
+    pub(super) fn renew_refusal(&self, space: Option<Space>) {
+        let has_no_room =
+            space.is_some_and(|space| space.free < reserved(space.size) + Batch::MAX_BYTES as u64);
+        let has_refused = lock(&self.faults).refused_append.is_some();
+        let is_needed = |replica: &Arc<Replica>| self.is_last_copy(replica.key);
+        if has_no_room && has_refused && self.replicas.assigned().iter().any(is_needed) {
+            self.note_refused_append();
+        }
     }
 
     /// Fails the followers that have had no room for a while, if another node can take them.

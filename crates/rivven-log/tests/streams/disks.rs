@@ -130,10 +130,13 @@ async fn a_leader_with_a_full_disk_gives_way_but_not_for_ever() {
 /// Provokes and resolves `plane-cannot-serve`.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_is_unhealthy_while_its_only_disk_refuses_appends() {
-    let rig = Rig::start_with(1, |options| options.upkeep_interval = Duration::from_secs(1)).await;
+    const UPKEEP: Duration = Duration::from_millis(200);
+    let rig = Rig::start_with(1, |options| options.upkeep_interval = UPKEEP).await;
     let log = rig.create(&[]).await;
     rig.nodes[&1].disk.is_full.store(true, SeqCst);
     log.append("refused").await.unwrap_err();
+    // Longer than a refusal alone is reported.
+    tokio::time::sleep(5 * UPKEEP).await;
     assert!(fault(&rig).unwrap().contains("is full"));
     assert_eq!(rig.any().health().await.state, HealthState::Unhealthy);
     rig.nodes[&1].disk.is_full.store(false, SeqCst);
