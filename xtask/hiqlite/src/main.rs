@@ -7,10 +7,11 @@ use std::{
     error::Error,
     net::TcpListener,
     process::{Command, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use hiqlite::{Client, LogSync, Node, NodeConfig, Param};
+use tokio::{task::JoinSet, time::Instant};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -52,13 +53,10 @@ async fn main() -> Result<()> {
     node.execute(table, Vec::new()).await?;
     let duration = Duration::from_millis(milliseconds.parse()?);
     let from = Instant::now() + duration / 4;
-    let callers: Vec<_> = (0..clients.parse()?)
-        .map(|_: u32| tokio::spawn(insert(node.clone(), from, from + duration)))
+    let callers: JoinSet<_> = (0..clients.parse()?)
+        .map(|_: u32| insert(node.clone(), from, from + duration))
         .collect();
-    let mut count = 0;
-    for caller in callers {
-        count += caller.await??;
-    }
+    let count: u32 = callers.join_all().await.into_iter().sum::<Result<_>>()?;
     println!("{}", f64::from(count) / duration.as_secs_f64());
     std::process::exit(0);
 }
