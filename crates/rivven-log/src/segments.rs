@@ -91,6 +91,7 @@ impl SegmentStore {
                 Arc::new(Root::new(dir.clone(), lock(&dir)?)),
                 RandomState::new().hash_one(()),
             );
+            root.mark_if_left_behind()?;
             let journal = Arc::new(Journal::open(Arc::clone(&root), salt)?);
             dir::renew_names(&dir)?;
             Ok(Self {
@@ -159,11 +160,7 @@ impl LogStore for SegmentStore {
     }
 
     fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
-        // Lost files of the journal cost nothing: a flush writes their batches again from memory.
-        match self.journal.may_lack_files(replica) {
-            true => self.root.check_place().is_err(),
-            false => self.root.has_lost_files(replica),
-        }
+        self.journal.has_lost_files(replica)
     }
 
     fn shares_syncs(&self) -> bool {

@@ -4,7 +4,8 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use super::state::{Key, Node, Replica, lock};
+use super::state::{Condition, Key, Node, Replica, Replicas, lock};
+use crate::protocol::Storage;
 
 /// Number of checks for which a leader keeps its open files, so that its followers have made theirs.
 const LEADER_CHECKS: u32 = 2;
@@ -15,17 +16,20 @@ impl Node {
         let replicas = Arc::clone(&self.replicas);
         let suspects = self.tasks.blocking(move || {
             let mut all = replicas.assigned();
-            all.retain(|replica| has_records(replica) && replicas.store.has_lost_files(replica.key));
+            all.retain(|replica| replicas.has_lost_files(replica));
             all
         });
         let mut waiting = BTreeMap::new();
         for replica in suspects.await.unwrap_or_default() {
             // Checked again under the lock, since the node removes files too.
             let (key, replicas, locked) = (replica.key, Arc::clone(&self.replicas), Arc::clone(&replica));
-            let is_lost = self.inspect(&replica, move |_| {
-                has_records(&locked) && replicas.store.has_lost_files(key)
-            });
-            if is_lost.await != Some(true) {
+            let is_lost = self.inspect(&replica, move |_| replicas.has_lost_files(&locked));
+            let is_lost = match is_lost.await {
+                Some(is_lost) => is_lost,
+                // A last copy stays open although it has failed.
+                None => self.is_last_copy(key) && self.is_open(&replica).await,
+            };
+            if !is_lost {
                 continue;
             }
             let checks = lock(&self.faults).lost_files.get(&key).copied().unwrap_or(0);
@@ -40,6 +44,22 @@ impl Node {
         self.change_faults(|faults| faults.lost_files = waiting);
     }
 
+    /// Repairs a failed replica that the partition may depend on, if its files are lost: opening it anew would end its
+    /// records. Returns whether it serves its open files again, or `None` if it has to be opened anew. Blocks.
+    pub(super) fn keep_open(&self, replica: &Replica, storage: &mut Storage) -> Option<bool> {
+        if !(self.replicas.has_lost_files(replica) && storage.forget_failed_write()) {
+            return None;
+        }
+        // Otherwise the cluster has not recorded the failure yet, and a later attempt decides.
+        let is_last_copy = self.is_last_copy(replica.key);
+        if is_last_copy {
+            self.change_faults(|faults| _ = faults.lost_files.insert(replica.key, 0));
+            let mut state = lock(&replica.state);
+            (state.condition, state.summary) = (Condition::Intact, Some(storage.summary()));
+        }
+        Some(is_last_copy)
+    }
+
     /// Whether a new record would be only in files that are deleted.
     pub(super) fn would_lose_appends(&self, key: Key) -> bool {
         let is_lost = lock(&self.faults).lost_files.contains_key(&key);
@@ -47,8 +67,11 @@ impl Node {
     }
 }
 
-pub(super) fn has_records(replica: &Replica) -> bool {
-    lock(&replica.state)
-        .summary
-        .is_some_and(|summary| summary.start < summary.last.offset)
+impl Replicas {
+    /// Whether a replica has records, and their files were deleted or replaced. Blocks.
+    pub(super) fn has_lost_files(&self, replica: &Replica) -> bool {
+        let summary = lock(&replica.state).summary;
+        summary.is_some_and(|summary| summary.start < summary.last.offset)
+            && self.store.has_lost_files(replica.key)
+    }
 }

@@ -99,7 +99,7 @@ impl Node {
     }
 
     /// Whether a replica could be opened, so that it can be compared with its leader even if it has failed since.
-    async fn is_open(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
+    pub(super) async fn is_open(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
         self.patiently(replica, |_, _, slot| slot.is_some()).await == Some(true)
     }
 

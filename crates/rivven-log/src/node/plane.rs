@@ -94,6 +94,10 @@ impl Log {
         }
         let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
             if slot.is_none() || !replica.is_intact() {
+                // Only the repair learns whether the open files are the last copy.
+                if slot.is_some() && node.replicas.has_lost_files(replica) {
+                    return None;
+                }
                 *slot = None;
                 let opened = replica.open(&*node.replicas.store, &mut slot, false);
                 if opened
@@ -238,9 +242,13 @@ impl DataPlane for Log {
             return false;
         }
         let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
-            let (store, mut state) = (&*node.replicas.store, lock(&replica.state));
-            (state.leading, *slot) = (None, None);
-            drop(state);
+            lock(&replica.state).leading = None;
+            let needed = slot.as_mut().filter(|_| is_last_copy);
+            if let Some(serves) = needed.and_then(|storage| node.keep_open(replica, storage)) {
+                return serves;
+            }
+            *slot = None;
+            let store = &*node.replicas.store;
             let deleted = if discards {
                 store.delete(replica.key)
             } else {

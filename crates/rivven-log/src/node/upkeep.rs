@@ -14,13 +14,12 @@ use tokio::{
 
 use super::{
     disk::Slot,
-    lost_files::has_records,
     report::Report,
     retention::Limits,
     state::{Node, Replica, lock},
 };
 
-/// Number of upkeep intervals for which a full disk is reported. Only a further write can tell if there is room.
+/// Number of upkeep intervals for which a full disk is reported after its last refusal. Not every store tells its space.
 const FULL_INTERVALS: u32 = 3;
 
 /// Number of replicas that are tidied at a time, so that their syncs overlap.
@@ -74,6 +73,7 @@ pub(super) async fn run(node: Arc<Node>) {
 
 async fn review_space(node: Arc<Node>, report: Arc<Mutex<Report>>) {
     let space = node.space().await;
+    node.renew_refusal(space);
     node.give_up_full_replicas(space);
     lock(&report).publish(&node, space);
 }
@@ -159,7 +159,7 @@ async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: O
         storage.deleted = lock(&replica.state).deleted.unwrap_or(Position::EMPTY);
         if let Err(error) = storage.tidy(limits.bytes.unwrap_or(u64::MAX), keep_from_ms) {
             // Open files may be the last copy, so the next check of the files decides when they are closed.
-            if !(has_records(replica) && node.replicas.store.has_lost_files(replica.key)) {
+            if !node.replicas.has_lost_files(replica) {
                 node.fail(replica, &error);
             }
             return None;

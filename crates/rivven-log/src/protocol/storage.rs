@@ -144,6 +144,14 @@ impl Storage {
         Ok(storage)
     }
 
+    /// Forgets the batches of a failed write, instead of opening the replica again. Returns whether it can be read then.
+    pub(crate) fn forget_failed_write(&mut self) -> bool {
+        let offsets = self.log.offsets();
+        self.index.epochs.trim(offsets.start);
+        self.index.truncate(offsets.end);
+        (self.index.epochs.start()..self.index.epochs.end()) == offsets
+    }
+
     /// Refuses leaders of earlier epochs from now on. Returns `false` if a later one is known.
     pub(crate) fn enter(&mut self, epoch: LeaderEpoch) -> bool {
         self.fence = self.fence.max((epoch, 0));

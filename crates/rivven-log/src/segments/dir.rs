@@ -24,6 +24,9 @@ pub(super) const MODE: u32 = 0o600;
 /// End of the name of the empty file by which a directory tells whose it is, after the name that it had at first.
 const MARK: &str = ".replica";
 
+/// Content of the lock file of a store that was moved away while it was in use, and has been continued without it.
+const LEFT_BEHIND: &[u8] = b"incomplete\n";
+
 /// Directory of a store, with the resources that its replicas share.
 #[derive(Debug)]
 pub(super) struct Root {
@@ -74,6 +77,31 @@ impl Root {
             )));
         }
         Ok(())
+    }
+
+    /// Prepares the directory for new files. If it was moved or unmounted, a new one takes them, and the lock file, which
+    /// is still open, tells the old one that it lacks them.
+    pub(super) fn prepare(&self) -> io::Result<()> {
+        self.check_place()?;
+        if matches!(self.lock.is_at(&self.path.join("lock")), Ok(false)) {
+            let noted = (self.lock.write_all_at(LEFT_BEHIND, 0)).and_then(|()| self.lock.sync_data());
+            if let Err(error) = noted {
+                tracing::debug!(%error, "cannot mark the former directory of the store");
+            }
+            disk::create_dir(&self.path)?;
+        }
+        Ok(())
+    }
+
+    /// Marks all replicas as incomplete if the store was continued in another directory when it was last in use.
+    pub(super) fn mark_if_left_behind(&self) -> io::Result<()> {
+        if self.lock.size()? != LEFT_BEHIND.len() as u64 {
+            return Ok(());
+        }
+        tracing::warn!(path = %self.path.display(), "the store was away while it was in use, and may lack later records");
+        set_all_incomplete(&self.path)?;
+        self.lock.set_len(0)?;
+        self.lock.sync_data()
     }
 
     pub(super) fn path_of(&self, (topic, partition): (TopicId, u32)) -> PathBuf {
@@ -160,6 +188,12 @@ impl Dir {
     /// Checks that paths still lead to the files of this store.
     pub(super) fn check_place(&self) -> io::Result<()> {
         self.root.check_place()
+    }
+
+    /// Creates the directory, unless it exists.
+    pub(super) fn prepare(&self) -> io::Result<()> {
+        self.root.prepare()?;
+        disk::create_dir(&self.path)
     }
 
     /// Marks the directory as this replica's. The next sync of the directory makes that durable.

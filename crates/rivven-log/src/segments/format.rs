@@ -3,12 +3,16 @@
 use std::{
     io::{self, ErrorKind},
     path::{Path, PathBuf},
-    sync::Mutex,
+    sync::{Arc, Mutex},
 };
 
 use rivven_cluster::disk;
 
-use super::{dir::MODE, log::lock, state::check_version};
+use super::{
+    dir::{MODE, Root},
+    log::lock,
+    state::check_version,
+};
 
 /// Content of the file `format`, before the version.
 const NAME: &str = "rivven-log ";
@@ -18,14 +22,15 @@ const NEWEST: u32 = 2;
 
 #[derive(Debug)]
 pub(super) struct Format {
+    root: Arc<Root>,
     path: PathBuf,
     version: Mutex<u32>,
 }
 
 impl Format {
-    /// Checks the version of the store in `dir`, or writes it if there is none.
-    pub(super) fn open(dir: &Path) -> io::Result<Self> {
-        let path = dir.join("format");
+    /// Checks the version of a store, or writes it if there is none.
+    pub(super) fn open(root: Arc<Root>) -> io::Result<Self> {
+        let path = root.path().join("format");
         let version = match disk::read(&path, 64) {
             // The state of each replica has a version too.
             Err(error) if error.kind() == ErrorKind::NotFound || disk::is_unreadable(&error) => {
@@ -43,13 +48,14 @@ impl Format {
         };
         check_version(&path, version, NEWEST)?;
         let version = Mutex::new(version);
-        Ok(Self { path, version })
+        Ok(Self { root, path, version })
     }
 
     /// Durably changes to the newest version, if that `is_needed`.
     pub(super) fn upgrade_if(&self, is_needed: impl FnOnce() -> bool) -> io::Result<()> {
         let mut version = lock(&self.version);
         if *version < NEWEST && is_needed() {
+            self.root.prepare()?;
             *version = write(&self.path, NEWEST).map_err(|error| match disk::is_full(&error) {
                 true => io::Error::new(ErrorKind::StorageFull, error),
                 false => error,

@@ -72,7 +72,7 @@ struct Flushing {
 impl Journal {
     /// Replays the journal of a store. Marks the replicas that may have lost their end in it.
     pub(super) fn open(root: Arc<Root>, salt: u64) -> io::Result<Self> {
-        let format = Format::open(root.path())?;
+        let format = Format::open(Arc::clone(&root))?;
         let Replayed {
             ends,
             mut tails,
@@ -137,6 +137,7 @@ impl Journal {
                 return Err(io::Error::new(ErrorKind::InvalidData, message));
             }
             // The directory was removed, so the replica begins again.
+            self.root.prepare()?;
             dir::set_incomplete(self.root.path(), key, true)?;
             let mut writer = lock(&self.writer);
             writer.keeps_below = writer.current.number + 1;
@@ -156,10 +157,16 @@ impl Journal {
         files.write().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Whether an open replica has no files yet, or is being flushed.
-    pub(super) fn may_lack_files(&self, key: Key) -> bool {
-        let lacks = |log: &Option<Log>| log.as_ref().is_some_and(|log| !log.is_stored());
-        (self.files(key)).is_some_and(|files| files.try_read().ok().is_none_or(|log| lacks(&log)))
+    /// Whether a replica has lost its segments or its state. Waits for its flush, which creates and removes files.
+    ///
+    /// Lost files of the journal cost nothing: a flush writes their batches again from memory.
+    pub(super) fn has_lost_files(&self, key: Key) -> bool {
+        let files = self.files(key);
+        let log = (files.as_ref()).map(|files| files.read().unwrap_or_else(PoisonError::into_inner));
+        match log.as_deref() {
+            Some(Some(log)) if !log.is_stored() => self.root.check_place().is_err(),
+            _ => self.root.has_lost_files(key),
+        }
     }
 
     /// Adds batches to the next commit. Returns `false`, and adds none, if memory or disk have no room.
@@ -200,7 +207,7 @@ impl Journal {
         let entries = tails.begin_commit();
         drop(tails);
         if writer.position == 0 {
-            self.root.check_place()?;
+            self.root.prepare()?;
         }
         writer.commit(&entries)?;
         lock(&self.tails).committed(entries.len());

@@ -66,8 +66,7 @@ impl State {
 
     /// Creates the directory and the file.
     pub(super) fn create(self, dir: &Dir) -> io::Result<()> {
-        dir.check_place()?;
-        disk::create_dir(dir.path())?;
+        dir.prepare()?;
         dir.mark()?;
         disk::replace(&dir.path_of(Name::State), &self.encode(true), MODE)
     }

@@ -461,6 +461,20 @@ async fn a_last_copy_without_files_is_read_and_takes_no_appends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_last_copy_without_files_stays_open_after_an_append_has_failed_to_create_one() {
+    let rig = Rig::start_as(1, true, |options| options.upkeep_interval = 10 * PATIENCE).await;
+    let (log, dir) = (rig.create(&[]).await, rig.store_dir(1));
+    // The first segment is full then.
+    append(&log, 0..30).await;
+    unmount(&dir);
+    let hasty = open(&rig, Duration::from_secs(1)).await;
+    hasty.append("needs a new segment").await.unwrap_err();
+    let message = until("the loss is named", || rig.problem("plane-cannot-serve")).await;
+    assert!(message.contains("deleted or replaced"), "{message}");
+    check(&log, 0..30).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_store_from_before_an_accepted_loss_lacks_all_later_records_however_long_it_is() {
     let mut rig = Rig::plain(1).await;
     append(&rig.create(&[]).await, 0..30).await;

@@ -130,6 +130,26 @@ fn a_journal_that_is_deleted_under_a_running_store_costs_no_batch() {
 }
 
 #[test]
+fn a_store_that_was_continued_in_another_directory_is_incomplete_once_when_it_returns() {
+    type Continue = fn(&SegmentStore);
+    let in_segments: Continue = |store| fill(&mut *store.open(REPLICA).unwrap(), 0..1, 100);
+    let in_journal: Continue = |store| write_rounds(&mut open_all(store, 2), 0..1);
+    for (goes_on, is_marked) in [(in_segments, true), (in_journal, true), (|_| {}, false)] {
+        let parent = tempfile::tempdir().unwrap();
+        let (dir, away) = (parent.path().join("store"), parent.path().join("away"));
+        let store = SegmentStore::open(&dir).unwrap();
+        std::fs::rename(&dir, &away).unwrap();
+        goes_on(&store);
+        drop(store);
+        for is_noticed in [is_marked, false] {
+            SegmentStore::open(&away).unwrap();
+            let mark = std::fs::remove_file(away.join("all.incomplete"));
+            assert_eq!(mark.is_ok(), is_noticed);
+        }
+    }
+}
+
+#[test]
 fn each_file_that_is_removed_from_a_stopped_store_is_noticed_once() {
     for missing in 0..3 {
         let disk = SimulatedFiles::mount(0);
