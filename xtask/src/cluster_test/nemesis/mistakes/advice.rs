@@ -165,6 +165,12 @@ pub(super) fn have_all_joined(health: &ClusterHealth) -> bool {
     health.leader.is_some() && health.tolerance.quorum >= Some(1)
 }
 
+/// Returns `true` if a finding says to keep a node running, for which the remedy of `files-missing` waits.
+pub(super) fn has_open_last_copy(health: &ClusterHealth) -> bool {
+    let says = |finding: &HealthFinding| finding.message.contains("Keep it running");
+    health.findings.iter().any(says)
+}
+
 /// Command that `finding` shows, in its message or below it, and that contains `part`.
 fn printed(finding: &HealthFinding, part: &str) -> Option<String> {
     let mut commands = finding.message.split('`').chain([finding.command.as_str()]);

@@ -13,7 +13,7 @@ use rivven_cluster::{ClusterHealth, HealthState, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    advice::{Knowledge, Remedy, have_all_joined},
+    advice::{Knowledge, Remedy, has_open_last_copy, have_all_joined},
     mistake::Volume,
     rules::{Breach, Rule, WriteId},
     site::{NODES, Site},
@@ -176,6 +176,7 @@ impl Operator {
         }
         let answers = try_join_all(site.harness.running().into_iter().map(|node| site.status(node))).await?;
         let answers: Vec<_> = answers.into_iter().flatten().collect();
+        let waits = answers.iter().any(has_open_last_copy);
         for health in &answers {
             // `status` prints the advice of an effect only if that is an outage.
             let effects = health.findings.iter().flat_map(|finding| &finding.effects);
@@ -189,6 +190,7 @@ impl Operator {
                 })
             }));
         }
+        advice.retain(|advice| !(waits && advice.code == "files-missing"));
         Ok((answers, advice))
     }
 
