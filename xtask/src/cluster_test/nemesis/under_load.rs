@@ -185,8 +185,7 @@ async fn measure(context: &mut Context<'_>, row: &Row) -> anyhow::Result<Vec<Str
     let served = served_after(&writes);
     let leads = |verdict: &ClusterHealth| led(verdict).iter().any(|(node, _)| sick.contains(node));
     for (second, (verdict, service)) in (0..).zip(&mut samples) {
-        let begun = writes.iter().filter(|(begun, _)| begun.as_secs() == second);
-        *service = begun.fold(*service, |worst, (_, service)| worst.max(*service));
+        *service = (*service).max(worst_in(second, &writes));
         // The partitions of a flapping leader are unreachable half of the time, so they do not count as prompt.
         if matches!(row.2, Fault::Flapping) && verdict.as_ref().is_some_and(leads) {
             *service = (*service).max(Service::Slow);
@@ -226,11 +225,31 @@ async fn measure(context: &mut Context<'_>, row: &Row) -> anyhow::Result<Vec<Str
         (!names(last, &sick, row.3), "the cause is not named"),
     ];
     let broken = broken.into_iter().filter(|(is_broken, _)| *is_broken);
-    let broken = broken.map(|(_, what)| what.to_owned()).chain(wrong).collect();
+    let mut broken: Vec<_> = broken.map(|(_, what)| what.to_owned()).chain(wrong).collect();
+    broken.extend((!broken.is_empty()).then(|| timeline(&samples, &writes)));
     for injected in injected {
         injected.heal(context).await?;
     }
     Ok(broken)
+}
+
+/// Worst service of the `writes` that began in this `second`.
+fn worst_in(second: u64, writes: &[(Duration, Service)]) -> Service {
+    let begun = writes.iter().filter(|(begun, _)| begun.as_secs() == second);
+    begun.fold(Service::Prompt, |worst, (_, service)| worst.max(*service))
+}
+
+/// One line for each second of a fault.
+fn timeline(samples: &[Sample], writes: &[(Duration, Service)]) -> String {
+    let lines = (0..).zip(samples).map(|(second, (verdict, all))| {
+        let (large, summary) = (worst_in(second, writes), verdict.as_ref().map(|of| &*of.summary));
+        format!(
+            "{second:>4}  {all:?}, {large:?}  {}",
+            summary.unwrap_or("no verdict")
+        )
+    });
+    let head = "second, service of all requests and of the large writes, verdict".to_owned();
+    [head].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
 }
 
 /// Waits until the cluster is healthy and every node leads a partition. Returns the verdict.
