@@ -1,4 +1,4 @@
-//! [`DiskWatch`]: notices a disk that does not answer, by the age of the write in progress.
+//! [`DiskWatch`]: notices a disk that does not answer, by the age of the call in progress.
 //!
 //! The writes are those of the log. While the log is idle, a probe writes instead. A probe that the disk refuses counts
 //! as in progress until one succeeds, so a file system that has turned read-only is treated like one that hangs.
@@ -30,7 +30,7 @@ pub(crate) struct DiskWatch {
     probed: Mutex<Option<(Instant, Duration)>>,
     /// Error of the last probe, if the disk has refused it.
     refusal: Mutex<Option<String>>,
-    /// Age of the write in progress at the latest samples.
+    /// Age of the call in progress at the latest samples.
     samples: Mutex<[Duration; SAMPLES]>,
 }
 
@@ -46,10 +46,10 @@ impl DiskWatch {
         }
     }
 
-    /// Age of the oldest write in progress, and the highest such age in the recent past.
+    /// Age of the oldest call to the disk in progress, and the highest such age in the recent past.
     pub(crate) fn latency(&self, log: &LogActivity) -> (Duration, Duration) {
         let probing = lock(&self.probing).map(|since| since.elapsed());
-        let writing = probing.max(log.writing_for()).unwrap_or_default();
+        let writing = probing.max(log.unanswered_for()).unwrap_or_default();
         let samples = *lock(&self.samples);
         (writing, samples.into_iter().fold(writing, Duration::max))
     }
@@ -59,7 +59,8 @@ impl DiskWatch {
         let probed = *lock(&self.probed);
         let probed = probed.filter(|(ended, _)| log.idle_for().is_none_or(|idle| ended.elapsed() < idle));
         let last = probed.map(|(_, took)| took).or(log.latency());
-        self.latency(log).0.max(last.unwrap_or_default())
+        let probing = lock(&self.probing).map(|since| since.elapsed());
+        probing.max(log.writing_for()).max(last).unwrap_or_default()
     }
 
     /// Error of the last probe, if the disk has refused it.

@@ -30,6 +30,8 @@ enum Writer {
     Unused,
     Writing {
         since: Instant,
+        /// End of the last call to the disk, or the start of the write.
+        answered: Instant,
     },
     Idle {
         since: Instant,
@@ -41,7 +43,17 @@ impl LogActivity {
     #[must_use]
     pub fn writing_for(&self) -> Option<Duration> {
         match self.state().writer {
-            Writer::Writing { since } => Some(since.elapsed()),
+            Writer::Writing { since, .. } => Some(since.elapsed()),
+            Writer::Unused | Writer::Idle { .. } => None,
+        }
+    }
+
+    /// Time for which the disk has answered no call of the write in progress; `None` if there is none. A write may need
+    /// many calls, so only this tells a disk that hangs from one that is slow.
+    #[must_use]
+    pub fn unanswered_for(&self) -> Option<Duration> {
+        match self.state().writer {
+            Writer::Writing { answered, .. } => Some(answered.elapsed()),
             Writer::Unused | Writer::Idle { .. } => None,
         }
     }
@@ -68,8 +80,17 @@ impl LogActivity {
         if matches!(state.writer, Writer::Writing { .. }) {
             return None;
         }
-        state.writer = Writer::Writing { since };
+        let answered = since;
+        state.writer = Writer::Writing { since, answered };
         Some(Write(self.clone(), since))
+    }
+
+    /// Records that the disk has answered a write or sync with `result`. Reads do not count: a cache may answer them.
+    pub(super) fn answered<T>(&self, result: T) -> T {
+        if let Writer::Writing { answered, .. } = &mut self.state().writer {
+            *answered = Instant::now();
+        }
+        result
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -67,7 +67,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             if let Some(vote) = vote {
                 file.progress.vote = vote;
             }
-            file.write()?;
+            self.shared.activity.answered(file.write())?;
             if is_urgent { file.sync() } else { Ok(()) }
         })
     }

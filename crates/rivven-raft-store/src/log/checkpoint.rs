@@ -85,8 +85,8 @@ pub(super) fn damaged(at: Position) -> redb::Error {
 /// Creates the journal of a log. From then on, only releases with journals open the log.
 pub(super) fn begin_journal<C: RaftTypeConfig>(shared: &Shared<C>) -> Result<JournalFile, StoreError> {
     let path = shared.journal.as_deref().unwrap_or(&shared.path);
-    let file =
-        JournalFile::create(path).map_err(|error| StoreError::from_redb(path, redb::Error::Io(error)))?;
+    let file = JournalFile::create(path, shared.activity.clone())
+        .map_err(|error| StoreError::from_redb(path, redb::Error::Io(error)))?;
     shared.transact(|txn| {
         put_journal(txn, file.id(), Position::FIRST)?;
         put_owner_version(txn)

@@ -10,6 +10,7 @@ use std::{
 use redb::{BackendError, StorageBackend};
 use rivven_disk::{File, PacedSync, is_unreadable, write_anew};
 
+use super::activity::LogActivity;
 use crate::error::{StoreError, of_read};
 
 /// Magic number of a redb file, and the "not closed" bit in the byte after it. redb sets the bit before its first
@@ -29,7 +30,11 @@ pub(super) enum LockMode {
 /// Locked file of a log. Synced in steps during a large transaction, because batches are written to the journal on the
 /// same disk meanwhile.
 #[derive(Debug)]
-pub(super) struct LogFile(File, PacedSync);
+pub(super) struct LogFile {
+    file: File,
+    paced: PacedSync,
+    pub(super) activity: LogActivity,
+}
 
 impl LogFile {
     /// Creates or opens the file with `open` and locks it. Before the first write, makes sure that all its content is
@@ -40,8 +45,12 @@ impl LogFile {
         open: impl FnOnce(&Path) -> io::Result<File>,
     ) -> Result<Self, StoreError> {
         let at = |error: io::Error| StoreError::not_opened(path, error);
-        let mut file = Self(open(path).map_err(at)?, PacedSync::default());
-        match file.0.try_lock(mode == LockMode::Shared) {
+        let mut log = Self {
+            file: open(path).map_err(at)?,
+            paced: PacedSync::default(),
+            activity: LogActivity::default(),
+        };
+        match log.file.try_lock(mode == LockMode::Shared) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 return Err(StoreError::Locked {
@@ -53,17 +62,17 @@ impl LogFile {
             Err(TryLockError::Error(error)) => return Err(at(error)),
         }
         if mode == LockMode::Exclusive
-            && is_unclosed(&file).map_err(at)?
-            && let Some(copy) = file.renew(path).map_err(at)?
+            && is_unclosed(&log).map_err(at)?
+            && let Some(copy) = log.renew(path).map_err(at)?
         {
-            file.0 = copy;
+            log.file = copy;
         }
-        Ok(file)
+        Ok(log)
     }
 
     /// [`File::renew`], whose error tells an unreadable log from a failed write of its copy.
     fn renew(&self, path: &Path) -> io::Result<Option<File>> {
-        self.0.renew(path).or_else(|error| {
+        self.file.renew(path).or_else(|error| {
             if is_unreadable(&error) {
                 io::copy(&mut &File::open(path)?, &mut io::sink()).map_err(of_read)?;
             }
@@ -105,34 +114,34 @@ impl Drop for LogFile {
     /// Closing the file does not release the lock at once: a child process that is being spawned holds a copy of the
     /// file until it executes its program.
     fn drop(&mut self) {
-        drop(self.0.unlock());
+        drop(self.file.unlock());
     }
 }
 
 impl StorageBackend for LogFile {
     fn len(&self) -> Result<u64, io::Error> {
-        self.0.size()
+        self.file.size()
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
-        self.0.read_exact_at(out, offset).map_err(of_read)
+        self.file.read_exact_at(out, offset).map_err(of_read)
     }
 
     fn set_len(&self, len: u64) -> Result<(), io::Error> {
-        self.0.set_len(len)
+        self.activity.answered(self.file.set_len(len))
     }
 
     fn sync_data(&self) -> Result<(), io::Error> {
-        self.0.sync_data()
+        self.activity.answered(self.file.sync_data())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
-        self.0.write_all_at(data, offset)?;
-        self.1.wrote(&self.0, data.len())
+        self.activity.answered(self.file.write_all_at(data, offset))?;
+        self.activity.answered(self.paced.wrote(&self.file, data.len()))
     }
 
     fn close(&self) -> Result<(), io::Error> {
-        self.0.unlock()
+        self.file.unlock()
     }
 
     /// The whole file is already locked; redb needs no range locks.

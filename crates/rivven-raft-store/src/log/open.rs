@@ -41,12 +41,10 @@ where
         set_aside(&journal_path(path)).map_err(at)?;
         create(path, options, |_| Ok(()))?;
     }
-    let (shared, leftover) = from_backend::<C, K>(
-        existing_file(path, LockMode::Exclusive)?,
-        path,
-        options,
-        Opening::Files,
-    )?;
+    let file = existing_file(path, LockMode::Exclusive)?;
+    let activity = file.activity.clone();
+    let (mut shared, leftover) = from_backend::<C, K>(file, path, options, Opening::Files)?;
+    shared.activity = activity;
     let vote = shared.state().vote.clone();
     let vote = vote.map(|vote| record::sealed(Record::Vote, |out| K::encode_vote(&vote, out)));
     let progress = Progress {

@@ -1,6 +1,8 @@
 //! Tests of the log stores and the snapshot store through their public API.
 
 #[cfg(test)]
+mod activity;
+#[cfg(test)]
 mod compaction;
 #[cfg(test)]
 mod conformance;

@@ -9,7 +9,10 @@ use std::{
 
 use rivven_disk::File;
 
-use super::super::batch_bytes::{BatchBytes, HEADER};
+use super::super::{
+    activity::LogActivity,
+    batch_bytes::{BatchBytes, HEADER},
+};
 use crate::{
     codec::{CodecError, FieldReader, put_u64},
     error::of_read,
@@ -73,11 +76,12 @@ pub(crate) struct JournalFile {
     id: u64,
     /// Number of allocated blocks.
     allocated: AtomicU64,
+    activity: LogActivity,
 }
 
 impl JournalFile {
     /// Creates the file, or replaces the one at `path`.
-    pub(crate) fn create(path: &Path) -> io::Result<Self> {
+    pub(crate) fn create(path: &Path, activity: LogActivity) -> io::Result<Self> {
         // Unpredictable, so that no value of a user can contain a valid frame.
         let id = RandomState::new().hash_one(MAGIC);
         let new = path.with_extension("journal.new");
@@ -86,19 +90,20 @@ impl JournalFile {
             file: File::create_new(&new, 0o600)?,
             id,
             allocated: AtomicU64::new(0),
+            activity,
         };
         let written = file.allocate(FIRST_BLOCKS).and_then(|()| {
             let mut head = MAGIC.to_vec();
             put_u64(&mut head, id);
-            file.file.write_all_at(&head, 0)?;
-            file.file.sync()
+            file.write_at(&head, 0)?;
+            file.activity.answered(file.file.sync())
         });
         if let Err(error) = written {
             // Free the space: the disk may be full.
             drop(rivven_disk::remove(&new));
             return Err(error);
         }
-        rivven_disk::rename(&new, path)?;
+        file.activity.answered(rivven_disk::rename(&new, path))?;
         Ok(file)
     }
 
@@ -114,7 +119,12 @@ impl JournalFile {
         let id = head
             .strip_prefix(&MAGIC)
             .and_then(|id| FieldReader::new(id).u64().ok());
-        Ok(id.map(|id| Self { file, id, allocated }))
+        Ok(id.map(|id| Self {
+            file,
+            id,
+            allocated,
+            activity: LogActivity::default(),
+        }))
     }
 
     /// Length of the file in blocks.
@@ -133,8 +143,7 @@ impl JournalFile {
         let (mut at, end) = (self.allocated.load(Ordering::Relaxed) * BLOCK, blocks * BLOCK);
         while at < end {
             let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(zeroes.len());
-            self.file
-                .write_all_at(zeroes.get(..len).unwrap_or_default(), at)?;
+            self.write_at(zeroes.get(..len).unwrap_or_default(), at)?;
             at += len as u64;
         }
         self.allocated.fetch_max(blocks, Ordering::Relaxed);
@@ -152,12 +161,15 @@ impl JournalFile {
             self.allocate(allocated.saturating_mul(2).max(end).min(limit))?;
         }
         let header = self.header(at.sequence, changes);
-        self.file
-            .write_all_at(batch.with_header(header), at.block.saturating_mul(BLOCK))?;
+        self.write_at(batch.with_header(header), at.block.saturating_mul(BLOCK))?;
         if rivven_types::internal::is_planted("no-sync") {
             return Ok(());
         }
-        self.file.sync_data()
+        self.activity.answered(self.file.sync_data())
+    }
+
+    fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
+        self.activity.answered(self.file.write_all_at(bytes, at))
     }
 
     /// Checksum, length and sequence number of a frame. The number is combined with the random id, so that no value of

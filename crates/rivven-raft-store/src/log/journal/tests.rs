@@ -1,12 +1,16 @@
 //! Tests of the journal as a ring of frames.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, path::Path};
 
 use rivven_disk::SimulatedFiles;
 use rivven_types::internal::SplitMix64;
 
 use super::*;
-use crate::log::queue::Change;
+use crate::log::{activity::LogActivity, queue::Change};
+
+fn create(path: &Path) -> JournalFile {
+    JournalFile::create(path, LogActivity::default()).unwrap()
+}
 
 fn batch(number: u64, len: u64) -> BatchBytes {
     let content = number.to_le_bytes().into_iter().cycle();
@@ -33,7 +37,7 @@ fn every_frame_that_is_not_in_redb_is_found_after_a_power_cut() {
     for seed in 0..20 {
         let (disk, mut random) = (SimulatedFiles::mount(seed), SplitMix64(seed));
         let path = disk.path().join("log.journal");
-        let mut journal = Journal::new(JournalFile::create(&path).unwrap(), 64 << 10);
+        let mut journal = Journal::new(create(&path), 64 << 10);
         let mut expected = VecDeque::new();
         // Position that redb would have recorded.
         let mut recorded = Position::FIRST;
@@ -81,7 +85,7 @@ fn every_frame_that_is_not_in_redb_is_found_after_a_power_cut() {
 fn an_interrupted_frame_is_no_damage_but_a_damaged_one_before_another_is() {
     let disk = SimulatedFiles::mount(1);
     let path = disk.path().join("log.journal");
-    let mut journal = Journal::new(JournalFile::create(&path).unwrap(), 8 << 20);
+    let mut journal = Journal::new(create(&path), 8 << 20);
     for number in 0..3 {
         assert!(journal.write(&mut batch(number, 1200)).unwrap());
     }
@@ -102,7 +106,7 @@ fn an_interrupted_frame_is_no_damage_but_a_damaged_one_before_another_is() {
 #[test]
 fn a_frame_of_another_journal_is_no_frame() {
     let disk = SimulatedFiles::mount(1);
-    let create = |name: &str| JournalFile::create(&disk.path().join(name)).unwrap();
+    let create = |name: &str| create(&disk.path().join(name));
     let mut other = Journal::new(create("other.journal"), 8 << 20);
     for number in 0..4 {
         assert!(other.write(&mut batch(number, 400)).unwrap());
