@@ -19,14 +19,17 @@ const MIN_TRAFFIC: u64 = 32 << 10;
 /// as much as the link.
 const MAX_RATE: u64 = 16_000_000;
 
-/// Pause before the measurement that confirms a low rate.
+/// Pause before the measurement that confirms a low rate, or repeats a failed one.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
+
+/// Failed measurements in a row that are repeated so soon. The first ones often fail, because a link that has just become
+/// slow has a long queue and loses many packets. Those of a distant node always do.
+const RETRIES: u32 = 6;
 
 /// Pause between the measurements of a slow link.
 const WATCH_PAUSE: Duration = Duration::from_secs(3);
 
-/// Pauses between other measurements, which double while a symptom lasts. The first ones often fail, because a link that
-/// has just become slow loses many packets.
+/// Pauses between other measurements, which double while a symptom lasts.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(16);
 
@@ -48,6 +51,8 @@ pub(crate) struct LinkWatch {
     traffic_then: u64,
     /// Number of measurements in a row that were much lower than those of the others.
     lows: u32,
+    /// Number of measurements in a row that have failed.
+    failures: u32,
     was_full: Instant,
     /// Rate that most voters have reached since this link became slow, and the time of that.
     usual: Option<(u64, Instant)>,
@@ -64,6 +69,7 @@ impl LinkWatch {
             found: None,
             traffic_then: 0,
             lows: 0,
+            failures: 0,
             was_full: now,
             usual: None,
             next: now,
@@ -84,7 +90,7 @@ impl LinkWatch {
             return now >= self.next;
         }
         if self.symptoms == 0 && now >= self.next {
-            (self.found, self.pause) = (None, MIN_PAUSE);
+            (self.found, self.pause, self.failures) = (None, MIN_PAUSE, 0);
         }
         // A link that has become slower does not wait for the end of a long pause.
         if self.traffic < self.traffic_then / 2 {
@@ -112,16 +118,14 @@ impl LinkWatch {
             (self.found, self.lows) = (None, 0);
         }
         self.usual = self.usual.filter(|_| self.lows > 0);
-        let pause = match self.lows {
-            0 => self.pause,
-            1 if own.is_some() => CONFIRM_PAUSE,
-            1 => MIN_PAUSE,
-            _ => WATCH_PAUSE,
-        };
-        self.pause = if self.lows == 0 {
-            MAX_PAUSE.min(pause * 2)
-        } else {
-            MIN_PAUSE
+        self.failures = own.map_or(self.failures.saturating_add(1), |_| 0);
+        let pause;
+        (pause, self.pause) = match (self.lows, self.failures) {
+            (0, 1..=RETRIES) => (CONFIRM_PAUSE, self.pause),
+            (0, _) => (self.pause, MAX_PAUSE.min(self.pause * 2)),
+            (1, ..=RETRIES) => (CONFIRM_PAUSE, MIN_PAUSE),
+            (1, _) => (MIN_PAUSE, MIN_PAUSE),
+            _ => (WATCH_PAUSE, MIN_PAUSE),
         };
         (self.next, self.traffic_then) = (now + pause, self.traffic);
     }
@@ -206,12 +210,13 @@ mod tests {
         assert_eq!(after(&[slow, healed, (3, MB, true, MB, MB)]).0, Some(None));
     }
 
-    #[test]
-    fn a_failed_measurement_is_repeated_soon_and_ends_no_finding() {
+    /// Finding after `seconds` with a symptom, and the number of measurements. Those beyond `results` fail.
+    fn with_failures(seconds: u32, results: &[Option<u64>]) -> (Option<u64>, u32) {
         let (mut watch, begun) = (LinkWatch::new(Instant::now()), Instant::now());
-        let mut results = [None, Some(MB), None, Some(MB), None].into_iter();
-        for now in (1..=16).map(|step| begun + CONFIRM_PAUSE * step) {
+        let (mut results, mut measurements) = (results.iter().copied(), 0);
+        for now in (1..=seconds * 2).map(|step| begun + Duration::from_millis(500) * step) {
             if watch.observe(now, MB, true) {
+                measurements += 1;
                 let own = results.next().flatten();
                 if own.is_some_and(|own| watch.needs_comparison(now, own)) {
                     watch.compared(now, Some(100 * MB));
@@ -219,8 +224,19 @@ mod tests {
                 watch.measured(now, own);
             }
         }
-        assert_eq!(results.len(), 0);
-        assert_eq!(watch.bandwidth().unwrap().of_others, Some(100 * MB));
+        (watch.bandwidth().and_then(|found| found.of_others), measurements)
+    }
+
+    #[test]
+    fn a_failed_measurement_is_repeated_soon_and_ends_no_finding() {
+        let results = [None, None, None, Some(MB), None, None, Some(MB)];
+        assert_eq!(with_failures(4, &results), (Some(100 * MB), 7));
+        assert_eq!(with_failures(10, &results), (Some(100 * MB), 9));
+    }
+
+    #[test]
+    fn measurements_that_always_fail_become_rare() {
+        assert_eq!(with_failures(60, &[]), (None, 7 + RETRIES));
     }
 
     #[test]
