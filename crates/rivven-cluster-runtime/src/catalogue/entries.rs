@@ -312,7 +312,7 @@ catalogue! {
     }
     /// A file of the data directory was deleted or replaced while the node runs, so its next start lacks what it writes now.
     FilesMissing("files-missing", Degraded, "files of its data directory are gone") {
-        remedy: "before any restart, stop the clients, wait while another finding says to keep a node running, and save a backup with `rivven-node snapshot save FILE`, or with `--stale` if there is no quorum: its memory may hold the last copy. If the other voters have their files, restart the node, which restores single files, or replace it; otherwise restore the backup",
+        remedy: "before any restart, stop the clients and save a backup with `rivven-node snapshot save FILE`, or with `--stale` if there is no quorum: its memory may hold the last copy. Then wait while another finding says to keep a node running. If the other voters have their files, restart the node, which restores single files, or replace it; otherwise restore the backup",
         command: OnNode("ls -la {data_dir}"),
         impairs: Voting,
     }
