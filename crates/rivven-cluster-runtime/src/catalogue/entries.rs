@@ -244,7 +244,7 @@ catalogue! {
         remedy: "repair the disks or the links of the nodes that the message names",
         command: Anywhere("rivven-node doctor"),
     }
-    /// The Raft leader commits entries, but writes through a node wait for more than 3 s, or are refused as `overloaded`.
+    /// The Raft leader commits entries, but writes through a node take more than 3 s, lose their connection, or are refused as `overloaded`.
     WritesSlow("writes-slow", Degraded, "writes take seconds") {
         remedy: "write less, or give the nodes faster disks or links, or more CPU time",
         command: Anywhere("rivven-node doctor"),

@@ -12,6 +12,9 @@ const SLOT: Duration = Duration::from_millis(250);
 /// Number of slots for which an ended request counts.
 const SLOTS: u32 = 12;
 
+/// Number of slots for which an interrupted request counts. A lossy link breaks a connection every few seconds.
+const INTERRUPTED_SLOTS: u32 = 24;
+
 /// Shortest wait after which a request without a result counts as failed. Callers may choose shorter time limits than
 /// any cluster keeps.
 const MIN_WAIT: Duration = Duration::from_secs(1);
@@ -49,6 +52,10 @@ pub struct RequestOutcomes {
     /// Age of the oldest request that still waits, in milliseconds, rounded down by up to 250 ms. If a new leader
     /// has answered none for a second, those that waited for its predecessor count too.
     pub waiting_ms: u64,
+    /// Longest time that a request has taken until its end, with or without an answer, in milliseconds.
+    pub longest_ms: u64,
+    /// Writes of the last 6 s whose connection to the leader was lost, however short their wait.
+    pub interrupted: u64,
 }
 
 /// Recorder of the requests of one kind.
@@ -77,6 +84,8 @@ struct Ended {
     latency: Duration,
     failed: u64,
     refused: u64,
+    interrupted: u64,
+    longest: Duration,
 }
 
 /// End of a request.
@@ -85,6 +94,8 @@ pub(crate) enum End {
     Answered,
     Refused,
     Unanswered,
+    /// Unanswered, because the connection was lost.
+    Interrupted,
 }
 
 /// Request that waits. Dropped without a result, it counts as failed if it has waited for long.
@@ -129,6 +140,7 @@ impl Recorder {
     pub(crate) fn outcomes(&self, term: u64) -> RequestOutcomes {
         let (now, slots) = (self.slot(Instant::now()), lock(&self.slots));
         let (mut outcomes, mut total) = (RequestOutcomes::default(), Duration::ZERO);
+        let ms = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
         if slots.term != term {
             return outcomes;
         }
@@ -136,8 +148,11 @@ impl Recorder {
             outcomes.answered += ended.answered;
             outcomes.failed += ended.failed;
             outcomes.refused += ended.refused;
+            outcomes.longest_ms = outcomes.longest_ms.max(ms(ended.longest));
             total += ended.latency;
         }
+        let longer = slots.ended.range(now.saturating_sub(INTERRUPTED_SLOTS - 1)..);
+        outcomes.interrupted = longer.map(|(_, ended)| ended.interrupted).sum();
         let mean_us = total.as_micros().checked_div(outcomes.answered.into());
         outcomes.mean_us = mean_us.and_then(|mean| mean.try_into().ok()).unwrap_or(0);
         let age = |began: &u32| SLOT * now.saturating_sub(began + 1);
@@ -145,7 +160,7 @@ impl Recorder {
             waited if waited >= MIN_WAIT => slots.inherited.as_ref().map_or(waited, age),
             waited => waited,
         };
-        outcomes.waiting_ms = waited.as_millis().try_into().unwrap_or(u64::MAX);
+        outcomes.waiting_ms = ms(waited);
         outcomes
     }
 
@@ -181,12 +196,14 @@ impl Drop for Request<'_> {
             slots.inherited = None;
         }
         let (ended, took) = (slots.ended.entry(slot).or_default(), now - self.began);
+        ended.longest = ended.longest.max(took);
         match self.end {
             End::Answered => (ended.answered, ended.latency) = (ended.answered + 1, ended.latency + took),
             End::Refused => ended.refused += 1,
-            End::Unanswered => ended.failed += u64::from(took >= MIN_WAIT),
+            End::Unanswered | End::Interrupted => ended.failed += u64::from(took >= MIN_WAIT),
         }
-        if slots.ended.len() > SLOTS as usize {
+        ended.interrupted += u64::from(self.end == End::Interrupted);
+        if slots.ended.len() > INTERRUPTED_SLOTS as usize {
             slots.ended.pop_first();
         }
     }
@@ -216,9 +233,22 @@ mod tests {
         drop(abandoned);
         refused.end(End::Refused);
         assert_eq!(recorder.outcomes(1).refused, 1);
+        assert_eq!(recorder.outcomes(1).longest_ms, 1_500);
         assert_eq!(numbers(&recorder, 1), [2, 1, 800_000, 0]);
         advance(Duration::from_secs(3)).await;
-        assert_eq!(numbers(&recorder, 1), [0; 4]);
+        assert_eq!(recorder.outcomes(1), RequestOutcomes::default());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_interrupted_request_counts_without_a_wait_and_for_six_seconds() {
+        let recorder = Recorder::default();
+        recorder.begin(1).end(End::Interrupted);
+        for _ in 0..INTERRUPTED_SLOTS {
+            recorder.begin(1).end(End::Answered);
+            assert_eq!(recorder.outcomes(1).interrupted, 1);
+            advance(SLOT).await;
+        }
+        assert_eq!(recorder.outcomes(1).interrupted, 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -145,7 +145,11 @@ impl Inner {
             .forward(leader, proposals, deadline, self.replaced(leader));
         let replaced = || Ok(vec![unknown(leader_replaced(leader)); proposals.len()]);
         let responses = call.await.unwrap_or_else(replaced);
-        request.end(responses.as_deref().map_or(End::Unanswered, end_of));
+        request.end(match &responses {
+            Ok(responses) => end_of(responses),
+            Err(CallError::MaybeExecuted { .. }) => End::Interrupted,
+            Err(_) => End::Unanswered,
+        });
         responses
     }
 

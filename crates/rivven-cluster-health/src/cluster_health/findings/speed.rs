@@ -32,6 +32,7 @@ const GIVES_WAY: &str =
 pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let slowness = |node| slowness(survey, group, node);
     let suffers = group.leader.is_none()
+        || refused(running(survey), group) >= MIN_FAILED
         || running(survey).any(|(_, report)| is_slow(report) || fails(report).is_some());
     let mut findings = Vec::new();
     let is_starved = |node, report: &NodeReport| {
@@ -114,8 +115,10 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
     let failing: Vec<_> = serving()
         .filter_map(|(node, report)| Some((node, fails(report)?)))
         .collect();
+    let refused = refused(serving(), group);
+    let has_refused = |report: &NodeReport| refused >= MIN_FAILED && report.outcomes.writes.refused > 0;
     let slowest = serving()
-        .filter(|(_, report)| is_slow(report))
+        .filter(|(_, report)| is_slow(report) || has_refused(report))
         .max_by_key(|(_, report)| wait_ms(report));
     let is_unexplained = findings.iter().all(|found| found.state == HealthState::Healthy);
     let is_explained = |found: &HealthFinding| {
@@ -141,15 +144,15 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
                 format!("writes take more than {} s", SLOW_MS / 1_000),
                 format!("wait for {} s", waited / 1_000),
             ),
-            _ => (
+            _ if has_refused(report) => (
                 "writes are refused as too many".to_owned(),
                 "fail with `overloaded`".to_owned(),
             ),
+            _ => (
+                "writes are interrupted".to_owned(),
+                "have lost their connection to it".to_owned(),
+            ),
         };
-        let refused: u64 = serving()
-            .map(|(_, report)| report.outcomes.writes.refused)
-            .max()
-            .unwrap_or(0);
         let mut facts =
             format!("Leader node {leader} makes progress, but writes through node {node} {what}.");
         if refused >= MIN_FAILED && wait_ms(report) >= SLOW_MS {
@@ -168,18 +171,31 @@ fn running(survey: &Survey) -> impl Iterator<Item = (NodeId, &NodeReport)> {
     reports.filter(|(node, report)| survey.takes_part(*node) && !report.is_stopping())
 }
 
-/// Whether writes through a node wait for long, or are turned away.
+/// Whether writes through a node wait for long, or lose their connection to the leader.
 fn is_slow(report: &NodeReport) -> bool {
-    wait_ms(report) >= SLOW_MS || report.outcomes.writes.refused >= MIN_FAILED
+    wait_ms(report) >= SLOW_MS || report.outcomes.writes.interrupted > 0
 }
 
-/// Time for which the oldest write through a node has waited, whether or not its caller still does.
+/// Fewest writes that were turned away according to these `reports`. The leader counts some of those of its followers.
+fn refused<'a>(reports: impl Iterator<Item = (NodeId, &'a NodeReport)>, group: &Group) -> u64 {
+    let (mut by_leader, mut by_others) = (0, 0_u64);
+    for (node, report) in reports {
+        match report.outcomes.writes.refused {
+            refused if group.leader == Some(node) => by_leader = refused,
+            refused => by_others = by_others.saturating_add(refused),
+        }
+    }
+    by_leader.max(by_others)
+}
+
+/// Longest wait of a recent write through a node, whether or not its caller still waits.
 fn wait_ms(report: &NodeReport) -> u64 {
     let overdue = report
         .stalls
         .overdue
         .map_or(0, |stall| stall.seconds.saturating_mul(1_000));
-    report.outcomes.writes.waiting_ms.max(overdue)
+    let writes = report.outcomes.writes;
+    writes.waiting_ms.max(writes.longest_ms).max(overdue)
 }
 
 /// Kind of requests through a node of which most fail, and their outcomes.

@@ -354,6 +354,29 @@ fn the_link_of_a_leader_is_not_called_full_while_writers_wait_for_a_thin_followe
 }
 
 #[test]
+fn a_few_late_interrupted_or_refused_writes_are_not_healthy() {
+    let late = |survey: &mut Survey| survey.change(3, |report| report.outcomes.writes.longest_ms = 3_100);
+    let summary = "DEGRADED · writes take more than 3 s · rivven-node doctor";
+    check(late, summary, &["writes-slow"]);
+    let lost = |survey: &mut Survey| survey.change(3, |report| report.outcomes.writes.interrupted = 1);
+    let summary = "DEGRADED · writes are interrupted · rivven-node doctor";
+    check(lost, summary, &["writes-slow"]);
+    let refused_through = |nodes: [NodeId; 2]| {
+        move |survey: &mut Survey| {
+            for node in nodes {
+                survey.change(node, |report| report.outcomes.writes.refused = 1);
+            }
+        }
+    };
+    let summary = "DEGRADED · writes are refused as too many · rivven-node doctor";
+    check(refused_through([1, 3]), summary, &["writes-slow"]);
+    // The leader and a follower may count the same write.
+    let mut survey = healthy();
+    refused_through([2, 3])(&mut survey);
+    assert_eq!(judge(&survey, NOW_S).state, HealthState::Healthy);
+}
+
+#[test]
 fn a_thin_link_is_named_although_calls_get_lost_on_it() {
     let thin = |survey: &mut Survey| {
         let (own, of_others) = (100_000, Some(900_000));
