@@ -204,3 +204,18 @@ async fn proposals_that_arrive_during_a_round_share_the_next_and_wait_only_brief
     let (_, longest_ms) = write_each_ms(30).await;
     assert!(longest_ms < 45, "{longest_ms}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_loses_its_connection_to_the_leader_counts_as_interrupted() {
+    let fabric = Fabric::new();
+    fabric.network().default_link(link(20, None));
+    let (nodes, leader) = start_group(&fabric, 3, LAN).await;
+    let follower = node(&nodes, others(3, leader)[0]);
+    let cut = async {
+        sleep(Duration::from_millis(15)).await;
+        fabric.network().cut(leader, follower.status().node_id);
+    };
+    let (written, ()) = tokio::join!(follower.propose(KvCommand::put("a", "1")), cut);
+    let writes = follower.outcomes().writes;
+    assert_eq!((writes.interrupted, writes.failed), (1, 1), "{written:?}");
+}
