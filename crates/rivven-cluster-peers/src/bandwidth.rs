@@ -19,11 +19,15 @@ const MIN_TRAFFIC: u64 = 32 << 10;
 /// as much as the link.
 const MAX_RATE: u64 = 16_000_000;
 
-/// Pause before the measurement that confirms a low rate, or repeats a failed one.
-const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
+/// Multiple of the traffic up to which a measured link counts as full. A measurement shares the link with the traffic,
+/// which uses only some of the connections and directions.
+const FULL: u64 = 3;
+
+/// Pause before the measurement that confirms a low rate, or repeats a failed one. It ends before the next observation.
+const CONFIRM_PAUSE: Duration = Duration::from_millis(250);
 
 /// Failed measurements in a row that are repeated so soon. The first ones often fail, because a link that has just become
-/// slow has a long queue and loses many packets. Those of a distant node always do.
+/// slow loses many packets. Those of a distant node always do.
 const RETRIES: u32 = 6;
 
 /// Pause between the measurements of a slow link.
@@ -99,6 +103,14 @@ impl LinkWatch {
         self.symptoms >= 2 && now >= self.next
     }
 
+    /// Rate at which a measurement may end, because it has shown that the link is neither full nor slow.
+    pub(crate) fn sufficient_rate(&self) -> u64 {
+        match self.lows {
+            0 => MAX_RATE.min(self.traffic.saturating_mul(FULL).saturating_add(1)),
+            _ => MAX_RATE,
+        }
+    }
+
     /// Whether the rate `own` needs a new measurement of the others.
     pub(crate) fn needs_comparison(&self, now: Instant, own: u64) -> bool {
         self.is_doubtful(own) && self.usual.is_none_or(|(_, at)| now >= at + USUAL_MEMORY)
@@ -154,9 +166,8 @@ impl LinkWatch {
             .filter(|found| found.of_others.is_some() || self.is_full(found.own))
     }
 
-    /// A measurement shares the link with the traffic, which uses only some of the connections and directions.
     const fn is_full(&self, own: u64) -> bool {
-        self.traffic.saturating_mul(3) >= own
+        self.traffic.saturating_mul(FULL) >= own
     }
 }
 

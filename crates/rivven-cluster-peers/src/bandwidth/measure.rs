@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, CallError, Rejection, Router, Transport, methods};
@@ -47,7 +47,7 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
         let peers = peers.upgrade();
         async move {
             let Some(peers) = peers else { return Ok(None) };
-            Ok::<_, Rejection>(rate(&peers, caller.peer.node).await)
+            Ok::<_, Rejection>(rate(&peers, caller.peer.node, u64::MAX, Duration::MAX).await)
         }
     });
 }
@@ -68,15 +68,25 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
         let has_queue = round_trip.is_some_and(|now| now >= shortest + QUEUE);
         let has_symptom = has_queue || peers.are_writes_slow() || peers.is_lease_late();
         if watch.observe(Instant::now(), per_second(bytes, begun.elapsed()), has_symptom) {
-            let (own, stalled) = stalls::during(rate(peers, context.local.node)).await;
+            let (node_id, begun) = (context.local.node, Instant::now());
+            let measurement = rate(peers, node_id, watch.sufficient_rate(), shortest);
+            let (own, stalled) = stalls::during(measurement).await;
+            let took = begun.elapsed();
             stall = own.map_or(stall, |_| stalled);
             let mut of_most = None;
             if let Some(own) = own.filter(|own| watch.needs_comparison(Instant::now(), *own)) {
                 of_most = compare(&context.transport, node, own).await;
                 watch.compared(Instant::now(), of_most);
             }
-            let node_id = context.local.node;
-            tracing::debug!(node_id, own, of_most, "measured the bytes per second of the link");
+            let compared_in = begun.elapsed().saturating_sub(took);
+            tracing::debug!(
+                node_id,
+                own,
+                ?took,
+                of_most,
+                ?compared_in,
+                "measured the bytes per second of the link"
+            );
             watch.measured(Instant::now(), own);
         }
         *lock(&peers.bandwidth) = watch.bandwidth().map(|bandwidth| (bandwidth, stall));
@@ -105,8 +115,12 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
     rates.iter().copied().min().filter(|_| rates.len() == needed)
 }
 
-/// Rate of this node to all voters except `skipped` at once; `None` if no link can be measured.
-async fn rate(peers: &Peers, skipped: NodeId) -> Option<u64> {
+/// Rate of this node to all voters except `skipped` at once; `None` if no link can be measured. `shortest` is the
+/// round trip to a quorum without a queue.
+///
+/// It ends at the `sufficient` rate. Echoes to a node with a thin link would go on for long, take that link, and hold up
+/// the measurement which that node asks for.
+async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duration) -> Option<u64> {
     let _alone = peers.measuring.lock().await;
     let context = &peers.context;
     // Heartbeats wait behind a burst.
@@ -114,13 +128,19 @@ async fn rate(peers: &Peers, skipped: NodeId) -> Option<u64> {
     let voters = peers.raft.get()?.status().voters.into_iter();
     let others =
         voters.filter(|voter| ![context.local.node, skipped].contains(voter) && !peers.is_gone(*voter));
-    let rates = join_all(others.map(|voter| rate_to(&context.transport, voter, enough))).await;
-    rates.into_iter().flatten().reduce(u64::saturating_add)
+    let rates = others.map(|voter| rate_to(&context.transport, voter, enough, shortest));
+    let (mut rates, mut sum) = (rates.collect::<FuturesUnordered<_>>(), None);
+    while sum < Some(sufficient)
+        && let Some(rate) = rates.next().await
+    {
+        sum = [sum, rate].into_iter().flatten().reduce(u64::saturating_add);
+    }
+    sum
 }
 
 /// Sends ever larger bursts to `node`, until one takes about `enough` beyond the round trip. `None` if the node does not
 /// answer, or is so far that a short burst says nothing about the link.
-async fn rate_to(transport: &Transport, node: NodeId, enough: Duration) -> Option<u64> {
+async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest: Duration) -> Option<u64> {
     let deadline = Instant::now() + TIME_LIMIT;
     let burst = async |bytes: usize, pieces: usize| {
         let (begun, piece) = (Instant::now(), Bytes::from(vec![0; bytes / pieces]));
@@ -135,11 +155,12 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration) -> Optio
         let (answered, took) = burst(0, 1).await;
         round_trip = answered.ok().map(|()| took.min(round_trip))?;
     }
-    if round_trip > enough * 3 / 2 {
-        return None;
-    }
+    // On a thin link, even the smallest windows of a few senders make a queue that looks like a long distance.
+    let path = [round_trip, shortest]
+        .into_iter()
+        .find(|time| *time <= enough * 3 / 2)?;
     // A connection that is still speeding up needs a few round trips for any burst.
-    let (enough, mut bytes) = (enough.max(round_trip * 3), MIN_BURST);
+    let (enough, mut bytes) = (enough.max(path * 3), MIN_BURST);
     loop {
         let (answered, took) = burst(bytes, PIECES).await;
         let took = took.saturating_sub(round_trip);
