@@ -277,3 +277,35 @@ async fn kept_leases_share_their_messages_and_outlive_the_leader() {
         () = faults => {}
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_thin_link_is_named_although_its_queue_looks_like_a_distance() {
+    let lab = Lab::cluster(3).await;
+    sleep(Duration::from_secs(2)).await;
+    let bandwidth = Some(100_000);
+    for follower in [2, 3] {
+        lab.network.link(
+            follower,
+            1,
+            LinkProfile {
+                bandwidth,
+                ..link(160)
+            },
+        );
+    }
+    let kv = lab.node(2).kv();
+    let writer = async |at: u64| {
+        sleep(Duration::from_millis(at * 50)).await;
+        // The change of leader interrupts some.
+        let _ = kv.put("k", vec![b'v'; 4_000]).await;
+    };
+    let named = lab.until(2, |health| {
+        mentions(health, ProblemKind::BandwidthLow) && health.leader != Some(1)
+    });
+    let (_, health) = tokio::join!(join_all((0..160).map(writer)), named);
+    let summary = &health.summary;
+    assert!(
+        summary.contains("node 1: its link is much slower than the others"),
+        "{summary}"
+    );
+}
