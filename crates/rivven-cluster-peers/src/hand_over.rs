@@ -1,8 +1,12 @@
 //! [`HandOver`]: moves Raft leadership to the voter that suits a [`Reason`] best.
 
+use std::time::Duration;
+
 use rivven_cluster_runtime::TransferError;
 use rivven_partition::NodeStatus;
+use rivven_transport::PeerStatus;
 use rivven_types::NodeId;
+use tokio::time::Instant;
 
 use crate::{
     links::{as_well_connected, best_first, better_connected, near_a_quorum},
@@ -11,6 +15,9 @@ use crate::{
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::fitness::give_way";
+
+/// Interval at which a hand-over checks its connection to the successor.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reason to look for another Raft leader, the most urgent last. A successor is neither drained, unfit nor slow, unless the
 /// reason says so.
@@ -94,6 +101,18 @@ impl Peers {
         }
     }
 
+    /// Error for a transfer to `to`, once this node has no connection to it.
+    async fn disconnected(&self, to: NodeId) -> rivven_raft::TransferError {
+        let begun = Instant::now();
+        loop {
+            self.context.pause(CHECK_INTERVAL).await;
+            if self.context.transport.status(to) != PeerStatus::Up {
+                let waited = begun.elapsed();
+                return rivven_raft::TransferError::Timeout { to, waited };
+            }
+        }
+    }
+
     /// Whether `voter` would stay the leader: it lives, and is neither drained, unfit nor slow.
     fn keeps_leadership(&self, voter: NodeId) -> bool {
         let status = self.published.read(|state| Some(state.map().node(voter)?.status));
@@ -108,12 +127,18 @@ impl HandOver<'_> {
     pub async fn run(self) -> HandedOver {
         let (raft, reason, mut result) = (&self.peers.raft, self.reason, HandedOver::default());
         let node_id = self.peers.context.local.node;
+        // The leader is sick, and clients wait.
+        let is_urgent = reason >= Reason::LinksCut;
         for to in self.successors {
-            if reason >= Reason::LinksCut {
+            if is_urgent {
                 tracing::warn!(target: LOG_TARGET, node_id, to, ?reason, "handing over Raft leadership to a node that can serve better");
             }
             let transferred = match raft.running() {
-                Ok(node) => node.transfer_leader(to).await.map_err(TransferError::from),
+                Ok(node) => tokio::select! {
+                    biased;
+                    transferred = node.transfer_leader(to) => transferred.map_err(TransferError::from),
+                    error = self.peers.disconnected(to), if is_urgent => Err(error.into()),
+                },
                 Err(cause) => Err(TransferError::NotReady { cause }),
             };
             let Err(error) = transferred else {

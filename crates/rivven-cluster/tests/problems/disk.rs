@@ -14,6 +14,7 @@ use crate::lab::{Disk, FAST_DISK, Lab, NAMED_WITHIN, link, mentions};
 
 methods! {
     Append = 0x0102, "raft.append", Raft, 0 => 0, () => ();
+    CountLinks = 0x0221, "cluster.count-links", Control, 0 => 16, () => u64;
     /// Index and value of a digest.
     DigestUpTo = 0x0119, "raft.digest", Control, 64 => 64, u64 => Option<(u64, u128)>;
 }
@@ -52,6 +53,31 @@ async fn a_full_or_broken_disk_is_one_finding() {
     lab.kill(3).await;
     let found = lab.finds(2, ProblemKind::MemberUnreachable).await;
     assert!(!found.message.contains(&reason), "{found:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_leader_does_not_wait_for_a_successor_that_has_died() {
+    let mut lab = Lab::cluster(5).await;
+    lab.network.default_link(link(10));
+    let (asked, mut is_asked) = tokio::sync::watch::channel(());
+    lab.node(2).router().unregister::<CountLinks>();
+    lab.node(2)
+        .router()
+        .register::<CountLinks, _, _>(move |_caller, ()| {
+            asked.send_replace(());
+            async { Ok(99) }
+        });
+    let sync = Duration::from_millis(600);
+    lab.disks[&1].log.set_pace(DiskPace { sync, ..STUCK_DISK });
+    timeout(NAMED_WITHIN * 2, is_asked.changed())
+        .await
+        .unwrap()
+        .unwrap();
+    sleep(Duration::from_millis(15)).await;
+    lab.kill(2).await;
+    sleep(Duration::from_secs(3)).await;
+    let leader = lab.node(3).health().await.leader;
+    assert!(leader >= Some(3), "{leader:?}");
 }
 
 /// Provokes and resolves `follower-stalled`.
