@@ -59,32 +59,50 @@ pub(crate) struct Sample {
     pub(crate) are_writes_slow: bool,
 }
 
-/// Latest samples, the oldest first.
+/// Latest samples.
 #[derive(Debug)]
-pub(crate) struct Samples(VecDeque<Sample>);
+pub(crate) struct Samples {
+    /// The oldest first.
+    all: VecDeque<Sample>,
+    /// Latency of the disk while it counts as slow.
+    pub(crate) slow_disk: Option<Duration>,
+}
 
 impl Default for Samples {
     fn default() -> Self {
-        Self([Sample::default(); SAMPLES].into())
+        Self {
+            all: [Sample::default(); SAMPLES].into(),
+            slow_disk: None,
+        }
     }
 }
 
 impl Samples {
-    pub(crate) fn push(&mut self, sample: Sample) {
-        self.0.pop_front();
-        self.0.push_back(sample);
+    /// Replaces the oldest sample. The disk counts as slow from when three quarters of the samples reach `slow_sync`
+    /// until three quarters do not: one that stalls periodically is fast for the writes that come at the end of a stall.
+    pub(crate) fn push(&mut self, sample: Sample, slow_sync: Duration) {
+        self.all.pop_front();
+        self.all.push_back(sample);
+        let syncs = self.sorted(|sample| sample.sync);
+        let [low, high] = [SAMPLES / 4, SAMPLES * 3 / 4].map(|at| syncs.clone().nth(at));
+        let latencies = [low, self.slow_disk.and(high)];
+        self.slow_disk = latencies.into_iter().flatten().find(|sync| *sync >= slow_sync);
+    }
+
+    fn sorted(&self, field: fn(&Sample) -> Duration) -> std::vec::IntoIter<Duration> {
+        let mut values: Vec<Duration> = self.all.iter().map(field).collect();
+        values.sort_unstable();
+        values.into_iter()
     }
 
     pub(crate) fn condition(&self, bandwidth: Option<Bandwidth>) -> Condition {
-        let sorted = |field: fn(&Sample) -> Duration| {
-            let mut values: Vec<Duration> = self.0.iter().map(field).collect();
-            values.sort_unstable();
-            values.into_iter()
-        };
-        let late: Duration = sorted(|sample| sample.late).take(SAMPLES - PAUSES).sum();
-        let latest = self.0.iter().rev().take(SAMPLES / 3);
+        let late: Duration = self.sorted(|sample| sample.late).take(SAMPLES - PAUSES).sum();
+        let latest = self.all.iter().rev().take(SAMPLES / 3);
         Condition {
-            sync: sorted(|sample| sample.sync).nth(SAMPLES / 4).unwrap_or_default(),
+            sync: self
+                .sorted(|sample| sample.sync)
+                .nth(SAMPLES / 4)
+                .unwrap_or_default(),
             late: late / u32::try_from(SAMPLES - PAUSES).unwrap_or(1),
             bandwidth,
             has_flapped: false,
@@ -97,17 +115,22 @@ impl Samples {
 mod tests {
     use super::*;
 
-    /// Condition after samples with these delays of disk and process, in ms.
-    fn after(delays: &[u64]) -> (u128, bool) {
+    /// Samples with these delays of disk and process, in ms.
+    fn sampled(delays: &[u64]) -> Samples {
         let mut samples = Samples::default();
         for delay in delays.iter().copied().map(Duration::from_millis) {
-            samples.push(Sample {
+            let sample = Sample {
                 sync: delay,
                 late: delay,
                 are_writes_slow: false,
-            });
+            };
+            samples.push(sample, Duration::from_millis(250));
         }
-        let condition = samples.condition(None);
+        samples
+    }
+
+    fn after(delays: &[u64]) -> (u128, bool) {
+        let condition = sampled(delays).condition(None);
         (condition.sync.as_millis(), condition.is_starved())
     }
 
@@ -119,6 +142,15 @@ mod tests {
         assert_eq!(after(&[600; 12]), (600, true));
         assert_eq!(after(&[1, 1, 300].repeat(5)), (1, true));
         assert_eq!(after(&[[600; 15].as_slice(), &[1; 4]].concat()).0, 1);
+    }
+
+    #[test]
+    fn a_slow_disk_stays_slow_while_some_of_its_writes_are_fast() {
+        let slow = |phases: &[&[u64]]| sampled(&phases.concat()).slow_disk.map(|sync| sync.as_millis());
+        let mixed = [50, 50, 400].repeat(10);
+        assert_eq!(slow(&[&mixed]), None);
+        assert_eq!(slow(&[&[600; 12], &mixed]), Some(400));
+        assert_eq!(slow(&[&[600; 12], &[1; 12]]), None);
     }
 
     #[test]

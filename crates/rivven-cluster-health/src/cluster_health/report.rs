@@ -257,7 +257,9 @@ impl Reporter {
         }
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
         let members = context.members().list().into_iter();
-        let (condition, (store, topics)) = (monitor.peers.condition(), context.streams.store());
+        let (mut condition, (store, topics)) = (monitor.peers.condition(), context.streams.store());
+        let slow_disk = monitor.peers.slow_disk();
+        condition.sync = slow_disk.unwrap_or(condition.sync);
         NodeReport {
             version: rivven_types::VERSION.to_owned(),
             phase: status.phase.as_str().to_owned(),
@@ -291,7 +293,7 @@ impl Reporter {
                 .collect(|report| report.answers?.unheard.as_millis().try_into().ok()),
             peers: monitor.peers.summaries(),
             condition,
-            is_disk_slow: condition.sync >= monitor.peers.slow_sync(),
+            is_disk_slow: slow_disk.is_some(),
             outcomes: raft.map(RaftNode::outcomes).unwrap_or_default(),
             stalls: lock(&monitor.stalls).report(),
             partitions: PartitionReport::default(),

@@ -37,8 +37,12 @@ impl Peers {
         }
     }
 
-    /// Lasting latency from which a disk is too slow for the timeouts of this node.
-    pub fn slow_sync(&self) -> Duration {
+    /// Latency of the disk, while it is too slow for the timeouts of this node.
+    pub fn slow_disk(&self) -> Option<Duration> {
+        lock(&self.samples).slow_disk
+    }
+
+    fn slow_sync(&self) -> Duration {
         let lease_ms = self.context.config.election_timeout_ms.end * 5 / 4;
         Limits::new(lease_ms, lease_ms).slow_sync()
     }
@@ -51,7 +55,7 @@ impl Peers {
             late,
             are_writes_slow: outcomes.held_back > 0 || outcomes.writes.waiting_ms >= SLOW_WRITE_MS,
         };
-        lock(&self.samples).push(sample);
+        lock(&self.samples).push(sample, self.slow_sync());
     }
 
     /// Whether the controller has just said that writes are slow, and that this node may be the cause.
