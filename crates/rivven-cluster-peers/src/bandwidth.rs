@@ -53,6 +53,7 @@ pub(crate) struct LinkWatch {
     /// Last measurement if the link was full or slow, with the traffic at that time.
     found: Option<Bandwidth>,
     traffic_then: u64,
+    has_queue: bool,
     /// Number of measurements in a row that were much lower than those of the others.
     lows: u32,
     /// Number of measurements in a row that have failed.
@@ -72,6 +73,7 @@ impl LinkWatch {
             symptoms: 0,
             found: None,
             traffic_then: 0,
+            has_queue: false,
             lows: 0,
             failures: 0,
             was_full: now,
@@ -81,10 +83,12 @@ impl LinkWatch {
         }
     }
 
-    /// Records the `traffic`, and whether requests or packets are late. Returns whether a measurement is due.
-    pub(crate) fn observe(&mut self, now: Instant, traffic: u64, has_symptom: bool) -> bool {
+    /// Records the `traffic`, and whether packets wait in a queue or requests are late. Returns whether a measurement is
+    /// due.
+    pub(crate) fn observe(&mut self, now: Instant, traffic: u64, has_queue: bool, is_late: bool) -> bool {
+        let has_emptied = std::mem::replace(&mut self.has_queue, has_queue) && !has_queue;
         self.traffic = traffic.max(self.traffic / 4 * 3);
-        let counts = has_symptom && self.traffic >= MIN_TRAFFIC;
+        let counts = (has_queue || is_late) && self.traffic >= MIN_TRAFFIC;
         self.symptoms = if counts {
             self.symptoms.saturating_add(1)
         } else {
@@ -96,8 +100,8 @@ impl LinkWatch {
         if self.symptoms == 0 && now >= self.next {
             (self.found, self.pause, self.failures) = (None, MIN_PAUSE, 0);
         }
-        // A link that has become slower does not wait for the end of a long pause.
-        if self.traffic < self.traffic_then / 2 {
+        // A link that has become slower, or is no longer full, does not wait for the end of a long pause.
+        if self.traffic < self.traffic_then / 2 || (has_emptied && self.found.is_some()) {
             (self.next, self.pause) = (self.next.min(now + MIN_PAUSE), MIN_PAUSE);
         }
         self.symptoms >= 2 && now >= self.next
@@ -187,7 +191,7 @@ mod tests {
         for &(seconds, traffic, has_symptom, own, usual) in phases {
             for _ in 0..seconds * 2 {
                 now += Duration::from_millis(500);
-                if watch.observe(now, traffic, has_symptom) {
+                if watch.observe(now, traffic, has_symptom, false) {
                     measurements += 1;
                     if watch.needs_comparison(now, own) {
                         watch.compared(now, Some(usual));
@@ -216,6 +220,13 @@ mod tests {
     }
 
     #[test]
+    fn a_link_is_no_longer_full_soon_after_its_queue_has_gone() {
+        let (full, calm) = ((17, MB, true, MB, MB), (2, MB, false, 100 * MB, 100 * MB));
+        assert_eq!(after(&[full]).0, Some(None));
+        assert_eq!(after(&[full, calm]).0, None);
+    }
+
+    #[test]
     fn the_rate_of_the_others_is_not_carried_over_to_a_later_fault() {
         let (slow, healed) = ((2, MB, true, MB, 100 * MB), (3, MB, false, 100 * MB, 100 * MB));
         assert_eq!(after(&[slow, healed, (3, MB, true, MB, MB)]).0, Some(None));
@@ -226,7 +237,7 @@ mod tests {
         let (mut watch, begun) = (LinkWatch::new(Instant::now()), Instant::now());
         let (mut results, mut measurements) = (results.iter().copied(), 0);
         for now in (1..=seconds * 2).map(|step| begun + Duration::from_millis(500) * step) {
-            if watch.observe(now, MB, true) {
+            if watch.observe(now, MB, false, true) {
                 measurements += 1;
                 let own = results.next().flatten();
                 if own.is_some_and(|own| watch.needs_comparison(now, own)) {

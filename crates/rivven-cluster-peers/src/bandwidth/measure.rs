@@ -66,8 +66,13 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
         let round_trip = distance.map(|distance| Duration::from_millis(distance.round_trip_ms));
         shortest = round_trip.map_or(shortest, |now| now.min(shortest.saturating_add(DRIFT)));
         let has_queue = round_trip.is_some_and(|now| now >= shortest + QUEUE);
-        let has_symptom = has_queue || peers.are_writes_slow() || peers.is_lease_late();
-        if watch.observe(Instant::now(), per_second(bytes, begun.elapsed()), has_symptom) {
+        let is_late = peers.are_writes_slow() || peers.is_lease_late();
+        if watch.observe(
+            Instant::now(),
+            per_second(bytes, begun.elapsed()),
+            has_queue,
+            is_late,
+        ) {
             let (node_id, begun) = (context.local.node, Instant::now());
             let measurement = rate(peers, node_id, watch.sufficient_rate(), shortest);
             let (own, stalled) = stalls::during(measurement).await;
