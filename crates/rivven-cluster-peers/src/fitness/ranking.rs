@@ -198,12 +198,17 @@ impl Ranking {
         let answering = followers().filter(|voter| seen.get(voter).is_some_and(|seen| seen.answers));
         let answering = answering.count();
         // A full link of the controller delays its heartbeats, which says nothing about their receivers.
-        let own = seen.get(&local).and_then(|own| own.condition);
-        let is_congested = own.is_some_and(|own| own.bandwidth.is_some());
-        let mut ended = Vec::new();
+        let link = seen.get(&local).and_then(|own| own.condition?.bandwidth);
+        let had_gap = |node: &&NodeId| {
+            let gap = self.nodes.get(node).and_then(|history| history.last_gap);
+            gap.is_some_and(|at| now < at + MIN_CALM)
+        };
+        let (is_single, mut ended) = (followers().filter(had_gap).count() <= 1, Vec::new());
         for (node, seen) in seen {
             let history = self.nodes.entry(*node).or_default();
-            if is_congested {
+            // Only a thin one explains a follower that is known to flap, while the others answer in time.
+            let is_known = is_single && *node != local && history.flaps(now);
+            if link.is_some_and(|link| link.of_others.is_some() || !is_known) {
                 history.forget_outages(now);
             }
             // If no voter answers, the controller is the one that is away. It is back once most of them do.

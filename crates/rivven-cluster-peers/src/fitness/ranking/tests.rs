@@ -11,6 +11,8 @@ enum Node {
     Dead,
     Syncs(u64),
     Late(u64),
+    /// Its link is full.
+    Full,
     /// Its link is full, and slower than the others.
     Thin,
     /// It says that it has flapped as the controller.
@@ -26,6 +28,7 @@ impl Node {
             Dead => return Seen::default(),
             Syncs(sync) => condition.sync = Duration::from_millis(sync),
             Late(late) => condition.late = Duration::from_millis(late),
+            Full => condition.bandwidth = Some(crate::condition::Bandwidth::default()),
             Thin => {
                 let (own, of_others) = (1, Some(100));
                 condition.bandwidth = Some(crate::condition::Bandwidth { own, of_others });
@@ -138,6 +141,15 @@ fn a_controller_with_a_full_link_blames_no_follower_for_late_heartbeats() {
     let flaps = Flaps(500, 1_000);
     let phases = [(5, [Well, flaps, Well]), (9, [Thin, flaps, Well])];
     assert_eq!(after(&phases), (vec![(1, Bandwidth)], vec![1]));
+}
+
+#[test]
+fn a_link_that_becomes_full_does_not_excuse_the_one_follower_that_flapped_before() {
+    let flaps = Flaps(500, 1_400);
+    let (before, full) = ((6, [Well, flaps, Well]), (30, [Full, flaps, Well]));
+    assert_eq!(after(&[before, full]), (vec![(2, Flapping)], vec![2]));
+    assert_eq!(after(&[full]), (vec![], vec![]));
+    assert_eq!(after(&[before, (9, [Full, flaps, flaps])]), (vec![], vec![]));
 }
 
 #[test]
