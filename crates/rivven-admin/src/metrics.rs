@@ -1,7 +1,7 @@
 //! Recorder for the `metrics` facade with bounded memory, rendered in the Prometheus text format.
 //!
-//! Series are created once and never removed, and counting uses only atomics. Histograms have fixed buckets, so they
-//! need no memory between scrapes.
+//! Counting uses only atomics, and only the series of topics and groups are ever removed. Histograms have fixed buckets,
+//! so they need no memory between scrapes.
 
 pub(crate) mod facade;
 pub(crate) mod names;
@@ -17,11 +17,13 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use metrics::{
     Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit, set_global_recorder,
 };
+use tokio::time::Instant;
 
 use self::{
     series::{Buckets, Series},
@@ -30,6 +32,19 @@ use self::{
 
 /// Maximum number of series. Further ones are not created, and counted as refused.
 pub const MAX_SERIES: usize = 20_000;
+
+/// Metrics with a series for each topic or group, which `rivven-log` and `rivven-group` register again in every report.
+const PER_TOPIC_OR_GROUP: [&str; 3] = [
+    "rivven_group_lag_records",
+    "rivven_stream_lag_records",
+    "rivven_stream_stored_bytes",
+];
+
+/// Maximum number of series of each of these metrics, so that they leave room for the others.
+const MAX_TOPICS_OR_GROUPS: usize = MAX_SERIES / 4;
+
+/// Time after its last report at which the series of a topic or group is removed.
+const EXPIRY: Duration = Duration::from_secs(300);
 
 /// Recorder of the metrics that libraries report to the `metrics` facade. Clones share their state.
 ///
@@ -50,8 +65,27 @@ struct State {
     /// Help text and unit, by name.
     described: BTreeMap<String, (SharedString, Option<Unit>)>,
     /// Series by name, then by labels in the Prometheus format.
-    series: BTreeMap<String, BTreeMap<String, Series>>,
+    series: BTreeMap<String, BTreeMap<String, Entry>>,
     count: usize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    series: Series,
+    expires: Option<Instant>,
+}
+
+impl State {
+    /// Removes the series of topics and groups that are no longer reported.
+    fn remove_expired(&mut self, now: Instant) {
+        for name in PER_TOPIC_OR_GROUP {
+            if let Some(entries) = self.series.get_mut(name) {
+                let before = entries.len();
+                entries.retain(|_, entry| entry.expires.is_none_or(|at| now < at));
+                self.count -= before - entries.len();
+            }
+        }
+    }
 }
 
 /// Another recorder is already installed in this process. Nothing was changed.
@@ -88,7 +122,8 @@ impl MetricsRecorder {
 
     fn render_if(&self, is_shown: impl Fn(&str) -> bool) -> String {
         let mut text = String::new();
-        let state = self.state();
+        let mut state = self.state();
+        state.remove_expired(Instant::now());
         for (name, series) in state.series.iter().filter(|(name, _)| is_shown(name)) {
             if let Some(metric) = names::of_library(name) {
                 let prefixed = names::prefixed(name);
@@ -113,15 +148,22 @@ impl MetricsRecorder {
         self.state().described.insert(plain(name.as_str()), (text, unit));
     }
 
-    /// Series of `key`, created if it is missing; `None` if there are [`MAX_SERIES`] already.
+    /// Series of `key`, created if it is missing; `None` if there is no room for it.
     fn series(&self, key: &Key, make: impl FnOnce(Option<Unit>) -> Series) -> Option<Series> {
         let (name, labels) = (plain(key.name()), labels(key));
+        let is_per_topic_or_group = PER_TOPIC_OR_GROUP.contains(&name.as_str());
+        let expires = is_per_topic_or_group.then(|| Instant::now() + EXPIRY);
         let mut state = self.state();
-        let known = state.series.get(&name).and_then(|series| series.get(&labels));
+        let known = state
+            .series
+            .get_mut(&name)
+            .and_then(|entries| entries.get_mut(&labels));
         if let Some(known) = known {
-            return Some(known.clone());
+            known.expires = expires;
+            return Some(known.series.clone());
         }
-        if state.count >= MAX_SERIES {
+        let of_name = state.series.get(&name).map_or(0, BTreeMap::len);
+        if state.count >= MAX_SERIES || (is_per_topic_or_group && of_name >= MAX_TOPICS_OR_GROUPS) {
             self.0.refused.fetch_add(1, Ordering::Relaxed);
             return None;
         }
@@ -129,7 +171,8 @@ impl MetricsRecorder {
         let made = make(unit);
         state.count += 1;
         let same_name = state.series.entry(name).or_default();
-        same_name.insert(labels, made.clone());
+        let series = made.clone();
+        same_name.insert(labels, Entry { series, expires });
         Some(made)
     }
 }
@@ -175,13 +218,13 @@ impl Recorder for MetricsRecorder {
 }
 
 /// Writes all series of a name.
-fn family(name: &str, help: Option<&str>, series: &BTreeMap<String, Series>, text: &mut String) {
-    let Some(kind) = series.values().next().map(Series::kind) else {
+fn family(name: &str, help: Option<&str>, entries: &BTreeMap<String, Entry>, text: &mut String) {
+    let Some(kind) = entries.values().next().map(|entry| entry.series.kind()) else {
         return;
     };
     header(name, help, kind, text);
-    for (labels, series) in series {
-        series.render(name, labels, text);
+    for (labels, entry) in entries {
+        entry.series.render(name, labels, text);
     }
 }
 

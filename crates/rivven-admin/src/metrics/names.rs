@@ -70,7 +70,7 @@ define_metrics! {
     HTTP_REFUSED = "rivven_http_connections_refused_total", Counter, &["reason"],
         "HTTP connections that this node closed or refused to accept, by reason.";
     REFUSED = "rivven_metrics_refused_total", Counter, &[],
-        "Series that were not created because of the limit of 20,000.";
+        "Series that were not created because of the limits of 20,000 series, and 5,000 topics or groups.";
 }
 
 /// Name and definition of each metric that `GET /metrics` of a node reports.

@@ -71,6 +71,53 @@ fn series_beyond_the_bound_are_refused_and_counted() {
     assert!(text.ends_with("rivven_metrics_refused_total 7\n"));
 }
 
+fn report_lag(group: impl ToString) {
+    gauge!("rivven_group_lag_records", "group" => group.to_string()).set(7.0);
+}
+
+#[test]
+fn many_topics_leave_room_for_groups_and_free_space() {
+    let text = recorded(|| {
+        for topic in 0..MAX_SERIES {
+            gauge!("rivven_stream_stored_bytes", "topic" => topic.to_string()).set(1.0);
+            gauge!("rivven_stream_lag_records", "topic" => topic.to_string()).set(1.0);
+        }
+        report_lag("billing");
+        gauge!("rivven_stream_disk_free_bytes").set(9.0);
+    });
+    assert!(text.contains("\nrivven_group_lag_records{group=\"billing\"} 7\n"));
+    assert!(text.contains("\nrivven_stream_disk_free_bytes 9\n"));
+}
+
+#[cfg(feature = "streams")]
+#[test]
+fn all_metrics_of_topics_and_groups_are_limited() {
+    let metrics = rivven_group::METRICS.iter().chain(rivven_log::METRICS);
+    let labelled = metrics.filter(|metric| !metric.labels.is_empty());
+    let mut names: Vec<_> = labelled.map(|metric| metric.name).collect();
+    names.sort_unstable();
+    assert_eq!(names, PER_TOPIC_OR_GROUP);
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_that_are_no_longer_reported_give_their_room_to_new_ones() {
+    let recorder = MetricsRecorder::default();
+    let held = with_local_recorder(&recorder, || gauge!("own", "group" => "of the program"));
+    for _ in 0..2 {
+        with_local_recorder(&recorder, || (0..MAX_SERIES).for_each(report_lag));
+        for _ in 0..6 {
+            tokio::time::advance(Duration::from_secs(60)).await;
+            with_local_recorder(&recorder, || report_lag(0));
+        }
+        assert_eq!(recorder.render().matches("rivven_group_lag_records{").count(), 1);
+    }
+    with_local_recorder(&recorder, || report_lag("billing"));
+    held.set(3.0);
+    let text = recorder.render();
+    assert!(text.contains("{group=\"billing\"} 7\n"), "{text}");
+    assert!(text.contains("\nown{group=\"of the program\"} 3\n"), "{text}");
+}
+
 #[test]
 fn one_name_is_of_one_kind() {
     let text = recorded(|| {
