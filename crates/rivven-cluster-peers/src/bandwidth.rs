@@ -232,6 +232,20 @@ mod tests {
         assert_eq!(after(&[slow, healed, (3, MB, true, MB, MB)]).0, Some(None));
     }
 
+    #[test]
+    fn a_measurement_that_ends_early_neither_begins_nor_keeps_a_finding() {
+        let (mut watch, now) = (LinkWatch::new(Instant::now()), Instant::now());
+        watch.observe(now, MB, true, false);
+        assert!(watch.sufficient_rate() < 4 * MB, "it ends early");
+        assert!(!watch.needs_comparison(now, watch.sufficient_rate()));
+        watch.compared(now, Some(1_000 * MB));
+        watch.measured(now, Some(MB));
+        watch.measured(now, Some(MB));
+        assert!(watch.bandwidth().is_some_and(|found| found.of_others.is_some()));
+        watch.measured(now, Some(watch.sufficient_rate()));
+        assert!(watch.bandwidth().is_none());
+    }
+
     /// Finding after `seconds` with a symptom, and the number of measurements. Those beyond `results` fail.
     fn with_failures(seconds: u32, results: &[Option<u64>]) -> (Option<u64>, u32) {
         let (mut watch, begun) = (LinkWatch::new(Instant::now()), Instant::now());

@@ -199,11 +199,7 @@ impl Ranking {
         let answering = answering.count();
         // A full link of the controller delays its heartbeats, which says nothing about their receivers.
         let link = seen.get(&local).and_then(|own| own.condition?.bandwidth);
-        let had_gap = |node: &&NodeId| {
-            let gap = self.nodes.get(node).and_then(|history| history.last_gap);
-            gap.is_some_and(|at| now < at + MIN_CALM)
-        };
-        let (is_single, mut ended) = (followers().filter(had_gap).count() <= 1, Vec::new());
+        let (is_single, mut ended) = (self.count_with_gap(followers()) <= 1, Vec::new());
         for (node, seen) in seen {
             let history = self.nodes.entry(*node).or_default();
             // Only a thin one explains a follower that is known to flap, while the others answer in time.
@@ -224,8 +220,7 @@ impl Ranking {
             ended.extend(outage.map(|outage| (*node, outage)));
         }
         // If most voters have just had a gap, each at its own time, the controller loses their answers.
-        let gaps = followers().filter_map(|voter| self.nodes.get(voter)?.last_gap);
-        let is_shared = gaps.filter(|at| now < *at + MIN_CALM).count() > minority;
+        let is_shared = self.count_with_gap(followers()) > minority;
         for (node, outage) in ended {
             let is_known = self.nodes.get(&node).is_some_and(|history| history.is_high);
             let cause = if is_shared && !is_known { local } else { node };
@@ -234,6 +229,12 @@ impl Ranking {
                 history.add_outage(now, outage);
             }
         }
+    }
+
+    /// Number of `nodes` whose answers have recently had a gap.
+    fn count_with_gap<'a>(&self, nodes: impl Iterator<Item = &'a NodeId>) -> usize {
+        let gaps = nodes.filter_map(|node| self.nodes.get(node)?.last_gap);
+        gaps.filter(|at| self.now < *at + MIN_CALM).count()
     }
 }
 

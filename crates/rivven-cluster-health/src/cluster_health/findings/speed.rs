@@ -33,7 +33,7 @@ pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let slowness = |node| slowness(survey, group, node);
     let suffers = group.leader.is_none()
         || refused(running(survey), group) >= MIN_FAILED
-        || running(survey).any(|(_, report)| is_slow(report) || fails(report).is_some());
+        || running(survey).any(|(_, report)| has_delayed_writes(report) || fails(report).is_some());
     let mut findings = Vec::new();
     let is_starved = |node, report: &NodeReport| {
         report.condition.is_starved() && (suffers || slowness(node) == Some(Slowness::Process))
@@ -118,7 +118,7 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
     let refused = refused(serving(), group);
     let has_refused = |report: &NodeReport| refused >= MIN_FAILED && report.outcomes.writes.refused > 0;
     let slowest = serving()
-        .filter(|(_, report)| is_slow(report) || has_refused(report))
+        .filter(|(_, report)| has_delayed_writes(report) || has_refused(report))
         .max_by_key(|(_, report)| wait_ms(report));
     let is_unexplained = findings.iter().all(|found| found.state == HealthState::Healthy);
     let is_explained = |found: &HealthFinding| {
@@ -172,7 +172,7 @@ fn running(survey: &Survey) -> impl Iterator<Item = (NodeId, &NodeReport)> {
 }
 
 /// Whether writes through a node wait for long, or lose their connection to the leader.
-fn is_slow(report: &NodeReport) -> bool {
+fn has_delayed_writes(report: &NodeReport) -> bool {
     wait_ms(report) >= SLOW_MS || report.outcomes.writes.interrupted > 0
 }
 
