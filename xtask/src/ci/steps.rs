@@ -201,6 +201,7 @@ const PEERS: &[Row] = &[
     ("beside-etcd", "xtask cluster-test --require-hosts beside-etcd"),
     ("etcd-under-load", "xtask cluster-test --require-hosts etcd-under-load"),
     ("kafka-clients", "xtask cluster-test --require-hosts kafka-clients"),
+    ("monitoring", "xtask cluster-test --require-hosts monitoring"),
     ("hiqlite-clippy", "clippy --manifest-path xtask/hiqlite/Cargo.toml --target-dir target/hiqlite -- --deny warnings"),
     ("openapi", "xtask openapi --require"),
     ("fuzz", "xtask fuzz --seconds 10"),

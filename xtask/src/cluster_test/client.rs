@@ -37,6 +37,14 @@ impl Shell {
         command.arg("--node").arg(format!("node-{through}:9093"));
         self.host.output(&mut command)
     }
+
+    /// Runs the shell command `line`, in which `rivven-node` calls node `through`.
+    pub(super) fn run(&self, line: &str, through: NodeId) -> anyhow::Result<()> {
+        let define = format!(r#"rivven-node() {{ "$0" "$@" --tls-dir "$TLS" --node node-{through}:9093; }}"#);
+        let mut bash = Command::new("bash");
+        bash.arg("-c").arg(format!("{define}; {line}")).arg(&self.binary);
+        self.host.output(bash.env("TLS", &self.tls_dir)).map(drop)
+    }
 }
 
 /// Writes a key through each node, and reads it through every node.

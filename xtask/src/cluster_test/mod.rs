@@ -14,6 +14,7 @@ mod idle_strangers;
 mod kafka;
 mod kill_leader;
 mod members;
+mod monitoring;
 mod nemesis;
 mod pods;
 mod restart;
@@ -49,8 +50,8 @@ pub(crate) use self::nemesis::{etcd::Etcd, node as embedding_node, states::relea
 /// Selection and settings of the scenarios.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, `records`, the mistakes, `under-load`, those with etcd and
-    /// `kafka-clients`, which need further programs.
+    /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, `records`, the mistakes, `under-load`, those with etcd,
+    /// `kafka-clients` and `monitoring`, which need further programs.
     #[arg(value_name = "NAME")]
     names: Vec<Scenario>,
     /// List the scenarios with their descriptions.
@@ -67,7 +68,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Duration of the load before a fault is injected, in seconds; default 1. For `nemesis`, `states` and `records`, the duration of the
-    /// whole run; default 60.
+    /// whole run; default 60. For `monitoring`, the length of a minute in the alert rules; default 2.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
     duration: Option<u64>,
     /// For `mistakes` and `under-load`: cause only those whose names contain this text. May be repeated.

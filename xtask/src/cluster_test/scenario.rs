@@ -7,7 +7,7 @@ use super::{
     context::Context,
     cuts, disks, fail_over, foreign_nodes,
     hosts::{Capability, DISK_MB},
-    idle_strangers, kafka, kill_leader, members, nemesis,
+    idle_strangers, kafka, kill_leader, members, monitoring, nemesis,
     nemesis::Extra,
     pods, restart, smoke, upgrade,
 };
@@ -88,6 +88,9 @@ pub(super) enum Scenario {
     /// kcat and confluent-kafka produce and consume through kills, a cut link, a hung disk and an added node: no
     /// record is lost, doubled or reordered, and no partition has two consumers in a group
     KafkaClients,
+    /// Prometheus scrapes nodes with records: the queries of the dashboard give the true figures, and lag, a full disk and
+    /// lost nodes fire their alerts until they end
+    Monitoring,
     /// nodes of the previous release restart one by one with this one, and back, under load: no write fails
     Upgrade,
     /// the same with nodes of commit 210dbfa
@@ -124,6 +127,7 @@ impl Scenario {
                     | Self::UnderLoad
                     | Self::EtcdUnderLoad
                     | Self::KafkaClients
+                    | Self::Monitoring
             )
     }
 
@@ -137,6 +141,7 @@ impl Scenario {
                 | Self::BesideEtcd
                 | Self::UnderLoad
                 | Self::EtcdUnderLoad
+                | Self::Monitoring
         ) {
             true => 4 * DISK_MB,
             false => DISK_MB,
@@ -232,6 +237,7 @@ impl Scenario {
             Self::UnderLoad => nemesis::under_load::run(context).await,
             Self::EtcdUnderLoad => nemesis::under_load::run_etcd(context).await,
             Self::KafkaClients => kafka::run(context).await,
+            Self::Monitoring => monitoring::run(context).await,
             Self::Upgrade | Self::UpgradeFromWire1 => upgrade::rolling(context).await,
             Self::UpgradeRecords => upgrade::records::run(context).await,
             Self::UpgradeFromWire0 => upgrade::from_wire_version_0(context).await,

@@ -77,6 +77,12 @@ impl Disk {
         &self.mounted
     }
 
+    /// Free space according to `df`.
+    pub(crate) fn free_bytes(&self) -> anyhow::Result<u64> {
+        let table = run(command("df --block-size=1 --output=avail").arg(&self.mounted))?;
+        Ok(table.lines().last().unwrap_or_default().trim().parse()?)
+    }
+
     /// Simulates a power cut: all unsynced data is lost. No process may use the disk.
     pub(crate) fn lose_unsynced(&self) -> anyhow::Result<()> {
         self.refuse_writes()?;

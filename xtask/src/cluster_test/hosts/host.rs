@@ -13,6 +13,7 @@ use rivven_node::harness::Machine;
 use tokio::net::TcpSocket;
 
 use super::{
+    Lasting,
     disk::Disk,
     namespaces::{Namespaces, command},
 };
@@ -116,6 +117,14 @@ impl Host {
     /// Runs a command like [`Self::run`], with arguments that may contain spaces.
     pub(crate) fn output(&self, command: &mut Command) -> anyhow::Result<String> {
         self.namespaces.run(command)
+    }
+
+    /// Starts a server in `dir` with the shell command `line`, in which `$0` is `program`. Dropping the result kills it.
+    pub(crate) fn serve(&self, dir: &Path, line: &str, program: &Path) -> anyhow::Result<Lasting> {
+        let commands = (&*format!("{{ exec {line} & }}"), "kill -9 $!");
+        Lasting::start(commands, None, program, |shell| {
+            self.spawn(shell.current_dir(dir))
+        })
     }
 
     /// Runs `work` on a new thread of the host. Sockets and threads that it creates stay on the host.
