@@ -381,10 +381,13 @@ impl Client {
         self.raft.leader()
     }
 
-    /// Releases the locks and elections whose guards were dropped, and closes the connections. Open calls get one
-    /// second to finish; later ones fail.
+    /// Releases the locks and elections whose guards were dropped, and closes the connections. Open calls, other
+    /// than those of watches, get one second to finish; later ones fail.
     pub async fn shutdown(&self) {
         self.guards.release_dropped().await;
+        // The calls of watches wait for changes, and would take all of that second.
+        self.topics.stop_following();
+        self.raft.stop_watching();
         self.endpoint.0.shutdown(SHUTDOWN_GRACE).await;
         // Not earlier: an open call would take the end of its watch for a change of the leader.
         self.topics.stop();

@@ -86,10 +86,15 @@ impl Topics {
         }
     }
 
+    /// Ends the waiting call, for good. The watches keep their leaders.
+    pub(super) fn stop_following(&self) {
+        self.tasks.abort();
+    }
+
     /// Ends all watches, for good.
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
-        self.tasks.abort();
+        self.stop_following();
         lock(&self.follower.topics).clear();
     }
 

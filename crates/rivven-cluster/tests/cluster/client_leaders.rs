@@ -6,13 +6,16 @@ use std::{
 };
 
 use crate::common::{Nodes, PATIENCE, eventually};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, Lapsed, LeaderWatch, NodeId, Outcome, TopicSpec,
+    Client, ClientConfig, Cluster, KeyRange, Lapsed, LeaderWatch, NodeId, Outcome, TopicSpec, WatchFrom,
     identity::{Label, SanTemplate, Subject, issue_to},
     transport::{CallCtx, Rejection, identity::Roles, methods},
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Time for which the shutdown of a client waits for open calls.
+const GRACE: Duration = Duration::from_secs(1);
 
 methods! {
     /// Does what the text says, if the node leads partition 0 of `orders`. Returns the id of the node.
@@ -43,6 +46,7 @@ fn serve(node: &Cluster, done: &Arc<Mutex<Vec<String>>>) {
             match what.as_str() {
                 "fail late" => Err(Rejection::maybe_executed(Lapsed::Unconfirmed)),
                 "refuse" => Err(Rejection::new("bad-record", "send another one")),
+                "take a while" => sleep(GRACE / 5).map(|()| Ok(me)).await,
                 "hang" => std::future::pending().await,
                 _ => Ok(me),
             }
@@ -165,6 +169,43 @@ async fn a_client_follows_the_leaders_of_a_topic() {
     timeout(Duration::from_secs(5), ended).await.unwrap();
     let error = client.leader_of("orders", 3).await.unwrap_err();
     assert!(error.to_string().contains("shut down"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shutdown_waits_for_open_calls_and_not_for_watches() {
+    let hosts = Nodes::new(1);
+    let (nodes, done) = (hosts.start_all().await, Arc::default());
+    serve(&nodes[0], &done);
+    let spec = TopicSpec::new(1).replication_factor(1);
+    nodes[0].partitions().create_topic("orders", spec).await.unwrap();
+    for watches_keys in [false, true] {
+        let mut shortest = Duration::MAX;
+        for _ in 0..3 {
+            let (client, what) = (hosts.client(1).await, "take a while".to_owned());
+            let mut keys = client
+                .kv()
+                .watch(KeyRange::prefix("key"), WatchFrom::Current)
+                .unwrap();
+            let calls = done.lock().unwrap().len();
+            // Without a change, the node answers a watch of keys after 0.25, 0.75, 1.75 and 3.75 s.
+            while watches_keys && timeout(Duration::from_secs(2), keys.next()).await.is_ok() {}
+            let shutdown = async {
+                eventually(&nodes, "the call runs", || done.lock().unwrap().len() > calls).await;
+                let began = Instant::now();
+                client.shutdown().await;
+                began.elapsed()
+            };
+            let call = client.call_leader::<Do>("orders", 0, &what, CallCtx::timeout(PATIENCE));
+            let (answer, took) = tokio::join!(call, shutdown);
+            answer.unwrap();
+            shortest = shortest.min(took);
+            if took < GRACE {
+                break;
+            }
+        }
+        assert!(shortest < GRACE, "{shortest:?}, keys: {watches_keys}");
+    }
+    nodes[0].kill().await;
 }
 
 /// Creates topics of one partition with a replica on every node, and watches them.

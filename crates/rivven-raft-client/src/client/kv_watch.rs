@@ -129,6 +129,12 @@ impl<S: StateMachine + AsRef<KvStore>> Client<S> {
     pub fn watch_kv(&self, range: KeyRange, from: WatchFrom) -> KvClientWatch<S> {
         KvClientWatch::new(self.clone(), range, from)
     }
+
+    /// Ends the call with which the watches of this client and its clones wait for changes, so that the shutdown of the
+    /// transport does not wait for it. From then on, a watch that needs that call fails after its timeout.
+    pub fn stop_watching(&self) {
+        self.inner.watches.stopped.notify_one();
+    }
 }
 
 impl Reading {

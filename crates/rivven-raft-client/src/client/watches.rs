@@ -52,6 +52,8 @@ pub(super) struct Watches {
     next_id: AtomicU64,
     /// Notified when there is something to send.
     news: Notify,
+    /// Notified when the client stops watching.
+    pub(super) stopped: Notify,
     /// Start and reason of the time without a session. Receivers are notified when it begins and ends.
     outage: watch::Sender<Option<(Instant, String)>>,
     unsupported_until: Mutex<Option<Instant>>,
@@ -115,8 +117,18 @@ impl Watches {
         }
     }
 
-    /// Keeps a session while there are watches. Never returns.
+    /// Serves the watches until the client stops watching.
     pub(super) async fn serve(self: Arc<Self>, search: Arc<Search>, transport: Transport) {
+        tokio::select! {
+            biased;
+            () = self.stopped.notified() => {}
+            () = self.keep_session(search, transport) => {}
+        }
+        self.note_outage("the client has stopped watching".into());
+    }
+
+    /// Keeps a session while there are watches. Never returns.
+    async fn keep_session(&self, search: Arc<Search>, transport: Transport) {
         // Last session with each node.
         let mut sessions = BTreeMap::new();
         let (mut assigned, mut may_redirect) = (None, true);

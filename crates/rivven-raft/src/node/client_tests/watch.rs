@@ -65,6 +65,23 @@ async fn a_watch_delivers_the_keys_as_they_are_and_then_each_change_of_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn old_and_new_watches_fail_once_the_client_has_stopped_watching() {
+    let network = MemoryNetwork::new();
+    let _nodes = group(&network).await;
+    let client = client(&network, Role::Client);
+    put(&client, "k", "1").await;
+    let watch = || client.watch_kv(KeyRange::all(), WatchFrom::Revision(2));
+    let mut old = watch();
+    assert!(timeout(Duration::from_secs(5), old.next()).await.is_err());
+    client.stop_watching();
+    for mut watch in [old, watch()] {
+        let ended = timeout(Duration::from_secs(60), watch.next()).await.unwrap();
+        let error = ended.unwrap_err().to_string();
+        assert!(error.contains("stopped watching"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_change_arrives_at_once_and_silence_costs_little() {
     let network = MemoryNetwork::new();
     let _nodes = group(&network).await;
