@@ -209,17 +209,16 @@ impl<'a, 'b> Run<'a, 'b> {
         ended.await.map(drop)
     }
 
-    /// Repeats `check` every second until it passes, and returns the time until then.
+    /// Repeats `check` with pauses of a second until it passes, and returns the time until then.
     async fn wait(&self, what: &str, check: impl Fn() -> Result<()>) -> Result<Duration> {
         let (began, limit) = (Instant::now(), STEP_LIMIT + self.minute * ALERT_MINUTES);
         loop {
-            let pause = sleep(Duration::from_secs(1));
             let checked = check();
             if checked.is_ok() || began.elapsed() > limit {
                 checked.with_context(|| format!("{what}: not after {limit:?}"))?;
                 return Ok(began.elapsed());
             }
-            pause.await;
+            sleep(Duration::from_secs(1)).await;
         }
     }
 
