@@ -296,7 +296,7 @@ catalogue! {
         impairs: Both,
         explains: &[LeaseNotRenewed, DutyHung, DiskSlow],
     }
-    /// Most syncs of the last 3 s took a quarter of `raft.election_timeout_max_ms`, and at least 250 ms.
+    /// Most syncs of the last 3 s took at least 250 ms, and a quarter of `raft.election_timeout_max_ms` of the node or leader.
     DiskSlow("disk-slow", Degraded, "its disk is slow") {
         remedy: "move other load off the disk, raise its limits, or replace it",
         command: Anywhere("rivven-node doctor"),

@@ -218,8 +218,15 @@ impl Nemesis {
         let verdict = until("the verdict names every fault", VERDICT_MARGIN, || async {
             let verdict = probes.verdict(asked).await?;
             let tolerated = |sick: &Injected| {
-                let mut judges = probes.healthy.iter().chain([&sick.node]);
-                matches!(sick.fault, Fault::Delayed { .. }) && judges.all(|node| self.wan.contains(node))
+                let judges = match sick.fault {
+                    Fault::Delayed { .. } => &probes.healthy[..],
+                    Fault::SlowDisk if verdict.leader.is_some() => verdict.leader.as_slice(),
+                    _ => return false,
+                };
+                judges
+                    .iter()
+                    .chain([&sick.node])
+                    .all(|node| self.wan.contains(node))
             };
             for injected in sick.iter().filter(|sick| !tolerated(sick)) {
                 names(&verdict, injected.node, &injected.fault)?;

@@ -44,8 +44,11 @@ pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
             explain(finding, &format!("Its timers fire {late} ms late."))
         }),
     );
+    // A node with longer timeouts than the controller does not find its disk slow, and loses its partitions all the same.
+    let is_disk_slow =
+        |node, report: &NodeReport| report.is_disk_slow || slowness(node) == Some(Slowness::Disk);
     findings.extend(
-        shared(survey, ProblemKind::DiskSlow, |_, report| report.is_disk_slow).map(|(finding, first)| {
+        shared(survey, ProblemKind::DiskSlow, is_disk_slow).map(|(finding, first)| {
             let (dir, sync) = (&first.data_dir, ms(first.condition.sync));
             explain(finding, &format!("A sync in {dir} takes {sync} ms."))
         }),

@@ -377,6 +377,22 @@ fn a_few_late_interrupted_or_refused_writes_are_not_healthy() {
 }
 
 #[test]
+fn a_disk_is_named_if_only_the_timeouts_of_the_controller_make_it_slow() {
+    let mut survey = healthy();
+    survey.change(3, |report| {
+        report.condition.sync = std::time::Duration::from_millis(600)
+    });
+    assert_eq!(judge(&survey, NOW_S).findings, []);
+    survey.change(2, |report| {
+        report.peers.entry(3).or_default().slowness = Some(Slowness::Disk)
+    });
+    let findings = judge(&survey, NOW_S).findings;
+    let named = Vec::from_iter(findings.iter().map(|found| (&*found.code, &found.nodes[..])));
+    assert_eq!(named, [("disk-slow", &[3][..])]);
+    assert!(findings[0].message.contains("takes 600 ms"), "{findings:?}");
+}
+
+#[test]
 fn a_thin_link_is_named_although_calls_get_lost_on_it() {
     let thin = |survey: &mut Survey| {
         let (own, of_others) = (100_000, Some(900_000));
