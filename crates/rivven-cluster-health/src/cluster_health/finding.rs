@@ -68,7 +68,7 @@ impl HealthFinding {
         self
     }
 
-    fn explains(&self, other: &Self) -> bool {
+    pub(super) fn explains(&self, other: &Self) -> bool {
         let kinds = self.kind().zip(other.kind());
         kinds.is_some_and(|(cause, effect)| cause.explains(effect))
             && (self.nodes.iter().any(|node| other.nodes.contains(node)) || self.nodes == other.nodes)

@@ -51,7 +51,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     recovery::name_returned(survey, &mut causes);
     causes.extend(certificates::of(survey, now_s));
     causes.extend(network::of(survey, group));
-    causes.extend(speed::causes(survey, group));
+    speed::add_causes(survey, group, &mut causes);
     causes.extend(replication::of(survey, group));
     // A leader that is too far from its quorum refuses writes, and so does any if most voters are that far.
     let holds_leader = |cause: &&mut HealthFinding| {

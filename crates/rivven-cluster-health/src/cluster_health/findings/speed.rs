@@ -27,32 +27,30 @@ const OUTAGES: [ProblemKind; 3] = [
 const GIVES_WAY: &str =
     "It leads nothing that other nodes can lead, until some seconds after the fault has ended.";
 
-/// Findings about slow processes, disks and links. They explain the conclusions of the controller, and add the faults
-/// that most voters share.
-pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
+/// Adds findings about slow processes, disks and links. They explain the conclusions of the controller, and add the
+/// faults that most voters share.
+pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<HealthFinding>) {
     let slowness = |node| slowness(survey, group, node);
     let suffers = group.leader.is_none()
         || refused(running(survey), group) >= MIN_FAILED
         || running(survey).any(|(_, report)| has_delayed_writes(report) || fails(report).is_some());
-    let mut findings = Vec::new();
     let is_starved = |node, report: &NodeReport| {
         report.condition.is_starved() && (suffers || slowness(node) == Some(Slowness::Process))
     };
-    findings.extend(
-        shared(survey, ProblemKind::ProcessStarved, is_starved).map(|(finding, first)| {
-            let late = ms(first.condition.late);
-            explain(finding, &format!("Its timers fire {late} ms late."))
-        }),
+    add_shared(
+        survey,
+        findings,
+        ProblemKind::ProcessStarved,
+        is_starved,
+        |first| format!("Its timers fire {} ms late.", ms(first.condition.late)),
     );
     // A node with longer timeouts than the controller does not find its disk slow, and loses its partitions all the same.
     let is_disk_slow =
         |node, report: &NodeReport| report.is_disk_slow || slowness(node) == Some(Slowness::Disk);
-    findings.extend(
-        shared(survey, ProblemKind::DiskSlow, is_disk_slow).map(|(finding, first)| {
-            let (dir, sync) = (&first.data_dir, ms(first.condition.sync));
-            explain(finding, &format!("A sync in {dir} takes {sync} ms."))
-        }),
-    );
+    add_shared(survey, findings, ProblemKind::DiskSlow, is_disk_slow, |first| {
+        let (dir, sync) = (&first.data_dir, ms(first.condition.sync));
+        format!("A sync in {dir} takes {sync} ms.")
+    });
     // Writers wait for a follower with a thin link, and its backlog comes in bursts.
     let is_one_thin = running(survey).any(|(node, _)| slowness(node) == Some(Slowness::Bandwidth));
     for (node, report) in running(survey) {
@@ -87,7 +85,6 @@ pub(super) fn causes(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
         };
         Some(explain(titled(survey, kind, &[node]), GIVES_WAY))
     }));
-    findings
 }
 
 /// Way in which the controller finds `node` clearly worse than the others.
@@ -211,16 +208,26 @@ fn fails(report: &NodeReport) -> Option<(&'static str, RequestOutcomes)> {
     kinds.find(|(_, outcomes)| outcomes.failed >= MIN_FAILED && outcomes.failed > outcomes.answered)
 }
 
-/// One finding about all nodes that `have` a fault, and the report of the first.
-fn shared(
+/// Adds one finding about all nodes that `have` a fault, with the `facts` of the first. Nodes whose fault `findings`
+/// explain get another one, because it is shown as an effect and would hide the rest.
+fn add_shared(
     survey: &Survey,
+    findings: &mut Vec<HealthFinding>,
     kind: ProblemKind,
     have: impl Fn(NodeId, &NodeReport) -> bool,
-) -> Option<(HealthFinding, &NodeReport)> {
-    let (sick, reports): (Vec<_>, Vec<_>) = running(survey)
+    facts: impl Fn(&NodeReport) -> String,
+) {
+    let (explained, unexplained): (Vec<_>, Vec<_>) = running(survey)
         .filter(|(node, report)| have(*node, report))
-        .unzip();
-    Some((titled(survey, kind, &sick), *reports.first()?))
+        .partition(|(node, _)| {
+            let own = HealthFinding::of(kind, &[*node]);
+            findings.iter().any(|cause| cause.explains(&own))
+        });
+    findings.extend([unexplained, explained].iter().filter_map(|sick| {
+        let (_, first) = sick.first()?;
+        let nodes = Vec::from_iter(sick.iter().map(|(node, _)| *node));
+        Some(explain(titled(survey, kind, &nodes), &facts(first)))
+    }));
 }
 
 fn titled(survey: &Survey, kind: ProblemKind, sick: &[NodeId]) -> HealthFinding {

@@ -393,6 +393,33 @@ fn a_disk_is_named_if_only_the_timeouts_of_the_controller_make_it_slow() {
 }
 
 #[test]
+fn the_fault_of_one_node_does_not_hide_the_slow_disk_of_another() {
+    let hangs: fn(&mut Survey) = |survey| survey.report_problem(3, "disk-hung", "a write has not returned");
+    let starves: fn(&mut Survey) = |survey| {
+        survey.change(3, |report| {
+            report.condition.late = std::time::Duration::from_secs(1)
+        });
+        survey.change(2, |report| {
+            report.peers.entry(3).or_default().slowness = Some(Slowness::Process)
+        });
+    };
+    for fault in [hangs, starves] {
+        let mut survey = healthy();
+        fault(&mut survey);
+        for node in [1, 3] {
+            survey.change(node, |report| report.is_disk_slow = true);
+        }
+        let findings = judge(&survey, NOW_S).findings;
+        let slow = findings.iter().filter(|found| found.code == "disk-slow");
+        assert_eq!(
+            Vec::from_iter(slow.map(|found| &found.nodes[..])),
+            [[1]],
+            "{findings:?}"
+        );
+    }
+}
+
+#[test]
 fn a_thin_link_is_named_although_calls_get_lost_on_it() {
     let thin = |survey: &mut Survey| {
         let (own, of_others) = (100_000, Some(900_000));
