@@ -10,7 +10,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::{Value, json};
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Map, Value, json};
 
 use crate::{
     cluster_test::hosts::{Host, Lasting},
@@ -20,10 +21,63 @@ use crate::{
 /// Values of a panel, by the text in its legend.
 pub(super) type Lines = BTreeMap<String, f64>;
 
+type Labels = BTreeMap<String, String>;
+
+#[derive(Deserialize)]
+struct Dashboard {
+    panels: Vec<Panel>,
+}
+
+#[derive(Deserialize)]
+struct Panel {
+    title: String,
+    /// Empty for the heading of a row.
+    #[serde(default)]
+    targets: Vec<Target>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Target {
+    expr: String,
+    #[serde(default)]
+    legend_format: String,
+}
+
+/// Successful answer of the HTTP API.
+#[derive(Deserialize)]
+struct Answer<T> {
+    data: T,
+}
+
+#[derive(Deserialize)]
+struct Alerts {
+    alerts: Vec<Alert>,
+}
+
+#[derive(Deserialize)]
+struct Alert {
+    state: String,
+    labels: Labels,
+    annotations: Labels,
+}
+
+#[derive(Deserialize)]
+struct Samples {
+    result: Vec<Sample>,
+}
+
+#[derive(Deserialize)]
+struct Sample {
+    metric: Labels,
+    /// Time and value.
+    value: (f64, String),
+}
+
 /// Running server. Dropping it kills it.
 pub(super) struct Prometheus {
     host: Arc<Host>,
-    dashboard: Value,
+    dashboard: Dashboard,
     minute: Duration,
     _server: Lasting,
 }
@@ -32,10 +86,11 @@ impl Prometheus {
     /// Starts the server with its files in `dir`. Each minute in the rules lasts for `minute`, in whole seconds.
     pub(super) fn start(root: &Path, host: Arc<Host>, dir: &Path, minute: Duration) -> Result<Self> {
         let shipped = |name| fs::read_to_string(root.join("docs/monitoring").join(name));
-        let mut config: Value = serde_saphyr::from_str(&shipped("prometheus.yml")?)?;
+        let mut config: Map<String, Value> = serde_saphyr::from_str(&shipped("prometheus.yml")?)?;
         let interval = format!("{}ms", minute.as_millis() / 4);
-        config["global"] = json!({"scrape_interval": interval, "evaluation_interval": interval});
-        fs::write(dir.join("prometheus.yml"), config.to_string())?;
+        let global = json!({"scrape_interval": interval, "evaluation_interval": interval});
+        config.insert("global".to_owned(), global);
+        fs::write(dir.join("prometheus.yml"), serde_json::to_string(&config)?)?;
         fs::write(dir.join("alerts.yml"), shorten(&shipped("alerts.yml")?, minute))?;
         let line = "\"$0\" --config.file=prometheus.yml --storage.tsdb.path=samples \
                     --web.listen-address=127.0.0.1:9090 >prometheus.log 2>&1";
@@ -49,42 +104,52 @@ impl Prometheus {
 
     /// Alerts that fire, each as its name and its summary.
     pub(super) fn firing(&self) -> Result<BTreeSet<(String, String)>> {
-        let answer = self.get("alerts", None)?;
-        let firing = items(&answer["alerts"]).filter(|alert| alert["state"] == "firing");
-        let named = |alert: &Value| {
-            let (name, summary) = (&alert["labels"]["alertname"], &alert["annotations"]["summary"]);
-            (text(name).to_owned(), text(summary).to_owned())
+        let Alerts { alerts } = self.get("alerts", None)?;
+        let firing = alerts.into_iter().filter(|alert| alert.state == "firing");
+        let named = |mut alert: Alert| {
+            alert
+                .labels
+                .remove("alertname")
+                .zip(alert.annotations.remove("summary"))
         };
-        Ok(firing.map(named).collect())
+        let named: Option<_> = firing.map(named).collect();
+        named.context("an alert has no summary")
     }
 
     /// Present values of all panels, by their titles. The variables and legends are filled in as Grafana does.
     pub(super) fn panels(&self) -> Result<BTreeMap<String, Lines>> {
-        let panels = items(&self.dashboard["panels"]).filter(|panel| panel["type"] != "row");
-        let with_lines = |panel: &Value| Ok((text(&panel["title"]).to_owned(), self.lines(panel)?));
-        panels.map(with_lines).collect()
+        let panels = self
+            .dashboard
+            .panels
+            .iter()
+            .filter(|panel| !panel.targets.is_empty());
+        panels
+            .map(|panel| Ok((panel.title.clone(), self.lines(panel)?)))
+            .collect()
     }
 
-    fn lines(&self, panel: &Value) -> Result<Lines> {
+    fn lines(&self, panel: &Panel) -> Result<Lines> {
         let mut lines = Lines::new();
-        for target in items(&panel["targets"]) {
-            let query = text(&target["expr"])
+        let interval = format!("{}s", 5 * self.minute.as_secs());
+        for Target { expr, legend_format } in &panel.targets {
+            let query = expr
                 .replace("$job", "rivven")
-                .replace("$__rate_interval", &format!("{}s", 5 * self.minute.as_secs()));
-            for series in items(&self.get("query", Some(&query))?["result"]) {
-                let labels = series["metric"].as_object().into_iter().flatten();
-                let legend = labels.fold(
-                    text(&target["legendFormat"]).to_owned(),
-                    |legend, (name, value)| legend.replace(&format!("{{{{{name}}}}}"), text(value)),
-                );
+                .replace("$__rate_interval", &interval);
+            let Samples { result } = self.get("query", Some(&query))?;
+            for Sample { metric, value } in result {
+                let legend = metric
+                    .iter()
+                    .fold(legend_format.clone(), |legend, (name, value)| {
+                        legend.replace(&format!("{{{{{name}}}}}"), value)
+                    });
                 ensure!(!legend.contains("{{"), "{query} lacks a label for {legend}");
-                lines.insert(legend, text(&series["value"][1]).parse()?);
+                lines.insert(legend, value.1.parse()?);
             }
         }
         Ok(lines)
     }
 
-    fn get(&self, route: &str, query: Option<&str>) -> Result<Value> {
+    fn get<T: DeserializeOwned>(&self, route: &str, query: Option<&str>) -> Result<T> {
         let mut curl = Command::new("curl");
         curl.args([
             "--silent",
@@ -101,9 +166,9 @@ impl Prometheus {
         let answer = self
             .host
             .output(curl.arg(format!("http://127.0.0.1:9090/api/v1/{route}")))?;
-        let mut parsed: Value = serde_json::from_str(&answer).with_context(|| answer.clone())?;
-        ensure!(parsed["status"] == "success", "{query:?}: {answer}");
-        Ok(parsed["data"].take())
+        let Answer { data } =
+            serde_json::from_str(&answer).with_context(|| format!("{query:?}: {answer}"))?;
+        Ok(data)
     }
 }
 
@@ -127,14 +192,6 @@ fn shorten(rules: &str, minute: Duration) -> String {
         }
     });
     shortened.collect()
-}
-
-fn items(array: &Value) -> impl Iterator<Item = &Value> {
-    array.as_array().into_iter().flatten()
-}
-
-fn text(string: &Value) -> &str {
-    string.as_str().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -379,9 +379,7 @@ fn a_few_late_interrupted_or_refused_writes_are_not_healthy() {
 #[test]
 fn a_disk_is_named_if_only_the_timeouts_of_the_controller_make_it_slow() {
     let mut survey = healthy();
-    survey.change(3, |report| {
-        report.condition.sync = std::time::Duration::from_millis(600)
-    });
+    survey.change(3, |report| report.condition.sync = Duration::from_millis(600));
     assert_eq!(judge(&survey, NOW_S).findings, []);
     survey.change(2, |report| {
         report.peers.entry(3).or_default().slowness = Some(Slowness::Disk)
@@ -396,9 +394,7 @@ fn a_disk_is_named_if_only_the_timeouts_of_the_controller_make_it_slow() {
 fn the_fault_of_one_node_does_not_hide_the_slow_disk_of_another() {
     let hangs: fn(&mut Survey) = |survey| survey.report_problem(3, "disk-hung", "a write has not returned");
     let starves: fn(&mut Survey) = |survey| {
-        survey.change(3, |report| {
-            report.condition.late = std::time::Duration::from_secs(1)
-        });
+        survey.change(3, |report| report.condition.late = Duration::from_secs(1));
         survey.change(2, |report| {
             report.peers.entry(3).or_default().slowness = Some(Slowness::Process)
         });
