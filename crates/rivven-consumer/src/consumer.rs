@@ -199,25 +199,32 @@ impl Consumer {
         Ok(result.await.unwrap_or(Err(GroupError::Fenced))?)
     }
 
-    /// Commits, and leaves the group, so that the partitions move at once.
+    /// Commits, and [leaves](Self::leave) the group.
     ///
     /// # Errors
-    /// As [`Self::commit`] and [`Worker::leave`].
+    /// As [`Self::commit`] and [`Self::leave`].
     pub async fn close(mut self) -> Result<(), ConsumeError> {
         let committed = self.commit().await;
         committed.and(self.leave().await)
     }
 
-    /// Leaves the group without a further commit, as after a record that could not be processed.
+    /// Leaves the group without a further commit, as after a record that could not be processed. The partitions
+    /// move at once or, if no coordinator answers within two seconds, when the session ends.
     ///
     /// # Errors
-    /// As [`Worker::leave`].
+    /// [`GroupError::NotAllowed`] if the certificate was revoked.
     pub async fn leave(self) -> Result<(), ConsumeError> {
         let Self {
             worker, owned, tasks, ..
         } = self;
         drop((owned, tasks));
-        Ok(worker.leave().await?)
+        match worker.leave().await {
+            Err(error @ GroupError::NoCoordinator { .. }) => {
+                tracing::warn!(%error, "the partitions of a consumer move only when its session ends");
+                Ok(())
+            }
+            left => Ok(left?),
+        }
     }
 
     fn mark_processed(&mut self) {

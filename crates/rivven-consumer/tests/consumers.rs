@@ -8,8 +8,9 @@
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, Profile, TopicSpec};
+use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, Profile, Singleton, TopicSpec};
 use rivven_consumer::{Consumer, ConsumerOptions, Message, OutOfRange, StartAt};
+use rivven_group::Groups;
 use rivven_log::{Log, LogClient, LogOptions, NewRecord, SegmentStore};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
@@ -19,13 +20,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 struct Rig {
     _dir: TempDir,
     nodes: Vec<Cluster>,
+    coordinators: Vec<Singleton>,
     client: Client,
 }
 
 impl Rig {
     /// Starts nodes with the topic `orders`.
     async fn start(count: u16, partitions: u32) -> Self {
-        let (dir, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
+        let (dir, mut nodes, mut coordinators) = (tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
         for mut config in ClusterConfig::dev_cluster(dir.path(), count.into()).unwrap() {
             // A busy machine would not renew the short leases of the local profile in time.
             config.profile = Profile::Lan;
@@ -33,7 +35,7 @@ impl Rig {
             let node = Cluster::start_with(config, Log::open(store, LogOptions::default()).unwrap())
                 .await
                 .unwrap();
-            rivven_group::serve(&node).unwrap();
+            coordinators.push(rivven_group::serve(&node).unwrap());
             nodes.push(node);
         }
         for node in &nodes {
@@ -53,6 +55,7 @@ impl Rig {
         Self {
             _dir: dir,
             nodes,
+            coordinators,
             client,
         }
     }
@@ -112,6 +115,22 @@ async fn the_next_consumer_continues_after_a_close_and_repeats_after_a_drop() {
     assert_eq!(next(&mut second).await, 3);
     drop(second);
     assert_eq!(next(&mut rig.join("billing", |_| {}).await).await, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_ends_without_an_error_while_no_coordinator_runs() {
+    let mut rig = Rig::start(1, 1).await;
+    rig.produce(0..10).await;
+    let (mut closing, leaving) = (rig.join("billing", |_| {}).await, rig.join("audit", |_| {}).await);
+    assert_eq!(next(&mut closing).await, 0);
+    rig.coordinators.remove(0).stop().await;
+    tokio::try_join!(closing.close(), leaving.leave()).unwrap();
+    let group = Groups::from(&rig.client).group("billing").unwrap();
+    let offsets = group.offsets().await.unwrap();
+    assert_eq!(
+        Vec::from_iter(offsets.values().map(|offset| offset.position)),
+        [1]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
