@@ -54,7 +54,10 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
 
 impl<'a, 'b> Run<'a, 'b> {
     async fn start(context: &'a mut Context<'b>) -> Result<Self> {
-        ensure!(context.harness.ids().len() == 3, "prometheus.yml has three nodes");
+        ensure!(
+            context.harness.ids().len() == 3,
+            "prometheus.yml lists three nodes; omit --nodes"
+        );
         for id in context.harness.ids() {
             context.harness.configure(id, |config| {
                 config.records.enabled = Some(true);
