@@ -94,8 +94,10 @@ pub(crate) async fn main() -> Result<(), Error> {
     }
 
     let client = Client::connect(ClientConfig::dev(dir.path())?).await?;
-    let (logs, group) = (LogClient::from(&client), Groups::from(&client).group("billing")?);
-    let (mut workers, (out, mut consumed)) = (JoinSet::new(), mpsc::channel(1_000));
+    let logs = LogClient::from(&client);
+    let group = Groups::from(&client).group("billing")?;
+    let mut workers = JoinSet::new();
+    let (out, mut consumed) = mpsc::channel(1_000);
     for _ in 0..2 {
         workers.spawn(work(group.clone(), logs.clone(), out.clone()));
     }

@@ -104,7 +104,8 @@ fn the_limits_of_the_readme_are_those_of_the_code() {
     use rivven_raft::{MAX_COMMAND_BYTES, MAX_KEY_BYTES, MAX_MEMBERS, MAX_VALUE_BYTES};
 
     let key = MAX_KEY_BYTES >> 10;
-    let (value, command) = (MAX_VALUE_BYTES >> 20, MAX_COMMAND_BYTES >> 20);
+    let value = MAX_VALUE_BYTES >> 20;
+    let command = MAX_COMMAND_BYTES >> 20;
     let readme = read("README.md");
     for limit in [
         format!("at most {MAX_MEMBERS} members"),

@@ -73,7 +73,8 @@ fn voters() -> BTreeSet<u64> {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let (args, tasks) = (Args::parse(), TaskGroup::current());
+    let args = Args::parse();
+    let tasks = TaskGroup::current();
     let config = Config {
         heartbeat_interval: 500,
         election_timeout_min: 5_000,
@@ -88,7 +89,8 @@ async fn main() -> Result<()> {
         .port
         .get(usize::from(args.id))
         .context("the id has no port")?;
-    let (peers, log) = (Peers(args.port), Log::open(&args.file)?);
+    let peers = Peers(args.port);
+    let log = Log::open(&args.file)?;
     let raft = Raft::new(
         args.id.into(),
         Arc::new(config.validate()?),
@@ -124,7 +126,8 @@ async fn serve_client(stream: TcpStream, queue: mpsc::Sender<Puts>) -> Result<()
     loop {
         let mut puts = vec![frames.next().await?];
         puts.extend(std::iter::from_fn(|| frames.buffered()));
-        let (count, (done, is_done)) = (puts.len(), oneshot::channel());
+        let count = puts.len();
+        let (done, is_done) = oneshot::channel();
         queue.send((puts, done)).await?;
         is_done.await?;
         frames.send(&RESPONSE, count).await?;

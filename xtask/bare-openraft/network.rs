@@ -198,7 +198,8 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (term, last) = (request.vote.leader_id.term, request.last_log_id.map(to_wire));
+        let term = request.vote.leader_id.term;
+        let last = request.last_log_id.map(to_wire);
         let is_granted = self.call(&Call::Vote { term, last }).await?;
         Ok(VoteResponse::new(request.vote, None, is_granted))
     }

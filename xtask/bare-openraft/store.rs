@@ -35,7 +35,8 @@ struct Memory {
 
 impl Log {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        let (mut file, (appends, waiting)) = (File::create(path)?, mpsc::channel::<Append>());
+        let mut file = File::create(path)?;
+        let (appends, waiting) = mpsc::channel::<Append>();
         file.write_all(&vec![0; FILE_BYTES])?;
         file.sync_all()?;
         std::thread::Builder::new().name("sync".into()).spawn(move || {
@@ -104,7 +105,8 @@ impl RaftLogStorage<Types> for Log {
     where
         I: IntoIterator<Item = EntryOf<Types>> + Send,
     {
-        let (mut bytes, mut memory) = (Vec::new(), self.memory());
+        let mut bytes = Vec::new();
+        let mut memory = self.memory();
         for entry in entries {
             if let EntryPayload::Normal(command) = &entry.payload {
                 bytes.extend_from_slice(&command.0);

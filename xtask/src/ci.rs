@@ -119,7 +119,8 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     fn new(root: &'a Path, dir: PathBuf, args: &'a Args) -> Result<Self> {
         fs::create_dir_all(&dir)?;
-        let (commit, ended) = (clean_commit(root), Mutex::default());
+        let commit = clean_commit(root);
+        let ended = Mutex::default();
         ensure!(
             commit.is_some() || !args.resume,
             "--resume needs a commit without changes; commit them, or use --from"
@@ -256,7 +257,8 @@ impl<'a> Run<'a> {
 
     /// Reads the times of this clone, lets `change` change them, and writes them.
     fn with_times<T>(&self, change: impl FnOnce(&mut Times) -> T) -> Result<T> {
-        let (_lock, path) = (self.ended(), self.dir.join("times"));
+        let _lock = self.ended();
+        let path = self.dir.join("times");
         let mut times = Times::read(&path);
         let result = change(&mut times);
         times.write(&path)?;
@@ -264,7 +266,8 @@ impl<'a> Run<'a> {
     }
 
     fn report(&self, steps: &[Step]) {
-        let (usual, ended) = (Times::read(&self.root.join(USUAL_TIMES)), self.ended());
+        let usual = Times::read(&self.root.join(USUAL_TIMES));
+        let ended = self.ended();
         for (first, part) in parts(steps) {
             let total: u64 = part.iter().filter_map(|step| *ended.get(&step.name)?).sum();
             let (unit, limit) = match first.queue {

@@ -91,10 +91,8 @@ impl Work<'_> {
         let program = self.dir.join(format!("embedder-{source}"));
         fs::create_dir_all(program.join("src"))?;
         fs::write(program.join("Cargo.toml"), format!("{EMBEDDER}{dependency}\n"))?;
-        let (main, example) = (
-            program.join("src/main.rs"),
-            "crates/rivven-cluster/examples/embed.rs",
-        );
+        let main = program.join("src/main.rs");
+        let example = "crates/rivven-cluster/examples/embed.rs";
         let text = fs::read_to_string(self.root.join(example))?;
         fs::write(&main, &text)?;
         let build = || run(self.cargo(&program).args(["build", "--quiet"]));

@@ -196,7 +196,9 @@ impl Sweep<'_> {
     async fn run(&self, seeds: Range<u64>) -> Result<bool> {
         println!("{}:", self.script);
         let begun = Instant::now();
-        let (mut clean, mut dirty, mut counts) = (0_u64, Vec::new(), Counts::new());
+        let mut clean = 0_u64;
+        let mut dirty = Vec::new();
+        let mut counts = Counts::new();
         let jobs = &Semaphore::new(self.jobs);
         let run = |seed| async move {
             let _job = jobs.acquire().await;

@@ -208,7 +208,8 @@ mod tests {
     fn every_request_that_changes_something_has_an_action() {
         let actions = documented_actions();
         for route in ROUTES {
-            let (method, path) = (route.method, route.path);
+            let method = route.method;
+            let path = route.path;
             let reads = method == "GET" && path != "/v1/snapshot";
             let found = route.action.unwrap_or(OTHER);
             assert_eq!(is_read(&method.parse().unwrap(), found), reads, "{method} {path}");

@@ -242,7 +242,8 @@ mod tests {
             let answer = conditions(lines).unwrap().check(response);
             assert_eq!(answer.status().as_u16(), expected, "{lines:?} of {tag:?}");
         };
-        let (strong, weak) = (Some(r#""7""#), Some(r#"W/"7""#));
+        let strong = Some(r#""7""#);
+        let weak = Some(r#"W/"7""#);
         for (value, strong_status, weak_status) in [
             (r#""7""#, 304, 304),
             (r#"W/"7""#, 304, 304),

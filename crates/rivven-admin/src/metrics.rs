@@ -150,7 +150,8 @@ impl MetricsRecorder {
 
     /// Series of `key`, created if it is missing; `None` if there is no room for it.
     fn series(&self, key: &Key, make: impl FnOnce(Option<Unit>) -> Series) -> Option<Series> {
-        let (name, labels) = (plain(key.name()), labels(key));
+        let name = plain(key.name());
+        let labels = labels(key);
         let is_per_topic_or_group = PER_TOPIC_OR_GROUP.contains(&name.as_str());
         let expires = is_per_topic_or_group.then(|| Instant::now() + EXPIRY);
         let mut state = self.state();

@@ -81,7 +81,8 @@ impl Query {
 
     fn take_as(&mut self, name: &str, kind: impl FnOnce() -> Kind) -> Option<String> {
         if let Some(asked) = &mut self.asked {
-            let (name, kind) = (name.to_owned(), kind());
+            let name = name.to_owned();
+            let kind = kind();
             asked.push(Asked { name, kind });
         }
         self.values.remove(name)

@@ -35,7 +35,8 @@ impl AdminService {
         let partial = Arc::new(PartialResponses::default());
         let answers = Arc::clone(&partial);
         router.register::<AdminRequest, _, _>(move |caller, request| {
-            let (api, answers) = (Weak::clone(&api), Arc::clone(&answers));
+            let api = Weak::clone(&api);
+            let answers = Arc::clone(&answers);
             async move {
                 let response = handle(&api, request).await?;
                 Ok(answers.begin(caller.peer.instance, response).await)

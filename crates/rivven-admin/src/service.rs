@@ -245,7 +245,8 @@ where
     B::Error: Into<BoxError>,
 {
     let is_unknown_host = names_unknown_host(&request, &api.host_names)?;
-    let (uri, headers) = (request.uri(), request.headers());
+    let uri = request.uri();
+    let headers = request.headers();
     let (rules, run) = routing::find(request.method(), uri.path(), uri.query(), headers)?;
     // A web page knows no token, so the holder of one may use any name, such as that of a load balancer.
     if is_unknown_host && rules.needs != Permission::Open && !sender.as_ref().is_ok_and(Sender::has_token) {
@@ -267,13 +268,15 @@ where
         }
     }
     let caller = sender.principal.as_ref().map(|caller| caller.name.clone());
-    let (caller, waits) = (caller.unwrap_or_default(), rules.waits);
+    let caller = caller.unwrap_or_default();
+    let waits = rules.waits;
     // Contenders must not use up the connections with which a holder renews or releases its lock.
     let waiting = connection.as_ref().filter(|_| waits);
     let waiting = waiting.inspect(|connection| connection.watches(caller.clone()));
     let is_charged =
         sender.principal.is_some() && rules.needs.is_about_keys() && request.method() != Method::HEAD;
-    let (varies, needs) = (rules.varies, rules.needs);
+    let varies = rules.varies;
+    let needs = rules.needs;
     let answering = respond(api, request, (rules, run), audited);
     let mut answer = match sender.principal {
         Some(principal) => principal.scope(answering).await,
@@ -322,7 +325,8 @@ fn charged(cluster: &Cluster, client: String, response: Response<Body>) -> Respo
         let _ = cluster.charge_answer(&client, usize::try_from(bytes).unwrap_or(usize::MAX));
         return response;
     }
-    let (node, is_watch) = (cluster.downgrade(), has_type(&response, EVENT_STREAM));
+    let node = cluster.downgrade();
+    let is_watch = has_type(&response, EVENT_STREAM);
     response.map(|body| {
         let state = (body, node, client, Duration::ZERO);
         let frames = stream::unfold(state, move |(mut body, node, client, pause)| async move {

@@ -109,7 +109,8 @@ async fn a_program_serves_the_api_and_records_every_series_of_the_alerts() {
     std::fs::create_dir(&audit).unwrap();
     (config.audit.target, config.audit.file) = (Some(AuditTarget::File), Some(audit.clone()));
     config.audit.keys = Some(true);
-    let (recorder, token) = (OwnRecorder::default(), AdminToken::from_random([3; TOKEN_BYTES]));
+    let recorder = OwnRecorder::default();
+    let token = AdminToken::from_random([3; TOKEN_BYTES]);
     let mut tasks = JoinSet::new();
     let started = serve::start(config, token.clone(), recorder.clone(), &mut tasks);
     let (cluster, router) = started.await.unwrap();
@@ -173,7 +174,8 @@ async fn own_calls_work_at_every_step_of_a_rolling_upgrade() {
         node.wait_ready(LIMIT).await.unwrap();
     }
     let price = |_: &str, currency: &str| if currency == "EUR" { 10 } else { 12 };
-    let (item, ctx) = ("tea".to_owned(), || CallCtx::timeout(LIMIT));
+    let item = "tea".to_owned();
+    let ctx = || CallCtx::timeout(LIMIT);
 
     // Node 1 runs release 2, and node 2 release 1.
     calls::serve(&one, price);

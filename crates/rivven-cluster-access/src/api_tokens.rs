@@ -89,7 +89,8 @@ pub async fn create_api_token(
     if !(API_TOKEN_LIFE.0..=API_TOKEN_LIFE.1).contains(&life) {
         return Err(ApiTokenError::Life { asked: life });
     }
-    let (secret, created_s) = (ApiSecret::generate()?, now_s());
+    let secret = ApiSecret::generate()?;
+    let created_s = now_s();
     let token = ApiToken::new(
         name.into(),
         access,

@@ -57,14 +57,16 @@ methods! {
 /// Answers calls about the authorities of this node. Files are used on other threads, since their disk may hang.
 pub fn serve(router: &Router, tokens: &Arc<JoinTokens>, tasks: &TaskGroup) {
     // Weak, since the node owns the router that holds the handlers.
-    let (weak, group) = (Arc::downgrade(tokens), tasks.clone());
+    let weak = Arc::downgrade(tokens);
+    let group = tasks.clone();
     router.register::<AskTrust, _, _>(move |_, ()| {
         let trust = weak
             .upgrade()
             .map(|tokens| group.blocking(move || of_this_node(&tokens)));
         async move { trust.ok_or_else(stopping)?.await.map_err(|_| stopping()) }
     });
-    let (weak, group) = (Arc::downgrade(tokens), tasks.clone());
+    let weak = Arc::downgrade(tokens);
+    let group = tasks.clone();
     router.register::<ChangeTrust, _, _>(move |_, change| {
         let identity = weak.upgrade().map(|tokens| tokens.identity().clone());
         let applied = identity.map(|identity| group.blocking(move || apply(&identity, change)));

@@ -121,9 +121,11 @@ pub fn serve(router: &Router, keys: &Arc<GossipKeys>, raft: &Arc<RaftHandle>, pu
         })
     });
     // Weak, since Raft owns the router that holds this handler.
-    let (keys, raft) = (Arc::clone(keys), Arc::downgrade(raft));
+    let keys = Arc::clone(keys);
+    let raft = Arc::downgrade(raft);
     router.register::<RotateKeys, _, _>(move |_caller, ()| {
-        let (keys, raft) = (Arc::clone(&keys), raft.upgrade());
+        let keys = Arc::clone(&keys);
+        let raft = raft.upgrade();
         async move {
             match raft {
                 Some(raft) => begin(&keys, &raft).await,

@@ -166,7 +166,8 @@ impl JoinTokens {
         let Some(issuer) = issuer else {
             return Issuer::stop(&self.router);
         };
-        let (members, audit) = (Arc::downgrade(&self.raft), self.context.audit.clone());
+        let members = Arc::downgrade(&self.raft);
+        let audit = self.context.audit.clone();
         issuer
             .renew_only(move |node| members.upgrade().is_some_and(|raft| raft.is_renewed(node)))
             .observe(move |issuance| audit.issued(issuance))
@@ -242,7 +243,8 @@ impl JoinTokens {
 
     /// Task that renews the certificate of this node.
     pub fn renewer(self: &Arc<Self>) -> Renewer {
-        let (this, context) = (Arc::clone(self), &self.context);
+        let this = Arc::clone(self);
+        let context = &self.context;
         let known = move || this.known_nodes().into_iter().collect();
         Renewer::new(context.transport.clone(), context.identity.clone(), known)
     }
@@ -286,7 +288,9 @@ impl JoinTokens {
 
     /// Records `token` in the replicated state, or before the founding in this process.
     async fn record(&self, token: &JoinToken, now_s: u64, founded: bool) -> Result<(), JoinTokenError> {
-        let (id, node, expires_s) = (token.id(), token.node(), token.expires_s());
+        let id = token.id();
+        let node = token.node();
+        let expires_s = token.expires_s();
         if !founded {
             return self
                 .ledger

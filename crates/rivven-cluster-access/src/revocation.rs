@@ -189,7 +189,8 @@ async fn revoke_and_settle(
     revoke: Revoke,
     reason: String,
 ) -> Result<u64, RevokeError> {
-    let (at_s, began) = (now_s(), Instant::now());
+    let at_s = now_s();
+    let began = Instant::now();
     let id = propose_revocation(raft, revoke, reason, at_s).await?;
     let is_reported = || {
         let book = published.certificates();
@@ -225,7 +226,8 @@ pub async fn unrevoke(raft: &RaftHandle, id: u64) -> Result<(), RevokeError> {
 /// Certificates that were presented to members, and revocations.
 #[must_use]
 pub fn certificates(context: &Context, published: &Published) -> Certificates {
-    let (book, identity) = (published.certificates(), context.identity.current());
+    let book = published.certificates();
+    let identity = context.identity.current();
     let revoked = book.revocations();
     let now_s = now_s();
     let state = |record: &CertificateRecord| match revoked.find(record, now_s) {

@@ -168,7 +168,8 @@ impl Kv {
     }
 
     fn by(backend: Backend, guards: &Guards, timeout: Duration) -> Self {
-        let (id, guards) = (None, guards.clone());
+        let id = None;
+        let guards = guards.clone();
         Self {
             backend,
             timeout,
@@ -390,7 +391,8 @@ impl Kv {
             && listing.more
             && listing.entries.len() < limit
         {
-            let (rest, left) = (range.clone().after(last), limit - listing.entries.len());
+            let rest = range.clone().after(last);
+            let left = limit - listing.entries.len();
             let page = self
                 .page(&rest, Some(listing.revision), left, consistency)
                 .await?;
@@ -503,7 +505,8 @@ async fn read_on<T: Send>(
     timeout: Duration,
     read: impl Fn(&ClusterState) -> T + Sync,
 ) -> Result<Read<T>, ReadError> {
-    let (node, mut value) = (for_read(node)?, None);
+    let node = for_read(node)?;
+    let mut value = None;
     let mut keep = |state: &ClusterState| value = Some(read(state));
     let applied_index = node.read(consistency, timeout, &mut keep).await?;
     Ok(Read::new(value.ok_or_else(ReadError::dropped)?, applied_index))

@@ -39,7 +39,8 @@ fn cluster<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), Co
     visit.field("data_dir", &mut config.data_dir)?;
     visit.field("tls_dir", &mut config.tls_dir)?;
     visit.field("tls_provider", &mut config.tls_provider)?;
-    let (tls, grace) = (&mut config.tls, &mut config.expired_grace_days);
+    let tls = &mut config.tls;
+    let grace = &mut config.expired_grace_days;
     visit.section("tls", |visit| {
         visit.field("name_template", &mut tls.name_template)?;
         visit.field("renewal", &mut tls.renewal)?;
@@ -57,7 +58,8 @@ fn cluster<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), Co
     visit.field("profile", &mut config.profile)?;
     visit.field("log", &mut config.log)?;
     visit.field("max_client_connections", &mut config.max_client_connections)?;
-    let (raft, founding) = (&mut config.raft, &mut config.founding);
+    let raft = &mut config.raft;
+    let founding = &mut config.founding;
     visit.section("raft", |visit| {
         visit.field("peers", &mut raft.peers)?;
         visit.field("founders", &mut founding.founders)?;

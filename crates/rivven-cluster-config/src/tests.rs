@@ -302,7 +302,8 @@ fn mistakes(code: &str, table: &str) {
         let &[from, to, origin, words] = parts.as_slice() else {
             panic!("not a case: {case:?}");
         };
-        let (from, to) = (from.replace("\\n", "\n"), to.replace("\\n", "\n"));
+        let from = from.replace("\\n", "\n");
+        let to = to.replace("\\n", "\n");
         assert!(PROMISED.contains(&from), "the promised file has no {from:?}");
         let error = verdict(&PROMISED.replacen(&from, &to, 1)).expect_err(case);
         let shown = error.to_string();

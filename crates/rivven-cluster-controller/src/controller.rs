@@ -58,8 +58,10 @@ async fn decide(raft: &RaftHandle, context: &Context, published: &Published, pee
     let mut changes = published.subscribe();
     let mut events = context.swim.events();
     let mut leading: Option<(u64, Instant)> = None;
-    let (mut reconciler, mut leases) = (Reconciler::default(), LeaseKeeper::default());
-    let (mut term, mut predecessor) = (0, None);
+    let mut reconciler = Reconciler::default();
+    let mut leases = LeaseKeeper::default();
+    let mut term = 0;
+    let mut predecessor = None;
     loop {
         concluded.mark_unchanged();
         let now = status.leadership();
@@ -202,8 +204,10 @@ impl Controller<'_> {
         let mut slow = self.peers.avoided();
         slow.extend(self.predecessor.filter(|node| state.map().leaders_of(*node) == 0));
         reconciler.set_slow(slow);
-        let (liveness, now_ms) = (self.liveness(state), unix_ms());
-        let (mut moved, state) = (mem::take(reconciler), state.clone());
+        let liveness = self.liveness(state);
+        let now_ms = unix_ms();
+        let mut moved = mem::take(reconciler);
+        let state = state.clone();
         let work = move || (moved.reconcile(&state, &liveness, now_ms), moved);
         let (decided, moved) = self.context.scan(self.published, work).await;
         *reconciler = moved;
@@ -256,13 +260,15 @@ impl Controller<'_> {
 
     /// Liveness of the registered nodes, from gossip and from the controller's own checks.
     fn liveness(&self, state: &PartitionState) -> BTreeMap<NodeId, Liveness> {
-        let (local, grace_over) = (self.context.local.node, Instant::now() >= self.grace_end);
+        let local = self.context.local.node;
+        let grace_over = Instant::now() >= self.grace_end;
         let nodes = state
             .map()
             .nodes()
             .filter(|node| node.status != NodeStatus::Removed);
         let seen = nodes.map(|node| {
-            let (id, start) = (node.id(), node.registration.start());
+            let id = node.id();
+            let start = node.registration.start();
             // A removed member must lead nothing, whether it is alive or not.
             if self.raft.is_shut_out(id, start.instance) {
                 return (id, Liveness::Dead);

@@ -258,7 +258,8 @@ impl DutySource {
                 &self.peers,
                 &self.tasks,
             );
-            let (raft, context) = (Arc::clone(&self.raft), Arc::clone(&self.context));
+            let raft = Arc::clone(&self.raft);
+            let context = Arc::clone(&self.context);
             self.tasks
                 .spawn(recorder::run(raft, context, Arc::clone(&assignments)));
             assignments

@@ -166,7 +166,8 @@ impl PartitionManager {
     /// [`WriteError`]: the topic exists, there are too few nodes, or no quorum answered.
     pub async fn create_topic(&self, name: &str, spec: TopicSpec) -> Result<TopicId, WriteError> {
         let raft = self.running()?;
-        let (context, peers) = (self.context()?, self.peers()?);
+        let context = self.context()?;
+        let peers = self.peers()?;
         let mut spec = spec;
         spec.replication_factor
             .get_or_insert(context.config.replication_factor);

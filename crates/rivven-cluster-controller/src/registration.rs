@@ -89,7 +89,9 @@ impl Registrar<'_> {
         if !self.in_sync_is_reported(plane.holds_data).await || !self.minimum_is_kept(plane).await {
             return;
         }
-        let (local, config, problems) = (&self.context.local, &self.context.config, &self.context.problems);
+        let local = &self.context.local;
+        let config = &self.context.config;
+        let problems = &self.context.problems;
         let quic = self.context.quic_address().await;
         let registration = Registration {
             node: local.node,
@@ -124,7 +126,8 @@ impl Registrar<'_> {
             }
             Err(error) => {
                 *failures += 1;
-                let (node_id, code) = (local.node, error.code());
+                let node_id = local.node;
+                let code = error.code();
                 if *failures > ORDINARY_FAILURES {
                     tracing::warn!(target: LOG_TARGET, node_id, code, %error, "not registered yet; trying again");
                 } else {

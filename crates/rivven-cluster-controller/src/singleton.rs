@@ -152,7 +152,8 @@ pub struct JobHost {
 pub fn offer(host: JobHost, name: String, job: Job) -> Result<Singleton, LockError> {
     static CALLS: AtomicU64 = AtomicU64::new(0);
     check_name(&name)?;
-    let (start, tasks) = (host.context.start(), host.tasks.clone());
+    let start = host.context.start();
+    let tasks = host.tasks.clone();
     let stop = Arc::new(watch::Sender::new(false));
     let runner = JobRunner {
         me: Candidate {
@@ -367,7 +368,8 @@ impl JobRunner {
 
     /// Waits until this node must not offer the job any more.
     async fn stopped(&self) {
-        let (mut stop, mut stage) = (self.stop.subscribe(), self.host.context.stage.clone());
+        let mut stop = self.stop.subscribe();
+        let mut stage = self.host.context.stage.clone();
         // The senders live as long as this task.
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => {}

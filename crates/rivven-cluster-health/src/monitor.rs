@@ -245,7 +245,8 @@ impl Monitor {
             .map(|raft| raft.status().voters)
             .unwrap_or_default();
         let is_live = |voter: &NodeId| !self.peers.is_gone(*voter);
-        let (voters, live_voters) = (voters.len(), voters.iter().filter(|voter| is_live(voter)).count());
+        let live_voters = voters.iter().filter(|voter| is_live(voter)).count();
+        let voters = voters.len();
         Measurements {
             voters,
             live_voters,
@@ -277,7 +278,8 @@ impl Monitor {
 
 /// Logs the problems that appeared or disappeared since the codes in `reported`.
 fn log_changes(facts: &Facts, reported: &mut BTreeSet<&'static str>) {
-    let (node_id, problems) = (facts.node, node_health::problems(facts));
+    let node_id = facts.node;
+    let problems = node_health::problems(facts);
     for Problem { code, message } in &problems {
         if reported.contains(code) {
             continue;

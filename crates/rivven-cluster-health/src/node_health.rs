@@ -121,7 +121,8 @@ mod tests {
 
     /// Modifies the facts of a healthy node and checks which checks fail.
     fn check(state: &str, change: impl FnOnce(&mut Facts, &mut RaftFacts), failing: &[&str]) {
-        let (mut facts, mut raft) = (Facts::healthy(), RaftFacts::healthy());
+        let mut facts = Facts::healthy();
+        let mut raft = RaftFacts::healthy();
         change(&mut facts, &mut raft);
         facts.raft = facts.raft.map(|_| raft);
         let failed: Vec<_> = readiness(&facts)

@@ -187,7 +187,8 @@ mod tests {
     /// Finding after the phases, and the number of measurements.
     fn after(phases: &[Phase]) -> (Option<Option<u64>>, u32) {
         let mut now = Instant::now();
-        let (mut watch, mut measurements) = (LinkWatch::new(now), 0);
+        let mut watch = LinkWatch::new(now);
+        let mut measurements = 0;
         for &(seconds, traffic, has_symptom, own, usual) in phases {
             for _ in 0..seconds * 2 {
                 now += Duration::from_millis(500);
@@ -221,20 +222,23 @@ mod tests {
 
     #[test]
     fn a_link_is_no_longer_full_soon_after_its_queue_has_gone() {
-        let (full, calm) = ((17, MB, true, MB, MB), (2, MB, false, 100 * MB, 100 * MB));
+        let full = (17, MB, true, MB, MB);
+        let calm = (2, MB, false, 100 * MB, 100 * MB);
         assert_eq!(after(&[full]).0, Some(None));
         assert_eq!(after(&[full, calm]).0, None);
     }
 
     #[test]
     fn the_rate_of_the_others_is_not_carried_over_to_a_later_fault() {
-        let (slow, healed) = ((2, MB, true, MB, 100 * MB), (3, MB, false, 100 * MB, 100 * MB));
+        let slow = (2, MB, true, MB, 100 * MB);
+        let healed = (3, MB, false, 100 * MB, 100 * MB);
         assert_eq!(after(&[slow, healed, (3, MB, true, MB, MB)]).0, Some(None));
     }
 
     #[test]
     fn a_measurement_that_ends_early_neither_begins_nor_keeps_a_finding() {
-        let (mut watch, now) = (LinkWatch::new(Instant::now()), Instant::now());
+        let mut watch = LinkWatch::new(Instant::now());
+        let now = Instant::now();
         watch.observe(now, MB, true, false);
         assert!(watch.sufficient_rate() < 4 * MB, "it ends early");
         assert!(!watch.needs_comparison(now, watch.sufficient_rate()));
@@ -248,8 +252,10 @@ mod tests {
 
     /// Finding after `seconds` with a symptom, and the number of measurements. Those beyond `results` fail.
     fn with_failures(seconds: u32, results: &[Option<u64>]) -> (Option<u64>, u32) {
-        let (mut watch, begun) = (LinkWatch::new(Instant::now()), Instant::now());
-        let (mut results, mut measurements) = (results.iter().copied(), 0);
+        let mut watch = LinkWatch::new(Instant::now());
+        let begun = Instant::now();
+        let mut results = results.iter().copied();
+        let mut measurements = 0;
         for now in (1..=seconds * 2).map(|step| begun + Duration::from_millis(500) * step) {
             if watch.observe(now, MB, false, true) {
                 measurements += 1;

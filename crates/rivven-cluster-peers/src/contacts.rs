@@ -205,7 +205,8 @@ impl Contacts {
             let answer = ask(transport, (node, self.is_padding_due(node)), &self.clocks).await;
             let answers = answer.is_ok();
             let mut known = lock(&self.known);
-            let (before, asked) = (known.get(&node), Instant::now());
+            let before = known.get(&node);
+            let asked = Instant::now();
             let heard = before.filter(|_| !answers).map_or(asked, |before| before.heard);
             let contact = Contact::after(before.map(|before| &before.contact), answer);
             known.insert(
@@ -238,7 +239,8 @@ impl Contacts {
         raft: &RaftStatus,
     ) -> Option<RangeInclusive<u64>> {
         let unread = || -> Vec<NodeId> {
-            let (clocks, now) = (lock(&self.clocks), now());
+            let clocks = lock(&self.clocks);
+            let now = now();
             let others = raft.voters.iter().copied().filter(|node| *node != raft.node_id);
             others.filter(|node| clocks.of(*node, now).is_none()).collect()
         };
@@ -308,7 +310,8 @@ async fn ask(
     (member, is_padded): (NodeId, bool),
     clocks: &Mutex<Clocks>,
 ) -> Result<Option<i64>, String> {
-    let (mut asked, limit) = (unix_ms(), transport.patience(member, ASK_TIMEOUT));
+    let mut asked = unix_ms();
+    let limit = transport.patience(member, ASK_TIMEOUT);
     let mut answer = None;
     if is_padded {
         let padding = Bytes::from_static(&PADDING);
@@ -365,7 +368,8 @@ mod tests {
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
         let can_wait = |contact, answered_ms, pause_ms, now_ms| {
-            let (heard, asked) = (began, began);
+            let heard = began;
+            let asked = began;
             let mut known = Known {
                 contact,
                 heard,

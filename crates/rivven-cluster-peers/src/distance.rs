@@ -68,7 +68,8 @@ pub(crate) async fn watch(context: &Context, raft: &RaftNode<ClusterState>) {
 /// Keeps `limit_ms` at the lowest limit of this node and of the voters that are near enough to lead. A voter with shorter
 /// timeouts wins the elections, and cannot use this node beyond its own limit.
 async fn learn_limit(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &AtomicU64) {
-    let (local, own_ms) = (context.local.node, context.config.max_round_trip_ms());
+    let local = context.local.node;
+    let own_ms = context.config.max_round_trip_ms();
     loop {
         context.pause(ASK_INTERVAL).await;
         let voters = raft.status().voters;
@@ -101,10 +102,13 @@ async fn learn_limit(context: &Context, raft: &RaftNode<ClusterState>, limit_ms:
 /// The estimate of a round trip moves by an eighth with each sample, and followers exchange few packets. So a link
 /// whose estimate grows gets more calls, until the estimate is right.
 async fn measure(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &AtomicU64) {
-    let (mut growth, mut samples) = (Growth::default(), FuturesUnordered::new());
-    let (mut noted, mut agreed) = (false, Instant::now());
+    let mut growth = Growth::default();
+    let mut samples = FuturesUnordered::new();
+    let mut noted = false;
+    let mut agreed = Instant::now();
     loop {
-        let (now, voters) = (Instant::now(), raft.status().voters);
+        let now = Instant::now();
+        let voters = raft.status().voters;
         let limit = Duration::from_millis(limit_ms.load(Ordering::Relaxed));
         // A learner needs no quorum. Under load, the calls of many learners would only slow the voters down further.
         let is_voter = voters.contains(&context.local.node);
@@ -201,7 +205,9 @@ mod tests {
 
     #[test]
     fn only_a_link_whose_round_trip_grows_is_measured_and_not_for_long() {
-        let (mut growth, began, ms) = (Growth::default(), Instant::now(), Duration::from_millis);
+        let mut growth = Growth::default();
+        let began = Instant::now();
+        let ms = Duration::from_millis;
         // Node 3 is far from the start. The estimate for node 2 rises in small steps, and then stays.
         for (at_ms, to_2_ms, measured) in [
             (0, 1, vec![]),

@@ -125,7 +125,9 @@ impl Peers {
 impl HandOver<'_> {
     /// Asks one successor after the other, until one has taken over.
     pub async fn run(self) -> HandedOver {
-        let (raft, reason, mut result) = (&self.peers.raft, self.reason, HandedOver::default());
+        let raft = &self.peers.raft;
+        let reason = self.reason;
+        let mut result = HandedOver::default();
         let node_id = self.peers.context.local.node;
         // The leader is sick, and clients wait.
         let is_urgent = reason >= Reason::LinksCut;

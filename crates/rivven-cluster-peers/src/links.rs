@@ -68,10 +68,8 @@ pub(crate) async fn as_well_connected(peers: &Peers, leader: NodeId, voters: Vec
 /// Voters that are well within the limit for a round trip to a quorum, the nearest first. If all links are slow there
 /// is none, and leadership stays.
 pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
-    let (transport, near_ms) = (
-        &peers.context.transport,
-        peers.context.config.max_round_trip_ms() * 2 / 3,
-    );
+    let transport = &peers.context.transport;
+    let near_ms = peers.context.config.max_round_trip_ms() * 2 / 3;
     let ask = |voter| async move {
         let ctx = CallCtx::timeout(transport.patience(voter, patience(&peers.published)));
         let distance = transport.call::<AskDistance>(voter, &(), ctx).await.ok()??;
@@ -114,7 +112,8 @@ async fn links_of(peers: &Peers, node: NodeId) -> Option<u64> {
 }
 
 async fn count_links(peers: &Peers) -> u64 {
-    let (context, within) = (&peers.context, patience(&peers.published));
+    let context = &peers.context;
+    let within = patience(&peers.published);
     let others = registered(&peers.published)
         .into_iter()
         .filter(|start| start.node != context.local.node);

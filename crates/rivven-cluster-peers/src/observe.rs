@@ -53,7 +53,9 @@ pub async fn distance(peers: &Peers) {
 
 /// Observes the disk, the process, the link, the files and the lease of this node, and records its problems. Never returns.
 pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
-    let (context, published, disk) = (&peers.context, &peers.published, &peers.disk);
+    let context = &peers.context;
+    let published = &peers.published;
+    let disk = &peers.disk;
     let node = peers.raft.started().await;
     let observe = async {
         let mut lapsed = 0_u32;

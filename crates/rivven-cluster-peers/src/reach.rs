@@ -267,7 +267,8 @@ impl FailureDetector {
             observed.next_check.or(silent)
         });
         // Heartbeats are answered between two calls, so that most of these times are never reached.
-        let (soonest, latest) = (now + self.timing.head_start, now + self.timing.silence);
+        let soonest = now + self.timing.head_start;
+        let latest = now + self.timing.silence;
         due.min().map_or(latest, |due| due.clamp(soonest, latest))
     }
 }

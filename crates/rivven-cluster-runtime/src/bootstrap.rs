@@ -52,8 +52,11 @@ const NOBODY: NodeId = 0;
 /// Agrees on a founding, starts Raft, and initialises it on the founder with the lowest id. No-op on an initialised
 /// node.
 pub async fn run(starter: Arc<RaftStarter>) {
-    let (raft, context) = (&*starter.raft, &*starter.context);
-    let (config, local, problems) = (&context.config, &context.local, &context.problems);
+    let raft = &*starter.raft;
+    let context = &*starter.context;
+    let config = &context.config;
+    let local = &context.local;
+    let problems = &context.problems;
     let founding = agree(raft, context).await;
     let node = match raft.get() {
         Some(node) => node.clone(),
@@ -86,7 +89,8 @@ pub async fn run(starter: Arc<RaftStarter>) {
 /// them runs an earlier release, an operator raises it after the upgrade.
 async fn begin_with_newest_level(context: &Context, node: &RaftNode<ClusterState>) {
     let node_id = context.local.node;
-    let (mut backoff, mut newest) = (RETRY, RIVVEN_LEVEL);
+    let mut backoff = RETRY;
+    let mut newest = RIVVEN_LEVEL;
     loop {
         match node.finalize_feature(RIVVEN_FEATURE, newest).await {
             Ok(level) => {
@@ -122,7 +126,8 @@ async fn agree(raft: &RaftHandle, context: &Context) -> Arc<Founding> {
 
 async fn agree_or_join(raft: &RaftHandle, context: &Context) -> Arc<Founding> {
     let founders = &context.founders;
-    let (began, mut backoff) = (Instant::now(), RETRY);
+    let began = Instant::now();
+    let mut backoff = RETRY;
     loop {
         if let Some(founding) = founders.accepted()
             && (!founding.is_led_by(&founders.local) || raft.is_initialized())

@@ -23,7 +23,8 @@ const LOG_TARGET: &str = "rivven_cluster::certificates";
 /// A certificate or key is missing, is not valid, or does not fit the configuration.
 pub fn load(config: &CheckedConfig, founding: &str) -> Result<(NodeIdentity, Option<Issuer>), StartError> {
     if let Some(issuer) = &config.issuer {
-        let (tls_dir, node_id) = (&config.tls_dir, config.node_id);
+        let tls_dir = &config.tls_dir;
+        let node_id = config.node_id;
         if create_own(
             tls_dir,
             &issuer.ca_key,

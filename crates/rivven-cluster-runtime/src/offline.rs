@@ -166,7 +166,8 @@ async fn restore_checked(
     }
     let (identity, _) = certificates::load(&config, FOUNDING_FILE)?;
     let addr = address(&config);
-    let (cluster, node) = (identity.cluster(), identity.node());
+    let cluster = identity.cluster();
+    let node = identity.node();
     let authorities = ca.map(|ca| authorities(ca, &config.provider)).transpose()?;
     // Checked first, so that a bad backup is reported before any file is created.
     let verified = match &authorities {
@@ -321,7 +322,8 @@ pub fn prepare_founding(dir: &NodeDir) -> Result<(), StartError> {
 /// # Errors
 /// A disk error, or the log is unreadable. Nothing was changed.
 pub fn finish_recovery(dir: &NodeDir) -> Result<(), StartError> {
-    let (next, path) = (dir.path().join(NEXT_FILE), dir.path().join(FOUNDING_FILE));
+    let next = dir.path().join(NEXT_FILE);
+    let path = dir.path().join(FOUNDING_FILE);
     let failed = |cause: io::Error| StartError::file(&next, cause);
     if !rivven_disk::exists(&next).map_err(failed)? {
         return Ok(());

@@ -287,7 +287,8 @@ mod tests {
         assert!(book.find(CLUSTER, &[0; 32]).is_some());
         assert!(book.find(other, &[0; 32]).is_none() && book.of(other).next().is_none());
         let token = book.of(CLUSTER).next().unwrap().clone();
-        let (cluster, hash) = (other, [9; 32]);
+        let cluster = other;
+        let hash = [9; 32];
         book.apply(ApiTokenCommand::Create { cluster, hash, token })
             .unwrap();
         assert_eq!((book.of(other).count(), book.of(CLUSTER).count()), (1, 0));

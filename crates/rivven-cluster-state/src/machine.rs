@@ -200,7 +200,8 @@ impl ClusterState {
 
     /// Applies a command to the keys, within the quotas of its client and the memory of the voters.
     fn apply_kv(&mut self, ctx: &ApplyCtx, client: Option<&str>, command: KvCommand) -> KvResponse {
-        let (quotas, map) = (kv_quotas(&self.quotas), self.partitions.map());
+        let quotas = kv_quotas(&self.quotas);
+        let map = self.partitions.map();
         let execute = |kv: &mut KvStore, command| match client {
             Some(client) if ctx.of_restricted_client => kv.execute_for_restricted(client, &quotas, command),
             Some(client) => kv.execute_for(client, &quotas, command),

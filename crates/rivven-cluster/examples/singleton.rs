@@ -24,7 +24,8 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     let (begun, mut runs) = mpsc::unbounded_channel();
     for node in &nodes {
         node.wait_ready(Duration::from_secs(30)).await?;
-        let (id, begun) = (node.node_id(), begun.clone());
+        let id = node.node_id();
+        let begun = begun.clone();
         node.singleton("billing", move |run| {
             let begun = begun.clone();
             async move {

@@ -134,11 +134,13 @@ impl LocalNode {
         let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await?;
         let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
         let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
-        let (founding, router) = (dir.path().join(FOUNDING_FILE), Router::new());
+        let founding = dir.path().join(FOUNDING_FILE);
+        let router = Router::new();
         let founders = Arc::new(Founders::open(local.clone(), founding, tasks.clone())?);
         let check = serve_founding(&router, &founders, &starts);
         let identity = IdentityWatch::from(identity);
-        let (endpoints, served) = ((&local, &identity), (&router, &check));
+        let endpoints = (&local, &identity);
+        let served = (&router, &check);
         let connected = match &machine {
             Some(machine) => connect_simulated(machine, &config, &local, served, &keys.keyring).await,
             None => connect(&config, endpoints, served, &keys.keyring, dir.path()).await,
@@ -164,7 +166,8 @@ impl LocalNode {
             streams: Default::default(),
             machine,
         });
-        let (raft, published) = (Arc::new(RaftHandle::new(&context)), Arc::new(Published::new()));
+        let raft = Arc::new(RaftHandle::new(&context));
+        let published = Arc::new(Published::new());
         let starter = bootstrap::RaftStarter::new(&raft, &context, &published, &router, dir);
         check.describe(&raft, &context, &published);
         client::serve(&router, Arc::clone(&published));
@@ -212,8 +215,11 @@ impl LocalNode {
     /// [`bootstrap::run`] starts it.
     async fn launch(&self, mut plane: DataPlaneKind, check: Arc<PeerCheck>) -> Result<(), StartError> {
         plane.restart = self.plane().map(|host| Arc::clone(&host.restart));
-        let (tasks, keys) = (&self.tasks, &self.keys);
-        let (raft, context, published) = (&self.raft, &self.context, &self.published);
+        let tasks = &self.tasks;
+        let keys = &self.keys;
+        let raft = &self.raft;
+        let context = &self.context;
+        let published = &self.published;
         if context.config.renewal == Renewal::Automatic {
             tasks.spawn(self.tokens.renewer().run());
         }
@@ -225,7 +231,8 @@ impl LocalNode {
         observe::serve(&self.router, &self.peers);
         cluster_health::serve_config(&self.router, &self.monitor);
         self.plane().inspect(|host| host.serve(&self.router));
-        let (keyring, published) = (Arc::clone(&keys.keyring), Arc::clone(published));
+        let keyring = Arc::clone(&keys.keyring);
+        let published = Arc::clone(published);
         tasks.spawn(gossip_keys::follow(keyring, Arc::clone(context), published));
         if let Some(founding) = context.founders.accepted() {
             self.starter.start(&founding).await?;
@@ -245,12 +252,17 @@ impl LocalNode {
 
     /// Runs the tasks of a node that takes part in Raft. Never returns.
     fn take_part(&self, plane: DataPlaneKind) -> impl Future<Output = ()> + use<> {
-        let (monitor, peers) = (Arc::clone(&self.monitor), Arc::clone(&self.peers));
-        let (keys, token_uses) = (Arc::clone(&self.keys), Arc::clone(&self.token_uses));
-        let (raft, context) = (Arc::clone(&self.raft), Arc::clone(&self.context));
+        let monitor = Arc::clone(&self.monitor);
+        let peers = Arc::clone(&self.peers);
+        let keys = Arc::clone(&self.keys);
+        let token_uses = Arc::clone(&self.token_uses);
+        let raft = Arc::clone(&self.raft);
+        let context = Arc::clone(&self.context);
         let published = Arc::clone(&self.published);
         async move {
-            let (raft, context, published) = (&*raft, &*context, &*published);
+            let raft = &*raft;
+            let context = &*context;
+            let published = &*published;
             let node = raft.started().await;
             let drainer = drain::Drainer::new(raft, context, published, &peers);
             let tasks = [
@@ -434,7 +446,8 @@ async fn connect_simulated(
     (router, check): (&Router, &Arc<PeerCheck>),
     keyring: &KeyRingStore,
 ) -> Result<(Transport, SwimNode), StartError> {
-    let (network, tasks) = (&machine.network, &machine.tasks);
+    let network = &machine.network;
+    let tasks = &machine.tasks;
     let failed = |source| rivven_swim::StartError::PortInUse {
         addr: config.gossip_bind.into(),
         source,

@@ -27,7 +27,9 @@ type Offsets = BTreeMap<PartitionId, (Arc<Claim>, Position)>;
 
 /// Runs until the consumer is dropped. Each attempt takes all of `commits`, which bounds that queue.
 pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: mpsc::Sender<GroupError>) {
-    let (mut offsets, mut waiting, mut failing_since) = (Offsets::new(), Vec::new(), None);
+    let mut offsets = Offsets::new();
+    let mut waiting = Vec::new();
+    let mut failing_since = None;
     loop {
         let first = match offsets.is_empty() {
             true => commits.recv().await,

@@ -134,7 +134,8 @@ impl Consumer {
             Some(name) => group.join_as(name, subscription).await?,
             None => group.join(subscription).await?,
         };
-        let ((commits, queued), (failed, failures)) = (mpsc::unbounded_channel(), mpsc::channel(1));
+        let (commits, queued) = mpsc::unbounded_channel();
+        let (failed, failures) = mpsc::channel(1);
         let tasks = Tasks(TaskGroup::current());
         tasks.0.spawn(commits::run(queued, failed));
         let mut ticks = interval(
@@ -249,7 +250,8 @@ impl Consumer {
         };
         let record = records.pop_front()?;
         self.returned = Some((*key, record.position_after()));
-        let (topic, token) = (Arc::clone(&owned.topic), owned.claim.token());
+        let topic = Arc::clone(&owned.topic);
+        let token = owned.claim.token();
         Some(Message {
             topic,
             partition: key.1,
@@ -271,9 +273,12 @@ impl Consumer {
         let Some((id, topic)) = claim.partition().topic.zip(claim.topic().map(Arc::<str>::from)) else {
             return;
         };
-        let (key, claim) = ((id, claim.partition().number), Arc::new(claim));
+        let key = (id, claim.partition().number);
+        let claim = Arc::new(claim);
         self.give_up(key);
-        let (logs, start, events) = (self.logs.clone(), self.options.start, self.events.0.clone());
+        let logs = self.logs.clone();
+        let start = self.options.start;
+        let events = self.events.0.clone();
         self.tasks
             .0
             .spawn(watch(Arc::clone(&claim), key, (logs, start), events));
@@ -330,7 +335,8 @@ impl Consumer {
         else {
             return Ok(());
         };
-        let (partition, event) = (key.1, Event(key, token, News::ReadAgain));
+        let partition = key.1;
+        let event = Event(key, token, News::ReadAgain);
         if let Some(position) = OutOfRange::position_after(self.options.out_of_range, &cause) {
             tracing::warn!(topic, partition, offset = position.offset, %cause, "a consumer continues at another offset");
             self.set_position(key, position);

@@ -27,7 +27,9 @@ struct Rig {
 impl Rig {
     /// Starts nodes with the topic `orders`.
     async fn start(count: u16, partitions: u32) -> Self {
-        let (dir, mut nodes, mut coordinators) = (tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
+        let dir = tempfile::tempdir().unwrap();
+        let mut nodes = Vec::new();
+        let mut coordinators = Vec::new();
         for mut config in ClusterConfig::dev_cluster(dir.path(), count.into()).unwrap() {
             // A busy machine would not renew the short leases of the local profile in time.
             config.profile = Profile::Lan;
@@ -121,7 +123,8 @@ async fn the_next_consumer_continues_after_a_close_and_repeats_after_a_drop() {
 async fn a_consumer_ends_without_an_error_while_no_coordinator_runs() {
     let mut rig = Rig::start(1, 1).await;
     rig.produce(0..10).await;
-    let (mut closing, leaving) = (rig.join("billing", |_| {}).await, rig.join("audit", |_| {}).await);
+    let mut closing = rig.join("billing", |_| {}).await;
+    let leaving = rig.join("audit", |_| {}).await;
     assert_eq!(next(&mut closing).await, 0);
     rig.coordinators.remove(0).stop().await;
     tokio::try_join!(closing.close(), leaving.leave()).unwrap();
@@ -204,17 +207,16 @@ async fn the_partitions_of_a_consumer_that_hangs_move_to_another() {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_consumers_share_all_records_through_the_death_of_a_node() {
     let rig = Rig::start(3, 8).await;
-    let (mut ann, mut bob) = (
-        rig.join("billing", |_| {}).await,
-        rig.join("billing", |_| {}).await,
-    );
+    let mut ann = rig.join("billing", |_| {}).await;
+    let mut bob = rig.join("billing", |_| {}).await;
     let produce = async {
         rig.produce(0..500).await;
         rig.nodes[0].kill().await;
         rig.produce(500..1_000).await;
     };
     let consume = async {
-        let (mut seen, mut readers) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut readers = BTreeSet::new();
         while seen.len() < 1_000 {
             let (reader, message) = tokio::select! {
                 message = ann.next() => ("ann", message),

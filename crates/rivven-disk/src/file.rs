@@ -278,7 +278,8 @@ impl File {
     }
 
     fn copy_to(&self, path: &Path) -> io::Result<Self> {
-        let (copy, len) = (Self::create_new(path, 0o600)?, self.size()?);
+        let copy = Self::create_new(path, 0o600)?;
+        let len = self.size()?;
         // Cannot block: the copy is new. Errors are ignored because some file systems have no locks.
         drop(copy.try_lock(false));
         copy.set_len(len)?;

@@ -5,8 +5,10 @@ use std::io;
 /// Gives the new file `to` the mode of `from`, and its owner if this process is root: the node may run as another user.
 pub(crate) fn copy_access(from: &std::fs::File, to: &std::fs::File) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt as _;
-    let (wanted, found) = (from.metadata()?, to.metadata()?);
-    let (user, group) = (wanted.uid(), wanted.gid());
+    let wanted = from.metadata()?;
+    let found = to.metadata()?;
+    let user = wanted.uid();
+    let group = wanted.gid();
     let is_root = rustix::process::geteuid().is_root();
     if must_change_owner(is_root, (found.uid(), found.gid()), (user, group)) {
         // Fails in a container without the capability; the file then stays root's.

@@ -122,7 +122,9 @@ fn names_are_lost_unless_they_are_renewed() {
     for (renewed, lost) in [false, true].into_iter().zip(&mut lost) {
         for seed in 0..20 {
             let disk = SimulatedFiles::mount(seed);
-            let (dir, old, new) = (disk.path(), disk.path().join("old"), disk.path().join("new"));
+            let dir = disk.path();
+            let old = disk.path().join("old");
+            let new = disk.path().join("new");
             replace(&old, b"text", 0o600).unwrap();
             disk.fail_syncs(1);
             rename(&old, &new).unwrap_err();
@@ -142,7 +144,8 @@ fn names_are_lost_unless_they_are_renewed() {
 /// Runs the same operations on a real and on a simulated disk and compares the results.
 #[test]
 fn a_simulated_disk_answers_as_a_real_one() {
-    let (real, simulated) = (tempfile::tempdir().unwrap(), SimulatedFiles::mount(1));
+    let real = tempfile::tempdir().unwrap();
+    let simulated = SimulatedFiles::mount(1);
     let [real, simulated] = [real.path(), simulated.path()].map(|root| {
         let kind = |result: io::Result<()>| result.err().map(|error| error.kind());
         let dir = root.join("a/b");

@@ -94,7 +94,8 @@ fn pools(shares: &[Share<'_>], topics: &Topics) -> (Vec<Pool>, Vec<Span>) {
             }
         }
     }
-    let (mut pools, mut spans) = (Vec::<Pool>::new(), Vec::new());
+    let mut pools = Vec::<Pool>::new();
+    let mut spans = Vec::new();
     let mut known = BTreeMap::new();
     for (topic, (count, subscribers)) in wanted {
         // Classes are compared by address, which is cheap. The order of this map has no effect.
@@ -112,7 +113,8 @@ fn pools(shares: &[Share<'_>], topics: &Topics) -> (Vec<Pool>, Vec<Span>) {
             pools.len() - 1
         });
         if let Some(Pool { free, .. }) = pools.get_mut(index) {
-            let (pool, first) = (index, free.len());
+            let pool = index;
+            let first = free.len();
             spans.push(Span {
                 topic,
                 pool,
@@ -128,10 +130,8 @@ fn pools(shares: &[Share<'_>], topics: &Topics) -> (Vec<Pool>, Vec<Span>) {
 impl Pool {
     /// Adds the partitions of this pool to the targets of its members.
     fn divide(mut self, shares: &mut [Share<'_>]) {
-        let (least, extras) = (
-            self.free.len() / self.members.len(),
-            self.free.len() % self.members.len(),
-        );
+        let least = self.free.len() / self.members.len();
+        let extras = self.free.len() % self.members.len();
         let mut previous = self.previous.chunk_by_mut(|a, b| a.0 == b.0).peekable();
         let mut parts = Vec::with_capacity(self.members.len());
         for &member in &self.members {

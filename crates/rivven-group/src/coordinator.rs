@@ -136,7 +136,8 @@ impl Coordinator {
         if !self.writing.is_empty() {
             return None;
         }
-        let (mut ops, mut bytes) = (Vec::new(), 0);
+        let mut ops = Vec::new();
+        let mut bytes = 0;
         // There must be room for a record, and for the key `active`.
         let has_room = |ops: &[KvOp], bytes| ops.len() + 2 <= MAX_WRITE_OPS && bytes < MAX_WRITE_BYTES;
         while has_room(&ops, bytes)
@@ -151,7 +152,8 @@ impl Coordinator {
             while has_room(&ops, bytes)
                 && let Some((member, record)) = group.next_change()
             {
-                let (key, value) = (member_key(&name, &member), record.map(encode));
+                let key = member_key(&name, &member);
+                let value = record.map(encode);
                 bytes += value.as_ref().map_or(0, |value| value.len());
                 ops.push(match value {
                     Some(value) => KvOp::put(key, value),

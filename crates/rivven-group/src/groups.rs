@@ -42,7 +42,8 @@ impl Groups {
     /// Handle to the group `name`, of 1 to 200 ASCII letters, digits and characters of `._-`. A group exists while it
     /// has members or offsets.
     pub fn group(&self, name: impl Into<String>) -> Result<Group, GroupError> {
-        let (name, link) = (name.into(), Arc::clone(&self.0));
+        let name = name.into();
+        let link = Arc::clone(&self.0);
         check_group_name(&name)?;
         Ok(Group { name, link })
     }
@@ -55,7 +56,8 @@ impl Groups {
 
 /// Names of all groups, sorted. Reads only the first key of each.
 pub(crate) async fn group_names(kv: &Kv, consistency: Consistency) -> Result<Vec<String>, GroupError> {
-    let (mut names, mut range) = (Vec::new(), KeyRange::prefix(GROUPS));
+    let mut names = Vec::new();
+    let mut range = KeyRange::prefix(GROUPS);
     while let Some((key, _)) = kv.range(&range, None, 1, consistency).await?.entries.pop() {
         let (name, rest) = record::group_and_rest(&key);
         names.extend(

@@ -93,9 +93,13 @@ impl Link {
         timeout: Duration,
     ) -> Result<Answer, GroupError> {
         request.check()?;
-        let (prompt, mut next_request) = (request.prompt(), request);
-        let (mut due, deadline) = (Instant::now(), Instant::now() + timeout);
-        let (mut attempts, mut count, mut pause) = (FuturesUnordered::new(), 0, RETRY_PAUSE);
+        let prompt = request.prompt();
+        let mut next_request = request;
+        let mut due = Instant::now();
+        let deadline = Instant::now() + timeout;
+        let mut attempts = FuturesUnordered::new();
+        let mut count = 0;
+        let mut pause = RETRY_PAUSE;
         let mut cause = format!("no answer within {timeout:?}");
         loop {
             tokio::select! {

@@ -162,7 +162,8 @@ struct StoredOffset {
 }
 
 pub(crate) fn encode_offset(offset: &Offset) -> Bytes {
-    let (offset, epoch) = (offset.clone(), offset.epoch);
+    let epoch = offset.epoch;
+    let offset = offset.clone();
     encode(&StoredOffset { offset, epoch })
 }
 

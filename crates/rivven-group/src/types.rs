@@ -212,7 +212,8 @@ impl MemberId {
 
     /// Member whose successors under the same `name` inherit its share.
     pub fn named(name: impl Into<String>, id: impl Into<String>) -> Self {
-        let (name, id) = (name.into(), id.into());
+        let name = name.into();
+        let id = id.into();
         Self { name, id }
     }
 

@@ -29,7 +29,8 @@ async fn start() -> (TempDir, Cluster) {
     let node = Cluster::start(config).await.unwrap();
     rivven_group::serve(&node).unwrap();
     node.wait_ready(PATIENCE).await.unwrap();
-    let (group, nobody) = (Groups::from(&node).group("any").unwrap(), MemberId::new("nobody"));
+    let group = Groups::from(&node).group("any").unwrap();
+    let nobody = MemberId::new("nobody");
     let coordinated = async { while group.leave(&nobody, false).await.is_err() {} };
     timeout(PATIENCE, coordinated).await.unwrap();
     (dir, node)
@@ -37,7 +38,8 @@ async fn start() -> (TempDir, Cluster) {
 
 /// Client whose certificate grants only the keys of the group `billing`.
 async fn client(dir: &Path, name: &str, may_write: bool) -> Client {
-    let (certs, prefix) = (dir.join("certs"), "rivven/groups/billing/".into());
+    let certs = dir.join("certs");
+    let prefix = "rivven/groups/billing/".into();
     let grants = KeyGrants::new(vec![KeyGrant { prefix, may_write }]).unwrap();
     issue_client(&certs, Label::new(name).unwrap(), &SanTemplate::default(), grants).unwrap();
     let mut config = ClientConfig::dev(dir).unwrap();
@@ -67,11 +69,10 @@ fn the_example_runs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_opens_only_its_own_group() {
     let (dir, node) = start().await;
-    let (writer, reader) = (
-        client(dir.path(), "writer", true).await,
-        client(dir.path(), "reader", false).await,
-    );
-    let (writer, reader) = (Groups::from(&writer), Groups::from(&reader));
+    let writer = client(dir.path(), "writer", true).await;
+    let reader = client(dir.path(), "reader", false).await;
+    let writer = Groups::from(&writer);
+    let reader = Groups::from(&reader);
     let shards = || patient(Subscription::shards(1));
     let mut worker = writer.group("billing").unwrap().join(shards()).await.unwrap();
     let claim = next(&mut worker).await;
@@ -83,7 +84,8 @@ async fn a_certificate_opens_only_its_own_group() {
     let watched = reader.group("billing").unwrap();
     assert_eq!(code(watched.join(shards()).await), "group-not-allowed");
     let member = watched.describe().await.unwrap().remove(0);
-    let (id, offsets) = (MemberId::new(member.name), [(claim.partition(), 9.into())]);
+    let id = MemberId::new(member.name);
+    let offsets = [(claim.partition(), 9.into())];
     assert_eq!(code(watched.leave(&id, false).await), "group-not-allowed");
     assert!(
         watched
@@ -98,7 +100,8 @@ async fn a_certificate_opens_only_its_own_group() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_follows_its_topic_and_hands_over_to_its_successor() {
     let (_dir, node) = start().await;
-    let (topics, group) = (node.partitions(), Groups::from(&node).group("billing").unwrap());
+    let topics = node.partitions();
+    let group = Groups::from(&node).group("billing").unwrap();
     let orders = || patient(Subscription::topics(["orders"]));
     let mut old = group.join_as("ann", orders()).await.unwrap();
     let id = topics.create_topic("orders", TopicSpec::new(1)).await.unwrap();
@@ -163,10 +166,8 @@ async fn members_count_against_the_quota_of_their_client_and_the_room_of_the_clu
         let settings = [(key.to_owned(), Some(value.to_owned()))].into();
         node.partitions().configure(settings).await.unwrap();
     };
-    let (ann, bob) = (
-        client(dir.path(), "ann", true).await,
-        client(dir.path(), "bob", true).await,
-    );
+    let ann = client(dir.path(), "ann", true).await;
+    let bob = client(dir.path(), "bob", true).await;
     let [ann, bob, own] = [Groups::from(&ann), Groups::from(&bob), Groups::from(&node)]
         .map(|groups| groups.group("billing").unwrap());
     // Each topic has 100 bytes.
@@ -185,7 +186,8 @@ async fn members_count_against_the_quota_of_their_client_and_the_room_of_the_clu
     join(&ann, "a2", 100).await.unwrap();
     let refused = join(&ann, "a3", 100).await.unwrap_err();
     assert!(refused.to_string().contains("`client-bytes`"), "{refused}");
-    let (a1, more) = (MemberId::new("a1"), topics(150));
+    let a1 = MemberId::new("a1");
+    let more = topics(150);
     assert_eq!(
         code(ann.heartbeat(&a1, first.epoch, Some(&more), None).await),
         "group-limit"
@@ -247,7 +249,8 @@ async fn poll(group: &Group, member: &MemberId, epoch: u32, count: usize) -> Ass
 async fn a_front_serves_consumers_step_by_step() {
     let (_dir, node) = start().await;
     let group = Groups::from(&node).group("billing").unwrap();
-    let (ann, bob) = (MemberId::named("ann", "1"), MemberId::new("2"));
+    let ann = MemberId::named("ann", "1");
+    let bob = MemberId::new("2");
     let (first, offsets) = join(&group, &ann, 200).await;
     let (waiting, _) = join(&group, &bob, 200).await;
     let kept = poll(&group, &ann, first, 100).await;
@@ -269,7 +272,8 @@ async fn a_front_serves_consumers_step_by_step() {
         code(group.commit(&ann, kept.epoch, &offsets).await),
         "member-fenced"
     );
-    let (successor, shards) = (MemberId::named("ann", "3"), Subscription::shards(200));
+    let successor = MemberId::named("ann", "3");
+    let shards = Subscription::shards(200);
     assert_eq!(
         code(group.heartbeat(&successor, 0, Some(&shards), None).await),
         "member-name-in-use"
@@ -291,7 +295,8 @@ async fn a_front_serves_consumers_step_by_step() {
 async fn only_a_group_without_members_is_reset_or_deleted() {
     let (_dir, node) = start().await;
     let groups = Groups::from(&node);
-    let (group, member) = (groups.group("a").unwrap(), MemberId::new("1"));
+    let group = groups.group("a").unwrap();
+    let member = MemberId::new("1");
     let (epoch, offsets) = join(&group, &member, 10_001).await;
     groups.group("a-1").unwrap().reset(&offsets[..1]).await.unwrap();
     assert_eq!(groups.list().await.unwrap(), ["a", "a-1"]);
@@ -313,7 +318,8 @@ async fn only_a_group_without_members_is_reset_or_deleted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_never_reaches_the_raft_leader_gets_its_share() {
-    let (dir, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = Vec::new();
     for mut config in ClusterConfig::dev_cluster(dir.path(), 3).unwrap() {
         config.profile = Profile::Lan;
         nodes.push(Cluster::start(config).await.unwrap());
@@ -345,10 +351,8 @@ async fn members_and_expired_sessions_are_in_the_metrics() {
         }
     };
     join(&group, &MemberId::new("patient"), 1).await;
-    let (member, brief) = (
-        MemberId::new("brief"),
-        Subscription::shards(1).session(Duration::from_secs(1)),
-    );
+    let member = MemberId::new("brief");
+    let brief = Subscription::shards(1).session(Duration::from_secs(1));
     group.heartbeat(&member, 0, Some(&brief), None).await.unwrap();
     for line in ["members 2", "expired_sessions_total 1", "members 1"] {
         timeout(PATIENCE, shows(&format!("rivven_group_{line}")))
@@ -366,10 +370,8 @@ fn stalled(node: &Cluster) -> Option<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_without_progress_loses_its_claims_and_returns_when_it_asks() {
     let (_dir, node) = start().await;
-    let (group, limit) = (
-        Groups::from(&node).group("billing").unwrap(),
-        Duration::from_secs(1),
-    );
+    let group = Groups::from(&node).group("billing").unwrap();
+    let limit = Duration::from_secs(1);
     let shard = || Subscription::shards(1).session(3 * limit);
     let mut hung = group.join(shard().progress_timeout(limit)).await.unwrap();
     let claim = next(&mut hung).await;

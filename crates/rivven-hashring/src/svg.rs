@@ -108,7 +108,8 @@ impl Arc {
             return Ok(());
         }
         let angle = |step: u32| f64::from(step) / f64::from(STEPS) * TAU;
-        let (from, to) = (angle(self.first), angle(self.end));
+        let from = angle(self.first);
+        let to = angle(self.end);
         let large = u8::from(self.end - self.first > STEPS / 2);
         let point = |radius: f64, angle: f64| (radius * angle.sin(), -radius * angle.cos());
         let [a, b] = [from, to].map(|angle| point(OUTER, angle));

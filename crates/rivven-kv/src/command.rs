@@ -328,7 +328,8 @@ impl KvCommand {
 
     /// Creates a put with a lifetime.
     pub fn put_for(key: impl Into<String>, value: impl Into<Bytes>, lifetime: Lifetime) -> Self {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         Self::Put { key, value, lifetime }
     }
 
@@ -351,7 +352,9 @@ impl KvCommand {
 impl KvOp {
     /// Creates a put of a key without expiry.
     pub fn put(key: impl Into<String>, value: impl Into<Bytes>) -> Self {
-        let (key, value, lifetime) = (key.into(), value.into(), Lifetime::Unlimited);
+        let key = key.into();
+        let value = value.into();
+        let lifetime = Lifetime::Unlimited;
         Self::Put { key, value, lifetime }
     }
 

@@ -223,10 +223,8 @@ impl History {
 
     /// Number of stored changes up to and including `revision`.
     fn up_to(&self, revision: u64) -> usize {
-        let (len, last) = (
-            self.changes.len(),
-            self.changes.back().map_or(0, |change| change.at),
-        );
+        let len = self.changes.len();
+        let last = self.changes.back().map_or(0, |change| change.at);
         if revision <= self.oldest || revision >= last {
             return if revision <= self.oldest { 0 } else { len };
         }

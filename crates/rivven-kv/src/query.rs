@@ -238,7 +238,8 @@ mod tests {
                 store.execute(KvCommand::Txn(txn));
             }
             let all = store.changes(&range, from, usize::MAX).unwrap();
-            let (mut events, mut position) = (Vec::new(), ChangePosition::at(from));
+            let mut events = Vec::new();
+            let mut position = ChangePosition::at(from);
             while position.revision <= store.revision() {
                 let mut held = 0;
                 let (part, next) = store

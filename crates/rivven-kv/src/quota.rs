@@ -94,12 +94,16 @@ impl KvQuotas {
         {
             let exceeds = |before, after, quota| of(after) > of(quota) && of(after) > of(before);
             if exceeds(&before.0, &after.0, &self.client) {
-                let (used, quota, (code, remedy)) = (of(&before.0), of(&self.client), client);
+                let used = of(&before.0);
+                let quota = of(&self.client);
+                let (code, remedy) = client;
                 let message = format!("{owner} has {used} {name}, and its quota is {quota}; {remedy}");
                 return Err(Refusal::new(*code, message));
             }
             if exceeds(&before.1, &after.1, &self.total) {
-                let (used, quota, (code, remedy)) = (of(&before.1), of(&self.total), total);
+                let used = of(&before.1);
+                let quota = of(&self.total);
+                let (code, remedy) = total;
                 let message =
                     format!("the cluster has {used} {name}, and clients may fill it up to {quota}; {remedy}");
                 return Err(Refusal::new(*code, message));
@@ -154,7 +158,8 @@ impl KvCommand {
                 ..
             } => KvUse::of_put(key, value, *lifetime),
             Self::Txn(txn) => {
-                let (then, otherwise) = (KvUse::of_ops(&txn.then), KvUse::of_ops(&txn.otherwise));
+                let then = KvUse::of_ops(&txn.then);
+                let otherwise = KvUse::of_ops(&txn.otherwise);
                 KvUse {
                     keys: then.keys.max(otherwise.keys),
                     bytes: then.bytes.max(otherwise.bytes),

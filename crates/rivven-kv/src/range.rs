@@ -36,13 +36,15 @@ impl KeyRange {
 
     /// Creates a range from `start` (inclusive) to `end` (exclusive).
     pub fn from_to(start: impl Into<String>, end: impl Into<String>) -> Self {
-        let (start, end) = (start.into(), Some(end.into()));
+        let start = start.into();
+        let end = Some(end.into());
         Self { start, end }
     }
 
     /// Creates a range from `start` (inclusive) without an end.
     pub fn starting_at(start: impl Into<String>) -> Self {
-        let (start, end) = (start.into(), None);
+        let start = start.into();
+        let end = None;
         Self { start, end }
     }
 

@@ -185,7 +185,9 @@ impl KvStore {
             let oldest = self.history.oldest();
             return Err(KvReadError::Compacted { oldest });
         }
-        let (mut events, mut seen, mut next) = (Vec::new(), 0, from);
+        let mut events = Vec::new();
+        let mut seen = 0;
+        let mut next = from;
         for (revision, indexes) in self.history.revisions_from(from) {
             if seen > 0 && seen + indexes.len() > limit {
                 return Ok(KvChanges { events, next });
@@ -212,7 +214,9 @@ impl KvStore {
         if from.revision <= oldest {
             return Err(KvReadError::Compacted { oldest });
         }
-        let (mut events, mut position, mut seen) = (Vec::new(), from, 0);
+        let mut events = Vec::new();
+        let mut position = from;
+        let mut seen = 0;
         for (revision, indexes) in self.history.revisions_from(from.revision) {
             let skip = if revision == from.revision { from.skip } else { 0 };
             let skipped = usize::try_from(skip).unwrap_or(usize::MAX).min(indexes.len());
@@ -279,7 +283,8 @@ impl KvStore {
     }
 
     fn check_revision(&self, revision: u64) -> Result<(), KvReadError> {
-        let (oldest, current) = (self.oldest_revision(), self.revision);
+        let oldest = self.oldest_revision();
+        let current = self.revision;
         if revision < oldest {
             return Err(KvReadError::Compacted { oldest });
         }

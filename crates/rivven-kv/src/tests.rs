@@ -90,7 +90,8 @@ fn what_breaks_a_limit_is_refused_before_it_is_proposed_and_what_is_in_the_log_i
         let again = KvStore::decode(&mut &encoded(&store)[..]).unwrap();
         assert_eq!(encoded(&again), encoded(&store));
     };
-    let (long, large) = ("k".repeat(MAX_KEY_BYTES + 1), vec![0; MAX_VALUE_BYTES + 1]);
+    let long = "k".repeat(MAX_KEY_BYTES + 1);
+    let large = vec![0; MAX_VALUE_BYTES + 1];
     check(KvCommand::put("", "v"), "empty-key");
     check(KvCommand::delete(long.clone()), "key-too-long");
     check(KvCommand::put("k", large.clone()), "value-too-large");

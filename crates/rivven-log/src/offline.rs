@@ -58,8 +58,10 @@ pub fn check(dir: &Path) -> io::Result<Vec<ReplicaCheck>> {
 /// # Errors
 /// As [`check`]; [`ErrorKind::InvalidInput`] if the replica can be opened. The former files are kept.
 pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck, PathBuf)> {
-    let (store, name) = (open(dir)?, format!("{}-{}", replica.0.0, replica.1));
-    let (place, work) = (dir.join(&name), dir.join("salvage"));
+    let store = open(dir)?;
+    let name = format!("{}-{}", replica.0.0, replica.1);
+    let place = dir.join(&name);
+    let work = dir.join("salvage");
     let former = dir.join(format!("{name}.damaged"));
     if check_replica(&store, replica)?.error.is_none() {
         let message = format!(
@@ -139,7 +141,8 @@ pub async fn replay(
         replica_dir.parent().unwrap_or(replica_dir),
         (TopicId(id), partition),
     )?;
-    let ((mut next, end), mut replay) = (segments::extent(replica_dir)?, Replay::new(&log, &[id]));
+    let (mut next, end) = segments::extent(replica_dir)?;
+    let mut replay = Replay::new(&log, &[id]);
     for batches in segments::scan(replica_dir)?.chain([Ok(journaled)]) {
         for batch in batches?.iter().filter(|batch| !batch.is_placeholder()) {
             if batch.offset() > next {
@@ -230,7 +233,8 @@ mod tests {
             storage.enter(LeaderEpoch(1 + number / 3));
             let mut body = BytesMut::new();
             put_record(&mut body, &[b'x'; 1_000]);
-            let (sequence, body) = (Sequence { producer: 1, number }, body.freeze());
+            let sequence = Sequence { producer: 1, number };
+            let body = body.freeze();
             storage
                 .accept(
                     &[Proposal {
@@ -312,7 +316,8 @@ mod tests {
             fs::remove_file(dir.path().join("7-3/state")).unwrap();
             flip(&files[file], at);
             let hole = salvage(dir.path(), REPLICA).unwrap().0.damaged.remove(0);
-            let (mut storage, first) = (storage(), usize::try_from(hole.start).unwrap());
+            let mut storage = storage();
+            let first = usize::try_from(hole.start).unwrap();
             assert!(storage.patch(hole.start, &intact[first..]).unwrap(), "{hole:?}");
             assert_eq!(all(&storage), intact);
         }

@@ -87,10 +87,8 @@ impl SegmentStore {
         let dir = dir.into();
         let open = || {
             disk::create_dir(&dir)?;
-            let (root, salt) = (
-                Arc::new(Root::new(dir.clone(), lock(&dir)?)),
-                RandomState::new().hash_one(()),
-            );
+            let root = Arc::new(Root::new(dir.clone(), lock(&dir)?));
+            let salt = RandomState::new().hash_one(());
             root.mark_if_left_behind()?;
             let journal = Arc::new(Journal::open(Arc::clone(&root), salt)?);
             dir::renew_names(&dir)?;

@@ -154,7 +154,8 @@ impl SetAside {
     async fn append_to(&self, log: &PartitionLog) -> io::Result<u64> {
         let Origin { offsets, epoch, .. } = &self.origin;
         let mut replay = Replay::new(log, &[offsets.start, offsets.end, epoch.0]);
-        let (file, mut at) = (File::open(&self.path)?, self.batches.start);
+        let file = File::open(&self.path)?;
+        let mut at = self.batches.start;
         while at < self.batches.end {
             let batch = self.batch_at(&file, at)?;
             replay.append(&batch).await?;
@@ -172,7 +173,8 @@ impl SetAside {
         read: &mut dyn FnMut(u64) -> io::Result<Vec<Batch>>,
     ) -> io::Result<()> {
         let dir = store_dir.join(DIR);
-        let (path, partial) = (dir.join(origin.file_name()), dir.join("partial"));
+        let path = dir.join(origin.file_name());
+        let partial = dir.join("partial");
         let others = Self::list(store_dir)?
             .into_iter()
             .filter(|other| other.path != path);
@@ -180,9 +182,11 @@ impl SetAside {
         disk::create_dir(&dir)?;
         disk::remove(&partial)?;
         let mut write = || {
-            let (file, line) = (File::create_new(&partial, 0o600)?, origin.line());
+            let file = File::create_new(&partial, 0o600)?;
+            let line = origin.line();
             file.write_all_at(line.as_bytes(), 0)?;
-            let (mut at, mut offset) = (line.len() as u64, origin.offsets.start);
+            let mut at = line.len() as u64;
+            let mut offset = origin.offsets.start;
             while let batches @ [.., last] = read(offset)?.as_slice() {
                 for batch in batches.iter().filter(|batch| !batch.is_placeholder()) {
                     if at + batch.bytes().len() as u64 > room {
@@ -237,7 +241,8 @@ impl fmt::Display for SetAside {
 
 impl Origin {
     fn line(&self) -> String {
-        let (Range { start, end }, id) = (&self.offsets, self.topic_id.0);
+        let Range { start, end } = &self.offsets;
+        let id = self.topic_id.0;
         let history: String = self
             .history
             .iter()
@@ -267,7 +272,8 @@ impl Origin {
     }
 
     fn file_name(&self) -> String {
-        let (Range { start, end }, id) = (&self.offsets, self.topic_id.0);
+        let Range { start, end } = &self.offsets;
+        let id = self.topic_id.0;
         format!(
             "{id}-{}-{start}-{end}-{}{EXTENSION}",
             self.partition, self.epoch.0

@@ -238,8 +238,11 @@ mod tests {
             let mut random = SplitMix64::new(seed, 0);
             let mut below = |limit: usize| usize::try_from(random.below(limit as u64)).unwrap();
             for _ in 0..3_000 {
-                let (at, bits) = (below(blocks.len()), below(20));
-                let (size, mark, block) = (below(1 << bits), u8::try_from(at).unwrap(), &mut blocks[at]);
+                let at = below(blocks.len());
+                let bits = below(20);
+                let size = below(1 << bits);
+                let mark = u8::try_from(at).unwrap();
+                let block = &mut blocks[at];
                 assert_eq!(*block, vec![mark; block.len()]);
                 block.truncate(size);
                 block.shrink_to_fit();

@@ -212,7 +212,8 @@ fn assignment(
         weight: node.weight(),
     });
     let nodes: Vec<Candidate<'_>> = nodes.collect();
-    let (available, wanted) = (nodes.len(), asked.replication_factor);
+    let available = nodes.len();
+    let wanted = asked.replication_factor;
     if available == 0 || available < usize::from(wanted) && !asked.allow_fewer {
         return Err(PartitionError::NotEnoughNodes { wanted, available });
     }
@@ -315,7 +316,8 @@ fn lead(
             let Some(least) = others.iter_mut().min_by_key(|node| load(&here, node).0) else {
                 continue;
             };
-            let (more, less) = (2 * count(leader), 2 * count(least) + 1);
+            let more = 2 * count(leader);
+            let less = 2 * count(least) + 1;
             if less * weight(leader) < more.saturating_sub(1) * weight(least) {
                 *here.entry(*leader).or_insert(0) -= 1;
                 *here.entry(*least).or_insert(0) += 1;

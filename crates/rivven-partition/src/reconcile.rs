@@ -131,7 +131,8 @@ impl Reconciler {
     /// Stops examining once it has as many changes as one call may return. So a series of calls examines each partition
     /// a few times, not once for each call.
     fn repairs(&mut self, view: &mut View<'_>) -> Repairs {
-        let (index, mut found) = (&mut self.index, Examined::default());
+        let index = &mut self.index;
+        let mut found = Examined::default();
         let mut cursor = view.map.topics.cursor();
         let urgent = index.take_urgent(view);
         let mut left = urgent.iter();
@@ -289,7 +290,8 @@ fn statuses(view: &View<'_>) -> impl Iterator<Item = PartitionCommand> {
 /// Ends a completed rebalance, or cancels one that is no longer being filled.
 fn rebalance(view: &View<'_>) -> Option<PartitionCommand> {
     let running = view.map.rebalance()?;
-    let (id, left) = (running.id, running.queued + running.active);
+    let id = running.id;
+    let left = running.queued + running.active;
     let command = match running.status {
         RebalanceStatus::Running if left == 0 => RebalanceCommand::End { id },
         RebalanceStatus::Cancelling if left + running.done == 0 => RebalanceCommand::End { id },

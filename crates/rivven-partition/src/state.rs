@@ -262,7 +262,8 @@ impl PartitionState {
                 };
                 loads.remove(cell);
                 loads.add(&next);
-                let (was, is) = (planned(cell), planned(&next));
+                let was = planned(cell);
+                let is = planned(&next);
                 if was != is {
                     phases.push((was, is));
                 }

@@ -276,7 +276,8 @@ impl<S: StateMachine> Client<S> {
         request: &M::Request,
         within: Duration,
     ) -> Result<M::Response, CallError> {
-        let (deadline, search) = (Instant::now() + within, &self.inner.search);
+        let deadline = Instant::now() + within;
+        let search = &self.inner.search;
         loop {
             let node = search.find(Need::Member, deadline).await?.node;
             let call = self

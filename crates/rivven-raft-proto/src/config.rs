@@ -100,7 +100,8 @@ impl Timing {
     /// # Errors
     /// [`StartError::InvalidTiming`], with a remedy.
     pub fn of(config: &RaftConfig) -> Result<Self, StartError> {
-        let (min, max) = (config.election_timeout_ms.start, config.election_timeout_ms.end);
+        let min = config.election_timeout_ms.start;
+        let max = config.election_timeout_ms.end;
         let heartbeat = config.heartbeat_interval_ms;
         let refuse = |reason: String| Err(StartError::InvalidTiming { reason });
         if min == 0 || min >= max {

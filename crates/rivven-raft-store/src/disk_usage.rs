@@ -26,7 +26,8 @@ impl DiskUsage {
     /// # Errors
     /// Disk I/O errors, and [`io::ErrorKind::Unsupported`] on a platform other than Unix.
     pub fn of(dir: &Path) -> io::Result<Self> {
-        let (space, log) = (rivven_disk::space(dir)?, dir.join(LOG_FILE));
+        let space = rivven_disk::space(dir)?;
+        let log = dir.join(LOG_FILE);
         // A file may be created or removed meanwhile.
         let size = |path: &Path| fs::metadata(path).map_or(0, |file| file.len());
         let snapshots = fs::read_dir(dir.join(SNAPSHOTS_DIR));

@@ -247,7 +247,8 @@ impl SimulatedDisk {
     #[must_use]
     pub fn stats(&self) -> DiskStats {
         self.notice_power_cut();
-        let (counts, state) = (self.0.files.counts(), self.state());
+        let counts = self.0.files.counts();
+        let state = self.state();
         DiskStats {
             syncs: counts.syncs,
             failed_syncs: counts.failed_syncs,

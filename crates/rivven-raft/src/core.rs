@@ -103,7 +103,8 @@ impl CoreHandle {
     {
         // The semaphore is never closed; if it were, one call would run without a permit.
         let permit = Arc::clone(&self.calls).acquire_owned().await;
-        let (scope, call) = (self.scope.clone(), call(self.raft.clone()));
+        let scope = self.scope.clone();
+        let call = call(self.raft.clone());
         let (answer, answered) = oneshot::channel();
         // The answer is sent through a channel, so that the task has the same type for all calls and is compiled
         // once.

@@ -51,7 +51,8 @@ struct NamedFabric {
 static NAMED: Mutex<Vec<NamedFabric>> = Mutex::new(Vec::new());
 
 fn random_bytes() -> [u8; 16] {
-    let (high, low) = (u128::from(entropy()), u128::from(entropy()));
+    let high = u128::from(entropy());
+    let low = u128::from(entropy());
     (high << 64 | low).to_le_bytes()
 }
 

@@ -66,7 +66,8 @@ impl<S: StateMachine> ClusterHooks for RaftNode<S> {
 
     async fn defragment(&self, has_room: impl Fn() -> bool + Send + 'static) {
         let (caller, _waiting) = oneshot::channel::<()>();
-        let (shared, source) = (Arc::clone(&self.inner().shared), Arc::clone(&self.inner().source));
+        let shared = Arc::clone(&self.inner().shared);
+        let source = Arc::clone(&self.inner().source);
         let work = move || {
             shared.defragment(&|| !caller.is_closed() && source.stop_reason().is_none() && has_room())
         };

@@ -404,7 +404,8 @@ impl Inner {
             Arc::clone(&source),
         );
         drop(group.spawn(compare));
-        let (shared, tasks) = (Arc::clone(&factory.shared), group.clone());
+        let shared = Arc::clone(&factory.shared);
+        let tasks = group.clone();
         drop(group.spawn(async move { shared.readers.expire(&tasks).await }));
         drop(group.spawn(supervise(factory, slot, source, core)));
         Ok(Arc::new(node))
@@ -511,8 +512,10 @@ impl Inner {
         }
         // The lock on the data directory is released last: disk operations cannot be cancelled, and no other
         // process may write there while they run.
-        let (group, ended) = (self.scope.group().clone(), self.ended.clone());
-        let (receive_slot, core) = (Arc::clone(&self.receive_slot), Arc::clone(&self.core));
+        let group = self.scope.group().clone();
+        let ended = self.ended.clone();
+        let receive_slot = Arc::clone(&self.receive_slot);
+        let core = Arc::clone(&self.core);
         let release = async move {
             core.set(None);
             while !group.join(SHUTDOWN_GRACE).await {

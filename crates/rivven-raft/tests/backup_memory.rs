@@ -68,7 +68,8 @@ async fn check(values: u64, root: &Path) {
     }
     let state = values * VALUE_BYTES as u64;
     let file = root.join("backup");
-    let (_, begun) = (peak(), Instant::now());
+    let _ = peak();
+    let begun = Instant::now();
     let before = peak();
     assert!(
         before > state,
@@ -76,7 +77,8 @@ async fn check(values: u64, root: &Path) {
     );
     save(node.backup(Duration::from_secs(300)).await.unwrap(), &file).await;
     // The state's memory shrinks meanwhile when the log's store frees a buffer.
-    let (saved, took) = (peak().saturating_sub(before), begun.elapsed());
+    let saved = peak().saturating_sub(before);
+    let took = begun.elapsed();
     println!(
         "{} MiB saved in {took:?} with {} MiB beside the state",
         state >> 20,

@@ -99,7 +99,8 @@ fn a_large_state_is_written_and_restored_as_a_stream_while_it_changes() {
     };
     KvStore::encode_snapshot(&snapshot, &mut observer).unwrap();
     observer.flush().unwrap();
-    let (changed, peak) = (observer.changed, observer.peak);
+    let changed = observer.changed;
+    let peak = observer.peak;
     drop(observer.out);
     let copy = restoring.join().unwrap();
 

@@ -118,7 +118,8 @@ mod tests {
         let used = 8 * PAGE..9 * PAGE;
         for (seed, damage) in (0..).zip(Damage::ALL.into_iter().chain([Damage::UnreadablePage])) {
             let disk = SimulatedFiles::mount(seed);
-            let (dirs, path) = ([disk.path().to_path_buf()], disk.path().join("log"));
+            let dirs = [disk.path().to_path_buf()];
+            let path = disk.path().join("log");
             let mut chance = Chance::new(seed, 0);
             let make_unreadable = |path: &Path, at| disk.make_unreadable(path, at);
             damage.apply(&dirs, &mut chance, make_unreadable).unwrap_err();

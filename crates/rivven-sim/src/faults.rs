@@ -146,7 +146,8 @@ impl Trouble {
     /// Causes the faults for this long, several at the same time, then [settles](World::settle) the cluster.
     pub async fn during(self, time: Duration) {
         let Self { world, faults } = self;
-        let (mut chance, until) = (world.chance(1), Instant::now() + time);
+        let mut chance = world.chance(1);
+        let until = Instant::now() + time;
         let mut running = JoinSet::new();
         loop {
             let pause =

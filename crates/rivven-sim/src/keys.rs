@@ -139,7 +139,8 @@ impl Keys {
             sees: Vec::new(),
             writes: vec![(key, Some(value))],
         });
-        let (mut unknown, mut revision) = (false, None);
+        let mut unknown = false;
+        let mut revision = None;
         for _ in 0..ATTEMPTS {
             let kv = client.kv().with_id(session, sequence);
             let written: Result<u64, WriteError> = kv.put(format!("{PREFIX}{key}"), value.to_string()).await;

@@ -80,7 +80,8 @@ impl System for WholeNode {
     type Program = Arc<dyn Any + Send + Sync>;
 
     fn start(machine: &Machine, boot: Boot) -> impl Future<Output = Started> + Send + 'static {
-        let (this, data_dir) = (machine.system(), machine.data_dir());
+        let this = machine.system();
+        let data_dir = machine.data_dir();
         *lock(&this.observed) = Some(simulation::observe(&data_dir));
         let simulated = simulation::Machine {
             network: this.environment.network.clone(),
@@ -154,9 +155,11 @@ impl Machine {
 
     /// Machine with the next id, whose node contacts the founders and joins. `None` if `most` have joined.
     pub(crate) fn joiner(&self, most: u64) -> Option<Self> {
-        let (this, id) = (self.system(), self.id() + 1);
+        let this = self.system();
+        let id = self.id() + 1;
         let joined = id.saturating_sub(this.founders.len() as u64);
-        let (founders, program) = (this.founders.clone(), Arc::clone(&this.program));
+        let founders = this.founders.clone();
+        let program = Arc::clone(&this.program);
         (joined <= most).then(|| Self::with_program(&this.environment, id, founders, program))
     }
 

@@ -130,7 +130,8 @@ impl Call {
 /// Runs the seeds, and returns the description of the first failure.
 fn run_all(seeds: Range<u64>, call: &Call) -> Option<String> {
     let jobs = thread::available_parallelism().map_or(1, usize::from);
-    let (left, first) = (Mutex::new(VecDeque::from_iter(seeds)), OnceLock::new());
+    let left = Mutex::new(VecDeque::from_iter(seeds));
+    let first = OnceLock::new();
     let worker = || {
         while first.get().is_none() {
             let Some(seed) = lock(&left).pop_front() else {

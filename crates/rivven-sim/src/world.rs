@@ -275,7 +275,8 @@ impl World {
         }
         self.settle().await;
         for number in 1..=KEY_CLIENTS {
-            let (world, client) = (self.clone(), self.client().await);
+            let world = self.clone();
+            let client = self.client().await;
             let chance = self.chance(1 << 32 | number);
             let keys = async move {
                 world
@@ -412,7 +413,8 @@ impl Site for WorldSite<'_> {
     }
 
     fn boot_soon(&self, machine: &Machine) {
-        let (World(world), machine) = (self.0, machine.clone());
+        let World(world) = self.0;
+        let machine = machine.clone();
         world.tasks.spawn(async move { machine.boot().await });
     }
 }

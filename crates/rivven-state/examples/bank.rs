@@ -33,7 +33,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         nodes.push(Cluster::builder(config).state("bank", bank).start().await?);
     }
     nodes[0].wait_ready(std::time::Duration::from_secs(60)).await?;
-    let (here, there) = (nodes[0].state::<Bank>("bank")?, nodes[2].state::<Bank>("bank")?);
+    let here = nodes[0].state::<Bank>("bank")?;
+    let there = nodes[2].state::<Bank>("bank")?;
     let receipt = here.propose(("ann".into(), "bob".into(), 30)).await?;
     println!("command {} paid: {}", receipt.index, receipt.answer);
     println!("bob has {}", there.query(Linearizable, "bob".into()).await?);

@@ -63,10 +63,8 @@ fn number(rows: &impl ReadableTable<&'static str, &'static [u8]>, key: &str) -> 
 }
 
 fn pay(rows: &mut Rows<'_>, transfer: &Transfer) -> Result<bool, BoxError> {
-    let (from, to) = (
-        format!("balance/{}", transfer.from),
-        format!("balance/{}", transfer.to),
-    );
+    let from = format!("balance/{}", transfer.from);
+    let to = format!("balance/{}", transfer.to);
     let funds = if transfer.from == "mint" {
         u64::MAX
     } else {
@@ -76,7 +74,8 @@ fn pay(rows: &mut Rows<'_>, transfer: &Transfer) -> Result<bool, BoxError> {
         return Ok(false);
     }
     rows.insert(&*from, &(funds - transfer.cents).to_le_bytes()[..])?;
-    let (balance, entries) = (number(rows, &to)? + transfer.cents, number(rows, "entries")? + 1);
+    let balance = number(rows, &to)? + transfer.cents;
+    let entries = number(rows, "entries")? + 1;
     rows.insert(&*to, &balance.to_le_bytes()[..])?;
     rows.insert("entries", &entries.to_le_bytes()[..])?;
     rows.insert(
@@ -143,7 +142,8 @@ impl DiskState for Ledger {
     }
 
     fn read_image(&mut self, _version: u32, input: &mut dyn Read) -> Result<(), BoxError> {
-        let (mut key, mut value) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut value = Vec::new();
         read_part(input, &mut key)?;
         while !key.is_empty() {
             self.change(|rows, _| {

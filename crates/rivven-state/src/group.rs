@@ -58,8 +58,11 @@ impl Group {
 
     /// Returns when the group of `record` is replaced.
     async fn take_part(&self, record: &StateRecord) {
-        let (local, dir) = (&self.local, LogDir::new(&self.local, record));
-        let (mut pauses, mut failures, mut has_begun) = (RETRY, 0, false);
+        let local = &self.local;
+        let dir = LogDir::new(&self.local, record);
+        let mut pauses = RETRY;
+        let mut failures = 0;
+        let mut has_begun = false;
         let mut claimed = local.claimed.subscribe();
         loop {
             let begins = *claimed.borrow_and_update() == record.generation && !has_begun;
@@ -141,10 +144,8 @@ impl Group {
         let Some(leader) = leader.filter(|_| local.node.context.has_caught_up()) else {
             return false;
         };
-        let (request, ctx) = (
-            (local.name.clone(), record.generation),
-            CallCtx::timeout(JOIN_TIMEOUT),
-        );
+        let request = (local.name.clone(), record.generation);
+        let ctx = CallCtx::timeout(JOIN_TIMEOUT);
         let Ok(Some(term)) = local
             .node
             .context
@@ -191,7 +192,8 @@ impl Group {
     }
 
     async fn start(&self, record: &StateRecord, log: NodeDir) -> Result<RaftNode<Sequencer>, String> {
-        let (node, feed) = (&self.local.node, self.local.queue.feed(record.generation));
+        let node = &self.local.node;
+        let feed = self.local.queue.feed(record.generation);
         let config = RaftConfig {
             node_id: self.local.me(),
             peers: Vec::new(),

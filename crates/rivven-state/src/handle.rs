@@ -117,7 +117,8 @@ impl<M: Messages> Replicated<M> {
         &self,
         command: M::Command,
     ) -> impl Future<Output = Result<Receipt<M::Answer>, StateError>> + Send + use<M> {
-        let (batcher, timeout) = (Arc::clone(&self.batcher), self.timeout);
+        let batcher = Arc::clone(&self.batcher);
+        let timeout = self.timeout;
         let version = M::version_of(&command);
         // A command that its own type cannot read must not fail the others of its batch.
         let bytes = encode(&command).and_then(|bytes| decode_command::<M>(version, &bytes).map(|_| bytes));
@@ -147,10 +148,13 @@ impl<M: Messages> Replicated<M> {
         freshness: F,
         query: M::Query,
     ) -> impl Future<Output = Result<M::Reply, StateError>> + Send + use<M, F> {
-        let (batcher, timeout) = (Arc::clone(&self.batcher), self.timeout);
-        let (freshness, bytes) = (freshness.into(), encode(&query));
+        let batcher = Arc::clone(&self.batcher);
+        let timeout = self.timeout;
+        let freshness = freshness.into();
+        let bytes = encode(&query);
         async move {
-            let (route, name) = (&batcher.route, &batcher.route.name);
+            let route = &batcher.route;
+            let name = &batcher.route.name;
             let request = route.request((freshness, checked(name, "the query", bytes)?.into()));
             let reply = Box::pin(route.call::<Query, _>(&request, Instant::now() + timeout, |_| ())).await;
             decode(&reply.map_err(StateError::not_done)?.0)

@@ -45,10 +45,8 @@ impl fmt::Debug for Host {
 
 impl Host {
     pub(crate) fn start(node: HostParts, states: Vec<(String, Box<dyn Opener>)>) -> Arc<Self> {
-        let (pace, node) = (
-            Arc::new(Pace::new(node.context.config.max_snapshot_rate)),
-            Arc::new(node),
-        );
+        let pace = Arc::new(Pace::new(node.context.config.max_snapshot_rate));
+        let node = Arc::new(node);
         let replicas = states.into_iter().map(|(name, opener)| {
             let local = Local::new(name.clone(), opener.version(), &node);
             (name, Replica::start(local, opener, &pace))
@@ -58,7 +56,8 @@ impl Host {
             replicas: replicas.collect(),
         });
         register(&node.router, &Arc::downgrade(&host));
-        let (raft, weak) = (Arc::clone(&node.raft), Arc::downgrade(&host));
+        let raft = Arc::clone(&node.raft);
+        let weak = Arc::downgrade(&host);
         let is_needed = move |member| weak.upgrade().is_some_and(|host| host.needs(member));
         node.tasks
             .spawn(async move { raft.started().await.delay_removals(Box::new(is_needed)) });
@@ -89,7 +88,8 @@ impl Host {
         }
         let replica = self.replicas.get(name).cloned();
         replica.ok_or_else(|| {
-            let (me, names) = (self.me, Vec::from_iter(self.replicas.keys()));
+            let me = self.me;
+            let names = Vec::from_iter(self.replicas.keys());
             StateError::new(
                 "state-unknown",
                 name,
@@ -177,7 +177,8 @@ impl StateHost for Host {
 
     fn hand_over(&self) -> BoxFuture<'_, Vec<String>> {
         let leave = |(name, replica): (&String, &Arc<Replica>)| {
-            let (name, replica) = (name.clone(), Arc::clone(replica));
+            let name = name.clone();
+            let replica = Arc::clone(replica);
             async move {
                 let handed_over = replica.group.hand_over().await;
                 // Otherwise the next start applies the commands again.

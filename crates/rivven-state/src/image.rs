@@ -122,7 +122,8 @@ impl<'a> ImageReader<'a> {
             has_ended: false,
             error: None,
         };
-        let (mut mark, mut version) = ([0; Mark::BYTES], [0; 4]);
+        let mut mark = [0; Mark::BYTES];
+        let mut version = [0; 4];
         reader.read_exact(&mut mark)?;
         reader.read_exact(&mut version)?;
         reader.mark =
@@ -190,7 +191,8 @@ mod tests {
     }
 
     fn content(mut image: &[u8]) -> io::Result<Vec<u8>> {
-        let (mut reader, mut content) = (ImageReader::new(&mut image)?, Vec::new());
+        let mut reader = ImageReader::new(&mut image)?;
+        let mut content = Vec::new();
         reader.read_to_end(&mut content)?;
         assert_eq!((reader.version, reader.mark), (3, MARK));
         Ok(content)

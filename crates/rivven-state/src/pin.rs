@@ -81,10 +81,8 @@ fn compare(dir: &Path, version: u32, lines: &[String]) -> Result<(), PinError> {
             .map(str::trim_end)
             .filter(|line| !line.is_empty())
             .collect();
-        let (gone, new) = (
-            Vec::from_iter(before.difference(&now)),
-            Vec::from_iter(now.difference(&before)),
-        );
+        let gone = Vec::from_iter(before.difference(&now));
+        let new = Vec::from_iter(now.difference(&before));
         let remedy = if pinned > version {
             format!("`VERSION` is {version}, and must not fall")
         } else if gone.iter().any(is_unversioned) {
@@ -108,7 +106,8 @@ fn compare(dir: &Path, version: u32, lines: &[String]) -> Result<(), PinError> {
             String::from_iter(changes)
         )));
     }
-    let (path, text) = (dir.join(format!("v{version}.txt")), lines.join("\n") + "\n");
+    let path = dir.join(format!("v{version}.txt"));
+    let text = lines.join("\n") + "\n";
     let is_pinned = fs::read_to_string(&path).is_ok_and(|old| old.lines().count() >= lines.len());
     if is_pinned {
         Ok(())

@@ -105,7 +105,8 @@ pub(crate) struct Queue {
 
 impl Items {
     fn push(&mut self, work: Work) {
-        let (previous, mut bytes) = (self.end, OVERHEAD);
+        let previous = self.end;
+        let mut bytes = OVERHEAD;
         if let Work::Commands { first, commands, .. } = &work {
             self.end = first + commands.len() as u64 - 1;
             bytes += commands
@@ -168,7 +169,8 @@ impl Items {
     }
 
     fn commands(&self, applied: u64, most: usize) -> Vec<Command> {
-        let (mut run, mut bytes) = (Vec::new(), 0);
+        let mut run = Vec::new();
+        let mut bytes = 0;
         for item in &self.items {
             let Work::Commands {
                 first,

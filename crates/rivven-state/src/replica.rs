@@ -22,7 +22,8 @@ use crate::{group::founding, local::Local, machine::Opener};
 impl Replica {
     pub(crate) fn start(local: Local, opener: Box<dyn Opener>, pace: &Arc<Pace>) -> Arc<Self> {
         let replica = Arc::new(Self::new(local, opener, pace));
-        let (tasks, (compare, comparisons)) = (&replica.local.node.tasks, mpsc::channel(1));
+        let tasks = &replica.local.node.tasks;
+        let (compare, comparisons) = mpsc::channel(1);
         tasks.spawn(apply::run(Arc::clone(&replica), compare));
         tasks.spawn(compare::run(Arc::clone(&replica), comparisons));
         let this = Arc::clone(&replica);

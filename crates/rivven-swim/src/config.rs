@@ -113,7 +113,8 @@ impl Settings {
     /// The first invalid setting.
     pub fn new(config: &SwimConfig, bound: SocketAddr) -> Result<Self, ConfigError> {
         const HOUR_MS: u64 = 3_600_000;
-        let (period, suspect) = (config.protocol_period_ms, config.suspect_timeout_ms);
+        let period = config.protocol_period_ms;
+        let suspect = config.suspect_timeout_ms;
         if !(20..=60_000).contains(&period) {
             return Err(ConfigError::ProtocolPeriod(period));
         }

@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn suspicion_shrinks_with_each_confirmation() {
-        let (min, max) = (Duration::from_secs(2), Duration::from_secs(10));
+        let min = Duration::from_secs(2);
+        let max = Duration::from_secs(10);
         let mut suspicion = Suspicion::new(Time::ZERO);
         let mut ends = Vec::new();
         for accuser in [7, 7, 3, 5, 9, 11] {
@@ -140,7 +141,8 @@ mod tests {
 
     #[test]
     fn small_clusters_confirm_with_all_others() {
-        let (min, max) = (Duration::from_secs(2), Duration::from_secs(5));
+        let min = Duration::from_secs(2);
+        let max = Duration::from_secs(5);
         let mut suspicion = Suspicion::new(Time::ZERO);
         suspicion.accuse(1);
         assert!(suspicion.is_confirmed(2) && !suspicion.is_confirmed(3));

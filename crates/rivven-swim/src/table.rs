@@ -86,9 +86,11 @@ impl Members {
     ) -> Option<R> {
         let slot = self.slot(node)?;
         let member = self.slab.get_mut(slot as usize)?;
-        let (before, was_live) = (member.fingerprint(), member.is_live());
+        let before = member.fingerprint();
+        let was_live = member.is_live();
         let result = change(member);
-        let (after, is_live) = (member.fingerprint(), member.is_live());
+        let after = member.fingerprint();
+        let is_live = member.is_live();
         self.add_sum(node, after.wrapping_sub(before));
         if was_live != is_live {
             self.remove_from_list(slot, was_live);
@@ -256,7 +258,9 @@ impl Members {
         let Some(member) = self.slab.get(slot as usize) else {
             return;
         };
-        let (node, list_index, live) = (member.node, member.list_index as usize, member.is_live());
+        let node = member.node;
+        let list_index = member.list_index as usize;
+        let live = member.is_live();
         let entry = self.buckets.get_mut(bucket_of(node)).and_then(|bucket| {
             let at = bucket.slots.binary_search_by_key(&node, |(node, _)| *node).ok()?;
             bucket.slots.get_mut(at)

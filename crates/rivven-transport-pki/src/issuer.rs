@@ -173,7 +173,8 @@ impl Issuer {
         if let Some(admission) = issuer.admission.clone() {
             let joining = Arc::clone(&issuer);
             router.register::<Join, _, _>(move |_, asked| {
-                let (issuer, admission) = (Arc::clone(&joining), admission.clone());
+                let issuer = Arc::clone(&joining);
+                let admission = admission.clone();
                 async move {
                     let life = Validity::from_now(issuer.life);
                     let answer = admission.admit(&issuer.authority, life, &asked).await;

@@ -253,7 +253,8 @@ impl Faulty {
         found: Result<PeerIdentity, CallError>,
         ctx: CallCtx,
     ) -> Result<PeerIdentity, CallError> {
-        let (found, here) = (found?, self.inner.local().node);
+        let found = found?;
+        let here = self.inner.local().node;
         if self.layer.is_lost_to_cut(here, found.node) || self.layer.is_lost_to_cut(found.node, here) {
             sleep_until(ctx.deadline).await;
             let cause = "no answer before the deadline".into();
@@ -371,7 +372,8 @@ impl Network for Faulty {
     }
 
     fn link(&self, node: NodeId) -> Option<LinkEstimate> {
-        let (mut link, pair) = (self.inner.link(node)?, (self.inner.local().node, node));
+        let mut link = self.inner.link(node)?;
+        let pair = (self.inner.local().node, node);
         let state = self.layer.lock();
         let profile = state.profiles.get(&pair).unwrap_or(&state.default_profile);
         link.round_trip += profile.delay + profile.jitter / 2;

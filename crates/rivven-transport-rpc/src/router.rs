@@ -138,7 +138,8 @@ impl Router {
         F: Fn(S, M::Request) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
     {
-        let (state, _) = (state.clone(), method);
+        let state = state.clone();
+        let _ = method;
         self.register::<M, _, _>(move |_caller, request| handler(state.clone(), request));
     }
 
@@ -280,7 +281,8 @@ impl Dispatch for Router {
         let len = body.len();
         match self.table.load().get(&id) {
             Some((spec, handler)) => {
-                let (node, trace) = (caller.peer.node, caller.trace);
+                let node = caller.peer.node;
+                let trace = caller.trace;
                 let handler = self.check.then(caller, spec.name, |caller| handler(caller, body));
                 Handling {
                     begun: Some(self.served.begin(node, spec.class, len)),
@@ -298,7 +300,8 @@ impl Dispatch for Router {
     }
 
     async fn call_here(&self, caller: Caller, method: MethodSpec, body: Bytes) -> Result<Bytes, CallError> {
-        let (node, deadline) = (caller.peer.node, caller.deadline);
+        let node = caller.peer.node;
+        let deadline = caller.deadline;
         let handling = AssertUnwindSafe(self.begin(caller, method.id, body)).catch_unwind();
         match timeout_at(deadline, handling).await {
             Ok(Ok(answer)) => answer.map_err(CallError::Rejected),

@@ -105,7 +105,8 @@ impl TaskGroup {
             None => task,
             Some(process) => Box::pin(process.run(task)),
         };
-        let (ended, counted) = (self.ended.clone(), self.counted());
+        let ended = self.ended.clone();
+        let counted = self.counted();
         let task = async move {
             let _counted = counted;
             ended.run_until_cancelled(task).await
@@ -203,7 +204,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_clock_offset_concerns_only_the_work_of_its_process() {
-        let (wrong, right) = (TaskGroup::simulated(), TaskGroup::simulated());
+        let wrong = TaskGroup::simulated();
+        let right = TaskGroup::simulated();
         wrong.set_clock_offset_ms(-7);
         for (group, expected) in [(wrong.child(), -7), (right, 0)] {
             let task = group.spawn(async { TaskGroup::clock_offset_ms() });
@@ -221,7 +223,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_child_group_can_end_alone_or_with_its_parent() {
         let parent = TaskGroup::current();
-        let (one, two) = (parent.child(), parent.child().child());
+        let one = parent.child();
+        let two = parent.child().child();
         let own = parent.spawn(std::future::pending::<()>());
         let of_one = one.spawn(std::future::pending::<()>());
         let of_two = two.spawn(std::future::pending::<()>());

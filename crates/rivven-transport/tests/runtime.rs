@@ -40,7 +40,8 @@ fn threads() -> Vec<String> {
 async fn a_transport_on_the_callers_runtime_starts_no_thread_and_frees_its_port() {
     let authority = CertificateAuthority::generate(ClusterId::from_bytes([1; 16])).unwrap();
     let before = threads().len();
-    let (one, two) = (start(&authority, 1, 0).unwrap(), start(&authority, 2, 0).unwrap());
+    let one = start(&authority, 1, 0).unwrap();
+    let two = start(&authority, 2, 0).unwrap();
     let port = two.local_addr().unwrap().port();
     for (from, to) in [(&one, &two), (&two, &one)] {
         from.set_address(to.local().node, to.local_addr().unwrap().into());

@@ -127,7 +127,8 @@ pub(crate) async fn leave(broker: &Broker, request: LeaveGroupRequest) -> LeaveG
 async fn renew(broker: &Broker, group: &str, id: &str, generation: i32) -> Answer<Assignment> {
     let epoch = u32::try_from(generation).ok().filter(|epoch| *epoch > 0);
     let epoch = epoch.ok_or(ResponseError::IllegalGeneration)?;
-    let (group, member) = (broker.group(group)?, MemberId::new(id));
+    let group = broker.group(group)?;
+    let member = MemberId::new(id);
     let assignment = group.heartbeat(&member, epoch, None, None).await.map_err(error)?;
     match assignment.epoch == epoch {
         true => Ok(assignment),

@@ -46,7 +46,8 @@ pub(crate) async fn fetch(broker: &Broker, request: FetchRequest) -> FetchRespon
     {
         return response;
     }
-    let (wait, mut reads) = (millis(request.max_wait_ms).min(MAX_WAIT), FuturesUnordered::new());
+    let wait = millis(request.max_wait_ms).min(MAX_WAIT);
+    let mut reads = FuturesUnordered::new();
     for topic in &request.topics {
         for partition in topic.partitions.iter().take(MAX_AWAITED - reads.len()) {
             reads.push(read(broker, &topic.topic, partition, 1, wait));
@@ -59,7 +60,8 @@ pub(crate) async fn fetch(broker: &Broker, request: FetchRequest) -> FetchRespon
 
 async fn available(broker: &Broker, request: &FetchRequest) -> FetchResponse {
     let bytes = |limit: i32| usize::try_from(limit).unwrap_or(0).clamp(1, MAX_ANSWER_BYTES);
-    let (mut room, mut topics) = (bytes(request.max_bytes), Vec::new());
+    let mut room = bytes(request.max_bytes);
+    let mut topics = Vec::new();
     for topic in &request.topics {
         let mut response = FetchableTopicResponse::default().with_topic(topic.topic.clone());
         for partition in &topic.partitions {

@@ -45,7 +45,8 @@ pub(crate) async fn describe(broker: &Broker, request: MetadataRequest) -> Metad
 
 /// Names this node, because every node passes the requests of a group on to the real coordinator.
 pub(crate) fn coordinator(broker: &Broker, request: &FindCoordinatorRequest) -> FindCoordinatorResponse {
-    let (response, me) = (FindCoordinatorResponse::default(), broker.cluster.node_id());
+    let response = FindCoordinatorResponse::default();
+    let me = broker.cluster.node_id();
     if request.key_type != 0 {
         let refusal = ResponseError::TransactionalIdAuthorizationFailed.code();
         let message = text("this broker has no transactions");

@@ -35,7 +35,8 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
 }
 
 async fn store(broker: &Broker, request: &OffsetCommitRequest) -> Answer<()> {
-    let (group, mut offsets) = (broker.group(&request.group_id)?, Vec::new());
+    let group = broker.group(&request.group_id)?;
+    let mut offsets = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = broker.partition_id(&topic.name, partition.partition_index)?;
@@ -67,7 +68,8 @@ pub(crate) async fn fetch(broker: &Broker, request: OffsetFetchRequest) -> Offse
             .map_err(group_error)
     };
     let offsets = offsets.await;
-    let (code, offsets) = (code(&offsets), offsets.unwrap_or_default());
+    let code = code(&offsets);
+    let offsets = offsets.unwrap_or_default();
     let wanted = request.topics.unwrap_or_else(|| committed(broker, &offsets));
     let topics = wanted.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().map(|number| {
@@ -89,7 +91,8 @@ pub(crate) async fn fetch(broker: &Broker, request: OffsetFetchRequest) -> Offse
 
 /// Partitions with an offset, without those of deleted topics.
 fn committed(broker: &Broker, offsets: &BTreeMap<PartitionId, Offset>) -> Vec<OffsetFetchRequestTopic> {
-    let (map, mut topics) = (broker.map(), BTreeMap::<_, Vec<_>>::new());
+    let map = broker.map();
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
     for id in offsets.keys() {
         if let Some(topic) = id.topic.and_then(|topic| map.topic_of(topic)) {
             topics

@@ -33,7 +33,8 @@ const VERSIONS: [(ApiKey, i16, i16); 14] = [
 /// Executes a request, and returns the frame of its answer, if it has one. An error closes the connection.
 pub(crate) async fn answer(broker: &Broker, mut body: Bytes) -> Result<Option<BytesMut>> {
     let mut front = body.clone();
-    let (number, version) = (front.try_get_i16()?, front.try_get_i16()?);
+    let number = front.try_get_i16()?;
+    let version = front.try_get_i16()?;
     let known = VERSIONS.into_iter().find(|(key, ..)| *key as i16 == number);
     let (key, lowest, highest) = known.with_context(|| format!("request {number} is not supported"))?;
     if key == ApiKey::ApiVersions && version > highest {
@@ -44,7 +45,8 @@ pub(crate) async fn answer(broker: &Broker, mut body: Bytes) -> Result<Option<By
     let is_known = (lowest..=highest).contains(&version);
     ensure!(is_known, "version {version} of {key:?} is not supported");
     let header = RequestHeader::decode(&mut body, key.request_header_version(version))?;
-    let (id, client) = (header.correlation_id, header.client_id.unwrap_or_default());
+    let id = header.correlation_id;
+    let client = header.client_id.unwrap_or_default();
     macro_rules! serve {
         ($handler:path $(, $argument:expr)?) => {{
             let request = Decodable::decode(&mut body, version)?;

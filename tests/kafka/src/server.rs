@@ -38,7 +38,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// closes their connections, and they ask another node.
 pub(crate) async fn serve(listener: TcpListener, broker: Arc<Broker>) {
     let (report, mut is_current) = watch::channel(false);
-    let (mut checker, mut connections) = (JoinSet::new(), JoinSet::new());
+    let mut checker = JoinSet::new();
+    let mut connections = JoinSet::new();
     checker.spawn(check(broker.cluster.clone(), report));
     loop {
         tokio::select! {

@@ -42,7 +42,8 @@ struct Broker {
 }
 
 async fn start(node: Node) -> io::Result<Broker> {
-    let (is_full, mut options) = (Arc::default(), LogOptions::default());
+    let is_full = Arc::default();
+    let mut options = LogOptions::default();
     // Small segments and frequent checkpoints, so that power cuts meet both.
     options.upkeep_interval = Duration::from_secs(2);
     let store = SegmentStore::open(node.dir())?.with_segment_bytes(16 << 10);
@@ -107,7 +108,8 @@ pub async fn stuck_replicas_lose_nothing(world: World, nodes: u64, time: Duratio
 }
 
 async fn hold_up_replicas(world: &World, time: Duration) {
-    let (hosts, mut chance) = (world.hosts::<Broker>(), world.chance(2));
+    let hosts = world.hosts::<Broker>();
+    let mut chance = world.chance(2);
     let host = |node| hosts.iter().find(|host| host.id() == node).unwrap();
     for _ in 0..time.as_secs().div_ceil(3 * STUCK_TIME.as_secs()) {
         sleep(chance.millis(500, 1_500)).await;
@@ -148,7 +150,9 @@ async fn check_replicas(world: &World, records: &Records) {
     let hosts: Vec<Host<Broker>> = world.hosts();
     loop {
         sleep(Duration::from_millis(20)).await;
-        let (end, mut maps, mut lacking) = (records.end(), Vec::new(), Vec::<NodeId>::new());
+        let end = records.end();
+        let mut maps = Vec::new();
+        let mut lacking = Vec::<NodeId>::new();
         for broker in hosts.iter().filter_map(Host::program) {
             maps.push(broker.cluster.partitions().assignments());
             if broker
@@ -183,7 +187,8 @@ pub async fn serves_while_a_minority_is_sick(world: World, nodes: u64, time: Dur
     let records = found(&world, nodes, 6).await;
     let written = records.clone();
     let write = move |client: Client, topic: Topic, partition| {
-        let (records, logs) = (written.clone(), LogClient::from(&client).with_timeout(TIMEOUT));
+        let records = written.clone();
+        let logs = LogClient::from(&client).with_timeout(TIMEOUT);
         async move {
             let log = logs.partition(topic.name.as_str(), partition).await?;
             records.append(&log, partition).await.map(drop)
@@ -237,13 +242,12 @@ pub async fn large_records_are_slowed_and_cost_no_replica(world: World) {
     ] {
         world.network().link(from, to, link(rate));
     }
-    let (written, mut writers) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
+    let written = Arc::new(AtomicU32::new(0));
+    let mut writers = JoinSet::new();
     for partition in (0..3).cycle().take(36) {
         let logs = LogClient::from(&world.client().await).with_timeout(ROUND_TIME);
-        let (log, written) = (
-            logs.partition("log", partition).await.unwrap(),
-            Arc::clone(&written),
-        );
+        let log = logs.partition("log", partition).await.unwrap();
+        let written = Arc::clone(&written);
         writers.spawn(async move {
             while log.append(vec![7; 100_000]).await.is_ok() {
                 written.fetch_add(1, Ordering::Relaxed);

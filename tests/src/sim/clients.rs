@@ -213,7 +213,8 @@ impl Client {
                 expected,
                 value,
             } => {
-                let (first, second) = (text_of(first), text_of(second));
+                let first = text_of(first);
+                let second = text_of(second);
                 let when = match expected {
                     Some((_, revision)) => KvCompare::mod_revision(&first, revision),
                     None => KvCompare::absent(&first),

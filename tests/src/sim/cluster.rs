@@ -274,7 +274,8 @@ impl Site for Cluster {
     }
 
     fn boot_soon(&self, computer: &Computer<Consensus>) {
-        let (cluster, host) = (self.clone(), Host(computer.clone()));
+        let cluster = self.clone();
+        let host = Host(computer.clone());
         drop(self.tasks.spawn(async move { cluster.boot(&host).await }));
     }
 }
@@ -289,7 +290,9 @@ async fn watch(cluster: Cluster, node: Node, boot: u64) {
         let now = (status.term, status.role, status.leader);
         if now != seen {
             seen = now;
-            let (term, role, leader) = (now.0, now.1.as_str(), now.2);
+            let term = now.0;
+            let role = now.1.as_str();
+            let leader = now.2;
             let id = status.node_id;
             trace.event(format_args!(
                 "node {id} is {role} of term {term} under {leader:?}"

@@ -110,7 +110,8 @@ impl Faults {
             if Instant::now() >= until {
                 break;
             }
-            let (faults, chance) = (self.clone(), Chance::new(chance.bits(), 0));
+            let faults = self.clone();
+            let chance = Chance::new(chance.bits(), 0);
             under_way.push(
                 self.cluster
                     .tasks()

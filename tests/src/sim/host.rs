@@ -129,7 +129,8 @@ impl Host {
     /// Creates a machine that is off and has an empty disk. Small files of its node go to a directory below `root`.
     #[must_use]
     pub fn new(id: NodeId, root: &Path, world: World) -> Self {
-        let (seed, trace) = (world.seed, world.trace.clone());
+        let seed = world.seed;
+        let trace = world.trace.clone();
         let system = Consensus {
             id,
             dir: root.join(id.to_string()),

@@ -110,7 +110,9 @@ impl Logs {
         for (place, _) in committed {
             let known = *self.committed.entry(place.index).or_insert(place.term);
             if known != place.term {
-                let (node, index, term) = (log.node, place.index, place.term);
+                let node = log.node;
+                let index = place.index;
+                let term = place.term;
                 return Some(format!(
                     "state machine safety: node {node} has entry {index} of term {term} committed, another one that of term \
                      {known}"

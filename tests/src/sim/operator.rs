@@ -49,7 +49,8 @@ pub async fn no_mistake_mixes_destroys_or_hides(
 ) {
     assert!(nodes >= 3, "the scenario needs three nodes");
     let rounds = time.as_secs().div_ceil(ROUND_TIME.as_secs());
-    let (mut chance, count) = (world.chance(2), mistakes.len() as u64);
+    let mut chance = world.chance(2);
+    let count = mistakes.len() as u64;
     let numbers = (0..rounds).map(|round| {
         if round == 0 {
             world.seed() % count
@@ -63,7 +64,8 @@ pub async fn no_mistake_mixes_destroys_or_hides(
     let is_foreign =
         |mistake: &Mistake| matches!(mistake.0, Kind::Files(wrong) if wrong.content == Content::Foreign);
     let has_foreign = planned.iter().any(is_foreign);
-    let (mut site, mut foreign) = (Site::start(&world, nodes, has_foreign).await, Copies::new());
+    let mut site = Site::start(&world, nodes, has_foreign).await;
+    let mut foreign = Copies::new();
     if has_foreign {
         // It may have more data than the real one, or less.
         sleep(chance.millis(500, 3_000)).await;

@@ -235,7 +235,8 @@ fn run_faults(
     until: Instant,
 ) -> impl Future<Output = ()> + Send + use<> {
     let mut chance = Chance::new(plan.seed, 2);
-    let (script, faults) = (plan.script, faults.clone());
+    let script = plan.script;
+    let faults = faults.clone();
     let cluster = cluster.clone();
     async move {
         match script {

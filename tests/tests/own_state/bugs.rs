@@ -121,7 +121,8 @@ fn a_replica_that_differs_is_named_and_refilled_only_by_a_majority() {
 fn an_error_of_a_method_is_named_and_stops_no_more_than_it_must() {
     rivven_sim::run(0, |world| async move {
         let rig = Rig::start(&world, 3, Program::Disk).await;
-        let ([sick, other, _], mut total) = (rig.roles(), 0);
+        let [sick, other, _] = rig.roles();
+        let mut total = 0;
         for (method, code) in [
             ("image", "state-image-failed"),
             ("apply", "state-stopped"),

@@ -42,14 +42,10 @@ async fn work(handle: impl Fn() -> Option<Handle>, seen: &Mutex<Seen>, until: In
 }
 
 async fn apply_once_through_faults(world: World) {
-    let (rig, seen) = (
-        Rig::start(&world, 3, Program::of(&world)).await,
-        Arc::<Mutex<Seen>>::default(),
-    );
-    let (client, until) = (
-        world.client().await.state(NAME).unwrap(),
-        Instant::now() + secs(20),
-    );
+    let rig = Rig::start(&world, 3, Program::of(&world)).await;
+    let seen = Arc::<Mutex<Seen>>::default();
+    let client = world.client().await.state(NAME).unwrap();
+    let until = Instant::now() + secs(20);
     let through_nodes = world
         .hosts::<Cluster>()
         .into_iter()
@@ -100,7 +96,8 @@ fn commands_go_on_soon_after_the_leader_has_lost_power() {
         let rig = Rig::start(&world, 3, Program::of(&world)).await;
         let client: Handle = world.client().await.state(NAME).unwrap();
         client.propose(Command::Add(1)).await.unwrap();
-        let ([leader, other, _], began) = (rig.roles(), Instant::now());
+        let [leader, other, _] = rig.roles();
+        let began = Instant::now();
         rig.host(leader).kill().await;
         let (_, receipt) = tokio::join!(rig.add(other, 1), client.propose(Command::Add(1)));
         assert!(

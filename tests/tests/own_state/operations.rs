@@ -78,7 +78,8 @@ fn a_restore_has_the_state_of_its_backup_and_higher_indexes() {
     rivven_sim::run(seeds(0), |world| async move {
         let rig = Rig::start(&world, 3, Program::of(&world)).await;
         rig.add(1, 7).await;
-        let (mut backup, mut bytes) = (rig.node(2).backup(secs(10)).await.unwrap(), Vec::new());
+        let mut backup = rig.node(2).backup(secs(10)).await.unwrap();
+        let mut bytes = Vec::new();
         while let Some(chunk) = backup.next().await.unwrap() {
             bytes.extend(chunk);
         }

@@ -62,7 +62,8 @@ fn a_new_version_waits_for_every_member_and_until_then_a_rollback_works() {
 #[test]
 fn a_rolling_deployment_adds_a_state_and_only_an_operator_deletes_it() {
     rivven_sim::run(seeds(0), |world| async move {
-        let (rig, program) = (Rig::start(&world, 3, Program::Without).await, Program::of(&world));
+        let rig = Rig::start(&world, 3, Program::Without).await;
+        let program = Program::of(&world);
         rig.roll(program).await;
         rig.assert_all_have(0).await;
         rig.add(3, 5).await;

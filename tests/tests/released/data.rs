@@ -42,7 +42,8 @@ fn config(dir: &Path) -> ClusterConfig {
         .nth(2)
         .unwrap();
     let authority = CertificateAuthority::generate(cluster.parse().unwrap()).unwrap();
-    let (issued, tls) = (authority.issue(1).unwrap(), config.tls_dir.as_ref().unwrap());
+    let issued = authority.issue(1).unwrap();
+    let tls = config.tls_dir.as_ref().unwrap();
     fs::write(tls.join(CA_FILE), authority.cert_pem()).unwrap();
     fs::write(tls.join(CERT_FILE), issued.cert_pem()).unwrap();
     fs::write(tls.join(KEY_FILE), issued.key_pem()).unwrap();
@@ -91,7 +92,8 @@ async fn keys_records_and_groups_of_the_last_release_open_whole_and_its_store_is
     ] {
         let dir = tempfile::tempdir().unwrap();
         unpack(rows, dir.path());
-        let (config, store) = (config(dir.path()), dir.path().join("records"));
+        let config = config(dir.path());
+        let store = dir.path().join("records");
         // The second start follows a crash at the newest level.
         for _ in 0..2 {
             let log = Log::open(SegmentStore::open(&store).unwrap(), LogOptions::default()).unwrap();

@@ -25,9 +25,11 @@ async fn main() -> Result<()> {
         bail!("usage: stream-client TLS_DIR SERVER");
     };
     let client = Client::connect(ClientConfig::new(tls_dir, vec![server.parse()?])).await?;
-    let (logs, group) = (LogClient::from(&client), Groups::from(&client).group("old")?);
+    let logs = LogClient::from(&client);
+    let group = Groups::from(&client).group("old")?;
     let mut worker = group.join(Subscription::topics([TOPIC])).await?;
-    let (mut input, mut queues) = (BufReader::new(tokio::io::stdin()).lines(), Vec::new());
+    let mut input = BufReader::new(tokio::io::stdin()).lines();
+    let mut queues = Vec::new();
     let mut producers = JoinSet::new();
     loop {
         let line = tokio::select! {

@@ -101,7 +101,8 @@ fn calls_of_the_program_starve_no_lease_no_singleton_and_no_write() {
             .ids()
             .flat_map(|from| [(from, from % 3 + 1), (from % 3 + 1, from)]);
         for (from, to) in pairs.flat_map(|pair| [pair; 300]) {
-            let (node, ctx) = (rig.node(from), CallCtx::timeout(ms(60_000)));
+            let node = rig.node(from);
+            let ctx = CallCtx::timeout(ms(60_000));
             calls.spawn(async move {
                 tokio::join!(
                     node.call::<Fetch>(to, &(), ctx),

@@ -67,7 +67,8 @@ fn two_of_five_disks_hang_and_no_drain_or_transfer_gives_their_nodes_anything() 
     rivven_sim::run(0, |world| async move {
         let rig = Rig::start(world, 5).await;
         let roles = rig.roles();
-        let (sick, well) = ([roles[0], roles[1]], roles[2]);
+        let sick = [roles[0], roles[1]];
+        let well = roles[2];
         hang(&rig, &sick, well).await;
         let node = rig.node(well);
         let drained = node.status().controller.unwrap();
@@ -96,7 +97,8 @@ fn two_of_five_disks_hang_and_no_drain_or_transfer_gives_their_nodes_anything() 
 fn a_leader_whose_disk_hangs_is_not_awaited_to_release() {
     rivven_sim::run(0, |world| async move {
         let rig = Rig::start(world, 3).await;
-        let (well, sick) = (rig.roles()[0], rig.roles()[1]);
+        let well = rig.roles()[0];
+        let sick = rig.roles()[1];
         rig.host(sick).hang_disk();
         sleep(ms(500)).await;
         rig.node(well).drain(sick, ms(0)).await.unwrap();

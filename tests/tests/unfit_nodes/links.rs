@@ -91,7 +91,8 @@ fn a_node_gets_nothing_back_while_it_cannot_renew_under_any_controller() {
 fn a_node_that_falls_behind_on_a_thin_link_gives_way_and_says_why() {
     rivven_sim::run(1, |world| async move {
         let rig = Rig::start(world, 3).await;
-        let (controller, behind) = (rig.roles()[0], rig.roles()[1]);
+        let controller = rig.roles()[0];
+        let behind = rig.roles()[1];
         let thin = LinkProfile {
             bandwidth: Some(50_000),
             ..link(2)
@@ -121,7 +122,8 @@ fn a_node_that_falls_behind_on_a_thin_link_gives_way_and_says_why() {
 fn reads_of_a_follower_do_not_wait_for_a_large_write_that_it_forwards() {
     rivven_sim::run(0, |world| async move {
         let rig = Rig::start(world, 3).await;
-        let (controller, follower) = (rig.roles()[0], rig.roles()[1]);
+        let controller = rig.roles()[0];
+        let follower = rig.roles()[1];
         let thin = LinkProfile {
             bandwidth: Some(250_000),
             ..link(2)

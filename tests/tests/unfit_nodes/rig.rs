@@ -46,7 +46,8 @@ impl DataPlane for Plane {
             .lock()
             .unwrap()
             .insert(lead.replica().partition, lead.clone());
-        let (lead, unreached) = (lead.clone(), Arc::clone(&self.unreached));
+        let lead = lead.clone();
+        let unreached = Arc::clone(&self.unreached);
         self.node.spawn(async move {
             while let Some(mut late) = lead.late().await {
                 late.retain(|start| !unreached.lock().unwrap().contains(&start.node));
@@ -266,11 +267,14 @@ impl Rig {
     fn describe(&self) -> String {
         let running = self.hosts.iter().filter_map(Host::cluster);
         let lines = running.map(|node| {
-            let (status, map) = (node.status(), node.partitions().assignments());
+            let status = node.status();
+            let map = node.partitions().assignments();
             let nodes = map.nodes().map(|node| (node.status, map.leaders_of(node.id())));
-            let (nodes, lease) = (nodes.collect::<Vec<_>>(), map.leader_lease_ms());
-            let (id, controller, problems) =
-                (status.node_id, status.controller, self.problems(status.node_id));
+            let nodes = nodes.collect::<Vec<_>>();
+            let lease = map.leader_lease_ms();
+            let id = status.node_id;
+            let controller = status.controller;
+            let problems = self.problems(status.node_id);
             format!("node {id}: controller {controller:?}, lease {lease} ms, {nodes:?}, {problems:?}")
         });
         lines.collect::<Vec<_>>().join("\n")

@@ -55,10 +55,8 @@ async fn says(rig: &Rig, asked: NodeId, (code, node): (&str, NodeId), limit_ms: 
 
 /// Checks that `sick` soon leads nothing, and is the only node that `well` blames.
 async fn gives_way(rig: &Rig, (sick, well): (NodeId, NodeId), code: &str) {
-    let (begun, limit_ms) = (
-        Instant::now(),
-        if code == "link-flapping" { 30_000 } else { 10_000 },
-    );
+    let begun = Instant::now();
+    let limit_ms = if code == "link-flapping" { 30_000 } else { 10_000 };
     says(rig, well, (code, sick), limit_ms).await;
     rig.within(limit_ms, "it leads nothing", || {
         let is_replaced = rig
@@ -159,7 +157,8 @@ fn a_node_whose_link_flaps_gives_way() {
 fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
     rivven_sim::run(0..2, |world| async move {
         let rig = Rig::start(world, 5).await;
-        let (roles, begun) = (rig.roles(), Instant::now());
+        let roles = rig.roles();
+        let begun = Instant::now();
         for other in &roles[1..] {
             let lossy = LinkProfile { loss: 0.6, ..link(2) };
             rig.world.network().link(*other, roles[0], lossy);
@@ -187,7 +186,8 @@ fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
 fn a_node_whose_link_is_too_thin_for_the_load_gives_way_and_writes_succeed_again() {
     rivven_sim::run(0..3, |world| async move {
         let rig = Rig::start(world, 3).await;
-        let ((sick, well), network) = (sick_and_well(&rig), rig.world.network());
+        let (sick, well) = sick_and_well(&rig);
+        let network = rig.world.network();
         let others: Vec<NodeId> = rig.ids().filter(|node| *node != sick).collect();
         let shape = |profile| {
             for other in &others {
@@ -217,7 +217,9 @@ fn a_node_whose_link_is_too_thin_for_the_load_gives_way_and_writes_succeed_again
 fn a_load_beyond_equal_links_is_named_moves_nothing_and_lets_small_writes_pass() {
     rivven_sim::run(0, |world| async move {
         let rig = Rig::start(world, 3).await;
-        let (roles, before, failed) = (rig.roles(), rig.epochs(), AtomicU32::new(0));
+        let roles = rig.roles();
+        let before = rig.epochs();
+        let failed = AtomicU32::new(0);
         rig.world.network().default_link(thin(125_000));
         let check = async {
             sleep(ms(15_000)).await;
@@ -239,7 +241,8 @@ fn a_load_beyond_equal_links_is_named_moves_nothing_and_lets_small_writes_pass()
 fn bulk_writers_on_the_leader_leave_a_share_of_its_full_link_to_others() {
     rivven_sim::run(0, |world| async move {
         let rig = Rig::start(world, 3).await;
-        let (roles, failed) = (rig.roles(), [0, 0].map(AtomicU32::new));
+        let roles = rig.roles();
+        let failed = [0, 0].map(AtomicU32::new);
         rig.world.network().default_link(thin(125_000));
         let write = |at: usize| load(&rig, &roles[at..=at], (50_000, 250), &failed[at]);
         tokio::join!(write(0), write(1));
@@ -253,7 +256,8 @@ fn bulk_writers_on_the_leader_leave_a_share_of_its_full_link_to_others() {
 fn forwarded_writes_that_fail_make_the_cluster_unhealthy() {
     rivven_sim::run(0, |world| async move {
         let rig = Rig::start(world, 3).await;
-        let (roles, failed) = (rig.roles(), AtomicU32::new(0));
+        let roles = rig.roles();
+        let failed = AtomicU32::new(0);
         rig.world.network().link(roles[1], roles[0], thin(30_000));
         let check = says(&rig, roles[2], ("requests-failing", roles[1]), 20_000);
         let health = during(load(&rig, &roles[1..2], (3_500, 25), &failed), check).await;
@@ -268,7 +272,9 @@ fn forwarded_writes_that_fail_make_the_cluster_unhealthy() {
 fn an_import_is_slowed_to_the_pace_of_the_slower_follower() {
     rivven_sim::run(0..2, |world| async move {
         let rig = Rig::start(world, 3).await;
-        let (roles, before, written) = (rig.roles(), rig.epochs(), AtomicU32::new(0));
+        let roles = rig.roles();
+        let before = rig.epochs();
+        let written = AtomicU32::new(0);
         rig.world.network().default_link(thin(1_500_000));
         rig.world.network().link(roles[0], roles[1], thin(1_000_000));
         let import = async |_| {
@@ -295,7 +301,9 @@ fn an_import_is_slowed_to_the_pace_of_the_slower_follower() {
 fn leases_adapt_to_disks_that_are_all_slow_and_no_election_is_claimed() {
     rivven_sim::run(0, |world| async move {
         let rig = Rig::start(world, 3).await;
-        let (roles, before, failed) = (rig.roles(), rig.epochs(), AtomicU32::new(0));
+        let roles = rig.roles();
+        let before = rig.epochs();
+        let failed = AtomicU32::new(0);
         rig.ids().for_each(|node| rig.host(node).slow_disk(ms(600)));
         let verdicts = async {
             loop {
@@ -338,7 +346,8 @@ fn a_member_hands_over_before_it_is_removed() {
     rivven_sim::run(0..2, |world| async move {
         let rig = Rig::with_profiles(world, Kind::Data, vec![rivven_cluster::Profile::Lan; 4]).await;
         let (leaves, well) = sick_and_well(&rig);
-        let (mut served, mut longest) = (Instant::now(), ms(0));
+        let mut served = Instant::now();
+        let mut longest = ms(0);
         let measure = async {
             loop {
                 sleep(ms(10)).await;
@@ -351,7 +360,8 @@ fn a_member_hands_over_before_it_is_removed() {
             }
         };
         let remove = async {
-            let (node, change) = (rig.node(well), MemberChange::Remove { node: leaves });
+            let node = rig.node(well);
+            let change = MemberChange::Remove { node: leaves };
             node.change_membership(change, MemberOptions::default())
                 .await
                 .unwrap();

@@ -130,7 +130,8 @@ struct Busy {
 
 impl Busy {
     async fn start(node: Node) -> Result<Self, StartError> {
-        let (writes, ticks) = (Arc::default(), Arc::default());
+        let writes = Arc::default();
+        let ticks = Arc::default();
         let path = node.dir().join("checkpoint");
         let open = disk::File::update(&node.dir().join("log"), 0o600).unwrap();
         let replace = move || disk::replace(&path, b"x", 0o600).is_ok();
@@ -172,10 +173,8 @@ fn only_the_running_process_of_a_machine_writes_to_its_disk() {
     run(0, |world| async move {
         let node = world.cluster(1, Busy::start).await.remove(0);
         let first = node.program().unwrap();
-        let (counts, dir) = (
-            [Arc::clone(&first.writes), Arc::clone(&first.ticks)],
-            first.dir.clone(),
-        );
+        let counts = [Arc::clone(&first.writes), Arc::clone(&first.ticks)];
+        let dir = first.dir.clone();
         drop(first);
         let works = async || {
             counts.iter().for_each(|count| count.store(0, Ordering::Relaxed));

@@ -57,7 +57,8 @@ impl Ledger {
     }
 
     async fn work(self, groups: Groups, name: String) {
-        let (group, subscription) = (groups.group("count").unwrap(), Subscription::topics(["jobs"]));
+        let group = groups.group("count").unwrap();
+        let subscription = Subscription::topics(["jobs"]);
         loop {
             let Ok(mut worker) = group.join_as(&name, subscription.clone()).await else {
                 continue;
@@ -189,7 +190,8 @@ fn a_partition_moves_within_a_few_writes_or_after_one_session() {
             let mut guest = join(Groups::from(&host.cluster().unwrap())).await;
             let claim = guest.next().await.unwrap();
             assert!(began.elapsed() < SECOND / 10, "joined in {:?}", began.elapsed());
-            let (began, limit) = (Instant::now(), if dies { 2 * SECOND } else { SECOND / 10 });
+            let began = Instant::now();
+            let limit = if dies { 2 * SECOND } else { SECOND / 10 };
             if dies {
                 host.kill().await;
             } else {
@@ -225,7 +227,8 @@ fn the_death_of_the_coordinator_moves_only_the_partition_of_its_own_worker() {
     run(0..2, |world| async move {
         let (nodes, ledger) = start(&world).await;
         sleep(SECOND).await;
-        let (before, index) = (ledger.tokens(), coordinator(&nodes).await);
+        let before = ledger.tokens();
+        let index = coordinator(&nodes).await;
         let killed = Instant::now();
         nodes[index].kill().await;
         ledger.all_advance(15 * SECOND).await;
@@ -274,7 +277,8 @@ fn a_dead_member_expires_although_the_coordinator_restarts_within_each_session()
         let node = nodes.await.remove(0);
         let group = Groups::from(&world.client().await).group("stalls").unwrap();
         let wanted = Subscription::shards(2).session(10 * SECOND);
-        let (dead, alive) = (MemberId::new("dead"), MemberId::new("alive"));
+        let dead = MemberId::new("dead");
+        let alive = MemberId::new("alive");
         group.heartbeat(&dead, 0, Some(&wanted), None).await.unwrap();
         let mut seen = group.heartbeat(&alive, 0, Some(&wanted), None).await.unwrap();
         for _ in 0..4 {

@@ -35,7 +35,8 @@ impl Cost {
             [packets, bytes, cpu_ns, usage::cpu_ns(), switches]
                 .map(|counter| counter.map_or(f64::NAN, |count| count as f64))
         };
-        let (before, began) = (read(), Instant::now());
+        let before = read();
+        let began = Instant::now();
         let result = work.await?;
         let after = read();
         let cost = Self {

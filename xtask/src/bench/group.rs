@@ -43,7 +43,8 @@ pub(super) async fn main(args: &CommonArgs) -> Result<()> {
 }
 
 fn assignor(rounds: u32, report: &mut Report) {
-    let (mut fresh, mut sticky) = (Vec::new(), Vec::new());
+    let mut fresh = Vec::new();
+    let mut sticky = Vec::new();
     for _ in 0..rounds {
         let mut members = vec![Vec::new(); 10_000];
         for times in [&mut fresh, &mut sticky] {
@@ -66,7 +67,8 @@ async fn hand_overs(dir: &Path, rounds: u32, report: &mut Report) -> Result<()> 
             .join(Subscription::shards(SHARDS))
             .await
     };
-    let (client, mut held) = (connect().await?, JoinSet::new());
+    let client = connect().await?;
+    let mut held = JoinSet::new();
     let mut stayer = join(&client).await?;
     held.extend(take(&mut stayer, SHARDS).await?.into_iter().map(hold));
     let [mut puts, mut joins, mut leaves, mut deaths] = [const { Vec::new() }; 4];
@@ -75,7 +77,8 @@ async fn hand_overs(dir: &Path, rounds: u32, report: &mut Report) -> Result<()> 
         client.kv().put("reference", "value").await?;
         puts.push(began.elapsed());
 
-        let (other, began) = (connect().await?, Instant::now());
+        let other = connect().await?;
+        let began = Instant::now();
         let mut guest = join(&other).await?;
         held.extend(take(&mut guest, SHARDS / 2).await?.into_iter().map(hold));
         joins.push(began.elapsed());

@@ -167,11 +167,15 @@ pub(super) async fn at_rate<Fut>(
 where
     Fut: Future<Output = Result<()>> + Send + 'static,
 {
-    let (tasks, begun) = (TaskGroup::current(), Instant::now());
+    let tasks = TaskGroup::current();
+    let begun = Instant::now();
     let counted = begun + duration / WARM_UP..begun + duration / WARM_UP + duration;
     let (ended, mut results) = mpsc::unbounded_channel();
-    let (mut ticks, mut owed) = (interval(TICK), 0.0);
-    let (mut times, mut waiting, mut failed) = (Vec::new(), 0_usize, 0);
+    let mut ticks = interval(TICK);
+    let mut owed = 0.0;
+    let mut times = Vec::new();
+    let mut waiting = 0_usize;
+    let mut failed = 0;
     while Instant::now() < counted.end {
         let due = ticks.tick().await;
         while let Ok((is_done, due, at)) = results.try_recv() {
@@ -189,7 +193,8 @@ where
                 continue;
             }
             waiting += 1;
-            let (request, ended) = (request(), ended.clone());
+            let request = request();
+            let ended = ended.clone();
             tasks.spawn(async move { ended.send((request.await.is_ok(), due, Instant::now())).ok() });
         }
     }

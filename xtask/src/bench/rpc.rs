@@ -154,7 +154,8 @@ fn caller<M: Method<Request = Blob, Response = Blob>>(
     transport: &Transport,
     len: usize,
 ) -> impl Fn() -> CallFuture + Clone + Send + 'static {
-    let (transport, body) = (transport.clone(), Blob::zeros(len));
+    let transport = transport.clone();
+    let body = Blob::zeros(len);
     move || Box::pin(call::<M>(transport.clone(), body.clone())) as CallFuture
 }
 
@@ -226,7 +227,8 @@ impl Bench {
 
     /// Bulk calls: chunks of 1 MiB, eight in flight.
     async fn bulk(&mut self, peer: &Peer) -> Result<()> {
-        let (size, at_a_time) = (1 << 20, 8);
+        let size = 1 << 20;
+        let at_a_time = 8;
         let duration = self.effort.load * 2;
         let raw = tcp::run(peer.tcp, size, at_a_time, duration).await?;
         let own = load::run(at_a_time, duration, caller::<Chunk>(&self.transport, size)).await?;
@@ -306,7 +308,8 @@ impl Bench {
     async fn handshakes(&mut self, peer: &Peer) -> Result<()> {
         let both = |here: Option<u64>, there: u64| here.unwrap_or(0) + there;
         let before = both(usage::cpu_ns(), wire::usage(&self.transport).await?.cpu_ns);
-        let (began, mut times) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut times = Vec::new();
         for _ in 0..self.effort.handshakes {
             let start = Instant::now();
             let ctx = CallCtx::timeout(Duration::from_secs(5));
@@ -361,8 +364,11 @@ impl Bench {
         for (len, case) in [(128, "datagram of 128 B"), (1_200, "datagram of 1,200 B")] {
             let mut sealer = DatagramSealer::new(&key, local);
             let mut opener = DatagramOpener::new(&key, local.cluster);
-            let (plain, mut sealed, mut opened) = (vec![7; len], Vec::new(), Vec::new());
-            let (mut sealing, mut opening) = (Duration::ZERO, Duration::ZERO);
+            let plain = vec![7; len];
+            let mut sealed = Vec::new();
+            let mut opened = Vec::new();
+            let mut sealing = Duration::ZERO;
+            let mut opening = Duration::ZERO;
             for _ in 0..self.effort.seals {
                 let start = Instant::now();
                 sealer.seal(&plain, &mut sealed)?;
@@ -386,7 +392,8 @@ impl Bench {
     /// Kills the peer, and measures the time until its failure is noticed. Then restarts it on the same port, and
     /// measures the time from its first output until it answers.
     async fn restarts(&mut self, mut peer: Peer) -> Result<()> {
-        let (mut times, mut deaths) = (Vec::new(), Vec::new());
+        let mut times = Vec::new();
+        let mut deaths = Vec::new();
         let began = Instant::now();
         for round in 0..self.effort.restarts {
             let port = peer.quic.port();
@@ -399,7 +406,8 @@ impl Bench {
             let each = tasks.clone();
             tasks.spawn(async move {
                 loop {
-                    let (transport, answered) = (transport.clone(), answered.clone());
+                    let transport = transport.clone();
+                    let answered = answered.clone();
                     each.spawn(async move {
                         let ctx = CallCtx::timeout(Duration::from_secs(1));
                         let answer = transport.call::<Ping>(PEER, &Blob::zeros(128), ctx).await;

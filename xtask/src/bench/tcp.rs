@@ -39,7 +39,8 @@ pub(super) async fn serve(listener: TcpListener, tasks: TaskGroup) -> Result<()>
 
 async fn answer(mut stream: TcpStream) -> Result<()> {
     stream.set_nodelay(true)?;
-    let (mut read, mut write) = (BytesMut::with_capacity(READ), Vec::new());
+    let mut read = BytesMut::with_capacity(READ);
+    let mut write = Vec::new();
     loop {
         read.reserve(READ);
         if stream.read_buf(&mut read).await? == 0 {
@@ -158,7 +159,8 @@ async fn write_loop(shared: Arc<Shared>) -> Result<()> {
 }
 
 async fn read_loop(shared: Arc<Shared>, mut stream: OwnedReadHalf) -> Result<()> {
-    let (mut read, mut answers) = (BytesMut::with_capacity(READ), Vec::new());
+    let mut read = BytesMut::with_capacity(READ);
+    let mut answers = Vec::new();
     loop {
         read.reserve(READ);
         if stream.read_buf(&mut read).await? == 0 {
@@ -187,9 +189,11 @@ pub(super) async fn run(
     stream.set_nodelay(true)?;
     let (mut reader, mut writer) = stream.split();
     let request = frame(len);
-    let (mut read, mut write) = (BytesMut::with_capacity(READ), Vec::new());
+    let mut read = BytesMut::with_capacity(READ);
+    let mut write = Vec::new();
     let mut in_flight = VecDeque::with_capacity(at_a_time);
-    let (mut times, mut due) = (Vec::new(), at_a_time);
+    let mut times = Vec::new();
+    let mut due = at_a_time;
     let from = Instant::now() + duration / WARM_UP;
     let until = from + duration;
     loop {

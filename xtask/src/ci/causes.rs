@@ -16,7 +16,8 @@ pub(super) fn copy(
     mut output: impl Read + Send + 'static,
     log: &Path,
 ) -> io::Result<Receiver<io::Result<()>>> {
-    let (mut log, (ended, end)) = (File::create(log)?, channel());
+    let mut log = File::create(log)?;
+    let (ended, end) = channel();
     let mut copy = move || {
         let mut buffer = [0; 8 << 10];
         while let count @ 1.. = output.read(&mut buffer)? {

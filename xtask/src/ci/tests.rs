@@ -42,7 +42,8 @@ fn a_name_selects_one_step_or_one_part() {
 
 #[test]
 fn a_failure_fails_the_run_and_only_passes_on_the_same_commit_are_skipped() {
-    let (root, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let commit = |message| {
         let script = "git init -q && git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false \
                       commit -q --allow-empty -m $0";
@@ -71,8 +72,11 @@ fn a_failure_fails_the_run_and_only_passes_on_the_same_commit_are_skipped() {
         let run = Run::new(root.path(), dir.path().to_owned(), &args).ok()?;
         Some((run.all(&Vec::from_iter(steps)).is_ok(), run.ended().len()))
     };
-    let (good, bad) = ("--version", "--no-such-flag");
-    let (plain, resume, keep_going) = ((false, false), (true, false), (false, true));
+    let good = "--version";
+    let bad = "--no-such-flag";
+    let plain = (false, false);
+    let resume = (true, false);
+    let keep_going = (false, true);
     commit("first");
     assert_eq!(run([bad, good], plain), Some((false, 1)));
     assert_eq!(run([bad, good], keep_going), Some((false, 2)));

@@ -22,7 +22,8 @@ impl Times {
         let text = fs::read_to_string(path).unwrap_or_default();
         let passes = text.lines().filter_map(|line| {
             let mut words = line.split_whitespace();
-            let (step, seconds) = (words.next()?, words.next()?.parse().ok()?);
+            let step = words.next()?;
+            let seconds = words.next()?.parse().ok()?;
             let commit = words.next().map(str::to_owned);
             Some((step.to_owned(), Pass { seconds, commit }))
         });

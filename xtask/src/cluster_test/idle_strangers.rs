@@ -153,12 +153,14 @@ impl Strangers {
         let spec = harness.node(HELD)?.spec();
         let addresses = [spec.admin, spec.health];
         let stopped = Arc::new(AtomicBool::new(false));
-        let (connected, begun) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let connected = Arc::new(AtomicUsize::new(0));
+        let begun = Arc::new(AtomicUsize::new(0));
         // A runtime of their own, so that they do not delay the operator in this process.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let (until, counted) = (Arc::clone(&stopped), Arc::clone(&connected));
+        let until = Arc::clone(&stopped);
+        let counted = Arc::clone(&connected);
         let mut threads = vec![stranger(move || {
             runtime.block_on(async {
                 let mut idle = JoinSet::new();
@@ -171,7 +173,8 @@ impl Strangers {
             });
         })?];
         for first in 0..HANDSHAKERS {
-            let (until, counted) = (Arc::clone(&stopped), Arc::clone(&begun));
+            let until = Arc::clone(&stopped);
+            let counted = Arc::clone(&begun);
             threads.push(stranger(move || {
                 let mut number = first;
                 while !until.load(Ordering::Relaxed) {

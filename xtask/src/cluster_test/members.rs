@@ -129,7 +129,8 @@ async fn membership(
     what: &str,
     is: impl Fn(&MembershipBody) -> bool,
 ) -> anyhow::Result<MembershipBody> {
-    let (harness, is) = (&context.harness, &is);
+    let harness = &context.harness;
+    let is = &is;
     until(what, STEP_LIMIT, || async move {
         let mut last = String::from("no node answered");
         for id in harness.running() {

@@ -129,7 +129,9 @@ pub(crate) fn main(root: &Path, args: &Args) -> anyhow::Result<bool> {
     runtime.block_on(async {
         // Both signals end the run normally, so that processes and directories are removed.
         let mut terminate = signal(SignalKind::terminate())?;
-        let (mut passed, mut failed, mut skipped) = (0, 0, 0);
+        let mut passed = 0;
+        let mut failed = 0;
+        let mut skipped = 0;
         for scenario in scenarios {
             if scenario.needs() > capability {
                 say(format_args!("skip  {:<17}", scenario.name()));
@@ -246,7 +248,9 @@ fn prepare(
 
 impl Report {
     fn print(&self, args: &Args) {
-        let (name, seconds, facts) = (self.scenario.name(), self.seconds, self.facts.to_text());
+        let name = self.scenario.name();
+        let seconds = self.seconds;
+        let facts = self.facts.to_text();
         match &self.failure {
             None => say(format_args!("ok    {name:<17} {seconds:>5.1} s  {facts}")),
             Some(error) => {
@@ -254,7 +258,8 @@ impl Report {
                     "FAIL  {name:<17} {seconds:>5.1} s  {error:#}; measured before: {facts}"
                 ));
                 eprint!("{}", self.logs);
-                let (nodes, seed) = (args.nodes, self.seed);
+                let nodes = args.nodes;
+                let seed = self.seed;
                 let duration = args.duration.map(|seconds| format!(" --duration {seconds}"));
                 let duration = duration.unwrap_or_default();
                 eprintln!("again: cargo xtask cluster-test {name} --nodes {nodes} --seed {seed}{duration}");

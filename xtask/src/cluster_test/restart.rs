@@ -82,7 +82,8 @@ pub(super) async fn in_order(context: &mut Context<'_>, id: NodeId, load: &Load)
 pub(super) async fn finish_without_failures(context: &mut Context<'_>, load: Load) -> anyhow::Result<()> {
     let history = load.stop().await?;
     context.verify(&history).await?;
-    let (failed, unknown) = (history.count(Outcome::Failed), history.count(Outcome::Unknown));
+    let failed = history.count(Outcome::Failed);
+    let unknown = history.count(Outcome::Unknown);
     anyhow::ensure!(
         failed + unknown == 0,
         "{failed} writes failed and {unknown} are unknown after retries"

@@ -27,7 +27,8 @@ pub(super) async fn brief(context: &mut Context<'_>) -> anyhow::Result<()> {
 
 /// Writes through every node, and checks that a linearizable read on any node returns the write at once.
 async fn write_and_read_everywhere(context: &mut Context<'_>, keys_per_node: usize) -> anyhow::Result<()> {
-    let (mut written, mut read) = (0, 0);
+    let mut written = 0;
+    let mut read = 0;
     let harness = &context.harness;
     for writer in harness.ids() {
         let mut through = harness.node(writer)?.client();

@@ -61,7 +61,8 @@ fn used<'a>(
 ) -> Result<BTreeMap<&'a PackageId, Vec<&'a PackageId>>> {
     let graph = metadata.resolve.as_ref().context("cargo names no dependencies")?;
     let nodes: BTreeMap<_, _> = graph.nodes.iter().map(|node| (&node.id, node)).collect();
-    let (mut used, mut open) = (BTreeMap::new(), vec![main]);
+    let mut used = BTreeMap::new();
+    let mut open = vec![main];
     while let Some(id) = open.pop() {
         if used.contains_key(id) {
             continue;

@@ -54,7 +54,8 @@ impl Architecture {
 
 /// Builds the programs, and lists their checksums and dependencies beside them.
 pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
-    let (chosen, all) = (&args.architectures, [Architecture::Amd64, Architecture::Arm64]);
+    let chosen = &args.architectures;
+    let all = [Architecture::Amd64, Architecture::Arm64];
     let mut buildable = Vec::new();
     for architecture in if chosen.is_empty() {
         &all
@@ -77,7 +78,8 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
     let metadata = MetadataCommand::new()
         .manifest_path(root.join("Cargo.toml"))
         .exec()?;
-    let (target_dir, folder) = (&metadata.target_directory, metadata.target_directory.join(FOLDER));
+    let target_dir = &metadata.target_directory;
+    let folder = metadata.target_directory.join(FOLDER);
     // Programs of an earlier run would be missing from the checksums.
     if folder.exists() {
         fs::remove_dir_all(&folder)?;
@@ -91,7 +93,8 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
         fs::write(&path, content).with_context(|| format!("cannot write {path}"))
     };
     for architecture in buildable {
-        let (target, name) = (architecture.target(), architecture.file_name());
+        let target = architecture.target();
+        let name = architecture.file_name();
         build(root, target)?;
         let program = fs::read(target_dir.join(target).join("dist").join(PROGRAM))?;
         ensure!(is_static(&program), "the program for {target} is not static");
@@ -161,7 +164,9 @@ fn is_static(program: &[u8]) -> bool {
         usize::try_from(little_endian).ok()
     };
     let segments = || {
-        let (first, size, count) = (number(32, 8)?, number(54, 2)?, number(56, 2)?);
+        let first = number(32, 8)?;
+        let size = number(54, 2)?;
+        let count = number(56, 2)?;
         (0..count)
             .map(|index| number(first + index * size, 4))
             .collect::<Option<Vec<_>>>()
@@ -196,7 +201,9 @@ mod tests {
         assert!(!is_static(&program));
         assert!(!is_static(b"#!/bin/sh"));
         // Without segments of that kind.
-        let (first, size, count) = (program[32], program[54], program[56]);
+        let first = program[32];
+        let size = program[54];
+        let count = program[56];
         for segment in 0..usize::from(count) {
             program[usize::from(first) + segment * usize::from(size)] = 1;
         }

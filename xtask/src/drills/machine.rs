@@ -51,7 +51,8 @@ impl Machine {
             BufReader::new(output).read_line(&mut init)?;
         }
         let init = init.trim().to_owned();
-        let (tools, program) = (tools.to_owned(), program.to_owned());
+        let tools = tools.to_owned();
+        let program = program.to_owned();
         let machine = Self {
             process,
             init,

@@ -162,7 +162,8 @@ impl Target for SwimPayload {
         };
         let from = SocketAddr::from(([10, 0, 0, 2], 7946));
         self.swim.handle_datagram(now, from, sender, input);
-        let (id, body) = (1, input);
+        let id = 1;
+        let body = input;
         self.swim
             .handle_stream(now, StreamEvent::Request { id, sender, body });
         self.swim

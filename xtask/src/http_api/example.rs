@@ -40,7 +40,8 @@ pub(crate) fn main(root: &Path) -> Result<()> {
         bob.signal("TERM")?;
         ann.prints("sees ann").await?;
         ensure!(bob.process.wait()?.success(), "bob has failed");
-        let (all, later) = (ann.seen()?, bob.seen()?);
+        let all = ann.seen()?;
+        let later = bob.seen()?;
         let tokens = all
             .iter()
             .map(|value| value.split(' ').nth(1)?.parse::<u64>().ok());
@@ -105,7 +106,8 @@ impl Contender {
     /// Waits until the copy prints `text` again.
     async fn prints(&self, text: &str) -> Result<()> {
         let count = || fs::read_to_string(&self.output).map(|all| all.matches(text).count());
-        let (before, deadline) = (count()?, Instant::now() + LIMIT);
+        let before = count()?;
+        let deadline = Instant::now() + LIMIT;
         while count()? == before {
             let all = fs::read_to_string(&self.output)?;
             ensure!(Instant::now() < deadline, "no further `{text}` in:\n{all}");

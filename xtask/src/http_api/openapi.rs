@@ -18,10 +18,8 @@ pub(crate) fn main(root: &Path, args: Args) -> Result<()> {
     };
     with_cluster(root, 1, async |harness| {
         let node = harness.node(1)?.spec();
-        let (url, token) = (
-            format!("http://{}", node.admin),
-            fs::read_to_string(token_path(&node.data_dir))?,
-        );
+        let url = format!("http://{}", node.admin);
+        let token = fs::read_to_string(token_path(&node.data_dir))?;
         let mut run = package.module("schemathesis.cli");
         run.arg("--config-file").arg(root.join(SETTINGS));
         run.args(["run", &format!("{url}/v1/openapi.json"), "--url", &url]);

@@ -69,7 +69,8 @@ struct Checks(BTreeSet<Check>);
 impl Checks {
     /// Adds a line with `items` in a scope of their own.
     fn add(&mut self, path: &str, kind: Kind, items: &str) {
-        let (path, line) = (path.to_owned(), format!("const _: () = {{ {items} }};"));
+        let path = path.to_owned();
+        let line = format!("const _: () = {{ {items} }};");
         self.0.insert(Check { path, kind, line });
     }
 
@@ -82,7 +83,8 @@ impl Checks {
         let syntax = Syntax::new(api, item.krate);
         let (kind, inner) = item.inner();
         let arguments = angled(syntax.generics(inner.at("generics")).names());
-        let (main, ty) = (api.path(key), format!("{path}{arguments}"));
+        let main = api.path(key);
+        let ty = format!("{path}{arguments}");
         let syntax = syntax.with_self(&ty);
         let generics = syntax.generics(inner.at("generics"));
         match kind {
@@ -125,7 +127,9 @@ impl Checks {
                 return self.add(path, Kind::Alias, &same_type(&generics, syntax.this, &target));
             }
         };
-        let (params, clause, arms) = (generics.params(), generics.clause(), arms.join(" "));
+        let params = generics.params();
+        let clause = generics.clause();
+        let arms = arms.join(" ");
         self.add(
             path,
             kind,
@@ -155,7 +159,8 @@ impl Checks {
 
 /// Function that compiles only if both types are the same.
 fn same_type(generics: &Generics, first: &str, second: &str) -> String {
-    let (params, clause) = (generics.params(), generics.clause());
+    let params = generics.params();
+    let clause = generics.clause();
     format!("fn f{params}(x: *mut {first}) -> *mut {second}{clause} {{ x }}")
 }
 
@@ -166,7 +171,8 @@ fn arm(path: &str, syntax: Syntax<'_>, item: Item<'_>) -> String {
     let ids = inner.list(if is_tuple { "" } else { "fields" });
     let is_complete =
         item.is_exhaustive() && !inner.flag("has_stripped_fields") && !ids.contains(&Value::Null);
-    let (mut patterns, mut body) = (Vec::new(), String::new());
+    let mut patterns = Vec::new();
+    let mut body = String::new();
     for (index, id) in ids.iter().enumerate().filter(|(_, id)| !id.is_null()) {
         let field = item.other(id);
         patterns.push(match field.name() {

@@ -103,7 +103,8 @@ fn generate(crates: &[Value], compiler: &Compiler) -> Result<Vec<Check>> {
     );
     let lines: Vec<_> = checks.iter().map(|check| check.line.clone()).collect();
     let errors = compiler.errors(&lines)?;
-    let (mut kept, mut unexpressed) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut unexpressed = 0;
     for (index, check) in checks.into_iter().enumerate() {
         match errors.get(&index) {
             None => kept.push(check),

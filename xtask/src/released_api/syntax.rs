@@ -128,7 +128,8 @@ impl<'a> Syntax<'a> {
         for predicate in json.list("where_predicates") {
             generics.predicates.push(match predicate.variant() {
                 ("bound_predicate", inner) => {
-                    let (ty, bounds) = (self.ty(inner.at("type")), self.bounds(inner.list("bounds")));
+                    let ty = self.ty(inner.at("type"));
+                    let bounds = self.bounds(inner.list("bounds"));
                     format!("{}{ty}: {bounds}", binder(inner))
                 }
                 (_, inner) => format!(

@@ -65,7 +65,8 @@ pub(super) fn find(root: &Path) -> Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let (mut defects, mut breaches) = (0, 0);
+    let mut defects = 0;
+    let mut breaches = 0;
     for (defect, scenario) in DEFECTS {
         defects += usize::from(runtime.block_on(search(&program, (defect, scenario, "")))?);
     }

@@ -52,7 +52,9 @@ fn compare(text: &str, files: &Files) -> Vec<Finding> {
 fn unpromised(sources: &[Source<'_>]) -> BTreeSet<Vec<String>> {
     let name = |source: &Source<'_>| source.krate.replace('-', "_");
     let crates: BTreeSet<String> = sources.iter().map(name).collect();
-    let (mut imported, mut promised, mut reexported) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut imported = BTreeSet::new();
+    let mut promised = BTreeSet::new();
+    let mut reexported = Vec::new();
     for source in sources {
         for import in scan(source.text).uses {
             let Some(part) = import.path.first().filter(|part| *part != NO_PART).cloned() else {
@@ -61,7 +63,8 @@ fn unpromised(sources: &[Source<'_>]) -> BTreeSet<Vec<String>> {
             let Some(parent) = parent_of(&part).filter(|parent| crates.contains(*parent)) else {
                 continue;
             };
-            let (own, parent) = (name(source), parent.to_owned());
+            let own = name(source);
+            let parent = parent.to_owned();
             if source.module.is_empty() && parent == own {
                 promised.extend(import.path.last().map(|item| (part, item.clone())));
             } else if import.path.len() > 2 {

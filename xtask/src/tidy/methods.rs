@@ -20,7 +20,8 @@ pub(super) fn check(files: &Files) -> Vec<Finding> {
     for (path, text) in sources {
         for number in numbers(text) {
             if let Some(other) = known.insert(number, path) {
-                let (path, other) = (path.display(), other.display());
+                let path = path.display();
+                let other = other.display();
                 let text =
                     format!("{path} and {other} declare method 0x{number}; give one of them a free number");
                 findings.push(Finding::fatal(text));

@@ -21,7 +21,8 @@ pub(super) fn check(root: &Path, files: &Files) -> Result<Vec<Finding>> {
         .collect();
     let rows: BTreeSet<String> = reported_metrics()
         .map(|(name, metric)| {
-            let (kind, labels) = (metric.kind.as_str(), metric.labels.join(", "));
+            let kind = metric.kind.as_str();
+            let labels = metric.labels.join(", ");
             format!("| `{name}` | {kind} | {labels} | {} |", metric.help).replace("|  |", "| |")
         })
         .collect();

@@ -1,5 +1,6 @@
 //! `cargo xtask tidy`: checks conventions that the compiler does not. A test runs them too.
 
+mod bindings;
 mod codes;
 mod coupling;
 mod crypto;
@@ -65,6 +66,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
     findings.extend(edges::check(root)?);
     findings.extend(tiers::check(root)?);
     findings.extend(sources::check(&files));
+    findings.extend(bindings::check(&files));
     findings.extend(methods::check(&files));
     findings.extend(modules::check(&files));
     findings.extend(sizes::check(root, &files)?);

@@ -166,7 +166,8 @@ fn top_level(imports: &Imports) -> Imports {
 
 /// Modules that `from` imports, directly or through others.
 fn reachable<'a>(imports: &'a Imports, from: &'a String) -> BTreeSet<&'a String> {
-    let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
+    let mut seen = BTreeSet::new();
+    let mut next = vec![from];
     while let Some(module) = next.pop() {
         let imported = imports.get(module).into_iter().flat_map(BTreeMap::keys);
         next.extend(imported.filter(|module| seen.insert(*module)));
@@ -204,7 +205,8 @@ fn resolve(modules: &Modules, at: &str, path: &[String], depth: usize) -> Option
         "" => name.to_owned(),
         parent => format!("{parent}::{name}"),
     };
-    let (mut at, mut local) = (at.to_owned(), false);
+    let mut at = at.to_owned();
+    let mut local = false;
     for (index, name) in path.iter().enumerate() {
         match name.as_str() {
             "crate" => at.clear(),
@@ -212,7 +214,8 @@ fn resolve(modules: &Modules, at: &str, path: &[String], depth: usize) -> Option
             "super" => at.truncate(at.rfind("::").unwrap_or(0)),
             _ if modules.contains_key(&child(&at, name)) => at = child(&at, name),
             _ => {
-                let (module, rest) = (modules.get(&at)?, path.get(index..).unwrap_or_default());
+                let module = modules.get(&at)?;
+                let rest = path.get(index..).unwrap_or_default();
                 // Modules that import everything from one another would be searched for ever.
                 if depth < MAX_REEXPORTS && !module.defines.contains(name) {
                     let follow = |import: &Use, rest: &[String]| {
@@ -268,7 +271,8 @@ mod tests {
     #[test]
     fn a_name_is_imported_from_where_it_is_defined() {
         let facade = ("a", "mod x; mod y; pub use self::{x::*, y::Y as Z};");
-        let (x, y) = (("a::x", "pub enum X {}"), ("a::y", "use super::X; pub struct Y;"));
+        let x = ("a::x", "pub enum X {}");
+        let y = ("a::y", "use super::X; pub struct Y;");
         assert_eq!(
             check(&[facade, x, y]),
             "",

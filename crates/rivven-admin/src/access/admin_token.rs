@@ -182,10 +182,8 @@ mod tests {
     #[test]
     fn a_damaged_token_file_is_replaced_and_kept_if_it_has_text() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, kept) = (
-            dir.path().join("admin.token"),
-            dir.path().join("admin.token.damaged"),
-        );
+        let path = dir.path().join("admin.token");
+        let kept = dir.path().join("admin.token.damaged");
         for (content, is_kept) in [("", false), ("short", true), ("\u{0}\u{0}", true)] {
             rivven_disk::replace(&path, content.as_bytes(), 0o600).unwrap();
             assert!(AdminToken::load_or_create(&path, token(7)).unwrap() == token(7));

@@ -283,7 +283,8 @@ fn forbidden(needed: Permission, sender: &Principal) -> ApiError {
         Permission::ChangeKeys | Permission::Sessions => Some("write"),
         _ => None,
     };
-    let (role, needed) = (access.role(), needed.role());
+    let role = access.role();
+    let needed = needed.role();
     let (code, message, remedy) = match flag {
         Some(flag) => (
             "key-not-granted",

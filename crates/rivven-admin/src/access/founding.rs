@@ -23,10 +23,8 @@ pub(crate) fn named(cluster: &Cluster, mut response: Response<Body>) -> Response
 pub(crate) fn check(cluster: &Cluster, headers: &HeaderMap) -> Result<(), ApiError> {
     for value in headers.get_all(HEADER) {
         let Some(expected) = value.to_str().ok().and_then(|text| text.parse().ok()) else {
-            let (message, remedy) = (
-                format!("the header {NAME} is no UUID"),
-                "send the value of an earlier answer",
-            );
+            let message = format!("the header {NAME} is no UUID");
+            let remedy = "send the value of an earlier answer";
             return Err(ApiError::bad_request("bad-parameter", message, remedy));
         };
         let foundings = cluster.foundings();

@@ -73,7 +73,8 @@ impl RecordBody {
             (None, None)
         };
         let header = |(name, value): &(String, Bytes)| {
-            let (name, (value, value_base64)) = (name.clone(), encode(value));
+            let name = name.clone();
+            let (value, value_base64) = encode(value);
             HeaderBody {
                 name,
                 value,

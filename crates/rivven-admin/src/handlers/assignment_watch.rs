@@ -175,7 +175,8 @@ async fn write_parts(
     mut deleted: Vec<String>,
     partitions: Partitions<'_>,
 ) {
-    let (mut partitions, mut more) = (partitions.peekable(), true);
+    let mut partitions = partitions.peekable();
+    let mut more = true;
     while more {
         let part = partitions.by_ref().take(PART).collect();
         more = partitions.peek().is_some();

@@ -135,7 +135,8 @@ pub(crate) fn unrevoke(params: &mut Params<'_>) -> Prepared<RevokedBody> {
 pub(crate) fn join_tokens(params: &mut Params<'_>) -> Prepared<JoinTokensBody> {
     let page = PageQuery::take(&mut params.query, "the id of a join token")?;
     listing(async move |api, out| {
-        let (mut tokens, mut out) = (api.cluster.join_tokens().await?, page.begin(out));
+        let mut tokens = api.cluster.join_tokens().await?;
+        let mut out = page.begin(out);
         tokens.retain(|token| page.admits(&token.id.to_string()));
         let token = |token: IssuedToken| IssuedTokenBody {
             id: token.id.to_string(),

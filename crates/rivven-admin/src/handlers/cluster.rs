@@ -54,7 +54,8 @@ pub(crate) fn debug_info(_: &mut Params<'_>) -> Prepared<DebugInfo> {
 pub(crate) fn members(params: &mut Params<'_>) -> Prepared<MembersBody> {
     let page = PageQuery::take(&mut params.query, "the id of a node")?;
     listing(async move |api, out| {
-        let (mut members, mut out) = (api.cluster.members().list(), page.begin(out));
+        let mut members = api.cluster.members().list();
+        let mut out = page.begin(out);
         members.retain(|member| page.admits(&member.node_id));
         out.list("members", members.into_iter().map(member_body)).await;
         Ok(out.finish())
@@ -113,7 +114,8 @@ pub(crate) fn features(_: &mut Params<'_>) -> Prepared<FeaturesBody> {
 }
 
 pub(crate) fn finalize_feature(params: &mut Params<'_>) -> Prepared<FinalizedBody> {
-    let (feature, level) = (params.name()?, params.query.require_number("level")?);
+    let feature = params.name()?;
+    let level = params.query.require_number("level")?;
     answer(async move |api| {
         let level = api.cluster.finalize_feature(&feature, level).await?;
         Ok(FinalizedBody { level })

@@ -9,7 +9,8 @@ use crate::api::{DrainBody, DrainWaitBody, ResumedBody, TransferBody};
 
 /// Drains a node. By default the answer does not wait until it is safe to stop.
 pub(crate) fn drain(params: &mut Params<'_>) -> Prepared<DrainBody> {
-    let (node, wait) = (params.id()?, params.query.take_time("wait_ms", Duration::ZERO)?);
+    let node = params.id()?;
+    let wait = params.query.take_time("wait_ms", Duration::ZERO)?;
     answer(async move |api| Ok(drain_body(api.cluster.drain(node, wait).await?)))
 }
 

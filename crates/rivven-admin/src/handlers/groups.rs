@@ -74,7 +74,8 @@ async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
             .into_iter()
             .filter_map(|partition| partition.topic)
             .collect();
-        let (members, topics) = (group.members.len() as u64, topics.into_iter().collect());
+        let members = group.members.len() as u64;
+        let topics = topics.into_iter().collect();
         GroupSummaryBody {
             name: group.name,
             members,
@@ -90,7 +91,8 @@ async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
 pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
     let name = params.name()?;
     answer(async move |api| {
-        let (node, group) = (Arc::clone(&api), Groups::from(&api.cluster).group(name)?);
+        let node = Arc::clone(&api);
+        let group = Groups::from(&api.cluster).group(name)?;
         as_node(&api, async move {
             require_existing(&group).await?;
             let mut body = progress(Arc::clone(&node), group).await?;
@@ -115,7 +117,8 @@ async fn require_existing(group: &Group) -> Result<(), ApiError> {
 
 /// Members and offsets of a group, without those of deleted topics.
 async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, ApiError> {
-    let (members, offsets) = (group.describe().await?, group.offsets().await?);
+    let members = group.describe().await?;
+    let offsets = group.offsets().await?;
     let mut partitions = BTreeMap::<PartitionId, GroupPartitionBody>::new();
     for (partition, offset) in offsets {
         partitions.entry(partition).or_default().offset = Some(offset.position);
@@ -161,7 +164,8 @@ async fn add_lag(api: &Api, groups: &mut [GroupBody]) {
     let keys: BTreeSet<_> = partitions
         .filter_map(|of| Some((of.topic.clone()?, of.partition)))
         .collect();
-    let (client, deadline) = (records::client(api), Instant::now() + OFFSETS_TIME);
+    let client = records::client(api);
+    let deadline = Instant::now() + OFFSETS_TIME;
     let asks: Vec<_> = keys
         .into_iter()
         .map(|key| offsets_of(client.clone(), key, deadline))
@@ -213,7 +217,8 @@ fn changed_group(params: &mut Params<'_>) -> Result<String, ApiError> {
 }
 
 pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
-    let (name, query) = (changed_group(params)?, &mut params.query);
+    let name = changed_group(params)?;
+    let query = &mut params.query;
     let targets = [
         query.take_choice(
             "to",
@@ -222,7 +227,8 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
         query.take_number("offset")?.map(Target::Offset),
         query.take_number("time_ms")?.map(Target::TimeMs),
     ];
-    let (topic, partition) = (query.take("topic"), query.take_number("partition")?);
+    let topic = query.take("topic");
+    let partition = query.take_number("partition")?;
     let is_plan = query.take_flag("plan")?;
     answer(async move |api| {
         let [target] = Vec::from_iter(targets.into_iter().flatten())[..] else {
@@ -230,7 +236,8 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
                 "exactly one of `to`, `offset` and `time_ms` is needed",
             ));
         };
-        let (node, group) = (Arc::clone(&api), Groups::from(&api.cluster).group(name)?);
+        let node = Arc::clone(&api);
+        let group = Groups::from(&api.cluster).group(name)?;
         as_node(&api, async move {
             let moves = plan(&node, &group, (topic, partition), target).await?;
             if !is_plan {
@@ -253,7 +260,9 @@ async fn plan(
     (topic, partition): (Option<String>, Option<u32>),
     target: Target,
 ) -> Result<Vec<(PartitionId, ResetPartitionBody)>, ApiError> {
-    let (offsets, client, mut moves) = (group.offsets().await?, records::client(api), Vec::new());
+    let offsets = group.offsets().await?;
+    let client = records::client(api);
+    let mut moves = Vec::new();
     let topics: BTreeSet<String> = match topic {
         Some(topic) => [topic].into(),
         None => offsets.keys().filter_map(|id| name_of(api, id.topic?)).collect(),
@@ -273,7 +282,8 @@ async fn plan(
         let seeks: Vec<_> = logs.into_iter().map(|log| seek(log, target)).collect();
         let found: Vec<_> = stream::iter(seeks).buffered(AT_ONCE).try_collect().await?;
         moves.extend(found.into_iter().map(|(id, to)| {
-            let (topic, from) = (topic.clone(), offsets.get(&id).map(|offset| offset.position));
+            let topic = topic.clone();
+            let from = offsets.get(&id).map(|offset| offset.position);
             (
                 id,
                 ResetPartitionBody {

@@ -47,7 +47,8 @@ fn take_read(query: &mut Query) -> Result<(Consistency, Option<u64>), ApiError> 
 }
 
 pub(crate) fn get(params: &mut Params<'_>) -> Prepared<Raw> {
-    let (key, (consistency, revision)) = (params.name()?, take_read(&mut params.query)?);
+    let key = params.name()?;
+    let (consistency, revision) = take_read(&mut params.query)?;
     params.rules.keys = key.clone();
     respond(async move |api, _| {
         let kv = api.cluster.kv();
@@ -105,7 +106,8 @@ pub(crate) fn list(params: &mut Params<'_>) -> Prepared<ListingBody> {
             bytes > MAX_LIST_BYTES
         });
         let fits = too_large.map_or(found.entries.len(), |first| first.max(1));
-        let (revision, more) = (found.revision, found.more || fits < found.entries.len());
+        let revision = found.revision;
+        let more = found.more || fits < found.entries.len();
         found.entries.truncate(fits);
         let entries = Arc::new(found.entries);
         let write = async move |mut out: Writer| {
@@ -151,7 +153,8 @@ pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<ChangedBody> {
 
 /// Sets a key to the body of the request, for `lifetime`; deletes it if that is `None`.
 fn write<Q: 'static>(params: &mut Params<'_>, lifetime: Option<Lifetime>) -> Prepared<ChangedBody, Q> {
-    let (key, query) = (params.name()?, &mut params.query);
+    let key = params.name()?;
+    let query = &mut params.query;
     let if_revision: Option<u64> = query.take_number("if_revision")?;
     let options = WriteOptions::take(query)?;
     params.rules.keys = key.clone();
@@ -261,7 +264,9 @@ impl KeyWrite {
 
     /// Changes the key unless it is at one of `others`, in one transaction.
     async fn unless_at(self, others: BTreeSet<u64>) -> Answer {
-        let (key, lifetime, is_put) = (self.key, self.lifetime, self.value.is_some());
+        let key = self.key;
+        let lifetime = self.lifetime;
+        let is_put = self.value.is_some();
         let differs = |revision| {
             let target = CompareTarget::ModRevision(Comparison::NotEqual, revision);
             KvCompare::new(&key, target)

@@ -19,7 +19,8 @@ const OWN_LEASES_LEVEL: u32 = 5;
 
 pub(crate) fn grant(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
     let ttl = Duration::from_millis(params.query.take_number("ttl_ms")?.unwrap_or(DEFAULT_TTL_MS));
-    let (options, record) = (WriteOptions::take(&mut params.query)?, params.record());
+    let options = WriteOptions::take(&mut params.query)?;
+    let record = params.record();
     answer(async move |api| {
         let lease = options.kv(&api.cluster).grant_lease(ttl).await?.0;
         record.set(vec![("lease.grant", lease.to_string())]);
@@ -45,7 +46,8 @@ pub(crate) fn show(params: &mut Params<'_>) -> Prepared<LeaseStateBody> {
 }
 
 pub(crate) fn renew(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
-    let (lease, options) = (params.id()?, WriteOptions::take(&mut params.query)?);
+    let lease = params.id()?;
+    let options = WriteOptions::take(&mut params.query)?;
     answer(async move |api| {
         options.kv(&api.cluster).renew_lease(LeaseId(lease)).await?;
         Ok(LeaseIdBody { lease })
@@ -53,7 +55,8 @@ pub(crate) fn renew(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
 }
 
 pub(crate) fn revoke(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
-    let (lease, options) = (params.id()?, WriteOptions::take(&mut params.query)?);
+    let lease = params.id()?;
+    let options = WriteOptions::take(&mut params.query)?;
     answer(async move |api| {
         check_owner_is_known(&api).await?;
         options.kv(&api.cluster).revoke_lease(LeaseId(lease)).await?;

@@ -155,7 +155,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_reader_costs_a_few_pieces_and_is_cut_off() {
-        let (limit, snapshot) = (limit(), Snapshot::default());
+        let limit = limit();
+        let snapshot = Snapshot::default();
         let body = ask(&limit, &snapshot, 100).await.unwrap();
         sleep(WRITE_TIMEOUT / 2).await;
         assert!(snapshot.load(Ordering::Relaxed) <= 3);
@@ -168,7 +169,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_reader_is_cut_off_after_the_time_of_a_listing() {
-        let (limit, snapshot, start) = (limit(), Snapshot::default(), Instant::now());
+        let limit = limit();
+        let snapshot = Snapshot::default();
+        let start = Instant::now();
         let mut body = ask(&limit, &snapshot, 100).await.unwrap();
         while body.frame().await.unwrap().unwrap().is_data() {
             sleep(WRITE_TIMEOUT / 2).await;
@@ -180,7 +183,8 @@ mod tests {
     /// Reaches the limit "long listings of one caller on one node".
     #[tokio::test(start_paused = true)]
     async fn a_newcomer_replaces_a_stalled_reader_and_no_active_one() {
-        let (limit, snapshot) = (limit(), Snapshot::default());
+        let limit = limit();
+        let snapshot = Snapshot::default();
         let mut bodies = Vec::new();
         for _ in 0..SHARE.per_source {
             bodies.push(ask(&limit, &snapshot, 100).await.unwrap());

@@ -69,7 +69,8 @@ pub(crate) fn leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
 
 /// Shows the leader once its token is not `known_token`, or after `wait_ms`. The token 0 stands for no leader.
 fn poll_leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
-    let (queue, name) = (queue(params, QueueKind::Election)?, params.name()?);
+    let queue = queue(params, QueueKind::Election)?;
+    let name = params.name()?;
     let known = params
         .query
         .take_number::<u64>("known_token")?
@@ -133,9 +134,11 @@ fn release(params: &mut Params<'_>, kind: QueueKind) -> Prepared<ChangedBody> {
 }
 
 fn acquire<Q: 'static>(params: &mut Params<'_>, kind: QueueKind) -> Prepared<ContenderBody, Q> {
-    let (queue, lease) = (queue(params, kind)?, params.query.require_number::<u64>("lease")?);
+    let queue = queue(params, kind)?;
+    let lease = params.query.require_number::<u64>("lease")?;
     let wait = params.query.take_time("wait_ms", Duration::ZERO)?;
-    let (stays, key) = (params.query.take_flag("stay")?, queue.key(lease.into()));
+    let stays = params.query.take_flag("stay")?;
+    let key = queue.key(lease.into());
     params.rules.waits = !wait.is_zero();
     params.record().set(vec![("key.put", key.clone())]);
     respond(async move |api, input| {
@@ -186,7 +189,8 @@ enum Turn {
 impl Contender {
     /// Creates the key unless an earlier request has. Returns its creation revision.
     async fn join(&self, lease: LeaseId, value: Bytes) -> Result<u64, WriteError> {
-        let (key, lifetime) = (self.key.clone(), Lifetime::Lease(lease));
+        let key = self.key.clone();
+        let lifetime = Lifetime::Lease(lease);
         let txn = KvTxn::new()
             .when(KvCompare::absent(&self.key))
             .then(KvOp::Put { key, value, lifetime })

@@ -59,7 +59,8 @@ pub(crate) fn changes(params: &mut Params<'_>) -> Prepared<PolledChangesBody> {
     let wait = Wait::of(params)?;
     params.rules.keys = prefix.clone();
     respond(async move |api, _| {
-        let (kv, range) = (api.cluster.kv(), KeyRange::prefix(prefix));
+        let kv = api.cluster.kv();
+        let range = KeyRange::prefix(prefix);
         let current = kv
             .range(&range, None, 0, Consistency::Linearizable)
             .await?

@@ -40,7 +40,8 @@ pub(crate) fn list(_: &mut Params<'_>) -> Prepared<MembershipBody> {
 pub(crate) fn add(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
     let roles = [MemberRole::Auto, MemberRole::Voter, MemberRole::Observer];
     let roles = roles.map(|role| (role.as_str(), role));
-    let (node, role) = (params.id()?, params.query.take_choice("role", &roles)?);
+    let node = params.id()?;
+    let role = params.query.take_choice("role", &roles)?;
     change(MemberChange::Add { node, role }, params)
 }
 
@@ -92,7 +93,8 @@ fn apply(change: MemberChange, options: MemberOptions) -> Prepared<MemberChanged
 
 /// Removes a node, with `revoke=true` together with its certificates. Everything is checked before anything is changed.
 pub(crate) fn remove(params: &mut Params<'_>) -> Prepared<MemberChangedBody> {
-    let (node, revokes) = (params.id()?, params.query.take_flag("revoke")?);
+    let node = params.id()?;
+    let revokes = params.query.take_flag("revoke")?;
     let removal = MemberChange::Remove { node };
     let options = match asked(&mut params.query)? {
         (true, options) => return plan_only(removal, options, params),

@@ -20,7 +20,8 @@ pub(crate) fn list(params: &mut Params<'_>) -> Prepared<NodesBody> {
     let page = PageQuery::take(&mut params.query, "the id of a node")?;
     params.rules.shows_partition_map = true;
     listing(async move |api, out| {
-        let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
+        let map = api.cluster.partitions().assignments();
+        let mut out = page.begin(out);
         out.field("generation", &map.generation());
         out.list("nodes", nodes(&map, &page)).await;
         Ok(out.finish())
@@ -29,7 +30,8 @@ pub(crate) fn list(params: &mut Params<'_>) -> Prepared<NodesBody> {
 
 fn nodes(map: &PartitionMap, page: &PageQuery<NodeId>) -> impl Iterator<Item = NodeBody> + Send {
     map.nodes().filter(|node| page.admits(&node.id())).map(|node| {
-        let (id, said) = (node.id(), &node.registration);
+        let id = node.id();
+        let said = &node.registration;
         let endpoints = said.endpoints.iter();
         NodeBody {
             node_id: id,
@@ -99,7 +101,8 @@ pub(crate) fn settings(cluster: &Cluster) -> SettingsBody {
         .map(|(key, value)| (key.to_owned(), setting(value, false, None)))
         .collect();
     // Known keys override the entry without valid values.
-    let ([lease], level) = (LEVEL_2_KEYS, if cluster.limits_clients() { u32::MAX } else { 2 });
+    let [lease] = LEVEL_2_KEYS;
+    let level = if cluster.limits_clients() { u32::MAX } else { 2 };
     let known = SettingKey::up_to(level).filter(|key| key.name != lease.name || map.leader_lease().is_some());
     settings.extend(known.map(|key| {
         let own = map.settings().get(key.name);

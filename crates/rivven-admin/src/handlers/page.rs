@@ -50,7 +50,8 @@ mod tests {
 
     /// Content of the only element `tag`.
     fn element(tag: &str) -> &'static str {
-        let (open, close) = (format!("<{tag}>"), format!("</{tag}>"));
+        let open = format!("<{tag}>");
+        let close = format!("</{tag}>");
         let mut parts = PAGE.split(&*open).skip(1);
         let content = parts.next().unwrap().split_once(&*close).unwrap().0;
         assert!(parts.next().is_none(), "a second {tag}");

@@ -55,7 +55,8 @@ pub(crate) fn topics(params: &mut Params<'_>) -> Prepared<TopicsBody> {
     let page = PageQuery::<String>::take(&mut params.query, "a name")?;
     params.rules.shows_partition_map = true;
     listing(async move |api, out| {
-        let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
+        let map = api.cluster.partitions().assignments();
+        let mut out = page.begin(out);
         let topics = topics_after(&map, page.start_after.as_deref().unwrap_or_default()).await;
         let topics = topics.map(|topic| ListedTopic {
             topic: TopicBody {
@@ -92,7 +93,8 @@ pub(crate) fn topic(params: &mut Params<'_>) -> Prepared<AssignmentsBody> {
     let page = PageQuery::<u32>::take(&mut params.query, "the number of a partition")?;
     params.rules.shows_partition_map = true;
     listing(async move |api, out| {
-        let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
+        let map = api.cluster.partitions().assignments();
+        let mut out = page.begin(out);
         let topic = map.topic(&name).ok_or_else(|| unknown_topic(&name))?;
         out.field("generation", &map.generation());
         let settings = settings_of(topic);
@@ -160,7 +162,8 @@ pub(crate) fn assignments(params: &mut Params<'_>) -> Prepared<AssignmentsBody> 
     let page = PageQuery::<PartitionName>::take(&mut params.query, "a partition such as orders/3")?;
     params.rules.shows_partition_map = true;
     listing(async move |api, out| {
-        let (map, mut out) = (api.cluster.partitions().assignments(), page.begin(out));
+        let map = api.cluster.partitions().assignments();
+        let mut out = page.begin(out);
         let after = page.start_after.as_ref();
         let later: Topics<'_> = match page.is_paged() {
             true => topics_after(&map, after.map_or("", |after| &after.topic)).await,
@@ -215,7 +218,8 @@ pub(crate) fn unclean_elections(cluster: &Cluster) -> UncleanElectionsBody {
 pub(crate) fn elect_unclean(params: &mut Params<'_>) -> Prepared<ChangedBody> {
     let query = &mut params.query;
     let reason = query.take("reason").filter(|reason| !reason.is_empty());
-    let (partition, node) = (query.take_number("partition")?, query.take_number("node")?);
+    let partition = query.take_number("partition")?;
+    let node = query.take_number("node")?;
     let (Some(topic), Some(partition), Some(node), Some(reason)) =
         (query.take("topic"), partition, node, reason)
     else {

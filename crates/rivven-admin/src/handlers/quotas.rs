@@ -8,7 +8,8 @@ use crate::api::{QuotasBody, ResourcesBody};
 pub(crate) fn list(params: &mut Params<'_>) -> Prepared<QuotasBody> {
     let page = PageQuery::take(&mut params.query, "a name")?;
     listing(async move |api, out| {
-        let (mut used, mut out) = (api.cluster.client_use().await?, page.begin(out));
+        let mut used = api.cluster.client_use().await?;
+        let mut out = page.begin(out);
         used.clients.retain(|name, _| page.admits(name));
         out.field("in_force", &api.cluster.limits_clients());
         out.field("client_quota", &body(used.quota));

@@ -41,17 +41,14 @@ pub(crate) fn append(params: &mut Params<'_>) -> Prepared<AppendedBody, AppendBo
     let topic = topic(params, "rivven/topics/")?;
     answer_to(async move |api, body: AppendBody| {
         if body.records.is_empty() {
-            let (code, remedy) = (LogError::InvalidAppend.code(), "send at least one record");
+            let code = LogError::InvalidAppend.code();
+            let remedy = "send at least one record";
             return Err(ApiError::bad_request(code, "`records` is empty", remedy));
         }
-        let (producer, mut places) = (
-            producer(&api, &topic).await?,
-            vec![PlaceBody::default(); body.records.len()],
-        );
-        let (mut by_partition, mut bytes) = (
-            BTreeMap::<u32, (PartitionLog, Vec<usize>, Vec<NewRecord>)>::new(),
-            0,
-        );
+        let producer = producer(&api, &topic).await?;
+        let mut places = vec![PlaceBody::default(); body.records.len()];
+        let mut by_partition = BTreeMap::<u32, (PartitionLog, Vec<usize>, Vec<NewRecord>)>::new();
+        let mut bytes = 0;
         for (index, record) in body.records.into_iter().enumerate() {
             let partition = record.partition;
             let record = record.into_record().map_err(|cause| {
@@ -102,7 +99,8 @@ async fn append_to(
     indexes: Vec<usize>,
     records: Vec<NewRecord>,
 ) -> Result<Vec<(usize, PlaceBody)>, LogError> {
-    let (first, partition) = (log.append_all(records).await?, log.partition());
+    let first = log.append_all(records).await?;
+    let partition = log.partition();
     Ok(indexes
         .into_iter()
         .zip((first..).map(|offset| PlaceBody { partition, offset }))
@@ -158,9 +156,11 @@ async fn producer(api: &Api, topic: &str) -> Result<Producer, LogError> {
 }
 
 pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
-    let (topic, query) = (topic(params, "rivven/topics/")?, &mut params.query);
+    let topic = topic(params, "rivven/topics/")?;
+    let query = &mut params.query;
     let partition = query.require_number("partition")?;
-    let (offset, time_ms) = (query.take_number("offset")?, query.take_number("time_ms")?);
+    let offset = query.take_number("offset")?;
+    let time_ms = query.take_number("time_ms")?;
     let epoch = LeaderEpoch(query.take_number("epoch")?.unwrap_or(0));
     let limit = query
         .take_number("limit")?
@@ -197,10 +197,8 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
 
 pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<DeletedRecordsBody> {
     let topic = topic(params, "rivven/deleted-records/")?;
-    let (partition, before) = (
-        params.query.require_number("partition")?,
-        params.query.require_number("before")?,
-    );
+    let partition = params.query.require_number("partition")?;
+    let before = params.query.require_number("before")?;
     answer(async move |api| {
         let log = client(&api).partition(&topic, partition).await?;
         Ok(DeletedRecordsBody {

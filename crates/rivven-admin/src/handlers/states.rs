@@ -4,7 +4,8 @@ use super::{Params, Prepared, answer};
 use crate::api::ChangedStateBody;
 
 pub(crate) fn skip(params: &mut Params<'_>) -> Prepared<ChangedStateBody> {
-    let (name, index) = (params.name()?, params.query.require_number("skip")?);
+    let name = params.name()?;
+    let index = params.query.require_number("skip")?;
     answer(async move |api| {
         api.cluster.skip_command(&name, index).await?;
         Ok(ChangedStateBody { name })

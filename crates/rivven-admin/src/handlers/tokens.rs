@@ -24,7 +24,8 @@ const DEFAULT_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
 pub(crate) fn list(params: &mut Params<'_>) -> Prepared<TokensBody> {
     let page = PageQuery::take(&mut params.query, "a name")?;
     listing(async move |api, out| {
-        let (mut tokens, mut out) = (api.cluster.api_tokens(), page.begin(out));
+        let mut tokens = api.cluster.api_tokens();
+        let mut out = page.begin(out);
         tokens.retain(|token| page.admits(&token.name));
         out.list("tokens", tokens.into_iter().map(token)).await;
         Ok(out.finish())

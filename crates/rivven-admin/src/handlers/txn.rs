@@ -23,10 +23,12 @@ use crate::{
 const EMPTY_PREFIX: &str = "an empty `prefix` would delete all keys, locks included";
 
 pub(crate) fn run(params: &mut Params<'_>) -> Prepared<TxnDoneBody, TxnBody> {
-    let (options, record) = (WriteOptions::take(&mut params.query)?, params.record());
+    let options = WriteOptions::take(&mut params.query)?;
+    let record = params.record();
     answer_to(async move |api, body| {
         let txn = transaction(body)?;
-        let (then, otherwise) = (changes(&txn.then), changes(&txn.otherwise));
+        let then = changes(&txn.then);
+        let otherwise = changes(&txn.otherwise);
         // Until the result is known, either branch may run. A refused read is recorded as a whole transaction.
         if !(then.is_empty() && otherwise.is_empty()) {
             record.set([&then[..], &otherwise[..]].concat());
@@ -82,7 +84,8 @@ fn changes(operations: &[KvOp]) -> Vec<(&'static str, String)> {
         KvOp::Put { key, .. } => Some(("key.put", key.clone())),
         KvOp::Delete { key } => Some(("key.delete", key.clone())),
         KvOp::DeleteRange { range } => {
-            let (start, end) = (range.start(), range.end().unwrap_or("the last"));
+            let start = range.start();
+            let end = range.end().unwrap_or("the last");
             Some(("key.delete-range", format!("{start} to {end}")))
         }
         _ => None,

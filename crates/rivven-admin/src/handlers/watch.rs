@@ -50,10 +50,8 @@ const LAST_EVENT_ID: &str = "last-event-id";
 /// Watches keys from the revision after the header `Last-Event-ID` of a client that reconnects, else from the parameter
 /// `from_revision`, which such a client repeats unchanged. Without both, sends a snapshot of the current keys first.
 pub(crate) fn keys(params: &mut Params<'_>) -> Prepared<Raw> {
-    let (prefix, named) = (
-        params.query.take("prefix").unwrap_or_default(),
-        params.query.take_number("from_revision")?,
-    );
+    let prefix = params.query.take("prefix").unwrap_or_default();
+    let named = params.query.take_number("from_revision")?;
     let last_seen = params.headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
     let from_revision: Option<u64> = match last_seen {
         None => named,
@@ -122,7 +120,8 @@ pub(super) fn is_requested(params: &mut Params<'_>) -> bool {
 /// Returns the current revision if this cluster has never reached the revision before `from`. The client has then
 /// watched another cluster, and would wait without an error until this one has as many changes.
 async fn never_reached(cluster: &Cluster, from: u64) -> Result<Option<u64>, ApiError> {
-    let (everything, mut now) = (KeyRange::prefix(""), 0);
+    let everything = KeyRange::prefix("");
+    let mut now = 0;
     // A node that lags asks the leader before it rejects the revision.
     for consistency in [Consistency::Stale, Consistency::Linearizable] {
         let listing = cluster.kv().range(&everything, None, 0, consistency).await?;
@@ -160,7 +159,8 @@ fn serve_status(api: &Api) -> Answer {
             "end one, or poll GET /v1/status",
         )
     })?;
-    let (permit, active) = (acquire_permit(api)?, (api.cluster.watch(), Duration::ZERO));
+    let permit = acquire_permit(api)?;
+    let active = (api.cluster.watch(), Duration::ZERO);
     let texts = stream::unfold(Some(active), |active| async {
         let (mut watch, pause) = active?;
         // The indexes of a busy node change with every write.

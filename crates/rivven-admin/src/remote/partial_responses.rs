@@ -151,7 +151,8 @@ impl Rest {
     /// Next bytes, at most [`MAX_PART_BYTES`], and the rest unless the body has ended; `None` if the body was
     /// [cut off](crate::pieces::cut_off). Waits for the first bytes until `until`, and else only for further pieces.
     async fn next_part(mut self, until: Instant) -> Option<(Bytes, Option<Self>)> {
-        let (mut part, filled) = (BytesMut::new(), Instant::now() + FILL_TIMEOUT);
+        let mut part = BytesMut::new();
+        let filled = Instant::now() + FILL_TIMEOUT;
         loop {
             let fits = self.taken.len().min(MAX_PART_BYTES - part.len());
             part.extend_from_slice(&self.taken.split_to(fits));
@@ -230,7 +231,9 @@ mod tests {
                 .begin(CALLER, plain(StatusCode::CREATED, "text/plain", body.clone()))
                 .await;
             assert_eq!((answer.status, answer.headers.len()), (201, 1));
-            let (mut got, mut next, mut parts) = (answer.part.bytes.to_vec(), answer.part.next, 1);
+            let mut got = answer.part.bytes.to_vec();
+            let mut next = answer.part.next;
+            let mut parts = 1;
             while let Some(number) = next {
                 assert_eq!(
                     answers.next(OTHER, number).await,

@@ -31,7 +31,8 @@ pub(crate) fn document() -> Result<Bytes, String> {
 }
 
 fn make() -> Result<Value, String> {
-    let (mut paths, mut schemas) = (BTreeMap::<_, Map<_, _>>::new(), Schemas::new());
+    let mut paths = BTreeMap::<_, Map<_, _>>::new();
+    let mut schemas = Schemas::new();
     for route in ROUTES {
         let operation = operation(route, &mut schemas).map_err(|error| format!("{}: {error}", route.name))?;
         let methods = paths.entry(route.path.replace("{*", "{")).or_default();

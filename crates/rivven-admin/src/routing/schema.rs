@@ -41,7 +41,8 @@ impl<T: DeserializeOwned> Described for T {
 /// trace with an unknown field fails.
 fn describe(read: fn(Tracer<'_>) -> Result<(), Error>, schemas: &mut Schemas) -> Result<Value, Error> {
     let trace = |probe| {
-        let (mut run, mut schema) = (Run::default(), Value::Null);
+        let mut run = Run::default();
+        let mut schema = Value::Null;
         run.probe = probe;
         read(Tracer(&mut run, &mut schema)).map(|()| (run.structs, schema))
     };
@@ -185,7 +186,8 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let (was_repeated, fields) = (self.0.is_repeated, self.0.enter(name, fields));
+        let was_repeated = self.0.is_repeated;
+        let fields = self.0.enter(name, fields);
         let (value, schemas) = self.parts(fields.len(), &fields, |parts| visitor.visit_map(parts))?;
         *self.1 = self.0.leave(name, fields, schemas);
         self.0.is_repeated = was_repeated;

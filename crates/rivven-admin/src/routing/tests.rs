@@ -109,7 +109,8 @@ fn filled(path: &str, argument: &str) -> String {
 #[test]
 fn every_endpoint_is_served_by_its_own_row_with_its_permission() {
     for route in ROUTES {
-        let (method, path) = (route.method, filled(route.path, "7"));
+        let method = route.method;
+        let path = filled(route.path, "7");
         let is_match = |other: &&Route| other.method == method && other.argument(&path).is_some();
         assert_eq!(ROUTES.iter().filter(is_match).count(), 1, "{method} {path}");
         let query = match (method, path.as_str()) {
@@ -177,10 +178,8 @@ fn the_openapi_document_has_what_handlers_and_bodies_ask_for() {
         parameters("/v1/unclean-elections", "post"),
         "reason! partition! node! topic!"
     );
-    let (topic, finding) = (
-        "/components/schemas/CreateTopicBody",
-        "/components/schemas/HealthFinding",
-    );
+    let topic = "/components/schemas/CreateTopicBody";
+    let finding = "/components/schemas/HealthFinding";
     for (parent, pointer, expected) in [
         (
             "/paths/~1v1~1nodes~1{id}~1weight/put",
@@ -217,7 +216,8 @@ fn the_openapi_document_has_what_handlers_and_bodies_ask_for() {
 #[test]
 fn every_operation_has_a_summary_of_its_own() {
     let document: serde_json::Value = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
-    let (paths, mut seen) = (document["paths"].as_object().unwrap(), BTreeSet::new());
+    let paths = document["paths"].as_object().unwrap();
+    let mut seen = BTreeSet::new();
     for operation in paths.values().flat_map(|path| path.as_object().unwrap().values()) {
         let [summary, name] = ["summary", "operationId"].map(|field| operation[field].as_str().unwrap());
         assert!(summary.split(' ').count() > name.split('_').count(), "{name}");

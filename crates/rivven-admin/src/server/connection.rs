@@ -100,7 +100,8 @@ impl Connection {
     /// Connection on this machine, without a certificate.
     #[cfg(test)]
     pub(super) fn local() -> Self {
-        let (remote, limits) = (SocketAddr::from(([127, 0, 0, 1], 1)), Limits::new());
+        let remote = SocketAddr::from(([127, 0, 0, 1], 1));
+        let limits = Limits::new();
         let permit = limits.strangers.try_acquire(remote.ip().into());
         Self(Arc::new(Inner {
             remote,
@@ -208,7 +209,8 @@ impl Incoming {
         // Silent connections are replaced first.
         client.permit.set_idle(encryption == Encryption::None);
         let mut stream: Box<dyn ByteStream> = Box::new(self.stream);
-        let (mut refusal, mut refused) = (None, pending().boxed());
+        let mut refusal = None;
+        let mut refused = pending().boxed();
         if begins_tls {
             let accepting = accept_tls(&*service, stream, self.remote);
             let accepted = tokio::select! {

@@ -59,7 +59,8 @@ impl Caller<'_> {
         request
             .headers_mut()
             .insert(header::ACCEPT, "text/event-stream".parse().unwrap());
-        let (mut body, mut text) = (self.0.service.handle(request).await.into_body(), String::new());
+        let mut body = self.0.service.handle(request).await.into_body();
+        let mut text = String::new();
         async move || loop {
             let Some((event, rest)) = text.split_once("\n\n") else {
                 let frame = timeout(LIMIT, body.frame()).await.unwrap().unwrap().unwrap();
@@ -121,7 +122,8 @@ async fn every_kind_of_answer_counts_against_the_rate_of_its_client() {
         ("POST /v1/txn", &txn),
     ];
     for (token, (request, body)) in tokens.iter().zip(requests) {
-        let (caller, began) = (Caller(&api, token), Instant::now());
+        let caller = Caller(&api, token);
+        let began = Instant::now();
         let answer = api.send(caller.request(request, body.to_owned())).await;
         assert!(answer.body.len() >= 1 << 20, "{request}");
         caller.refused("GET /v1/kv/none", "", "404 key-not-found").await;
@@ -248,7 +250,9 @@ async fn leases(admin: Caller<'_>) {
 }
 
 async fn locks(admin: Caller<'_>) {
-    let (first, second, third) = (admin.lease().await, admin.lease().await, admin.lease().await);
+    let first = admin.lease().await;
+    let second = admin.lease().await;
+    let third = admin.lease().await;
     let acquire = |lease: &Value, rest: &str| format!("POST /v1/locks/a/b?lease={lease}{rest}");
     admin
         .refused("POST /v1/locks/a@b?lease=1", "", "400 invalid-lock-name")
@@ -265,10 +269,8 @@ async fn locks(admin: Caller<'_>) {
         admin.ok(&acquire(&second, "&stay=true"), "").await["token"],
         Value::Null
     );
-    let (waits, loses) = (
-        acquire(&second, "&wait_ms=60000"),
-        acquire(&third, "&wait_ms=60000"),
-    );
+    let waits = acquire(&second, "&wait_ms=60000");
+    let loses = acquire(&third, "&wait_ms=60000");
     let others = async {
         while admin.ok(&format!("GET /v1/leases/{third}"), "").await["keys"] == 0 {}
         admin.ok(&format!("DELETE /v1/leases/{third}"), "").await;
@@ -299,7 +301,8 @@ async fn locks(admin: Caller<'_>) {
 }
 
 async fn elections(admin: Caller<'_>) {
-    let (mut next, lease) = (admin.watch("/v1/elections/e").await, admin.lease().await);
+    let mut next = admin.watch("/v1/elections/e").await;
+    let lease = admin.lease().await;
     let nobody = (
         "leader".to_owned(),
         json!({ "token": null, "value_base64": null }),
@@ -340,7 +343,8 @@ async fn few_keys(admin: Caller<'_>) {
     ] {
         few.refused("POST /v1/txn", txn, "403 key-not-granted").await;
     }
-    let (own, foreign) = (few.lease().await, admin.lease().await);
+    let own = few.lease().await;
+    let foreign = admin.lease().await;
     few.ok(&format!("POST /v1/locks/own?lease={own}"), "").await;
     few.ok(&format!("GET /v1/leases/{own}"), "").await;
     for request in [
@@ -409,10 +413,8 @@ async fn assignments(admin: Caller<'_>) {
     let partitions = admin.0.cluster.partitions();
     let spec = |count| TopicSpec::new(count).replication_factor(1);
     partitions.create_topic("old", spec(300)).await.unwrap();
-    let (mut all, mut one) = (
-        admin.watch("/v1/assignments").await,
-        admin.watch("/v1/topics/new").await,
-    );
+    let mut all = admin.watch("/v1/assignments").await;
+    let mut one = admin.watch("/v1/topics/new").await;
     let shape = |(name, data): (String, Value)| {
         let listed = data["partitions"].as_array().unwrap();
         let first = listed.first().map_or(&Value::Null, |first| &first["partition"]);

@@ -49,7 +49,8 @@ async fn get_exact<T: Serialize + DeserializeOwned>(api: &Api, path: &str) -> T 
 
 /// Entries of all pages of `limit` entries, by their `start_after`.
 async fn pages(api: &Api, path: &str, limit: usize, names: impl Fn(&Value) -> Vec<String>) -> Vec<String> {
-    let (mut all, mut after) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut after = String::new();
     loop {
         let page: Value = api.get(&format!("{path}?limit={limit}{after}")).await;
         let names = names(&page);

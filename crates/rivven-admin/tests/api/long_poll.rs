@@ -79,7 +79,8 @@ async fn a_poll_of_an_election_waits_for_another_leader() {
         let request = format!("GET /v1/elections/e?known_token={known}&wait_ms={wait_ms}");
         admin.ok(&request, "").await["token"].take()
     };
-    let (lease, nobody) = (admin.lease().await, json!(0));
+    let lease = admin.lease().await;
+    let nobody = json!(0);
     let [campaign, resign] =
         ["POST", "DELETE"].map(|method| format!("{method} /v1/elections/e?lease={lease}"));
     let leader = woken(poll(&nobody, 60_000), admin.ok(&campaign, "")).await;

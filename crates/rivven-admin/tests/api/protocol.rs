@@ -59,7 +59,8 @@ pub(crate) async fn ranges_and_media_types(api: &Api) {
     let read = api.ask(Method::GET, "/v1/kv/fragment", "").await;
     assert_eq!(read.status, StatusCode::NOT_FOUND);
 
-    let (events, json) = ("text/event-stream", "application/json");
+    let events = "text/event-stream";
+    let json = "application/json";
     for (accept, expected) in [
         ("*/*", json),
         ("text/event-stream;q=0", json),

@@ -38,7 +38,8 @@ pub async fn run(raft: &RaftHandle, uses: &TokenUses) {
     loop {
         uses.added().await;
         sleep(COLLECT).await;
-        let (hashes, day_s) = (uses.take(), now_s() / DAY_S * DAY_S);
+        let hashes = uses.take();
+        let day_s = now_s() / DAY_S * DAY_S;
         // A use that is not recorded is added again by the next one.
         if let Err(error) = propose(raft, ApiTokenCommand::Used { hashes, day_s }).await {
             tracing::debug!(target: LOG_TARGET, %error, "the use of API tokens was not recorded");

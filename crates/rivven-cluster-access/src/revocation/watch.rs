@@ -133,7 +133,9 @@ pub(crate) async fn level(raft: &RaftHandle) -> u32 {
 /// Reports certificates that peers have presented to this node and that are not in the list, or whose keys must be
 /// revoked. A failure is repeated later.
 async fn record(raft: &RaftHandle, context: &Context, published: &Published, applied: &Applied) {
-    let (book, revoked, now_s) = (published.certificates(), lock(&applied.revoked).clone(), now_s());
+    let book = published.certificates();
+    let revoked = lock(&applied.revoked).clone();
+    let now_s = now_s();
     let is_unrevoked = |record: &CertificateRecord| {
         !revoked.keys.contains(&record.key) && revoked.holders.contains_key(&record.holder)
     };

@@ -81,7 +81,8 @@ impl Client {
     ) -> Result<M::Response, CallError> {
         let watch = self.topics.watch(topic, ctx.remaining()).boxed();
         let mut watch = watch.await.map_err(not_called)?;
-        let (mut retry, mut is_fresh) = (Retry::until(ctx.deadline), false);
+        let mut retry = Retry::until(ctx.deadline);
+        let mut is_fresh = false;
         let id = watch.current().id();
         loop {
             self.topics.check_running().map_err(not_called)?;
@@ -133,7 +134,8 @@ impl Client {
         ctx: CallCtx,
         grace: Duration,
     ) -> Result<M::Response, CallError> {
-        let (node, known) = (leader.node, Ok(leader));
+        let node = leader.node;
+        let known = Ok(leader);
         let cause = || format!("node {node} was replaced as the leader of the partition");
         // A request that waits for a connection to a dead node could not be told from one that was sent.
         tokio::select! {

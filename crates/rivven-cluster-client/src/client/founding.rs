@@ -123,12 +123,14 @@ fn check(
             return Some(async { Err(refusal) }.boxed());
         }
     }
-    let (known, transport) = (Arc::clone(known), transport.clone());
+    let known = Arc::clone(known);
+    let transport = transport.clone();
     let verdict = async move {
         let answer = transport
             .call::<AskFounding>(node, &(), CallCtx::until(deadline))
             .await;
-        let (peer, mut known) = (transport.peer(node), lock(&known));
+        let peer = transport.peer(node);
+        let mut known = lock(&known);
         match answer {
             Ok(None) => Ok(()),
             Ok(Some(theirs)) => {

@@ -77,7 +77,8 @@ impl Drop for Topics {
 
 impl Topics {
     pub(super) fn start(client: Client<ClusterState>) -> Self {
-        let (tasks, follower) = (TaskGroup::current(), Arc::new(Follower::new(client)));
+        let tasks = TaskGroup::current();
+        let follower = Arc::new(Follower::new(client));
         tasks.spawn(Arc::clone(&follower).run());
         Self {
             tasks,

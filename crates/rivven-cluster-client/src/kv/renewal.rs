@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn leases_are_renewed_together_and_never_late() {
-        let (origin, ttl) = (Instant::now(), Duration::from_secs(10));
+        let origin = Instant::now();
+        let ttl = Duration::from_secs(10);
         let renewals: BTreeSet<Instant> = (0..3_333)
             .map(|ms| {
                 let asked = origin + Duration::from_millis(ms);

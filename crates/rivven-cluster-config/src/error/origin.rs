@@ -24,7 +24,8 @@ pub(crate) enum Origin {
 impl Origin {
     pub(crate) fn at(location: Location, file: &Arc<File>) -> Self {
         let number = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
-        let (line, column) = (number(location.line()), number(location.column()));
+        let line = number(location.line());
+        let column = number(location.column());
         if line == 0 {
             return Self::Unknown;
         }

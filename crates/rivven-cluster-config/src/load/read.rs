@@ -85,7 +85,8 @@ impl Visit for Reader {
         if let Some(node) = self.take(key)? {
             let path = self.path(key);
             *value = T::read(&node).map_err(|mistake| mistaken::<T>(&path, &node, mistake))?;
-            let (item_prefix, entry_prefix) = (format!("{path}["), format!("{path}."));
+            let item_prefix = format!("{path}[");
+            let entry_prefix = format!("{path}.");
             self.origins
                 .0
                 .retain(|origin, _| !origin.starts_with(&item_prefix) && !origin.starts_with(&entry_prefix));

@@ -51,7 +51,8 @@ impl LeaseKeeper {
         (answered, now): (Duration, Instant),
     ) -> Option<PartitionCommand> {
         let Some(lease) = map.leader_lease() else {
-            let (minimum_ms, settled) = (shortest_ms, None);
+            let minimum_ms = shortest_ms;
+            let settled = None;
             return Some(PartitionCommand::SetLeaderLease { minimum_ms, settled });
         };
         let since = match self.seen {
@@ -70,10 +71,8 @@ impl LeaseKeeper {
     /// Minimum of the lease. If a quorum answers slowly most of the time, it is doubled: leases that expire before they
     /// are renewed are worse than a slower fail-over.
     fn minimum_ms(&mut self, current_ms: u64, shortest_ms: u64, (answered, now): (Duration, Instant)) -> u64 {
-        let (current, default_ms) = (
-            Duration::from_millis(current_ms),
-            LEADER_LEASE_MS.max(shortest_ms),
-        );
+        let current = Duration::from_millis(current_ms);
+        let default_ms = LEADER_LEASE_MS.max(shortest_ms);
         let is_first = self.troubled.is_none();
         let troubled = self.troubled.get_or_insert(now);
         self.fast = if answered * 16 < current {

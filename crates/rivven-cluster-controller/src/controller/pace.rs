@@ -42,7 +42,9 @@ impl Pace {
         let mut rest = changes.into_iter();
         while rest.len() > 0 {
             let changes: Vec<_> = rest.by_ref().take(self.changes).collect();
-            let (starts, count, began) = (starts.clone(), changes.len(), Instant::now());
+            let starts = starts.clone();
+            let count = changes.len();
+            let began = Instant::now();
             commit(PartitionCommand::ChangePartitions { starts, changes }).await?;
             self.observe(count, began.elapsed());
         }
@@ -79,7 +81,8 @@ mod tests {
     async fn fail_over(latency_ms: u64, changes_per_ms: u64) -> Vec<u64> {
         let (mut whole, mut members) = cluster(16_384);
         members.insert(3, Liveness::Dead);
-        let (split, times) = (RefCell::new(whole.clone()), RefCell::new(Vec::new()));
+        let split = RefCell::new(whole.clone());
+        let times = RefCell::new(Vec::new());
         let commit = async |part| {
             if let PartitionCommand::ChangePartitions { changes, .. } = &part {
                 let ms = latency_ms + changes.len() as u64 / changes_per_ms;

@@ -155,7 +155,8 @@ impl Driver {
             .context
             .problems
             .note(ProblemKind::DutyHung, watchdog.problem());
-        let (map, node) = (watchdog.assignments.map(), watchdog.assignments.me.node);
+        let map = watchdog.assignments.map();
+        let node = watchdog.assignments.me.node;
         for replica in self.leftovers.take_surplus(&map, node) {
             self.enqueue(Duty::Close(replica));
         }
@@ -263,7 +264,8 @@ impl Driver {
                 }
             }
             (Some(Method::Close), Outcome::Failed) if held.next.is_none() => {
-                let (duty, delay) = (Duty::Close(held.replica.clone()), held.delay());
+                let duty = Duty::Close(held.replica.clone());
+                let delay = held.delay();
                 return self.begin(key, Some(duty), delay);
             }
             (Some(Method::Repair), _) if !matches!(held.next, Some(Duty::Close(_))) => {
@@ -314,7 +316,8 @@ impl Driver {
         }
         let (supersede, mut superseded) = watch::channel(false);
         held.running = Some((duty.as_ref().map_or(Method::Repair, Method::of_duty), supersede));
-        let (watchdog, replica) = (Arc::clone(&self.watchdog), held.replica.clone());
+        let watchdog = Arc::clone(&self.watchdog);
+        let replica = held.replica.clone();
         let call = async move {
             if !delay.is_zero() {
                 // A call that is superseded meanwhile is skipped.

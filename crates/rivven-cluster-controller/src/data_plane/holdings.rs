@@ -98,7 +98,8 @@ impl Holdings {
             // A storage with data and without an id may be this one, whose label was lost.
             let is_elsewhere =
                 found.store.is_some() && lack.grown_in.is_some_and(|store| store != found.store);
-            let (position, end) = (found.position(key), lack.extent.end);
+            let position = found.position(key);
+            let end = lack.extent.end;
             // A replica whose data has all expired may know only its offset.
             let is_shorter = if position.epoch.0 == 0 {
                 position.offset < end.offset

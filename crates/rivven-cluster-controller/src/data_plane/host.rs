@@ -170,7 +170,8 @@ impl PlaneHost {
     }
 
     async fn write(&self, clean_stop: Option<CleanStop>) -> Result<(), String> {
-        let (mut inventory, path) = (self.inventory.borrow().clone(), self.path.clone());
+        let mut inventory = self.inventory.borrow().clone();
+        let path = self.path.clone();
         inventory.clean_stop = clean_stop;
         let written = self
             .tasks

@@ -117,7 +117,8 @@ impl Store {
         state: &PartitionState,
         positions: &[(PartitionKey, Position)],
     ) -> Option<String> {
-        let (map, node) = (state.map(), state.map().node(self.me.node));
+        let map = state.map();
+        let node = state.map().node(self.me.node);
         let is_known = |instance: &InstanceId| {
             *instance == self.me.instance
                 || node.is_some_and(|node| {
@@ -144,7 +145,8 @@ impl Store {
             if !state.has_reached(topic) {
                 return Some(format!("has data of the topic id {}, which was not given out here", topic.0));
             }
-            let (name, epoch) = (&map.topic_of(topic)?.get().name, position.epoch.0);
+            let name = &map.topic_of(topic)?.get().name;
+            let epoch = position.epoch.0;
             let highest = map.partition_of(topic, number)?.leader_epoch().0;
             (epoch > highest).then(|| {
                 format!("has data of leader epoch {epoch} for {name}/{number}, which has only reached epoch {highest} here")
@@ -163,7 +165,8 @@ impl Store {
             return Ok(());
         }
         rivven_disk::create_dir(&self.dir)?;
-        let (owner, checksum) = (self.own.clone(), self.own.checksum()?);
+        let owner = self.own.clone();
+        let checksum = self.own.checksum()?;
         let mut text = serde_json::to_vec_pretty(&Sealed { owner, checksum })?;
         text.push(b'\n');
         rivven_disk::replace(&self.dir.join(FILE), &text, 0o600)
@@ -250,7 +253,8 @@ mod tests {
     #[test]
     fn damage_never_names_another_owner() {
         let dir = tempfile::tempdir().unwrap();
-        let (store, path) = (open(dir.path(), 1, 1, false), dir.path().join(FILE));
+        let store = open(dir.path(), 1, 1, false);
+        let path = dir.path().join(FILE);
         store.claim().unwrap();
         let bytes = std::fs::read(&path).unwrap();
         for at in 0..bytes.len() {

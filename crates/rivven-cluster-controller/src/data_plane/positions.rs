@@ -46,7 +46,8 @@ impl PartitionManager {
         topic: &str,
         partition: u32,
     ) -> Result<BTreeMap<NodeId, Position>, WriteError> {
-        let (context, map) = (self.context()?, self.assignments());
+        let context = self.context()?;
+        let map = self.assignments();
         let unknown = WriteError::Partition;
         let topic = map.topic(topic).ok_or(unknown(PartitionError::UnknownTopic))?.id;
         let found = map.partition_of(topic, partition);
@@ -55,7 +56,8 @@ impl PartitionManager {
             map.node(*node)
                 .is_some_and(|node| !matches!(node.status, NodeStatus::Down | NodeStatus::Removed))
         };
-        let (transport, key) = (&context.transport, &(topic, partition));
+        let transport = &context.transport;
+        let key = &(topic, partition);
         let calls = found.replicas().filter(runs).map(|node| async move {
             let position = transport.call::<AskPosition>(node, key, CallCtx::timeout(TIMEOUT));
             Some((node, position.await.ok()??))

@@ -87,7 +87,8 @@ impl Watchdog {
 
     /// Lets the plane repair a failed replica, and waits until the failure has ended.
     pub(super) async fn repair(&self, replica: Replica, superseded: Superseded) -> Outcome {
-        let (key, conditions) = (replica.key(), &self.assignments.conditions);
+        let key = replica.key();
+        let conditions = &self.assignments.conditions;
         let Some(failed) = conditions.borrow().failed().get(&key).cloned() else {
             return Outcome::Done;
         };
@@ -102,7 +103,8 @@ impl Watchdog {
         {
             return outcome;
         }
-        let (serial, mut changes) = (failed.serial, conditions.subscribe());
+        let serial = failed.serial;
+        let mut changes = conditions.subscribe();
         conditions.send_modify(|conditions| conditions.repair(key, serial));
         loop {
             let current = changes
@@ -136,7 +138,8 @@ impl Watchdog {
 
     /// Makes a call on a task of its own. Returns it if it has succeeded.
     async fn call(&self, replica: &Replica, call: Call, mut superseded: Superseded) -> Result<Call, Outcome> {
-        let (method, key) = (Method::of(&call), replica.key());
+        let method = Method::of(&call);
+        let key = replica.key();
         // `follow` runs as long as its leader leads, for any number of partitions.
         let permit = tokio::select! {
             biased;

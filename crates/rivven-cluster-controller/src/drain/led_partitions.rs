@@ -50,7 +50,8 @@ impl Led {
             return led;
         }
         for topic in map.topics() {
-            let (name, minimum) = (&topic.get().name, topic.effective().min_in_sync());
+            let name = &topic.get().name;
+            let minimum = topic.effective().min_in_sync();
             for (number, partition) in (0..).zip(topic.partitions()) {
                 let is_led = partition.leader() == Some(node);
                 if is_led && partition.in_sync().any(|other| other != node && may_lead(other)) {

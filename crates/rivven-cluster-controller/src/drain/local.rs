@@ -67,7 +67,8 @@ impl Drainer<'_> {
     /// Transfers Raft leadership to a voter that is not drained, once the partition leaders have moved. Keeps it if
     /// every successor would cut off a node.
     async fn hand_over(&self) {
-        let (node_id, peers) = (self.context.local.node, self.peers);
+        let node_id = self.context.local.node;
+        let peers = self.peers;
         if self.movable().await == 0
             && let Some(to) = peers.hand_over(node_id, Reason::Drained).await.run().await.to
         {

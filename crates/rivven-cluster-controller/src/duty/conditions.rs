@@ -135,7 +135,9 @@ impl Conditions {
         (start, can_record): (Start, bool),
         at_ms: u64,
     ) -> (Vec<ReplicaCommand>, bool) {
-        let (mut fail, mut repaired, mut over) = (Vec::new(), Vec::new(), Vec::new());
+        let mut fail = Vec::new();
+        let mut repaired = Vec::new();
+        let mut over = Vec::new();
         for (&(topic, number), failed) in &mut self.failed {
             let partition = map.partition_of(topic, number);
             let held = partition.filter(|partition| partition.replicas().any(|node| node == start.node));

@@ -24,7 +24,8 @@ impl Lead {
     /// [`ReportError::LevelNotFinalized`]: this process still leads. [`ReportError::Unknown`]: no quorum has recorded the
     /// resignation within five seconds; the node keeps trying.
     pub async fn resign(&self) -> Result<(), ReportError> {
-        let (lead, key) = (&*self.0, self.replica().key());
+        let lead = &*self.0;
+        let key = self.replica().key();
         lead.assignments.check_level().await?;
         lead.flags
             .released_epoch

@@ -241,7 +241,8 @@ impl Lead {
     /// again.
     pub async fn late(&self) -> Option<Vec<Start>> {
         sleep(LATE_INTERVAL).await;
-        let (assignments, (topic, partition)) = (&self.0.assignments, self.0.replica.key());
+        let assignments = &self.0.assignments;
+        let (topic, partition) = self.0.replica.key();
         let mut changes = assignments.published.subscribe();
         loop {
             let in_sync = self.in_sync();
@@ -291,7 +292,8 @@ impl Lead {
         &'a self,
         in_sync: &[Start],
     ) -> impl Future<Output = Result<(), ReportError>> + Send + use<'a> {
-        let (lead, in_sync) = (&*self.0, in_sync.to_vec());
+        let lead = &*self.0;
+        let in_sync = in_sync.to_vec();
         // Registered before the first poll, since acknowledgements may happen while the report waits.
         let id = lock(&lead.pending).begin(&in_sync);
         async move {

@@ -140,10 +140,12 @@ pub(super) async fn renew(
     lease: Arc<Lease>,
     node_id: NodeId,
 ) {
-    let (peers, lease) = (&*peers, &*lease);
+    let peers = &*peers;
+    let lease = &*lease;
     let node = &raft.started().await;
     peers.begin_lease();
-    let (mut running, mut next) = (FuturesUnordered::new(), Instant::now());
+    let mut running = FuturesUnordered::new();
+    let mut next = Instant::now();
     loop {
         // Read every time: a slow quorum gets longer leases.
         let known = published.read(|state| length(state.map()));

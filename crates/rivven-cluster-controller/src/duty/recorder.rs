@@ -28,7 +28,8 @@ pub(super) async fn run(raft: Arc<RaftHandle>, context: Arc<Context>, assignment
     loop {
         given_up.mark_unchanged();
         changes.mark_unchanged();
-        let (map, can_record) = (assignments.map(), raft.records_replicas().await);
+        let map = assignments.map();
+        let can_record = raft.records_replicas().await;
         let mut commands = Vec::new();
         assignments.conditions.send_if_modified(|conditions| {
             let ended;
@@ -57,7 +58,8 @@ pub(super) async fn run(raft: Arc<RaftHandle>, context: Arc<Context>, assignment
 /// Message about the failed replicas, if there are any.
 fn problem(conditions: &Conditions, map: &PartitionMap, can_record: bool) -> Option<String> {
     let ((topic, partition), first) = conditions.failed().first_key_value()?;
-    let (name, reason) = (&map.topic_of(*topic)?.get().name, &first.reason);
+    let name = &map.topic_of(*topic)?.get().name;
+    let reason = &first.reason;
     let failed = match conditions.failed().len() {
         1 => format!("its replica of {name}/{partition} has failed"),
         count => format!("{count} of its replicas have failed, for example {name}/{partition}"),

@@ -187,9 +187,13 @@ fn commands(
 ) -> (Vec<(PartitionCommand, Vec<Report>)>, Vec<Report>) {
     // A command names its partitions in order. Reports of one partition stay in the order of their arrival.
     reports.sort_by_key(|report| report.key);
-    let (mut taken, mut later) = (None, Vec::new());
-    let (mut starts, mut in_sync, mut reporting) = (BTreeSet::from([me]), Vec::new(), Vec::new());
-    let (mut released, mut releasing) = (Vec::new(), Vec::new());
+    let mut taken = None;
+    let mut later = Vec::new();
+    let mut starts = BTreeSet::from([me]);
+    let mut in_sync = Vec::new();
+    let mut reporting = Vec::new();
+    let mut released = Vec::new();
+    let mut releasing = Vec::new();
     for report in reports {
         if taken == Some(report.key) {
             later.push(report);

@@ -50,7 +50,8 @@ impl PartitionManager {
         check_settings(Scope::Topic, &change.settings)?;
         let mut commands = Vec::new();
         if let Some(partitions) = change.partitions {
-            let (context, peers) = (self.context()?, self.peers()?);
+            let context = self.context()?;
+            let peers = self.peers()?;
             let grow = |state: &PartitionState| {
                 grow_with(
                     context.config.virtual_nodes,
@@ -120,7 +121,8 @@ impl PartitionManager {
     pub async fn plan(&self, options: &PlanOptions) -> Result<Plan, WriteError> {
         let raft = self.running()?;
         let state = self.newest(&raft).await?;
-        let (liveness, options) = (self.peers()?.liveness(&state), options.clone());
+        let liveness = self.peers()?.liveness(&state);
+        let options = options.clone();
         let work = move || plan(&state, &liveness, &options);
         let planned = self.context()?.scan(&self.published, work).await;
         planned.map_err(WriteError::Partition)

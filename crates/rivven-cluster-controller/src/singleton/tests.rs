@@ -14,7 +14,8 @@ fn nodes(nodes: &[(NodeId, NodeStatus, u16)]) -> PartitionMap {
     let mut state = PartitionState::default();
     let mut apply = |command| state.apply(state.generation() + 1, command).unwrap();
     for (node, status, weight) in nodes.iter().copied() {
-        let (addr, boot_epoch) = (|| "node:1".parse().unwrap(), BootEpoch(1));
+        let addr = || "node:1".parse().unwrap();
+        let boot_epoch = BootEpoch(1);
         apply(PartitionCommand::RegisterNode(Registration {
             node,
             instance: InstanceId::from_bytes([1; 16]),

@@ -116,7 +116,8 @@ impl<'a> Credentials<'a> {
             _ => "trust",
         };
         let differences = others().flat_map(|(trusted, on)| {
-            let (on, rest) = (nodes(on), nodes(rest));
+            let on = nodes(on);
+            let rest = nodes(rest);
             let lists = [
                 (trusted, usual, on.clone(), rest.clone()),
                 (usual, trusted, rest, on),

@@ -79,7 +79,8 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
 
 /// Finding if the asked node was removed: it cannot judge the cluster then.
 fn removed(survey: &Survey) -> Option<HealthFinding> {
-    let (node, kind) = (survey.asked, ProblemKind::MemberRemoved);
+    let node = survey.asked;
+    let kind = ProblemKind::MemberRemoved;
     let mut problems = survey.report(node)?.problems.iter();
     problems.any(|problem| problem.kind() == Some(kind)).then(|| {
         let finding = survey
@@ -95,7 +96,8 @@ fn removed(survey: &Survey) -> Option<HealthFinding> {
 
 /// Finding if the asked node runs on an old copy and reaches no other node: its view of the cluster is outdated.
 fn rolled_back(survey: &Survey) -> Option<HealthFinding> {
-    let (node, kind) = (survey.asked, ProblemKind::Superseded);
+    let node = survey.asked;
+    let kind = ProblemKind::Superseded;
     let problems = &survey.report(node)?.problems;
     let problem = problems.iter().find(|problem| problem.kind() == Some(kind))?;
     if survey.reports().count() > 1 {

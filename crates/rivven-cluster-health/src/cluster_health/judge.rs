@@ -105,7 +105,8 @@ fn tolerance(group: &Group) -> FailureTolerance {
         (complete.saturating_sub(1), reason)
     });
     let of_writes = group.partitions.tightest.as_ref().map(|tightest| {
-        let (in_sync, minimum) = (tightest.in_sync, tightest.minimum);
+        let in_sync = tightest.in_sync;
+        let minimum = tightest.minimum;
         let reason = format!("{}, and needs {minimum}", has(tightest.name(), in_sync));
         (in_sync.saturating_sub(group.impaired_holders + minimum), reason)
     });

@@ -257,7 +257,8 @@ impl Reporter {
         }
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
         let members = context.members().list().into_iter();
-        let (mut condition, (store, topics)) = (monitor.peers.condition(), context.streams.store());
+        let mut condition = monitor.peers.condition();
+        let (store, topics) = context.streams.store();
         let slow_disk = monitor.peers.slow_disk();
         condition.sync = slow_disk.unwrap_or(condition.sync);
         NodeReport {

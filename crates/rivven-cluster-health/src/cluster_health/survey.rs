@@ -124,7 +124,8 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
         report: Ok(own),
     };
     answers.insert(local.node, own);
-    let (mut drained, mut other_directories) = (BTreeSet::new(), BTreeSet::new());
+    let mut drained = BTreeSet::new();
+    let mut other_directories = BTreeSet::new();
     monitor.published.read(|state| {
         for (id, answer) in &mut answers {
             let node = state.map().node(*id);
@@ -224,7 +225,9 @@ impl Survey {
 
 /// Members of the cluster and nodes that join it. Before the founding, all nodes that have answered.
 pub(crate) fn known(monitor: &Monitor) -> BTreeSet<NodeId> {
-    let (raft, context, published) = (&monitor.raft, &monitor.context, &monitor.published);
+    let raft = &monitor.raft;
+    let context = &monitor.context;
+    let published = &monitor.published;
     let mut known: BTreeSet<NodeId> = published.read(|state| {
         let nodes = state.map().nodes();
         let present = nodes.filter(|node| node.status != NodeStatus::Removed);

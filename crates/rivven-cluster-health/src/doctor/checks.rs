@@ -130,7 +130,8 @@ impl Measured<'_> {
             let is_slow =
                 disk.median_us / 250 > disk.election_timeout_ms || disk.max_us / 1_000 > disk.election_timeout_ms;
             is_slow.then(|| {
-                let (median, max) = (millis(disk.median_us), millis(disk.max_us));
+                let median = millis(disk.median_us);
+                let max = millis(disk.max_us);
                 let title = format!("the disk of node {node} needs {median} for a sync, and up to {max}");
                 fault(title)
                     .message(format!(
@@ -142,7 +143,8 @@ impl Measured<'_> {
             })
         });
         let times = self.each(|node, measured| {
-            let (median, max) = (millis(measured.disk.median_us), millis(measured.disk.max_us));
+            let median = millis(measured.disk.median_us);
+            let max = millis(measured.disk.max_us);
             format!("node {node} {median} (at most {max})")
         });
         let timeouts = self.each(|_, measured| measured.disk.election_timeout_ms);
@@ -171,13 +173,15 @@ impl Measured<'_> {
         for (node, measured) in &self.0 {
             let limit_ms = measured.max_round_trip_ms.unwrap_or(measured.disk.heartbeat_ms);
             for (peer, path) in &measured.peers {
-                let (median, max) = (millis(path.median_us), millis(path.max_us));
+                let median = millis(path.median_us);
+                let max = millis(path.max_us);
                 // Each pair is measured from both sides.
                 if node < peer || !self.0.contains_key(peer) {
                     pairs.push(format!("{node}-{peer} {median}"));
                 }
                 let title = if path.unanswered > 0 {
-                    let (unanswered, calls) = (path.unanswered, path.calls);
+                    let unanswered = path.unanswered;
+                    let calls = path.calls;
                     format!("node {peer} left {unanswered} of {calls} calls of node {node} unanswered")
                 } else if path.median_us / 1_000 > limit_ms {
                     format!("a call from node {node} to node {peer} takes {median}, and up to {max}")
@@ -204,10 +208,12 @@ impl Measured<'_> {
 
     fn packet_loss(&self) -> Vec<HealthFinding> {
         let mut faults = Vec::new();
-        let (mut all_sent, mut all_lost) = (0_u64, 0_u64);
+        let mut all_sent = 0_u64;
+        let mut all_lost = 0_u64;
         for (node, measured) in &self.0 {
             for (peer, path) in &measured.peers {
-                let (sent, lost) = (path.sent_packets, path.lost_packets);
+                let sent = path.sent_packets;
+                let lost = path.lost_packets;
                 all_sent = sent.saturating_add(all_sent);
                 all_lost = lost.saturating_add(all_lost);
                 if sent < MIN_PACKETS || lost <= sent / 100 {

@@ -154,7 +154,8 @@ impl Instruments {
         };
         let _alone = self.in_use.try_lock().map_err(|_| busy())?;
         let context = &monitor.context;
-        let (config, local) = (&context.config, context.local.node);
+        let config = &context.config;
+        let local = context.local.node;
         // The disk is measured first, since busy connections would distort the result on a small machine.
         let syncs = self.sync_times(monitor).await;
         let all: Vec<NodeId> = known(monitor).into_iter().filter(|node| *node != local).collect();
@@ -247,10 +248,13 @@ fn median_and_max(mut times: Vec<Duration>) -> (u64, u64) {
 
 /// Calls `node` several times.
 async fn path(transport: &Transport, node: NodeId) -> PeerPath {
-    let (mut times, mut unanswered, mut ahead_ms) = (Vec::new(), 0, None);
+    let mut times = Vec::new();
+    let mut unanswered = 0;
+    let mut ahead_ms = None;
     let begun = Instant::now();
     for _ in 0..CALLS {
-        let (start, asked) = (Instant::now(), unix_ms());
+        let start = Instant::now();
+        let asked = unix_ms();
         let answer = transport
             .call::<Clock>(
                 node,

@@ -61,7 +61,8 @@ pub struct DiskMonitor {
 impl DiskMonitor {
     /// Creates the monitor of the data directory `dir`.
     pub(crate) fn new(dir: &Path) -> Arc<Self> {
-        let (dir, latest) = (dir.to_path_buf(), Mutex::new(None));
+        let dir = dir.to_path_buf();
+        let latest = Mutex::new(None);
         Arc::new(Self { dir, latest })
     }
 

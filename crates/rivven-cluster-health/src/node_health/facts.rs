@@ -64,7 +64,8 @@ pub(crate) struct RaftFacts {
 
 impl From<RaftStatus> for RaftFacts {
     fn from(status: RaftStatus) -> Self {
-        let (committed, applied) = (status.commit_index, status.applied_index);
+        let committed = status.commit_index;
+        let applied = status.applied_index;
         let others = status.voters.iter().filter(|voter| **voter != status.node_id);
         let outside = (!status.initialized).then(|| "this node is not a member yet".to_owned());
         Self {

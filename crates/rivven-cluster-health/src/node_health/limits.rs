@@ -41,7 +41,8 @@ impl LimitUse {
         let (topics, partitions) =
             published.read(|state| (state.map().topic_count(), state.map().partition_count()));
         // Expired tokens make room for new ones.
-        let (api, join) = (published.api_tokens(), published.join_tokens());
+        let api = published.api_tokens();
+        let join = published.join_tokens();
         let api = api.of(cluster);
         let api = api.filter(|token| token.expires_s > now_s).count();
         let join = join.issued().filter(|token| token.expires_s > now_s).count();

@@ -55,11 +55,13 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
 /// Keeps the bandwidth in the condition of this node current. Never returns.
 pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     let context = &peers.context;
-    let (mut watch, mut shortest) = (LinkWatch::new(Instant::now()), Duration::MAX);
+    let mut watch = LinkWatch::new(Instant::now());
+    let mut shortest = Duration::MAX;
     let mut stall = Duration::ZERO;
     loop {
         // The echoes of this node do not count as traffic.
-        let (begun, before) = (Instant::now(), context.transport.traffic());
+        let begun = Instant::now();
+        let before = context.transport.traffic();
         context.pause(INTERVAL).await;
         let bytes = context.transport.traffic().saturating_sub(before);
         let distance = distance::to_quorum(context, node);
@@ -73,7 +75,8 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
             has_queue,
             is_late,
         ) {
-            let (node_id, begun) = (context.local.node, Instant::now());
+            let node_id = context.local.node;
+            let begun = Instant::now();
             let measurement = rate(peers, node_id, watch.sufficient_rate(), shortest);
             let (own, stalled) = stalls::during(measurement).await;
             let took = begun.elapsed();
@@ -101,7 +104,8 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
 /// Rate that most voters reach, if it is at least twice `own`. They are asked in turn, so that none disturbs the
 /// measurement of another.
 async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64) -> Option<u64> {
-    let (status, mut rates) = (node.status(), Vec::new());
+    let status = node.status();
+    let mut rates = Vec::new();
     let needed = status.voters.len() / 2 + 1;
     let others = || {
         status
@@ -134,7 +138,8 @@ async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duratio
     let others =
         voters.filter(|voter| ![context.local.node, skipped].contains(voter) && !peers.is_gone(*voter));
     let rates = others.map(|voter| rate_to(&context.transport, voter, enough, shortest));
-    let (mut rates, mut sum) = (rates.collect::<FuturesUnordered<_>>(), None);
+    let mut rates = rates.collect::<FuturesUnordered<_>>();
+    let mut sum = None;
     while sum < Some(sufficient)
         && let Some(rate) = rates.next().await
     {
@@ -148,7 +153,8 @@ async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duratio
 async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest: Duration) -> Option<u64> {
     let deadline = Instant::now() + TIME_LIMIT;
     let burst = async |bytes: usize, pieces: usize| {
-        let (begun, piece) = (Instant::now(), Bytes::from(vec![0; bytes / pieces]));
+        let begun = Instant::now();
+        let piece = Bytes::from(vec![0; bytes / pieces]);
         let echo = |_| transport.call::<Echo>(node, &piece, CallCtx::until(deadline));
         (
             try_join_all((0..pieces).map(echo)).await.map(drop),
@@ -165,7 +171,8 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
         .into_iter()
         .find(|time| *time <= enough * 3 / 2)?;
     // A connection that is still speeding up needs a few round trips for any burst.
-    let (enough, mut bytes) = (enough.max(path * 3), MIN_BURST);
+    let enough = enough.max(path * 3);
+    let mut bytes = MIN_BURST;
     loop {
         let (answered, took) = burst(bytes, PIECES).await;
         let took = took.saturating_sub(round_trip);

@@ -13,8 +13,10 @@ const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Result of `work`, and the longest stall of this process if stalls have taken half of the time; otherwise zero.
 pub(super) async fn during<T>(work: impl Future<Output = T>) -> (T, Duration) {
-    let (began, mut work) = (Instant::now(), pin!(work));
-    let (mut stalled, mut longest) = (Duration::ZERO, Duration::ZERO);
+    let began = Instant::now();
+    let mut work = pin!(work);
+    let mut stalled = Duration::ZERO;
+    let mut longest = Duration::ZERO;
     loop {
         let due = Instant::now() + INTERVAL;
         let result = timeout_at(due, &mut work).await;

@@ -28,7 +28,8 @@ impl Clocks {
     /// since.
     pub(super) fn of(&self, node: NodeId, (now, own_ms): Now) -> Option<u64> {
         let ((at, own_then_ms), unix_ms) = *self.0.get(&node)?;
-        let (age, passed_ms) = (now - at, own_ms.checked_sub(own_then_ms)?);
+        let age = now - at;
+        let passed_ms = own_ms.checked_sub(own_then_ms)?;
         let is_valid = age < MAX_AGE && age.abs_diff(Duration::from_millis(passed_ms)) < MAX_DRIFT;
         is_valid.then(|| unix_ms.saturating_add(passed_ms))
     }
@@ -50,7 +51,8 @@ mod tests {
 
     /// Median once the monotonic clock and the wall clock have advanced by these seconds.
     fn median(own: u64, others: &[u64], (monotonic, wall): (u64, u64)) -> RangeInclusive<u64> {
-        let (mut clocks, start) = (Clocks::default(), Instant::now());
+        let mut clocks = Clocks::default();
+        let start = Instant::now();
         for (node, time) in (2..).zip(others) {
             clocks.note(node, *time, (start, own));
         }

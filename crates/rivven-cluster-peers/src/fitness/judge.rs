@@ -134,10 +134,8 @@ impl Judge {
 
     /// Whether a request to `node` can be left out: it has answered the last one, and had nothing to report.
     pub(crate) fn can_wait(&self, node: NodeId) -> bool {
-        let (age, interval) = (
-            |at| self.now.saturating_duration_since(at),
-            self.limits.interval(),
-        );
+        let age = |at| self.now.saturating_duration_since(at);
+        let interval = self.limits.interval();
         self.nodes.get(&node).is_some_and(|observed| {
             let is_calm = |(asked, report): (Instant, SelfReport)| {
                 age(asked) < interval * 3 / 2 && report.slowest < interval
@@ -151,7 +149,8 @@ impl Judge {
 
     /// Conclusions about all processes.
     pub(crate) fn verdicts(&self) -> Fitnesses {
-        let (usual, is_widespread) = (self.usual_latency(), self.is_lapse_widespread());
+        let usual = self.usual_latency();
+        let is_widespread = self.is_lapse_widespread();
         let verdict = |observed: &Observed| {
             let report = self.recent_report(observed);
             let stands_out =

@@ -193,13 +193,16 @@ impl Ranking {
 
     /// Adds each outage that has ended to the score of the node that has caused it.
     fn observe_outages(&mut self, limits: Limits, voters: &BTreeSet<NodeId>, seen: &BTreeMap<NodeId, Seen>) {
-        let (local, now, minority) = (self.local, self.now, voters.len() / 2);
+        let local = self.local;
+        let now = self.now;
+        let minority = voters.len() / 2;
         let followers = || voters.iter().filter(|voter| **voter != local);
         let answering = followers().filter(|voter| seen.get(voter).is_some_and(|seen| seen.answers));
         let answering = answering.count();
         // A full link of the controller delays its heartbeats, which says nothing about their receivers.
         let link = seen.get(&local).and_then(|own| own.condition?.bandwidth);
-        let (is_single, mut ended) = (self.count_with_gap(followers()) <= 1, Vec::new());
+        let is_single = self.count_with_gap(followers()) <= 1;
+        let mut ended = Vec::new();
         for (node, seen) in seen {
             let history = self.nodes.entry(*node).or_default();
             // Only a thin one explains a follower that is known to flap, while the others answer in time.

@@ -28,7 +28,8 @@ pub async fn as_controller(peers: &Peers) {
     let timing = Timing::new(heartbeat, &config.election_timeout_ms);
     let status = node.watch();
     let mut now = status.leadership();
-    let (mut predecessor, mut backoff) = (None, Backoff::default());
+    let mut predecessor = None;
+    let mut backoff = Backoff::default();
     loop {
         if now.role == Role::Leader {
             now = tokio::select! {
@@ -70,7 +71,9 @@ async fn detect(peers: &Peers, mut detector: FailureDetector, timing: &Timing) {
     let node = peers.raft.started().await;
     let mut checks = FuturesUnordered::new();
     loop {
-        let (now, status, mut ages) = (Instant::now(), node.status(), node.heartbeat_ages());
+        let now = Instant::now();
+        let status = node.status();
+        let mut ages = node.heartbeat_ages();
         let voters = status.voters;
         let heartbeat = Duration::from_millis(context.config.heartbeat_interval_ms);
         let skipped = heartbeat * skipped_heartbeats(voters.len() + status.learners.len());

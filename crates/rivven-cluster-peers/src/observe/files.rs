@@ -29,7 +29,9 @@ pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn
     );
     let (mut seen, mut absent): (Vec<&str>, Vec<&str>) = Default::default();
     loop {
-        let (data_dir, log_dir, lock) = (dir.clone(), context.log_dir().to_owned(), Arc::clone(&lock));
+        let data_dir = dir.clone();
+        let log_dir = context.log_dir().to_owned();
+        let lock = Arc::clone(&lock);
         let found = tasks
             .blocking(move || existing((&data_dir, &log_dir), Option::as_ref(&lock)))
             .await;
@@ -46,11 +48,9 @@ pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn
             .filter(|file| before.contains(file))
             .collect();
         let message = (!missing.is_empty()).then(|| {
-            let (dir, files, remedy) = (
-                dir.display(),
-                missing.join(", "),
-                ProblemKind::FilesMissing.remedy(),
-            );
+            let dir = dir.display();
+            let files = missing.join(", ");
+            let remedy = ProblemKind::FilesMissing.remedy();
             format!("{dir} no longer has {files} as the node wrote them, so the next start lacks what the node writes now; {remedy}")
         });
         context.problems.note(ProblemKind::FilesMissing, message);

@@ -15,14 +15,18 @@ use crate::{
 
 /// Rehearses renewals until the node has a lease. They overlap, so that a slow one delays no other.
 pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
-    let (context, published, renewals) = (&peers.context, &peers.published, &peers.renewals);
-    let (mut running, mut next) = (FuturesUnordered::new(), Instant::now());
+    let context = &peers.context;
+    let published = &peers.published;
+    let renewals = &peers.renewals;
+    let mut running = FuturesUnordered::new();
+    let mut next = Instant::now();
     while !renewals.is_leased.load(Ordering::Relaxed) {
         tokio::select! {
             biased;
             Some(()) = running.next() => {}
             () = sleep_until(next) => {
-                let (asked, within) = (Instant::now(), Limits::current(published).renewal);
+                let asked = Instant::now();
+                let within = Limits::current(published).renewal;
                 next = context.transport.ticks().after(within / REHEARSALS);
                 if renewals.age().is_some_and(|age| age < within / REHEARSALS * 3 / 2) {
                     continue;

@@ -62,7 +62,8 @@ pub(super) fn serve(router: &Router, peers: &Arc<Peers>) {
         *lock(&peers.writes_were_slow) = are_writes_slow.then(Instant::now);
         Some((peers.own_report(peers.raft.get()?), peers.condition()))
     };
-    let (old, new) = (Arc::downgrade(peers), Arc::downgrade(peers));
+    let old = Arc::downgrade(peers);
+    let new = Arc::downgrade(peers);
     router.register::<AskFitness, _, _>(move |_caller, ()| {
         ready(Ok::<_, Rejection>(report(&old, false).unwrap_or_default().0))
     });
@@ -103,8 +104,12 @@ struct Survey<'a> {
 
 /// Keeps the conclusions about all nodes current during one term of this node as the controller. Never returns.
 pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
-    let (raft, context, published) = (&peers.raft, &peers.context, &peers.published);
-    let (node, local, begun) = (raft.started().await, context.local.node, Instant::now());
+    let raft = &peers.raft;
+    let context = &peers.context;
+    let published = &peers.published;
+    let node = raft.started().await;
+    let local = context.local.node;
+    let begun = Instant::now();
     let mut survey = Survey {
         peers,
         judge: Judge::new(local, Limits::current(published), begun),
@@ -113,9 +118,11 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
     };
     let mut answers = FuturesUnordered::new();
     let mut giving_way = pin!(Fuse::terminated());
-    let (mut attempted, mut may_give_way) = (None, false);
+    let mut attempted = None;
+    let mut may_give_way = false;
     for turn in (0..CONCLUSIONS).cycle() {
-        let (limits, starts) = (Limits::current(published), registered(published));
+        let limits = Limits::current(published);
+        let starts = registered(published);
         let is_slow = survey.conclude(&node, limits, &starts);
         // A node that is slow from the start of its term was so as a follower too.
         if is_slow && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
@@ -151,7 +158,9 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
 impl Survey<'_> {
     /// Draws and publishes the conclusions. Returns whether this node is clearly worse than the others.
     fn conclude(&mut self, node: &RaftNode<ClusterState>, limits: Limits, starts: &[Start]) -> bool {
-        let (peers, now, voters) = (self.peers, Instant::now(), node.status().voters);
+        let peers = self.peers;
+        let now = Instant::now();
+        let voters = node.status().voters;
         let local = peers.context.local.node;
         self.conditions.retain(|_, (at, _)| now - *at <= limits.renewal);
         self.conditions.insert(local, (now, peers.condition()));
@@ -181,7 +190,8 @@ impl Survey<'_> {
     }
 
     fn reason_to_give_way(&self, is_slow: bool) -> Option<Reason> {
-        let (peers, context) = (self.peers, &self.peers.context);
+        let peers = self.peers;
+        let context = &self.peers.context;
         let is_hung = |(start, fitness): (&Start, &Fitness)| {
             start.node == context.local.node && *fitness == Fitness::DiskHung
         };
@@ -225,7 +235,9 @@ async fn ask(
     node: NodeId,
     within: Duration,
 ) -> Option<(NodeId, Instant, (SelfReport, Option<Condition>))> {
-    let (transport, asked, ctx) = (&peers.context.transport, Instant::now(), CallCtx::timeout(within));
+    let transport = &peers.context.transport;
+    let asked = Instant::now();
+    let ctx = CallCtx::timeout(within);
     let is_suspect = peers.are_writes_slow() && is_behind(peers, node);
     let is_unknown = |error: &CallError| error.code() == "unknown-method";
     let report = match transport.call::<AskCondition>(node, &is_suspect, ctx).await {
@@ -241,7 +253,8 @@ async fn ask(
 
 /// Hands Raft leadership to one of `voters` if that helps. Returns when another attempt is due.
 async fn give_way(peers: &Peers, reason: Reason, voters: Vec<NodeId>) {
-    let (context, published) = (&peers.context, &peers.published);
+    let context = &peers.context;
+    let published = &peers.published;
     peers
         .hand_over_among(voters, context.local.node, reason)
         .await

@@ -90,7 +90,8 @@ impl Peers {
 
     /// Message about the disk, if it hangs or refuses writes, or did so in the last seconds.
     pub fn hung_disk(&self) -> Option<String> {
-        let (disk, limit) = (&self.disk, Limits::current(&self.published).disk);
+        let disk = &self.disk;
+        let limit = Limits::current(&self.published).disk;
         let (_, slowest) = disk.latency(&self.raft.get()?.log_activity());
         let dir = self.context.config.data_dir.display();
         (slowest >= limit).then(|| match disk.refusal() {

@@ -85,9 +85,11 @@ pub(crate) fn serve(router: &Router, founders: &Arc<Founders>) {
 
 /// Probes nodes for the controller, which cannot reach them.
 pub(crate) fn serve_others(router: &Router, transport: &Transport, founders: &Arc<Founders>) {
-    let (transport, founders) = (transport.clone(), Arc::clone(founders));
+    let transport = transport.clone();
+    let founders = Arc::clone(founders);
     router.register::<ProbeFor, _, _>(move |_caller, request: ProbeRequest| {
-        let (transport, founders) = (transport.clone(), Arc::clone(&founders));
+        let transport = transport.clone();
+        let founders = Arc::clone(&founders);
         async move {
             let result = probe(&transport, &founders, request).await;
             tracing::debug!(

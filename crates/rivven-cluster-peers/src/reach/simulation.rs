@@ -78,10 +78,8 @@ impl Simulation {
     fn round_trip(&mut self, now: Instant, from: NodeId, to: NodeId) -> bool {
         let (cut, pause) = CUT;
         let passed = (now - self.start).as_millis();
-        let (turn, within) = (
-            passed / (cut + pause).as_millis(),
-            passed % (cut + pause).as_millis(),
-        );
+        let turn = passed / (cut + pause).as_millis();
+        let within = passed % (cut + pause).as_millis();
         let other = 2 + turn % u128::from(self.voters - 1);
         let is_cut = within < cut.as_millis() && from == CONTROLLER && u128::from(to) == other;
         let lost = (0..2).any(|_| self.chance.below(100) < LOSS);
@@ -113,7 +111,8 @@ impl Simulation {
     /// Result of a check that starts now, and its time.
     fn check(&mut self, now: Instant, check: Check) -> (Instant, Finding) {
         self.checks += 1;
-        let (node, patience) = (check.node, check.silent_patience);
+        let node = check.node;
+        let patience = check.silent_patience;
         let (own_at, own) = self.contact(now, CONTROLLER, node, patience);
         self.failed += u64::from(own != ProbeResult::Answered);
         let asked = now + self.timing.head_start;
@@ -181,7 +180,8 @@ fn an_hour_of_packet_loss_and_cut_connections_costs_no_node_its_partitions() {
         let mut simulation = Simulation::new(voters, seed);
         let lost = simulation.run(simulation.start + HOUR);
         assert_eq!(lost, None, "{voters} voters, seed {seed}");
-        let (checks, failed) = (simulation.checks, simulation.failed);
+        let checks = simulation.checks;
+        let failed = simulation.failed;
         assert!(
             checks > 1_000 && failed > 500,
             "only {checks} checks, {failed} failed"

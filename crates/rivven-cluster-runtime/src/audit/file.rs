@@ -153,7 +153,8 @@ fn restrict(file: &fs::File) {
 fn is_same(file: &fs::File, path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt as _;
     let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-    let (open, named) = (file.metadata().map(id), fs::metadata(path).map(id));
+    let open = file.metadata().map(id);
+    let named = fs::metadata(path).map(id);
     matches!((open, named), (Ok(open), Ok(named)) if open == named)
 }
 
@@ -195,7 +196,8 @@ mod tests {
     #[test]
     fn a_file_that_logrotate_has_renamed_is_created_again() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, renamed) = (dir.path().join("audit.log"), dir.path().join("audit.old"));
+        let path = dir.path().join("audit.log");
+        let renamed = dir.path().join("audit.old");
         fs::write(&path, "half a li").unwrap();
         let mut file = RotatedFile::new(path.clone(), 1_000, 2);
         file.append(b"1\n").unwrap();

@@ -85,8 +85,10 @@ impl AuditLog {
             OwnChange::Join(request) => {
                 let mut entry = AuditEntry::new("member.join", request.node.to_string(), outcome);
                 entry.who = Some(format!("node/{}", request.node));
-                let (address, role) = (request.addr.to_string(), request.role.as_str());
-                let (zone, instance) = (&request.zone, request.instance.to_string());
+                let address = request.addr.to_string();
+                let role = request.role.as_str();
+                let zone = &request.zone;
+                let instance = request.instance.to_string();
                 let said = json!({ "address": address, "role": role, "zone": zone, "instance": instance });
                 entry.parameters = Some(said.to_string());
                 self.record(entry);

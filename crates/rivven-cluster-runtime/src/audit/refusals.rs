@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_sender_that_is_refused_often_gets_some_lines_and_a_count() {
-        let (mut refusals, now) = (Refusals::default(), Instant::now());
+        let mut refusals = Refusals::default();
+        let now = Instant::now();
         let mut written = 0;
         for port in 0..1_000 {
             let admitted = refusals.admit(now, refused(&format!("10.0.0.7:{}", 1_000 + port)));
@@ -142,7 +143,8 @@ mod tests {
 
     #[test]
     fn addresses_without_number_cost_no_memory_without_limit() {
-        let (mut refusals, now) = (Refusals::default(), Instant::now());
+        let mut refusals = Refusals::default();
+        let now = Instant::now();
         for a in 0..=u16::MAX {
             refusals.admit(now, refused(&format!("[2001:db8:{a:x}::1]:1")));
             refusals.admit(now, refused(&format!("[2001:db8::{a:x}]:1")));

@@ -96,7 +96,8 @@ impl Writer {
                 }
             };
             let now = Instant::now();
-            let (mut entries, mut flushed) = (self.refusals.end(now), Vec::new());
+            let mut entries = self.refusals.end(now);
+            let mut flushed = Vec::new();
             for message in first.into_iter().chain(queue.try_iter().take(QUEUE)) {
                 match message {
                     Message::Entry(entry) => match self.refusals.admit(now, *entry) {
@@ -118,7 +119,8 @@ impl Writer {
 
     /// Writes `entries`, or counts them as lost. Entries that were lost before leave an entry with their number.
     pub(super) fn write(&mut self, mut entries: Vec<Recorded>) {
-        let (count, gap) = (entries.len() as u64, self.counters.gap.load(Ordering::Relaxed));
+        let count = entries.len() as u64;
+        let gap = self.counters.gap.load(Ordering::Relaxed);
         if gap > 0 {
             let outcome = AuditOutcome::Failed("audit-failed".into());
             let lost = Recorded {

@@ -50,7 +50,9 @@ impl BackupName {
         let (rest, index) = stem.rsplit_once('-')?;
         let (date, term) = rest.rsplit_once('-')?;
         let (day, time) = date.strip_suffix('Z')?.split_once('T')?;
-        let (hour, minute, second) = (time.get(..2)?, time.get(2..4)?, time.get(4..)?);
+        let hour = time.get(..2)?;
+        let minute = time.get(2..4)?;
+        let second = time.get(4..)?;
         let date: DateTime = format!("{day}T{hour}:{minute}:{second}Z").parse().ok()?;
         let parsed = Self {
             term: term.parse().ok()?,

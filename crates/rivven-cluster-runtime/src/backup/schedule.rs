@@ -230,10 +230,8 @@ impl Directory {
             index: backup.last_index(),
             taken_s: unix_ms() / 1_000,
         };
-        let (from, to) = (
-            partial.to_path_buf(),
-            self.path.join(name.file_name(&self.prefix)),
-        );
+        let from = partial.to_path_buf();
+        let to = self.path.join(name.file_name(&self.prefix));
         let checksum = backup.checksum();
         let finished = self.blocking(move || {
             file.sync()?;

@@ -138,7 +138,8 @@ pub async fn announce(context: &Context, published: &Published, raft: &RaftNode<
 
 /// Announcement of this node.
 async fn request(context: &Context) -> JoinRequest {
-    let (local, config) = (&context.local, &context.config);
+    let local = &context.local;
+    let config = &context.config;
     JoinRequest {
         node: local.node,
         instance: local.instance,

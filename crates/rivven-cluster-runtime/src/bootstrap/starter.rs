@@ -46,7 +46,8 @@ impl RaftStarter {
     /// # Errors
     /// Raft cannot open its data or refuses its settings.
     pub async fn start(&self, founding: &Founding) -> Result<RaftNode<ClusterState>, StartError> {
-        let (config, local) = (&self.context.config, &self.context.local);
+        let config = &self.context.config;
+        let local = &self.context.local;
         let peers = founding
             .founders
             .keys()

@@ -65,7 +65,8 @@ impl Streams {
 
     /// Counts an append against the `rate` of `client`, in bytes per second, unless that is used up.
     pub fn admit(&self, client: &str, bytes: u64, rate: u64) -> bool {
-        let (now, mut clients) = (Instant::now(), lock(&self.used_until));
+        let now = Instant::now();
+        let mut clients = lock(&self.used_until);
         if clients.len() >= MAX_IDLE_CLIENTS && !clients.contains_key(client) {
             clients.retain(|_, until| *until > now);
         }

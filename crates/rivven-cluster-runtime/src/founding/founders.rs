@@ -317,7 +317,9 @@ impl Founders {
 
     /// Writes a founding durably, then publishes it.
     async fn keep(&self, founding: Founding) -> Result<(), Rejection> {
-        let (path, local, written) = (self.path.clone(), self.local.clone(), founding.clone());
+        let path = self.path.clone();
+        let local = self.local.clone();
+        let written = founding.clone();
         let write = move || file::write(&path, &local, &written);
         let written = self.tasks.blocking(write).await;
         written

@@ -69,7 +69,8 @@ impl Resolver {
     }
 
     async fn follow(&self, addr: &PeerAddr) {
-        let (mut backoff, mut answer_timeout) = (RETRY, ANSWER_TIMEOUT);
+        let mut backoff = RETRY;
+        let mut answer_timeout = ANSWER_TIMEOUT;
         let began = Instant::now();
         let mut reported: Option<Instant> = None;
         loop {
@@ -136,7 +137,8 @@ impl Resolver {
             return;
         };
         *reported = Some(Instant::now());
-        let (node_id, code) = (self.transport.local().node, error.code());
+        let node_id = self.transport.local().node;
+        let code = error.code();
         if began.elapsed() < EXPECTED_WITHIN && refusal(node_id, &error).is_none() {
             tracing::info!(target: LOG_TARGET, node_id, peer = %addr, code, %error, "peer not reached yet; trying again");
         } else {
@@ -180,7 +182,8 @@ impl Resolver {
 
     /// Addresses that have not answered, with their last errors.
     pub fn failures(&self) -> Vec<(PeerAddr, CallError)> {
-        let (missing, failures) = (self.missing(), lock(&self.failures));
+        let missing = self.missing();
+        let failures = lock(&self.failures);
         let failed = missing.into_iter();
         failed
             .filter_map(|addr| failures.get(&addr).cloned().map(|error| (addr, error)))

@@ -148,7 +148,8 @@ impl World {
     }
 
     fn step(&mut self, node: NodeId) {
-        let (crashes, looks) = (self.faults && self.percent(4), self.percent(30));
+        let crashes = self.faults && self.percent(4);
+        let looks = self.percent(30);
         let host = self.hosts.get_mut(&node).unwrap();
         if host.process.is_none() {
             // Processes start at different times.
@@ -214,7 +215,8 @@ impl World {
         });
         let mut answers: Vec<_> = up.collect();
         answers.retain(|_| !self.faults || self.percent(50));
-        let (now, host) = (self.now, self.hosts.get_mut(&node).unwrap());
+        let now = self.now;
+        let host = self.hosts.get_mut(&node).unwrap();
         let process = host.process.as_mut().unwrap();
         process.discovery.tried(&configured, &answers, now);
     }
@@ -253,7 +255,8 @@ impl World {
 
     /// Queries the view and report of `peer`.
     fn query(&mut self, node: NodeId, peer: NodeId) {
-        let (asked, answered) = (self.arrives(), self.arrives());
+        let asked = self.arrives();
+        let answered = self.arrives();
         let Some(host) = self
             .hosts
             .get_mut(&peer)
@@ -307,7 +310,8 @@ impl World {
         match step {
             Step::Wait(wait) => process.waits = Some(wait),
             Step::Found(mut founders) => {
-                let (instance, addr) = (host.local.instance, process.addr.clone());
+                let instance = host.local.instance;
+                let addr = process.addr.clone();
                 founders.insert(node, Founder { instance, addr });
                 self.proposed += 1;
                 let id = FoundingId::from_random(u128::from(self.proposed).to_be_bytes());

@@ -81,7 +81,8 @@ fn a_founder_is_a_data_directory_and_not_a_number() {
 #[test]
 fn a_peer_on_the_other_side_of_a_recovery_is_forgotten_once_it_stops() {
     let old = founding(7, THREE);
-    let (new, old) = (View::Accepted(recovered(8, &old)), View::Accepted(old));
+    let new = View::Accepted(recovered(8, &old));
+    let old = View::Accepted(old);
     let now = tokio::time::Instant::now();
     let later = |seconds| now + std::time::Duration::from_secs(seconds);
     let mut peers = other_side::OtherSide::default();

@@ -116,7 +116,8 @@ impl PeerCheck {
         transport.check_callees(move |transport, to, method, deadline| {
             check.callee(transport, to, method, deadline)
         });
-        let (check, transport) = (Arc::clone(self), transport.clone());
+        let check = Arc::clone(self);
+        let transport = transport.clone();
         router.check_callers(move |caller, method| check.caller(&transport, caller, method));
         router.serve(GiveWay, &self.founders, |founders, comparison| async move {
             founders.give_way(comparison);
@@ -177,7 +178,8 @@ impl PeerCheck {
     }
 
     fn tell_client(&self) -> Option<FoundingAnswer> {
-        let (founding, raft) = (self.founders.accepted()?, upgrade(&self.raft));
+        let founding = self.founders.accepted()?;
+        let raft = upgrade(&self.raft);
         let has_leader = raft.and_then(|raft| raft.get()?.status().leader).is_some();
         Some(FoundingAnswer {
             id: founding.id.0,
@@ -224,7 +226,8 @@ impl PeerCheck {
         caller: &Caller,
         method: &str,
     ) -> PeerVerdict<Rejection> {
-        let (peer, deadline) = (caller.peer.clone(), caller.deadline);
+        let peer = caller.peer.clone();
+        let deadline = caller.deadline;
         let mine = self
             .founding_for(peer.node, method)
             .filter(|_| caller.role == Some(Role::Node))?;
@@ -232,7 +235,8 @@ impl PeerCheck {
             let refusal = self.judge(mine, peer.node, Some(theirs)).err()?;
             return Some(async { Err(refusal) }.boxed());
         }
-        let (this, transport) = (Arc::clone(self), transport.clone());
+        let this = Arc::clone(self);
+        let transport = transport.clone();
         let verdict = async move {
             let unknown = |cause: String| {
                 let text = format!("the founding of the caller is not known yet: {cause}; call again");
@@ -264,7 +268,8 @@ impl PeerCheck {
             let refusal = self.judge(mine, to, Some(theirs)).err()?;
             return Some(async { Err(CallError::Rejected(refusal)) }.boxed());
         }
-        let (this, transport) = (Arc::clone(self), transport.clone());
+        let this = Arc::clone(self);
+        let transport = transport.clone();
         let verdict = async move {
             let theirs = this.greet(&transport, to, deadline).await;
             let theirs = theirs.map_err(|error| not_sent(to, error))?;
@@ -281,7 +286,8 @@ impl PeerCheck {
         node: NodeId,
         deadline: Instant,
     ) -> Result<Option<History>, CallError> {
-        let (mine, ctx) = (self.greeting(node), CallCtx::until(deadline));
+        let mine = self.greeting(node);
+        let ctx = CallCtx::until(deadline);
         let theirs = match transport.call::<Greet>(node, &mine, ctx).await {
             Err(error) if error.code() == "unknown-method" => {
                 introduce(transport, node, &mine.view, ctx).await?
@@ -309,7 +315,8 @@ impl PeerCheck {
     }
 
     fn greeting(&self, peer: NodeId) -> Greeting {
-        let (local, raft) = (&self.founders.local, upgrade(&self.raft));
+        let local = &self.founders.local;
+        let raft = upgrade(&self.raft);
         Greeting {
             instance: local.instance,
             boot_epoch: local.boot_epoch,

@@ -42,7 +42,9 @@ pub async fn run(raft: &RaftHandle, context: &Context, published: &Published) {
     let mut dialled = BTreeMap::new();
     loop {
         follow_addresses(context, published, &mut dialled);
-        let (local, swim, transport) = (&context.local, &context.swim, &context.transport);
+        let local = &context.local;
+        let swim = &context.swim;
+        let transport = &context.transport;
         let others = swim
             .members()
             .into_iter()
@@ -77,7 +79,8 @@ fn follow_addresses(context: &Context, published: &Published, dialled: &mut BTre
     let Context { local, transport, .. } = context;
     published.read(|state| {
         for node in state.map().nodes() {
-            let (id, addr) = (node.registration.node, &node.registration.addrs.quic);
+            let id = node.registration.node;
+            let addr = &node.registration.addrs.quic;
             if id != local.node && dialled.get(&id) != Some(addr) {
                 transport.set_address(id, addr.clone());
                 dialled.insert(id, addr.clone());
@@ -96,7 +99,8 @@ pub async fn watch_gossip(raft: Arc<RaftHandle>, context: Arc<Context>) {
         starts,
         ..
     } = &*context;
-    let (mut events, started) = (swim.events(), Instant::now());
+    let mut events = swim.events();
+    let started = Instant::now();
     let mut tick = ticker(CONFLICT_INTERVAL);
     // Another data directory that gossip reports under this node's id, and the time of the latest report.
     let mut duplicate: Option<(InstanceId, Instant)> = None;
@@ -179,7 +183,8 @@ pub async fn compare_foundings(raft: &RaftHandle, context: &Context, published: 
 }
 
 async fn refuse_while_abandoned(raft: &RaftHandle, context: &Context) {
-    let (node, founders) = (raft.started().await, &context.founders);
+    let node = raft.started().await;
+    let founders = &context.founders;
     loop {
         let refusal = refusal(context);
         let may_end = refusal.is_some();
@@ -212,7 +217,9 @@ fn refusal(Context { founders, starts, .. }: &Context) -> Option<Refusal> {
 
 /// In a large cluster only the leader calls all nodes, and the others call the voters.
 async fn introduce_regularly(raft: &RaftHandle, context: &Context, published: &Published) {
-    let (local, founders, transport) = (&context.local, &context.founders, &context.transport);
+    let local = &context.local;
+    let founders = &context.founders;
+    let transport = &context.transport;
     let mut intervals = COMPARE_INTERVALS;
     loop {
         let next = Instant::now() + intervals.advance();

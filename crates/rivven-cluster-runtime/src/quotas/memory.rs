@@ -93,7 +93,8 @@ async fn record(
 
 /// Each voter records its own limit, and the leader removes those of nodes that no longer vote.
 fn changes(recorded: &MemoryLimits, status: &RaftStatus, own: Option<&MemoryLimit>) -> Vec<MemoryCommand> {
-    let (node, recorded) = (status.node_id, recorded.all());
+    let node = status.node_id;
+    let recorded = recorded.all();
     let is_outdated = status.voters.contains(&node) && recorded.get(&node) != own;
     let own = is_outdated.then(|| match own.cloned() {
         Some(limit) => MemoryCommand::Record { node, limit },

@@ -59,8 +59,10 @@ fn partition_changes() -> [PartitionCommand; 3] {
 /// Partition commands that are valid in the initial state.
 fn partition_commands() -> Vec<PartitionCommand> {
     use PartitionCommand as C;
-    let (topic, partition) = (TopicId(0), 0);
-    let (leader_epoch, partition_epoch) = (LeaderEpoch(1), PartitionEpoch(1));
+    let topic = TopicId(0);
+    let partition = 0;
+    let leader_epoch = LeaderEpoch(1);
+    let partition_epoch = PartitionEpoch(1);
     let leader = registration(1).start();
     let report = InSyncReport {
         topic,
@@ -147,7 +149,8 @@ fn later_commands() -> [PartitionCommand; 3] {
 }
 
 fn replica_commands() -> [ReplicaCommand; 5] {
-    let (start, replicas) = (registration(1).start(), vec![(TopicId(0), 0, LeaderEpoch::FIRST)]);
+    let start = registration(1).start();
+    let replicas = vec![(TopicId(0), 0, LeaderEpoch::FIRST)];
     let boot_epoch = BootEpoch(start.boot_epoch.0 + 1);
     [
         ReplicaCommand::Crashed {

@@ -95,7 +95,9 @@ pub(super) fn decode(input: &mut dyn Read) -> io::Result<Snapshot> {
     } else {
         CertificateRegistry::default()
     };
-    let (mut api_tokens, mut memory, mut states) = (Arc::default(), Arc::default(), Arc::default());
+    let mut api_tokens = Arc::default();
+    let mut memory = Arc::default();
+    let mut states = Arc::default();
     if version >= [SNAPSHOT_WITH_MODULES] {
         let mut modules = [0];
         input.read_exact(&mut modules)?;
@@ -111,7 +113,8 @@ pub(super) fn decode(input: &mut dyn Read) -> io::Result<Snapshot> {
             }
         }
     }
-    let (tokens, certificates) = (Arc::new(tokens), Arc::new(certificates));
+    let tokens = Arc::new(tokens);
+    let certificates = Arc::new(certificates);
     Ok((kv, partitions, tokens, certificates, api_tokens, memory, states))
 }
 

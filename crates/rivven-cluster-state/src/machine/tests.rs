@@ -267,7 +267,8 @@ fn a_later_refounding_of_the_same_state_exceeds_all_numbers_of_an_earlier_one() 
         ]
     };
     let at_ms = 1_800_000_000_000;
-    let (earlier, later) = (numbers_after(at_ms, 100), numbers_after(at_ms + 1_000, 1));
+    let earlier = numbers_after(at_ms, 100);
+    let later = numbers_after(at_ms + 1_000, 1);
     for (earlier, later) in earlier.into_iter().zip(later) {
         assert!(earlier < later && later < 1 << 53, "{earlier}, {later}");
     }
@@ -333,7 +334,8 @@ fn the_smallest_memory_limits_the_keys_also_after_a_snapshot_is_restored() {
         };
         assert_eq!(refused.as_deref(), code, "{client:?} {op:?}");
     };
-    let (client, full) = (Some("client/a"), Some("memory-full"));
+    let client = Some("client/a");
+    let full = Some("memory-full");
     check(client, put("a"), None);
     check(client, put("b"), full);
     check(None, put("b"), full);

@@ -47,7 +47,8 @@ impl Cluster {
     ) -> Result<M::Response, CallError> {
         let partitions = self.partitions();
         let id_in = |map: &PartitionMap| -> Option<TopicId> { Some(map.topic(topic)?.get().id) };
-        let (id, mut retry) = (id_in(&partitions.assignments()), Retry::until(ctx.deadline));
+        let id = id_in(&partitions.assignments());
+        let mut retry = Retry::until(ctx.deadline);
         loop {
             let leader = partitions.leader(topic, partition);
             let until_other = async || {

@@ -57,11 +57,13 @@ impl Cluster {
                 .await
                 .is_ok()
         {
-            let (drainer, partitions) = (self.0.drainer(), self.partitions());
+            let drainer = self.0.drainer();
+            let partitions = self.partitions();
             let is_drained = Box::pin(drainer.before_removal(&partitions, node)).await;
             drained = is_drained.then_some(node);
         }
-        let (context, published) = (&self.0.context, &self.0.published);
+        let context = &self.0.context;
+        let published = &self.0.published;
         let changed = members::change_membership(self.raft(), context, published, change, options).await;
         if let (Some(node), Err(error)) = (drained, &changed)
             && error.outcome() == Outcome::NotDone
@@ -88,7 +90,8 @@ impl Cluster {
     /// [`WriteError`]: the node does not exist, or no quorum answered.
     pub async fn drain(&self, node: NodeId, wait: Duration) -> Result<DrainStatus, WriteError> {
         let survey = || cluster_health::impaired(&self.0.monitor, &self.0.reporter);
-        let (drainer, partitions) = (self.0.drainer(), self.partitions());
+        let drainer = self.0.drainer();
+        let partitions = self.partitions();
         drainer.drain(&partitions, node, wait, survey).await
     }
 

@@ -106,7 +106,8 @@ impl<D: DataPlane> ClusterBuilder<D> {
         let erased = D::HOLDS_DATA.then(|| Arc::new(Erased(Arc::clone(&plane))) as Arc<dyn AnyPlane>);
         let node = LocalNode::start(config, plane_kind, erased, states).await?;
         let cluster = Cluster(Arc::new(node));
-        let (node, node_id) = (&cluster.0, cluster.node_id());
+        let node = &cluster.0;
+        let node_id = cluster.node_id();
         #[cfg(feature = "simulation")]
         let observer = crate::simulation::started(&cluster);
         #[cfg(not(feature = "simulation"))]

@@ -56,11 +56,14 @@ fn serve(node: &Cluster, done: &Arc<Mutex<Vec<String>>>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_finds_the_leader_of_a_partition_and_is_executed_at_most_once() {
     let hosts = Nodes::new(3);
-    let (mut nodes, done) = (hosts.start_all().await, Arc::default());
+    let mut nodes = hosts.start_all().await;
+    let done = Arc::default();
     nodes.iter().for_each(|node| serve(node, &done));
-    let (client, topics) = (hosts.client(1).await, nodes[0].partitions());
+    let client = hosts.client(1).await;
+    let topics = nodes[0].partitions();
     let call = async |partition, what: &str| {
-        let (what, ctx) = (what.to_owned(), CallCtx::timeout(PATIENCE));
+        let what = what.to_owned();
+        let ctx = CallCtx::timeout(PATIENCE);
         let call = client.call_leader::<Do>("orders", partition, &what, ctx);
         timeout(PATIENCE / 2, call)
             .await
@@ -174,14 +177,16 @@ async fn a_client_follows_the_leaders_of_a_topic() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shutdown_waits_for_open_calls_and_not_for_watches() {
     let hosts = Nodes::new(1);
-    let (nodes, done) = (hosts.start_all().await, Arc::default());
+    let nodes = hosts.start_all().await;
+    let done = Arc::default();
     serve(&nodes[0], &done);
     let spec = TopicSpec::new(1).replication_factor(1);
     nodes[0].partitions().create_topic("orders", spec).await.unwrap();
     for watches_keys in [false, true] {
         let mut shortest = Duration::MAX;
         for _ in 0..3 {
-            let (client, what) = (hosts.client(1).await, "take a while".to_owned());
+            let client = hosts.client(1).await;
+            let what = "take a while".to_owned();
             let mut keys = client
                 .kv()
                 .watch(KeyRange::prefix("key"), WatchFrom::Current)

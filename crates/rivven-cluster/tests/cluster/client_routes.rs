@@ -115,7 +115,8 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
 async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
     let hosts = Nodes::with_newcomers(1, 2);
     let first = hosts.start_all().await.remove(0);
-    let (caller, idle) = (hosts.client(1).await, hosts.client(1).await);
+    let caller = hosts.client(1).await;
+    let idle = hosts.client(1).await;
     let second = hosts.start(2).await;
     second.router().serve(Who, &(), |(), ()| async { Ok(2) });
     second.router().serve(Twin, &(), |(), ()| async { Ok(99) });
@@ -156,10 +157,8 @@ async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_beyond_the_limit_is_told_the_setting_and_status_shows_it() {
     let hosts = Nodes::new(1);
-    let (certs, subject) = (
-        hosts.path().join("certs"),
-        Subject::Client(Label::new("many").unwrap()),
-    );
+    let certs = hosts.path().join("certs");
+    let subject = Subject::Client(Label::new("many").unwrap());
     issue_with_access(&certs, &subject, &SanTemplate::default(), AccessChange::default()).unwrap();
     let client = ClientConfig::new(certs.join("client-many"), [hosts.quic(1).into()]);
     for (limit, admitted) in [(4, 3), (8, 4)] {

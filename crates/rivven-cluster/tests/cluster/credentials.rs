@@ -117,10 +117,8 @@ async fn an_intermediate_authority_that_may_not_sign_is_named_until_it_may() {
 async fn a_client_certificate_that_ends_is_named_until_it_is_renewed_or_revoked() {
     let nodes = Nodes::new(1);
     let node = nodes.start_all().await.remove(0);
-    let (certs, app) = (
-        nodes.path().join("certs"),
-        Subject::Client(Label::new("app").unwrap()),
-    );
+    let certs = nodes.path().join("certs");
+    let app = Subject::Client(Label::new("app").unwrap());
     let issue = || identity::issue_to(&certs, &app, &SanTemplate::default()).unwrap();
     issue();
     let dir = certs.join("client-app");

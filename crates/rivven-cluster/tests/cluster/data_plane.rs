@@ -224,7 +224,8 @@ async fn only_leaders_say_who_is_in_sync(nodes: &[Cluster], disks: &Disks) {
         .into_iter()
         .filter(|start| start.node != leader)
         .collect();
-    let (kept, lagging) = (others[0], others[1]);
+    let kept = others[0];
+    let lagging = others[1];
     lead.report(&[kept]).await.unwrap();
     lead.report(&[kept]).await.unwrap();
     let mut expected = vec![leader, kept.node];
@@ -275,7 +276,8 @@ async fn a_leader_that_leaves_lets_go_first(nodes: &mut Vec<Cluster>, disks: &Di
             Event::Led(node, _, at) if *node != left => Some(*at),
             _ => None,
         });
-        let (released, successor) = (released.unwrap(), successor.unwrap());
+        let released = released.unwrap();
+        let successor = successor.unwrap();
         assert!(released < successor, "{events:?}");
         assert!(
             successor - released < Duration::from_secs(2),

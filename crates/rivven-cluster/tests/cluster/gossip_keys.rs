@@ -38,7 +38,8 @@ async fn keys_change_under_live_gossip_without_a_suspicion_and_survive_restarts(
     for _ in 0..5 {
         let at = |node: u64| &nodes[usize::try_from(node).unwrap() - 1];
         let leader = nodes[0].status().controller.unwrap();
-        let (next, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let next = leader % 3 + 1;
+        let third = (leader + 1) % 3 + 1;
         let (moved, rotated) = tokio::join!(at(leader).transfer_leader(next), at(third).rotate_gossip_keys());
         moved.unwrap();
         rotated.unwrap();

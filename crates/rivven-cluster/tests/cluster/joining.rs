@@ -122,7 +122,8 @@ async fn without_an_issuer_an_expired_node_waits_and_says_what_for() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_that_is_not_the_authoritys_issues_nothing() {
-    let (nodes, other) = (Nodes::new(1), Nodes::new(1));
+    let nodes = Nodes::new(1);
+    let other = Nodes::new(1);
     let mut config = issuing(&other, 1);
     config.tls.issuer.ca_key = Some(nodes.path().join("certs/ca.key"));
     let (code, text) = refused(config.clone()).await;

@@ -11,7 +11,8 @@ use tokio::{
 
 /// Asserts that other tasks of the runtime, such as the heartbeats of Raft, run during most of `work`.
 async fn expect_no_stall(what: &str, work: impl Future) {
-    let (began, mut stall) = (Instant::now(), Duration::ZERO);
+    let began = Instant::now();
+    let mut stall = Duration::ZERO;
     let mut last = began;
     let ticks = async {
         loop {
@@ -24,7 +25,8 @@ async fn expect_no_stall(what: &str, work: impl Future) {
         () = ticks => {}
         _ = work => {}
     }
-    let (stall, took) = (stall.max(last.elapsed()), began.elapsed());
+    let stall = stall.max(last.elapsed());
+    let took = began.elapsed();
     // Shorter stalls may be those of a busy machine.
     let limit = (took * 3 / 4).max(Duration::from_millis(150));
     assert!(
@@ -35,7 +37,8 @@ async fn expect_no_stall(what: &str, work: impl Future) {
 
 async fn create_partitions(node: &Cluster, topics: u32) {
     for topic in 0..topics {
-        let (name, spec) = (format!("t{topic}"), TopicSpec::new(16_000).replication_factor(1));
+        let name = format!("t{topic}");
+        let spec = TopicSpec::new(16_000).replication_factor(1);
         node.partitions().create_topic(&name, spec).await.unwrap();
     }
 }

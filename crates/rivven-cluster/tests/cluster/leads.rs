@@ -59,7 +59,8 @@ async fn start(config: &ClusterConfig, keeps: &Keeps) -> Cluster {
 #[tokio::test]
 async fn a_leadership_ends_with_its_node_also_where_the_process_starts_it_again() {
     let hosts = Nodes::new(1);
-    let (config, keeps) = (hosts.config(1), Keeps::default());
+    let config = hosts.config(1);
+    let keeps = Keeps::default();
     let mut node = start(&config, &keeps).await;
     node.wait_ready(PATIENCE).await.unwrap();
     let topic = TopicSpec::new(1).replication_factor(1);
@@ -150,7 +151,8 @@ async fn an_eligible_replica_replaces_the_last_one_in_sync() {
     assert_eq!(lead.in_sync(), [lead.me()]);
     assert_eq!(lead.acknowledge(&[]).unwrap_err().code(), "too-few-in-sync");
     nodes.remove(at).kill().await;
-    let (one, other) = (&planes[(at + 1) % 3], &planes[(at + 2) % 3]);
+    let one = &planes[(at + 1) % 3];
+    let other = &planes[(at + 2) % 3];
     let next = tokio::select! {
         lead = one.next() => lead,
         lead = other.next() => lead,

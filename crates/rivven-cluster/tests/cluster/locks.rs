@@ -125,7 +125,8 @@ async fn a_waiter_that_leaves_blocks_nobody(nodes: &[Cluster], client: &Client) 
 }
 
 async fn a_free_lock_is_acquired_without_waiting(nodes: &[Cluster], client: &Client) {
-    let (one, two) = (nodes[0].lock("free"), client.lock("free"));
+    let one = nodes[0].lock("free");
+    let two = client.lock("free");
     let held = one.try_lock().await.unwrap().unwrap();
     assert!(two.try_lock().await.unwrap().is_none());
     held.unlock().await.unwrap();
@@ -143,7 +144,8 @@ async fn a_free_lock_is_acquired_without_waiting(nodes: &[Cluster], client: &Cli
 async fn a_lock_can_be_taken_away(nodes: &[Cluster], client: &Client) {
     let lock = |kv: Kv| kv.lock("taken").with_ttl(SHORT * 3);
     let held = acquire(&lock(nodes[0].kv())).await;
-    let (waits, kv) = (lock(client.kv()), nodes[1].kv());
+    let waits = lock(client.kv());
+    let kv = nodes[1].kv();
     let delete = async {
         let keys = loop {
             let prefix = "rivven/locks/taken@";

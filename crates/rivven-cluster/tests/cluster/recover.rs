@@ -32,8 +32,10 @@ async fn a_recovery_that_was_interrupted_was_never_begun_or_is_ended_by_the_next
     let all = nodes.start_all().await;
     all[0].kv().put("a", "1").await.unwrap();
     stop(all).await;
-    let (data, before) = (nodes.path().join("data-1"), nodes.path().join("before"));
-    let (founding, next) = (data.join("founding.json"), data.join("founding.next.json"));
+    let data = nodes.path().join("data-1");
+    let before = nodes.path().join("before");
+    let founding = data.join("founding.json");
+    let next = data.join("founding.next.json");
     copy(&data, &before);
     let old = fs::read(&founding).unwrap();
     offline::recover(&data).await.unwrap();
@@ -86,7 +88,8 @@ async fn a_recovery_that_was_interrupted_was_never_begun_or_is_ended_by_the_next
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_copy_elects_nobody_however_often_it_starts() {
     let nodes = Nodes::new(3);
-    let (data, old) = (nodes.path().join("data-3"), nodes.path().join("old"));
+    let data = nodes.path().join("data-3");
+    let old = nodes.path().join("old");
     stop(nodes.start_all().await).await;
     copy(&data, &old);
     let mut all = nodes.start_all().await;
@@ -147,7 +150,8 @@ async fn an_old_majority_serves_no_programs_while_the_recovered_node_runs() {
     let mut old = nodes.start_all().await;
     old[0].kv().put("side", "both").await.unwrap();
     old.remove(0).shutdown().await;
-    let (client, stuck) = (nodes.client(2).await, client_of_old_nodes(&nodes).await);
+    let client = nodes.client(2).await;
+    let stuck = client_of_old_nodes(&nodes).await;
     client.kv().put("side", "old").await.unwrap();
     let lock = |kv: rivven_cluster::Kv, name| kv.lock(name).with_ttl(Duration::from_secs(5));
     let remote = lock(client.kv(), "remote").lock().await.unwrap();
@@ -163,7 +167,8 @@ async fn an_old_majority_serves_no_programs_while_the_recovered_node_runs() {
     for kv in [old[0].kv(), old[1].kv(), stuck.kv()] {
         let brief = kv.clone().with_timeout(BRIEFLY);
         let (put, get) = tokio::join!(brief.put("side", "lost"), brief.get("side", Consistency::Lease));
-        let (put, get) = (put.unwrap_err(), get.unwrap_err());
+        let put = put.unwrap_err();
+        let get = get.unwrap_err();
         assert_eq!([put.code(), get.code()], ["cluster-recovered"; 2], "{put}, {get}");
         assert!(
             put.to_string().contains("recovered on node 1; use node 1"),

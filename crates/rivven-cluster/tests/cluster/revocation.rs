@@ -126,7 +126,8 @@ async fn restricted_client(nodes: &Nodes) -> Client {
         may_write,
     };
     let grants = KeyGrants::new(vec![grant("a", false), grant("own/", true)]).unwrap();
-    let (certs, guest) = (nodes.path().join("certs"), Label::new("guest").unwrap());
+    let certs = nodes.path().join("certs");
+    let guest = Label::new("guest").unwrap();
     identity::issue_client(&certs, guest.clone(), &SanTemplate::default(), grants).unwrap();
     // A renewed certificate keeps the restriction.
     identity::issue_to(&certs, &Subject::Client(guest), &SanTemplate::default()).unwrap();

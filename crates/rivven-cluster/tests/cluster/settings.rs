@@ -10,7 +10,9 @@ fn every_setting_is_documented() {
             Scope::Cluster => "the cluster",
             Scope::Topic => "the cluster, or a topic",
         };
-        let (name, default, values) = (key.name, key.default, key.values);
+        let name = key.name;
+        let default = key.default;
+        let values = key.values;
         table += &format!("| `{name}` | {of} | `{default}` | {values} |\n");
     }
     let documented = include_str!("../../../rivven-cluster-controller/src/settings.md");

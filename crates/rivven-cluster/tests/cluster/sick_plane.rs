@@ -144,7 +144,9 @@ struct Group {
 
 impl Group {
     async fn start(count: u64, prepare: impl Fn(&mut Disk)) -> Self {
-        let (hosts, mut nodes, mut planes) = (Nodes::new(count), Vec::new(), Vec::new());
+        let hosts = Nodes::new(count);
+        let mut nodes = Vec::new();
+        let mut planes = Vec::new();
         for node in 1..=count {
             let plane = Plane::default();
             prepare(&mut plane.disk());

@@ -26,9 +26,12 @@ struct Runs {
 impl Runs {
     /// Offers the job on `node`. It checks all the time that no later run was valid before.
     fn offer(&self, node: &Cluster) {
-        let (begun, highest, id) = (self.begun.clone(), Arc::clone(&self.highest), node.node_id());
+        let begun = self.begun.clone();
+        let highest = Arc::clone(&self.highest);
+        let id = node.node_id();
         let job = move |run: SingletonRun| {
-            let (begun, highest) = (begun.clone(), Arc::clone(&highest));
+            let begun = begun.clone();
+            let highest = Arc::clone(&highest);
             async move {
                 begun.send((id, run.clone())).unwrap();
                 let check = async {

@@ -24,7 +24,8 @@ async fn a_node_sends_megabytes_to_another_from_the_offset_that_it_asks_for() {
     let nodes = Nodes::new(2).start_all().await;
     let router = nodes[1].router();
     router.register_transfer::<Rest, _, _>(|_, offset, offered| async move {
-        let (mut incoming, mut received) = (offered.accept_from(offset).await, 0);
+        let mut incoming = offered.accept_from(offset).await;
+        let mut received = 0;
         while let Some(chunk) = incoming.chunk().await? {
             received += chunk.len() as u64;
         }

@@ -169,7 +169,8 @@ async fn an_emptied_node_names_the_survivor_for_a_recovery() {
     let health = lab
         .until(1, |health| mentions(health, ProblemKind::NoQuorum))
         .await;
-    let (advice, survivor) = (&health.findings[0].message, lab.disks[&3].data_dir());
+    let advice = &health.findings[0].message;
+    let survivor = lab.disks[&3].data_dir();
     assert!(
         advice.contains("stop node 3") && advice.contains(survivor.to_str().unwrap()),
         "{advice}"

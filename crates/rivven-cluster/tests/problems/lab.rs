@@ -67,7 +67,8 @@ pub(crate) struct Lab {
 impl Lab {
     /// Machines for `founders` nodes and one that joins. None runs yet.
     pub(crate) fn new(founders: u8) -> Self {
-        let (network, dir) = (MemoryNetwork::seeded(1), tempfile::tempdir().unwrap());
+        let network = MemoryNetwork::seeded(1);
+        let dir = tempfile::tempdir().unwrap();
         network.default_link(link(1));
         let ids: Vec<NodeId> = (1..=founders + 1).map(NodeId::from).collect();
         identity::write_cluster(&dir.path().join("certs"), &ids).unwrap();
@@ -119,7 +120,8 @@ impl Lab {
     }
 
     pub(crate) async fn start_with(&mut self, node: NodeId, plane: impl DataPlane) {
-        let (disk, tasks) = (&self.disks[&node], TaskGroup::simulated());
+        let disk = &self.disks[&node];
+        let tasks = TaskGroup::simulated();
         disk.log.power_up();
         let machine = Machine {
             network: self.network.clone(),

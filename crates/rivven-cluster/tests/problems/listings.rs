@@ -9,7 +9,8 @@ use crate::lab::Lab;
 #[tokio::test(start_paused = true)]
 async fn pages_outlast_the_history_until_their_reader_leaves() {
     let lab = Lab::cluster(1).await;
-    let (kv, range) = (lab.node(1).kv(), KeyRange::key("k"));
+    let kv = lab.node(1).kv();
+    let range = KeyRange::key("k");
     let revision = kv.put("k", "first").await.unwrap();
     let page = || kv.range(&range, Some(revision), 1, Consistency::Linearizable);
     for _ in 0..20 {

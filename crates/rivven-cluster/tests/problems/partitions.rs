@@ -148,7 +148,8 @@ async fn an_existing_topic_is_found_while_too_few_nodes_run_to_create_it() {
     lab.topic(3, 2).await;
     lab.kill(3).await;
     sleep(NAMED_WITHIN).await;
-    let (partitions, spec) = (lab.node(1).partitions(), TopicSpec::new(6).replication_factor(3));
+    let partitions = lab.node(1).partitions();
+    let spec = TopicSpec::new(6).replication_factor(3);
     let found = partitions.ensure_topic("orders", spec.clone()).await.unwrap();
     assert_eq!(found, partitions.topics()[0].id);
     for (name, code) in [("orders", "topic-exists"), ("new", "not-enough-nodes")] {
@@ -169,7 +170,8 @@ async fn new_partitions_wait_for_a_voter_that_is_starting_again() {
         lab.start(3).await;
         sleep(Duration::from_millis(200)).await;
         if is_new_topic {
-            let (partitions, spec) = (lab.node(1).partitions(), TopicSpec::new(1).replication_factor(3));
+            let partitions = lab.node(1).partitions();
+            let spec = TopicSpec::new(1).replication_factor(3);
             partitions.create_topic("new", spec).await.unwrap();
         } else {
             let more = TopicChange {

@@ -15,7 +15,8 @@ async fn requests_about_sessions_keep_the_timeout_of_their_handle() {
     lab.kill(3).await;
     sleep(Duration::from_secs(5)).await;
     for timeout in [2, 20].map(Duration::from_secs) {
-        let (kv, began) = (lab.node(1).kv().with_timeout(timeout), Instant::now());
+        let kv = lab.node(1).kv().with_timeout(timeout);
+        let began = Instant::now();
         for error in [
             kv.open_session(ttl).await.unwrap_err(),
             kv.renew_session(session).await.unwrap_err(),

@@ -54,7 +54,8 @@ fn expand(secret: &[u8], label: &str, len: usize) -> Vec<u8> {
 
 /// Seals `payload` after `header`, whose last bytes are the packet number `number`.
 fn protect(keys: &DirectionalKeys, number: u64, header: &str, payload: &str) -> Vec<u8> {
-    let (header, mut payload) = (hex(header), hex(payload));
+    let header = hex(header);
+    let mut payload = hex(payload);
     let tag = keys
         .packet
         .encrypt_in_place(number, &header, &mut payload)

@@ -36,10 +36,8 @@ fn check_seal<C: Cipher>(key: &str, nonce: &str, associated: &str, message: &str
 fn check_gcm_specification<C: Cipher>(expected: [&str; 4]) {
     let zeros = "00".repeat(C::key_len());
     let key = "feffe9928665731c6d6a8f9467308308".repeat(C::key_len() / 16);
-    let (nonce, associated) = (
-        "cafebabefacedbaddecaf888",
-        "feedfacedeadbeeffeedfacedeadbeefabaddad2",
-    );
+    let nonce = "cafebabefacedbaddecaf888";
+    let associated = "feedfacedeadbeeffeedfacedeadbeefabaddad2";
     let message = "d9313225f88406e5a55909c5aff5269a86a7a9531534f7da2e4c303d8a318a72\
         1c3c0c95956809532fcf0e2449a6b525b16aedf5aa0de657ba637b391aafd255";
     let [empty, block, long, with_header] = expected;
@@ -249,7 +247,8 @@ fn algorithm(
 /// Verifies the signature of a test vector, whose type depends on the test set.
 macro_rules! check_signature {
     ($algorithm:expr, $key:expr, $test:expr, $seen:expr) => {{
-        let (test, seen) = (&$test, &mut $seen);
+        let test = &$test;
+        let seen = &mut $seen;
         let believed = $algorithm.verify_signature(&$key, &test.msg, &test.sig).is_ok();
         // "Acceptable" signatures are rejected, for example padding without the NULL that RFC 8017 requires.
         let expected = test.result == TestResult::Valid;

@@ -75,7 +75,8 @@ fn is_believed(provider: &Provider, identity: &Identity) -> bool {
 
 #[test]
 fn each_provider_believes_the_authorities_that_the_document_says_it_does() {
-    let (documented, authorities) = (documented(), authorities());
+    let documented = documented();
+    let authorities = authorities();
     assert_eq!(
         documented.keys().collect::<Vec<_>>(),
         authorities.keys().collect::<Vec<_>>(),

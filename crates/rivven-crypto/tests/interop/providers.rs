@@ -123,7 +123,8 @@ fn an_altered_corporate_chain_is_refused() {
             *bytes.last_mut().unwrap() ^= 1;
             CertificateDer::from(bytes)
         };
-        let (leaf, intermediate) = (&identity.chain[0], &identity.chain[1]);
+        let leaf = &identity.chain[0];
+        let intermediate = &identity.chain[1];
         assert!(verify(leaf, intermediate).is_ok());
         assert!(verify(&altered(leaf), intermediate).is_err());
         assert!(verify(leaf, &altered(intermediate)).is_err());
@@ -132,7 +133,8 @@ fn an_altered_corporate_chain_is_refused() {
 
 #[tokio::test]
 async fn a_foreign_server_and_a_foreign_client_are_refused() {
-    let (one, other) = (ed25519(), ed25519());
+    let one = ed25519();
+    let other = ed25519();
     for provider in providers() {
         let tls = || Arc::clone(provider.tls());
         // The client does not accept the server's authority.

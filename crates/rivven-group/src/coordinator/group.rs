@@ -232,7 +232,8 @@ impl Group {
     fn join(&mut self, name: &str, mut joiner: Member, replaces: Option<&str>) -> Result<(), Answer> {
         let mut released = Vec::new();
         if let Some(member) = self.members.get_mut(name) {
-            let (known, attempt) = (&member.record, joiner.record.attempt);
+            let known = &member.record;
+            let attempt = joiner.record.attempt;
             match &known.id {
                 None => {}
                 Some(other) if !joiner.record.is_of(other) && !is_planted("group-eager-successor") => {

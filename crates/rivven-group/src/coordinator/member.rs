@@ -129,7 +129,8 @@ impl Member {
         owned: &mut BTreeSet<PartitionId>,
         topics: &Topics,
     ) -> Option<Vec<PartitionId>> {
-        let (record, target) = (&mut self.record, &self.target);
+        let record = &mut self.record;
+        let target = &self.target;
         let is_vacant = record.id.is_none();
         if !self.is_current && !is_vacant {
             return None;

@@ -53,7 +53,9 @@ impl Waiting {
 
 /// Runs until the node stops.
 pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
-    let (mut waiting, mut gauges, mut pause) = (Waiting::default(), Vec::new(), PAUSE);
+    let mut waiting = Waiting::default();
+    let mut gauges = Vec::new();
+    let mut pause = PAUSE;
     loop {
         sleep(pause).await;
         let began = Instant::now();
@@ -91,8 +93,10 @@ async fn lags(
     service: &Service,
     partitions: &PartitionManager,
 ) -> Result<(BTreeMap<String, GroupStatus>, Vec<(Key, u64)>), GroupError> {
-    let (kv, me) = (&service.kv, service.cluster.me().node);
-    let (mut groups, mut waiting) = (BTreeMap::<_, GroupStatus>::new(), Vec::new());
+    let kv = &service.kv;
+    let me = service.cluster.me().node;
+    let mut groups = BTreeMap::<_, GroupStatus>::new();
+    let mut waiting = Vec::new();
     if partitions.assignments().leaders_of(me) == 0 {
         return Ok((groups, waiting));
     }
@@ -100,10 +104,12 @@ async fn lags(
         let prefix = offsets_prefix(&name);
         let entries = kv.list(&prefix, usize::MAX, Consistency::Stale).await?;
         let has_members = kv.get(&active_key(&name), Consistency::Stale).await?.is_some();
-        let (map, cluster) = (partitions.assignments(), service.cluster.upgrade());
+        let map = partitions.assignments();
+        let cluster = service.cluster.upgrade();
         let led = entries.iter().filter_map(|(key, entry)| {
             let partition = partition_of(key.strip_prefix(&prefix)?)?;
-            let (topic, number) = (partition.topic?, partition.number);
+            let topic = partition.topic?;
+            let number = partition.number;
             map.partition_of(topic, number)
                 .filter(|found| found.leader() == Some(me))?;
             let end = cluster.as_ref()?.extent((topic, number))?.acknowledged.offset;
@@ -142,11 +148,9 @@ mod tests {
 
     #[test]
     fn only_an_offset_that_stays_behind_for_the_whole_limit_is_stalled() {
-        let (mut waiting, began, key) = (
-            Waiting::default(),
-            Instant::now(),
-            ("billing".to_owned(), TopicId(1), 0),
-        );
+        let mut waiting = Waiting::default();
+        let began = Instant::now();
+        let key = ("billing".to_owned(), TopicId(1), 0);
         let mut is_stalled = |seconds, offset: Option<u64>| {
             let offsets = Vec::from_iter(offset.map(|offset| (key.clone(), offset)));
             waiting

@@ -143,9 +143,11 @@ async fn write_changes(
     partitions: &PartitionManager,
     mut head: Head,
 ) -> Result<Infallible, Ended> {
-    let (mut assignments, mut generation) = (partitions.watch(), None);
+    let mut assignments = partitions.watch();
+    let mut generation = None;
     loop {
-        let (now, map) = (Instant::now(), assignments.current());
+        let now = Instant::now();
+        let map = assignments.current();
         let (write, timeout) = {
             let mut state = lock(&active.state);
             if generation.replace(map.generation()) != Some(map.generation()) {

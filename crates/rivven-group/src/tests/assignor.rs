@@ -54,7 +54,8 @@ fn the_smallest_number_of_shards_applies() {
 
 #[test]
 fn partitions_that_are_not_granted_yet_move_first() {
-    let (sources, granted) = (&Sources::Shards(2), Grants::from([(PartitionId::shard(1), 1)]));
+    let sources = &Sources::Shards(2);
+    let granted = Grants::from([(PartitionId::shard(1), 1)]);
     let mut targets = [vec![PartitionId::shard(0), PartitionId::shard(1)], Vec::new()];
     let mut shares = targets.each_mut().map(|target| Share {
         sources,

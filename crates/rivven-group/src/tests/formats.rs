@@ -66,7 +66,9 @@ fn keys_and_values_keep_their_bytes() {
         &[bytes, &b"\x01\x01c"[..]].concat(),
     );
     check_stored(&Offset::new(300, "m"), b"\x01\xac\x02\x01m");
-    let (node, token, after) = (2, 5, 9);
+    let node = 2;
+    let token = 5;
+    let after = 9;
     check_stored(&Head { node, token, after }, b"\x01\x02\x05\x09");
     assert_eq!(record::member_key("g", "m"), "rivven/groups/g/members/m");
     assert_eq!(record::active_key("g"), "rivven/groups/g/active");
@@ -110,7 +112,8 @@ fn messages_keep_their_bytes() {
         &reply,
         b"\x01\x0c\x02\0\x01\x01\x07\x03\x09\x01\x07\x01t\x02\x01\x01",
     );
-    let (taken, full) = (Answer::Taken("o".into()), Answer::Full("f".into()));
+    let taken = Answer::Taken("o".into());
+    let full = Answer::Full("f".into());
     let others = [
         Answer::Unchanged,
         Answer::Left,

@@ -111,7 +111,8 @@ impl World {
     }
 
     fn clock(&mut self) -> Clock {
-        let (start, percent) = (self.start, 90 + 10 * self.chance.below(3));
+        let start = self.start;
+        let percent = 90 + 10 * self.chance.below(3);
         Clock { start, percent }
     }
 

@@ -70,7 +70,9 @@ impl Rig {
         self.core.handle_topics(&lookup);
         self.core.handle_timeout(self.now);
         while let Some(ops) = self.core.poll_write(self.now, &lookup) {
-            let (node, token, after) = (1, 1, self.store.revision());
+            let node = 1;
+            let token = 1;
+            let after = self.store.revision();
             let response = self
                 .store
                 .execute(KvCommand::Txn(Head { node, token, after }.txn(ops)));

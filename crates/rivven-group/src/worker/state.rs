@@ -331,7 +331,8 @@ impl WorkerState {
     }
 
     fn adopt(&mut self, now: Instant, sent: Instant, assignment: Assignment) {
-        let (epoch, session) = (assignment.epoch, assignment.session);
+        let epoch = assignment.epoch;
+        let session = assignment.session;
         let until = sent + validity(session);
         self.phase = Phase::Member {
             epoch,

@@ -77,7 +77,8 @@ proptest! {
     fn the_order_of_joining_does_not_matter_even_when_tokens_collide(nodes in nodes(), bits in 2..=64u32) {
         let mut sorted = nodes.clone();
         sorted.sort_by(|a, b| a.name.cmp(&b.name));
-        let (one, other) = (ring_of(&nodes, bits), ring_of(&sorted, bits));
+        let one = ring_of(&nodes, bits);
+        let other = ring_of(&sorted, bits);
         prop_assert_eq!(one.fingerprint(), other.fingerprint());
         prop_assert_eq!(&one, &other);
         prop_assert_eq!(ring_at_once(&nodes, bits), one);

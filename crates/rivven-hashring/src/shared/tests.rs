@@ -103,7 +103,8 @@ fn writers_on_many_threads_lose_no_change() {
 
 #[test]
 fn a_change_made_during_another_one_is_not_lost() {
-    let (ring, done) = (HashRing::new(4), AtomicBool::new(false));
+    let ring = HashRing::new(4);
+    let done = AtomicBool::new(false);
     thread::scope(|scope| {
         let first = ring.update(|next| {
             scope.spawn(|| {

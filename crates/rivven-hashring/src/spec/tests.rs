@@ -59,7 +59,8 @@ fn the_crate_agrees_with_the_independent_implementation() {
                 assert_eq!(ring.fingerprint(), number(fingerprint), "{line}");
             }
             ["replicas", topic, partition, ref names @ ..] => {
-                let (topic, partition) = (text(topic), partition.parse().unwrap());
+                let topic = text(topic);
+                let partition = partition.parse().unwrap();
                 let expected: Vec<NodeName> = names.iter().map(|name| text(name).into()).collect();
                 let found = ring.replica_set(&topic, partition, names.len()).unwrap();
                 assert!(found.into_iter().eq(&expected), "{line}");
@@ -70,7 +71,8 @@ fn the_crate_agrees_with_the_independent_implementation() {
                 assert_eq!(table.fingerprint(), number(fingerprint), "{line}");
             }
             ["slot", bits, slot, ref names @ ..] => {
-                let (bits, slot): (u32, u64) = (bits.parse().unwrap(), slot.parse().unwrap());
+                let bits: u32 = bits.parse().unwrap();
+                let slot: u64 = slot.parse().unwrap();
                 let expected: Vec<NodeName> = names.iter().map(|name| text(name).into()).collect();
                 let table = ring.compile(bits, names.len()).unwrap();
                 // The last position of the slot gets the replica set of the first.

@@ -58,10 +58,12 @@ fn a_fine_table_routes_nearly_every_key_as_its_ring_does() {
 fn keys_move_only_to_the_new_node() {
     let before = ring(19, 3);
     let after = ring(20, 3);
-    let (old, new) = (before.compile(12, 1).unwrap(), after.compile(12, 1).unwrap());
+    let old = before.compile(12, 1).unwrap();
+    let new = after.compile(12, 1).unwrap();
     let mut moved = 0;
     for partition in 0..4_000 {
-        let (from, to) = (old.owner("orders", partition), new.owner("orders", partition));
+        let from = old.owner("orders", partition);
+        let to = new.owner("orders", partition);
         assert!(from == to || to.as_str() == "node19");
         moved += usize::from(from != to);
     }

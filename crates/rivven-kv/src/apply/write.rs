@@ -49,7 +49,8 @@ impl Changed {
     /// Merges the changes per key: the previous entry of the first change and the new entry of the last.
     /// Sorted by key.
     fn by_key(self) -> impl Iterator<Item = Change> {
-        let (mut first, mut all) = (self.first, self.others);
+        let mut first = self.first;
+        let mut all = self.others;
         if !all.is_empty() {
             all.extend(first.take());
             all.rotate_right(1);

@@ -31,7 +31,8 @@ impl History {
         indexes.sort_by(|a, b| key(a).cmp(&key(b)));
         let ends = indexes.chunk_by(|a, b| key(a) == key(b)).map(<[u32]>::len);
         let ends: Vec<usize> = ends.collect();
-        let (mut rest, mut existing) = (&indexes[..], 0);
+        let mut rest = &indexes[..];
+        let mut existing = 0;
         for len in ends {
             let Some((of_key, others)) = rest.split_at_checked(len) else {
                 break;
@@ -73,7 +74,8 @@ impl History {
                     "the history in the snapshot has contradictory changes of a key",
                 ));
             }
-            let (removed, at) = (entry.is_none(), change.at);
+            let removed = entry.is_none();
+            let at = change.at;
             change.key = Arc::clone(&key);
             change.entry = entry;
             entry = change.previous.clone();

@@ -159,8 +159,10 @@ mod tests {
         fn the_queue_and_its_clones_agree_with_simple_ones(
             steps in proptest::collection::vec((0_u8..6, 1_usize..200), 1..40),
         ) {
-            let (mut queue, mut model) = (SharedQueue::default(), VecDeque::new());
-            let (mut clones, mut next) = (Vec::new(), 0_u32);
+            let mut queue = SharedQueue::default();
+            let mut model = VecDeque::new();
+            let mut clones = Vec::new();
+            let mut next = 0_u32;
             for (kind, count) in steps {
                 match kind {
                     0..=2 => {

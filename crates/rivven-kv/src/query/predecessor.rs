@@ -59,7 +59,8 @@ impl PredecessorQuery {
         revision: u64,
         entries: impl Iterator<Item = (&'a str, &'a KvEntry)>,
     ) -> Predecessor {
-        let (mut is_present, mut latest) = (false, None);
+        let mut is_present = false;
+        let mut latest = None;
         for (key, entry) in entries {
             is_present |= entry.create_revision == self.created;
             if entry.create_revision < self.created {

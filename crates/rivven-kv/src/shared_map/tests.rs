@@ -57,7 +57,8 @@ proptest! {
     fn the_map_and_its_clones_agree_with_simple_ones(
         operations in proptest::collection::vec((0_u32..1_500, 0_u8..8), 0..4_000),
     ) {
-        let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
+        let mut map = SharedMap::default();
+        let mut model = BTreeMap::new();
         let mut clones = Vec::new();
         for (at, (key, kind)) in (0_u32..).zip(operations) {
             match kind {

@@ -75,7 +75,8 @@ mod tests {
             let mut store = thinned(nth);
             let revision = store.revision();
             store.execute(KvCommand::Compact { revision });
-            let (before, mut defragmenter) = (regions(&store), Defragmenter::default());
+            let before = regions(&store);
+            let mut defragmenter = Defragmenter::default();
             while defragmenter.step(&mut store) {}
             let after = regions(&store);
             assert!(after * 100 < before * percent, "{before} regions, then {after}");
@@ -87,7 +88,9 @@ mod tests {
         let mut store = thinned(10);
         let revision = store.revision() - 2_000;
         store.execute(KvCommand::Compact { revision });
-        let (mut untouched, mut defragmenter, mut steps) = (store.clone(), Defragmenter::default(), 0);
+        let mut untouched = store.clone();
+        let mut defragmenter = Defragmenter::default();
+        let mut steps = 0;
         while defragmenter.step(&mut store) {
             steps += 1;
             let put = KvCommand::put(key(steps * 5), steps.to_string());
@@ -110,7 +113,8 @@ mod tests {
     fn the_history_still_shares_keys_and_entries_with_the_map() {
         let mut store = KvStore::new();
         store.execute(KvCommand::put("k", "v"));
-        let (before, mut defragmenter) = (store.clone(), Defragmenter::default());
+        let before = store.clone();
+        let mut defragmenter = Defragmenter::default();
         while defragmenter.step(&mut store) {}
         let (key, entry) = store.prefix("").next().unwrap();
         let change = store.history.changes(0..1).next().unwrap();

@@ -114,7 +114,10 @@ fn a_history_whose_changes_do_not_follow_from_one_another_is_an_error() {
         let error = forged.restored().expect_err(what).to_string();
         assert!(error.contains(part), "{what}: {error}");
     };
-    let (order, chain, trace, entry) = ("sorted", "contradictory", "missing", "impossible");
+    let order = "sorted";
+    let chain = "contradictory";
+    let trace = "missing";
+    let entry = "impossible";
     check("a change replaces itself", entry, |it| {
         it.history[1][0].1 = Some((1, 3, 2))
     });

@@ -247,7 +247,8 @@ impl Model {
         map.retain(|_, entry| entry.lease.is_none_or(|lease| !ended.contains(&lease.0)));
         self.leases.retain(|id, _| !ended.contains(id));
         let deleted = number(before - map.len());
-        let (revision, more) = (self.commit(map), false);
+        let revision = self.commit(map);
+        let more = false;
         KvResponse::DeletedRange {
             revision,
             deleted,
@@ -315,7 +316,8 @@ impl Model {
     fn events(&self, range: &KeyRange, from: u64) -> Vec<KvEvent> {
         let mut events = Vec::new();
         for revision in from..=self.revision() {
-            let (before, after) = (self.at(revision - 1), self.at(revision));
+            let before = self.at(revision - 1);
+            let after = self.at(revision);
             let mut keys: Vec<&String> = before.keys().chain(after.keys()).collect();
             keys.sort();
             keys.dedup();
@@ -382,7 +384,8 @@ impl Model {
                 "{key} at {revision}"
             );
         }
-        let (mut events, mut next) = (Vec::new(), revision + 1);
+        let mut events = Vec::new();
+        let mut next = revision + 1;
         while next <= store.revision() {
             let changes = store.changes(range, next, 3).unwrap();
             assert!(changes.next > next, "a watch makes progress");
@@ -406,7 +409,9 @@ proptest! {
         limits in limits(),
         steps in vec((step(), range(), any::<u16>()), 1..80),
     ) {
-        let (mut store, mut model, mut now_ms) = (store_with(limits), Model::new(limits), 0);
+        let mut store = store_with(limits);
+        let mut model = Model::new(limits);
+        let mut now_ms = 0;
         let mut clones = Vec::new();
         for (index, (step, range, past)) in (1..).zip(steps) {
             // After most steps a single old revision is checked, after these steps every one.

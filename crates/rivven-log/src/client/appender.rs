@@ -219,7 +219,8 @@ struct Task {
 
 impl Task {
     async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Queued>) {
-        let (mut calls, mut is_open) = (FuturesOrdered::<Call>::new(), true);
+        let mut calls = FuturesOrdered::<Call>::new();
+        let mut is_open = true;
         while is_open || !self.flights.is_empty() {
             let due = self.due();
             tokio::select! {
@@ -289,7 +290,9 @@ impl Task {
 
     /// Makes a batch of the first waiting appends, unless they are all given up.
     fn send(&mut self) -> Option<Call> {
-        let (mut appends, mut bytes, now) = (Vec::new(), 0, Instant::now());
+        let mut appends = Vec::new();
+        let mut bytes = 0;
+        let now = Instant::now();
         while self
             .waiting
             .front()
@@ -330,8 +333,10 @@ impl Task {
     }
 
     fn call(&self, flight: &Flight) -> Call {
-        let (link, gather) = (Arc::clone(&self.link), Arc::clone(&self.gather));
-        let (batch, deadline) = ((flight.sequence, flight.body.clone()), flight.deadline);
+        let link = Arc::clone(&self.link);
+        let gather = Arc::clone(&self.gather);
+        let batch = (flight.sequence, flight.body.clone());
+        let deadline = flight.deadline;
         async move { gather.append(&link, batch, deadline).await }.boxed()
     }
 
@@ -342,7 +347,8 @@ impl Task {
     /// ones, and they are sent under a new id. Otherwise they may be stored, and keep their numbers.
     async fn recover(&mut self, failed: Failed) {
         let is_out_of_sequence = |failed: &Failed| matches!(failed.error, LogError::OutOfSequence { .. });
-        let (mut first, mut has_gap) = (Some(failed), false);
+        let mut first = Some(failed);
+        let mut has_gap = false;
         while let Some(mut flight) = self.flights.pop_front() {
             let mut result = match first.take() {
                 // Unless it has only overtaken a batch that is stored by now.

@@ -90,7 +90,8 @@ impl Gather {
         deadline: Instant,
     ) -> Result<u64, Failed> {
         self.unanswered.fetch_add(1, Relaxed);
-        let (_counted, target) = (Counted(&self.unanswered), link.target.clone());
+        let _counted = Counted(&self.unanswered);
+        let target = link.target.clone();
         let request = AppendRequest {
             target,
             sequence,
@@ -137,7 +138,8 @@ impl Gather {
             if lane.closed_until.is_some_and(|until| Instant::now() < until) {
                 return Gathered::NotDone;
             }
-            let (link, request) = (Arc::clone(link), request.clone());
+            let link = Arc::clone(link);
+            let request = request.clone();
             lane.waiting.push_back(Waiting {
                 link,
                 request,
@@ -167,7 +169,9 @@ impl Gather {
     /// Batches for the next call. If there are none, the task of the caller no longer counts.
     fn take(&self, leader: NodeId) -> Option<Vec<Waiting>> {
         let mut lanes = self.lanes();
-        let (lane, mut batches, mut bytes) = (lanes.get_mut(&leader)?, Vec::new(), 0);
+        let lane = lanes.get_mut(&leader)?;
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         while bytes < CALL_BYTES
             && batches.len() < MAX_PIECES
             && let Some(waiting) = lane.waiting.pop_front()

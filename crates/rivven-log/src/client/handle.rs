@@ -134,7 +134,8 @@ impl PartitionLog {
     /// # Errors
     /// [`LogError`], such as [`LogError::OffsetOutOfRange`] beyond the end. The call can be repeated.
     pub async fn delete_before(&self, offset: u64) -> Result<u64, LogError> {
-        let (link, request) = (&self.link, (self.link.target.clone(), offset));
+        let link = &self.link;
+        let request = (self.link.target.clone(), offset);
         match link
             .call::<DeleteBefore, _>(&request, link.deadline())
             .await

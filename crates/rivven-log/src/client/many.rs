@@ -78,11 +78,9 @@ impl Reader {
     /// Follows a partition from `position` on, in place of an earlier position. One with the epoch 0 is not checked.
     pub fn insert(&mut self, log: &PartitionLog, position: Position) {
         self.tickets += 1;
-        let (key, link, ticket) = (
-            (log.topic_id(), log.partition()),
-            Arc::clone(&log.link),
-            self.tickets,
-        );
+        let key = (log.topic_id(), log.partition());
+        let link = Arc::clone(&log.link);
+        let ticket = self.tickets;
         self.entries.insert(
             key,
             Entry {
@@ -173,7 +171,8 @@ impl Reader {
     }
 
     fn share(&self, leader: NodeId, parts: &[Ticket]) -> Option<Shared> {
-        let (link, entries) = (Arc::clone(&self.entry(*parts.first()?)?.link), parts.iter());
+        let link = Arc::clone(&self.entry(*parts.first()?)?.link);
+        let entries = parts.iter();
         let entries = entries.filter_map(|ticket| self.entry(*ticket));
         let request = ReadManyRequest {
             parts: entries
@@ -208,7 +207,8 @@ impl Reader {
     /// Reads one partition by a call that follows its leader, explains its errors, and checks for a truncation.
     fn read_singly(&mut self, ticket: Ticket, wait: Duration) {
         if let Some(Entry { link, position, .. }) = self.entry(ticket) {
-            let (link, position) = (Arc::clone(link), *position);
+            let link = Arc::clone(link);
+            let position = *position;
             let read = async move {
                 (
                     ticket,

@@ -88,7 +88,8 @@ impl Producer {
     /// # Errors
     /// As [`Self::partition_count`].
     pub async fn partition_for(&self, record: &NewRecord) -> Result<PartitionLog, LogError> {
-        let (inner, count) = (&*self.0, self.partition_count().await?);
+        let inner = &*self.0;
+        let count = self.partition_count().await?;
         let partition = match &record.key {
             Some(key) => key_partition(key, count),
             None => {

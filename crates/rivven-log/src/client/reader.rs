@@ -223,7 +223,8 @@ async fn call(
 }
 
 fn records_of(batch: &Batch) -> impl Iterator<Item = Record> {
-    let (time_ms, epoch) = (batch.time_ms(), batch.header().epoch);
+    let time_ms = batch.time_ms();
+    let epoch = batch.header().epoch;
     let numbered = (batch.offset()..).zip(batch.records());
     numbered.map(move |(offset, record)| Record {
         offset,

@@ -157,7 +157,9 @@ impl Link {
     where
         M: Method<Response = Result<T, Refusal>>,
     {
-        let (mut pause, mut is_unknown, began) = (PAUSES.0, false, Instant::now());
+        let mut pause = PAUSES.0;
+        let mut is_unknown = false;
+        let began = Instant::now();
         loop {
             let error = match self
                 .call_once::<M>(request, CallCtx::until(deadline))

@@ -25,7 +25,8 @@ pub(super) async fn find<E, F: Future<Output = Result<Option<LeaderEpoch>, E>>>(
         }
     }
     // Epochs rise with the offsets, so this bisects for the first record of a later leader.
-    let (mut shared, mut end) = (Position::new(Position::EMPTY.epoch, offsets.start), offsets.end);
+    let mut shared = Position::new(Position::EMPTY.epoch, offsets.start);
+    let mut end = offsets.end;
     while shared.offset < end {
         let middle = shared.offset.midpoint(end);
         match epoch_at(middle).await? {

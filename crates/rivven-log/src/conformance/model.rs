@@ -69,7 +69,8 @@ impl Model {
             )
             | None => {}
         }
-        let (has, had) = (&found.offsets, &self.offsets);
+        let has = &found.offsets;
+        let had = &self.offsets;
         let rule = |rule| format!("{rule}: the offsets are {has:?}, and were {had:?}");
         require(
             has.start <= had.start && has.end >= self.synced,

@@ -110,7 +110,8 @@ impl StoredLog for Log {
 
     fn read(&self, offset: u64, max_bytes: usize) -> io::Result<Vec<Batch>> {
         let has = |defect| self.store.has(defect);
-        let (mut batches, mut bytes) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         for batch in &self.content.batches {
             let is_skipped = batch.offset() < offset && has(Defect::ReadSkipsBatchOfOffset);
             if offset < self.content.start || batch.end() <= offset || is_skipped {

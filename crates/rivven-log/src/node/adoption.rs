@@ -24,7 +24,8 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
         let Some(replica) = node.replicas.get(key) else {
             return Ok(None);
         };
-        let (of, led) = (Arc::clone(&node), Arc::clone(&replica));
+        let of = Arc::clone(&node);
+        let led = Arc::clone(&replica);
         let adopt = move |storage: &mut Storage| {
             if led.leading(epoch, |_| ()).is_none() {
                 return Ok(None);
@@ -45,7 +46,9 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
 impl Node {
     /// Offers the leader such records, if `piece` is a probe that ends before them. `None` if that must be repeated.
     pub(super) async fn offer_surplus(self: &Arc<Self>, replica: &Arc<Replica>, piece: &Piece) -> Option<()> {
-        let (key, epoch, last) = (replica.key, piece.epoch, lock(&replica.state).summary?.last);
+        let key = replica.key;
+        let epoch = piece.epoch;
+        let last = lock(&replica.state).summary?.last;
         let mut after = match &piece.content {
             Content::Batches { after, batches } if batches.is_empty() => *after,
             Content::Batches { .. } | Content::Restart(_) => return Some(()),

@@ -28,7 +28,9 @@ impl Node {
             return Some(unix_ms());
         }
         let agreed = self.cluster.agreed_time_ms().await;
-        let (at, own_ms, mut clock) = (Instant::now(), unix_ms(), lock(&self.clock));
+        let at = Instant::now();
+        let own_ms = unix_ms();
+        let mut clock = lock(&self.clock);
         let before = clock.and_then(|reading| reading.advanced(at, own_ms));
         let agreed_ms = agreed.as_ref().map(|agreed| *agreed.end()).or(before);
         *clock = Some(Reading {

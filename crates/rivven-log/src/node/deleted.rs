@@ -86,7 +86,8 @@ impl Node {
         let most = self.partitions.assignments().partition_count() + MAX_REMOVED;
         let entries = kv.list(PREFIX, most, Consistency::Stale).await;
         // Read after the keys, so it has each of their topics that still exists.
-        let (map, mut obsolete) = (self.partitions.assignments(), KvTxn::new());
+        let map = self.partitions.assignments();
+        let mut obsolete = KvTxn::new();
         for (key, entry) in entries.unwrap_or_default() {
             let Some((name, replica)) = parse_key(&key) else {
                 continue;

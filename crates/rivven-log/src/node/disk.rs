@@ -89,7 +89,8 @@ impl Node {
         replicas: &[Arc<Replica>],
         work: impl FnOnce(&Arc<Self>, &AtomicU64) + Send + 'static,
     ) -> Option<()> {
-        let (thread, steps) = (self.thread(replicas).await?, Arc::new(AtomicU64::new(0)));
+        let thread = self.thread(replicas).await?;
+        let steps = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&steps);
         let done = self.on_thread(replicas, thread, move |node| work(node, &counted));
         self.watch(replicas, done, || steps.load(Ordering::Relaxed)).await
@@ -101,7 +102,8 @@ impl Node {
         slot: impl Future<Output = G>,
         work: impl FnOnce(&Arc<Self>, &Arc<Replica>, G) -> T + Send + 'static,
     ) -> Option<T> {
-        let (replicas, of) = (slice::from_ref(replica), Arc::clone(replica));
+        let replicas = slice::from_ref(replica);
+        let of = Arc::clone(replica);
         let thread = self.thread(replicas).await?;
         let done = async {
             let slot = slot.await;
@@ -146,7 +148,9 @@ impl Node {
         progress: impl Fn() -> u64,
     ) -> T {
         let limit = self.options.stall_limit;
-        let (mut work, mut last, mut periods) = (pin!(work), progress(), 0_u32);
+        let mut work = pin!(work);
+        let mut last = progress();
+        let mut periods = 0_u32;
         loop {
             if let Ok(done) = timeout(limit / STALL_PERIODS, &mut work).await {
                 return done;

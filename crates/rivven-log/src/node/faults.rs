@@ -21,7 +21,8 @@ impl Node {
     }
 
     pub(super) fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
-        let (mut faults, map) = (lock(&self.faults), self.partitions.assignments());
+        let mut faults = lock(&self.faults);
+        let map = self.partitions.assignments();
         change(&mut faults);
         let full = faults.refused_append.or(faults.refused_piece).map(|_| {
             "the disk of its logs is full; free some space there, or lower the retention of its topics"
@@ -47,14 +48,16 @@ impl Node {
                 ))
             });
         let undeleted = faults.kept.iter().find_map(|((topic, partition), remedy)| {
-            let (topic, count) = (&map.topic_of(*topic)?.name, faults.kept.len());
+            let topic = &map.topic_of(*topic)?.name;
+            let count = faults.kept.len();
             Some(format!(
                 "its replica of {topic}/{partition} may have acknowledged records that the leader lacks (such replicas: \
                  {count}), and {remedy}"
             ))
         });
         let deleted = faults.lost_files.keys().find_map(|(topic, partition)| {
-            let (topic, count) = (&map.topic_of(*topic)?.name, faults.lost_files.len());
+            let topic = &map.topic_of(*topic)?.name;
+            let count = faults.lost_files.len();
             Some(format!(
                 "the files of its replica of {topic}/{partition} were deleted or replaced (such replicas: {count}), and it \
                  serves what it has open. Keep it running until another replica is in sync. If none can be filled, stop \
@@ -80,7 +83,9 @@ impl Node {
 /// Message about the first of these holes, with the command that accepts the loss of those in its topic.
 fn describe(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<String> {
     let &(key, Hole { offsets, cause, .. }) = holes.first()?;
-    let (topic, partition, accepted) = (&map.topic_of(key.0)?.name, key.1, accepted_losses(map, key));
+    let topic = &map.topic_of(key.0)?.name;
+    let partition = key.1;
+    let accepted = accepted_losses(map, key);
     let of_topic = holes
         .iter()
         .filter(|(other, _)| other.0 == key.0)

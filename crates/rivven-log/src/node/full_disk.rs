@@ -70,7 +70,8 @@ impl Node {
 
     /// Whether the partition has a leader that does without this replica, and a further node could hold it.
     fn can_move(&self, (topic, partition): Key) -> bool {
-        let (map, me) = (self.partitions.assignments(), self.cluster.me().node);
+        let map = self.partitions.assignments();
+        let me = self.cluster.me().node;
         let Some(partition) = map.partition_of(topic, partition) else {
             return false;
         };

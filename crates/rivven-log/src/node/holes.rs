@@ -146,7 +146,8 @@ impl Node {
     /// Fetches the damaged batches around `offset` from the other replicas. `None` if the replica is closed or has
     /// failed.
     async fn mend(self: &Arc<Self>, replica: &Arc<Replica>, offset: u64) -> Option<Result<(), Hole>> {
-        let (_turn, key) = (replica.mending.lock().await, replica.key);
+        let _turn = replica.mending.lock().await;
+        let key = replica.key;
         loop {
             if let Some(hole) = self.hole_in_pause(key, offset) {
                 return Some(Err(hole));
@@ -194,10 +195,8 @@ impl Node {
                 }
                 Ok(_) | Err(_) => continue,
             };
-            let (start, end) = (
-                batches.first()?.offset().max(hole.start),
-                batches.last()?.end().min(hole.end),
-            );
+            let start = batches.first()?.offset().max(hole.start);
+            let end = batches.last()?.end().min(hole.end);
             let patch = move |storage: &mut Storage| match storage.patch(start, &batches) {
                 Err(error)
                     if matches!(
@@ -215,7 +214,8 @@ impl Node {
             match self.change(replica, patch).await? {
                 Ok(false) => {}
                 Ok(true) => {
-                    let (topic_id, partition) = (replica.key.0.0, replica.key.1);
+                    let topic_id = replica.key.0.0;
+                    let partition = replica.key.1;
                     tracing::warn!(
                         topic_id,
                         partition,
@@ -245,7 +245,8 @@ impl Node {
             return Ok(first);
         }
         // The peer has a hole there too, whose end is unknown. Each try reaches twice as far back.
-        let (mut last, mut from) = (Vec::new(), hole.end - 1);
+        let mut last = Vec::new();
+        let mut from = hole.end - 1;
         while from > hole.start {
             let batches = self
                 .fetch(peer, key, &(from..hole.end))
@@ -269,7 +270,9 @@ impl Node {
         key: Key,
         hole: &Range<u64>,
     ) -> Result<Option<Vec<Batch>>, CallError> {
-        let (mut batches, mut offset, mut bytes) = (Vec::new(), hole.start, 0);
+        let mut batches = Vec::new();
+        let mut offset = hole.start;
+        let mut bytes = 0;
         while offset < hole.end && bytes < PATCH_BYTES {
             let Some(more) = self
                 .call_unless_earlier::<Fetch>(peer, &(key, offset), FETCH_TIMEOUT)

@@ -64,7 +64,8 @@ impl Leading {
         self.status
             .send_if_modified(|known| std::mem::replace(known, status) != status);
         while let Some(to) = self.core.poll_due() {
-            let (replica, epoch) = (Arc::clone(replica), self.lead.epoch());
+            let replica = Arc::clone(replica);
+            let epoch = self.lead.epoch();
             (node.send)(node, Due { replica, epoch, to });
         }
         Watched {

@@ -22,7 +22,9 @@ impl Node {
         let mut waiting = BTreeMap::new();
         for replica in suspects.await.unwrap_or_default() {
             // Checked again under the lock, since the node removes files too.
-            let (key, replicas, locked) = (replica.key, Arc::clone(&self.replicas), Arc::clone(&replica));
+            let key = replica.key;
+            let replicas = Arc::clone(&self.replicas);
+            let locked = Arc::clone(&replica);
             let is_lost = self.inspect(&replica, move |_| replicas.has_lost_files(&locked));
             let is_lost = match is_lost.await {
                 Some(is_lost) => is_lost,

@@ -56,7 +56,8 @@ impl Node {
             return self.change_faults(|faults| drop(faults.kept.insert(key, remedy)));
         }
         let work = |node: &Arc<Self>, replica: &Arc<Replica>, mut slot: Slot| {
-            let ((topic, partition), map) = (replica.key, node.partitions.assignments());
+            let (topic, partition) = replica.key;
+            let map = node.partitions.assignments();
             let is_mine = |found: Partition<'_>| found.replicas().any(|id| id == node.cluster.me().node);
             // The replica was added again, and a leader may count on its data already.
             if map.partition_of(topic, partition).is_some_and(is_mine) {
@@ -116,7 +117,8 @@ impl Node {
         let Some(dir) = dir else {
             return false;
         };
-        let (dir, name) = (dir.display(), format!("{}-{}", key.0.0, key.1));
+        let dir = dir.display();
+        let name = format!("{}-{}", key.0.0, key.1);
         let remedy = format!(
             "is damaged; stop the node, and run `rivven-node store salvage {dir} {name}`, or remove {dir}/{name} to give \
              them up"
@@ -133,14 +135,16 @@ impl Node {
 
     /// Sets aside the records of a replica that its leader lacks, where that is needed. Returns whether it may be deleted.
     async fn may_close(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
-        let (key, map) = (replica.key, self.partitions.assignments());
+        let key = replica.key;
+        let map = self.partitions.assignments();
         let summary = lock(&replica.state)
             .summary
             .filter(|of| of.start < of.last.offset);
         let Some((summary, partition)) = summary.zip(map.partition_of(key.0, key.1)) else {
             return true;
         };
-        let (end, leader) = (summary.last.offset, partition.leader());
+        let end = summary.last.offset;
+        let leader = partition.leader();
         if !may_be_acknowledged(&map, key, (&summary, &(end..end)), partition.leader_epoch()) {
             return true;
         }
@@ -164,7 +168,8 @@ impl Node {
     ) -> Option<u64> {
         let mut asked = own.last;
         loop {
-            let (request, ctx) = ((replica.key, asked), CallCtx::timeout(LOCATE_TIMEOUT));
+            let request = (replica.key, asked);
+            let ctx = CallCtx::timeout(LOCATE_TIMEOUT);
             let (start, theirs) = self.cluster.call::<Locate>(leader, &request, ctx).await.ok()??;
             let ours = move |_: &Arc<Self>, _: &Arc<Replica>, slot: Slot| {
                 slot.as_ref().map(|storage| storage.last_shared(theirs?))
@@ -182,21 +187,25 @@ impl Node {
         let Some(offsets) = storage.overruled_by(piece) else {
             return true;
         };
-        let (map, summary) = (self.partitions.assignments(), storage.summary());
+        let map = self.partitions.assignments();
+        let summary = storage.summary();
         !may_be_acknowledged(&map, key, (&summary, &offsets), piece.epoch)
             || self.set_aside(key, storage, offsets)
     }
 
     /// Returns whether the records at `offsets`, the last of their replica, may be removed now. Blocks.
     fn set_aside(&self, key: Key, storage: &Storage, offsets: Range<u64>) -> bool {
-        let (map, summary) = (self.partitions.assignments(), storage.summary());
+        let map = self.partitions.assignments();
+        let summary = storage.summary();
         let (Some(topic), false) = (
             map.topic_of(key.0),
             lock(&self.faults).not_set_aside.contains_key(&key),
         ) else {
             return false;
         };
-        let (name, partition, limit) = (topic.name.as_str(), key.1, self.options.set_aside_bytes);
+        let name = topic.name.as_str();
+        let partition = key.1;
+        let limit = self.options.set_aside_bytes;
         let Some(dir) = self
             .replicas
             .store
@@ -256,7 +265,8 @@ impl Node {
             return;
         };
         let message = all.first().map(|first| {
-            let (path, count) = (first.path().display(), all.len());
+            let path = first.path().display();
+            let count = all.len();
             let bytes: u64 = all.iter().map(SetAside::bytes).sum();
             format!(
                 "the leader lacked {first}, which may have been acknowledged (files in that directory: {count}, with \
@@ -269,15 +279,14 @@ impl Node {
 
     /// Message about the stored records of partitions that the cluster does not have. Blocks.
     fn unknown_partitions(&self) -> Option<String> {
-        let (map, me, dir) = (
-            self.partitions.assignments(),
-            self.cluster.me(),
-            self.replicas.store.dir()?,
-        );
+        let map = self.partitions.assignments();
+        let me = self.cluster.me();
+        let dir = self.replicas.store.dir()?;
         // Before the registration, the map may be outdated and the store another cluster's.
         map.node(me.node).filter(|node| node.registration.start() == me)?;
         let mut unknown = self.replicas.all().into_iter().filter_map(|replica| {
-            let ((topic, partition), state) = (replica.key, lock(&replica.state));
+            let (topic, partition) = replica.key;
+            let state = lock(&replica.state);
             let is_unknown =
                 !state.is_assigned && !state.is_closing && map.partition_of(topic, partition).is_none();
             let summary = state
@@ -288,7 +297,8 @@ impl Node {
             rivven_cluster::disk::is_dir(&path).then_some((path, summary.start, summary.last.offset - 1))
         });
         let (path, first, last) = unknown.next()?;
-        let (path, count) = (path.display(), unknown.count() + 1);
+        let path = path.display();
+        let count = unknown.count() + 1;
         Some(format!(
             "it has offsets {first} to {last} of a partition that the cluster lacks, as after the restore of an older backup \
              (such replicas: {count}). Create the topic, and append them with `rivven-node store replay {path} --topic \

@@ -64,7 +64,8 @@ impl Pace {
 
     /// Ends an append that was committed. If the path has become slower, fewer are admitted until one is alone.
     pub(super) fn complete(&self, turn: Turn) {
-        let (took, now) = (turn.began.elapsed(), Instant::now());
+        let took = turn.began.elapsed();
+        let now = Instant::now();
         {
             let mut seen = self.seen();
             seen.unqueued = if turn.is_alone {
@@ -105,11 +106,9 @@ mod tests {
 
     /// Number of appends that 64 writers complete in 20 s, and the longest time of one after its admission.
     async fn import(on_the_link: Duration, path: Duration) -> (usize, Duration) {
-        let (pace, link, until) = (
-            Pace::new(LIMIT),
-            Mutex::new(()),
-            Instant::now() + Duration::from_secs(20),
-        );
+        let pace = Pace::new(LIMIT);
+        let link = Mutex::new(());
+        let until = Instant::now() + Duration::from_secs(20);
         let writer = async |_| {
             let mut times = Vec::new();
             while Instant::now() < until {

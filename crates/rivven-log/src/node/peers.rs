@@ -51,7 +51,9 @@ pub(super) fn send(node: &Arc<Node>, due: Due) {
 
 /// Sends the pieces for `peer` that are in memory, until none is due. Passes the others on to [`send_stored`].
 async fn send_live(node: Arc<Node>, peer: NodeId) {
-    let (mut sent, mut pieces, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut sent = Vec::new();
+    let mut pieces = Vec::new();
+    let mut bytes = 0;
     loop {
         let has_room = bytes < LIVE_BYTES && pieces.len() < MAX_PIECES;
         if has_room && let Some(due) = dequeue(&node.live, peer, pieces.is_empty()) {
@@ -99,7 +101,8 @@ fn live_piece(node: &Arc<Node>, due: &Due) -> Option<Addressed> {
 
 /// Queues a piece that has to be read from the disk. It goes first if appends wait for it.
 fn queue_stored(node: &Arc<Node>, due: &Due, order: Order, is_awaited: bool) {
-    let (replica, peer) = (Arc::clone(&due.replica), due.to.node);
+    let replica = Arc::clone(&due.replica);
+    let peer = due.to.node;
     let work = (Due { replica, ..*due }, order);
     let push = |queue: &mut VecDeque<_>| match is_awaited {
         true => queue.push_front(work),
@@ -176,7 +179,8 @@ async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Con
         Ok(content) => return content,
         Err(hole) => node.is_accepted(due.replica.key, &hole).then_some(hole.offsets)?,
     };
-    let (after, lost) = (order.after?, offset..hole.end);
+    let after = order.after?;
+    let lost = offset..hole.end;
     let placeholder = move |storage: &Storage| storage.placeholder(lost).filter(|_| storage.is_in(epoch));
     let batches = vec![node.inspect(&due.replica, placeholder).await??];
     Some(Content::Batches { after, batches })

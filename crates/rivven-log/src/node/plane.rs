@@ -79,7 +79,8 @@ impl Log {
 
     /// Opens a replica for the duty of `epoch`, and leads it if there is a `lead`.
     async fn enter(&self, key: Key, epoch: LeaderEpoch, lead: Option<Lead>) -> Option<()> {
-        let (node, replica) = (self.node.get()?, self.replicas.get_or_add(key));
+        let node = self.node.get()?;
+        let replica = self.replicas.get_or_add(key);
         replica.step_down_before(epoch);
         let was_closing = {
             let mut state = lock(&replica.state);
@@ -118,7 +119,8 @@ impl Log {
             let leading = state
                 .leading
                 .get_or_insert_with(|| Leading::new(lead.clone(), core));
-            let (of, wake) = (Arc::clone(replica), Arc::clone(&leading.wake));
+            let of = Arc::clone(replica);
+            let wake = Arc::clone(&leading.wake);
             node.tasks
                 .spawn(supervisor::supervise(Arc::clone(node), of, lead, wake));
             Some(())
@@ -169,7 +171,8 @@ impl DataPlane for Log {
     }
 
     async fn started(&self, cluster: &WeakCluster) {
-        let (replicas, options) = (Arc::clone(&self.replicas), self.options.clone());
+        let replicas = Arc::clone(&self.replicas);
+        let options = self.options.clone();
         let Some(node) = Node::new(replicas, options, cluster, peers::send) else {
             return;
         };
@@ -236,7 +239,8 @@ impl DataPlane for Log {
         if !Box::pin(node.may_take_back(&replica)).await {
             return false;
         }
-        let (is_last_copy, partition) = (failure.is_last_copy, failure.replica.to_string());
+        let is_last_copy = failure.is_last_copy;
+        let partition = failure.replica.to_string();
         let discards = lock(&replica.state).condition == Condition::Damaged && !is_last_copy;
         if discards && !node.may_discard(&replica, &partition).await {
             return false;
@@ -311,10 +315,8 @@ impl LogObserver {
     pub fn replicas(&self) -> Vec<ReplicaStatus> {
         let status = |replica: Arc<Replica>| {
             let state = lock(&replica.state);
-            let (summary, leader) = (
-                state.summary?,
-                state.leading.as_ref().map(|leading| &leading.core),
-            );
+            let summary = state.summary?;
+            let leader = state.leading.as_ref().map(|leading| &leading.core);
             Some(ReplicaStatus {
                 topic_id: replica.key.0,
                 partition: replica.key.1,

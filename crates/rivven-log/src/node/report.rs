@@ -50,7 +50,9 @@ impl Report {
 
 /// Figures by topic, and the message about the first limit of retention that is ignored.
 fn sum_up(node: &Node) -> (BTreeMap<String, TopicStatus>, Option<String>) {
-    let (map, mut topics, mut ignored) = (node.partitions.assignments(), BTreeMap::new(), None);
+    let map = node.partitions.assignments();
+    let mut topics = BTreeMap::new();
+    let mut ignored = None;
     for replicas in node
         .replicas
         .assigned()
@@ -70,7 +72,8 @@ fn sum_up(node: &Node) -> (BTreeMap<String, TopicStatus>, Option<String>) {
             }
         }
         ignored = ignored.or_else(|| {
-            let (name, (unchecked, checked)) = (&sum.name, Limits::of(&topic.settings, map.settings()).ignored?);
+            let name = &sum.name;
+            let (unchecked, checked) = Limits::of(&topic.settings, map.settings()).ignored?;
             Some(format!(
                 "`{unchecked}` is no whole number, so topic {name} keeps all records; to delete old ones, or to confirm \
                  that with `unlimited`: `rivven-node topic change {name} --set {checked}=LIMIT`"

@@ -80,7 +80,8 @@ async fn run(node: Arc<Node>) {
 }
 
 async fn shared(node: Arc<Node>, mut replicas: Vec<Arc<Replica>>) {
-    let (mut bytes, mut has_appends) = (0, false);
+    let mut bytes = 0;
+    let mut has_appends = false;
     replicas.retain(|replica| {
         let waiting = Waiting::at(&lock(&replica.state));
         if waiting.bytes >= LARGE_BYTES {
@@ -91,7 +92,8 @@ async fn shared(node: Arc<Node>, mut replicas: Vec<Arc<Replica>>) {
         (bytes, has_appends) = (bytes + waiting.bytes, has_appends || waiting.has_appends);
         true
     });
-    let (time_ms, is_shared) = (time_if(&node, has_appends).await, replicas.len() > 1);
+    let time_ms = time_if(&node, has_appends).await;
+    let is_shared = replicas.len() > 1;
     let mut locked = Vec::with_capacity(replicas.len());
     replicas.retain(|replica| match Arc::clone(&replica.storage).try_write_owned() {
         Ok(slot) => {
@@ -117,7 +119,8 @@ async fn shared(node: Arc<Node>, mut replicas: Vec<Arc<Replica>>) {
 
 async fn alone(node: Arc<Node>, replica: Arc<Replica>, is_shared: bool) {
     let has_appends = Waiting::at(&lock(&replica.state)).has_appends;
-    let (turn, time_ms) = (Turn::of(&node, &replica), time_if(&node, has_appends).await);
+    let turn = Turn::of(&node, &replica);
+    let time_ms = time_if(&node, has_appends).await;
     let work = move |node: &Arc<Node>, _: &Arc<Replica>, slot| {
         write(node, vec![(slot, turn)], (time_ms, is_shared), &AtomicU64::new(0));
     };
@@ -161,7 +164,8 @@ struct Turn {
 
 impl Turn {
     fn of(node: &Arc<Node>, replica: &Arc<Replica>) -> Self {
-        let (node, replica) = (Arc::clone(node), Arc::clone(replica));
+        let node = Arc::clone(node);
+        let replica = Arc::clone(replica);
         Self { node, replica }
     }
 }
@@ -223,7 +227,8 @@ struct Appended {
 impl Stored {
     /// `None` if the replica is closed or has failed, which refuses all that waits.
     fn write(mut slot: Slot, turn: Turn, time_ms: Option<u64>, is_shared: bool) -> Option<Self> {
-        let (node, replica) = (&turn.node, &turn.replica);
+        let node = &turn.node;
+        let replica = &turn.replica;
         let pieces = std::mem::take(&mut lock(&replica.state).pieces);
         let Some(storage) = slot.as_mut().filter(|_| replica.is_intact()) else {
             lock(&replica.state)

@@ -19,7 +19,8 @@ pub(super) async fn run(node: Arc<Node>) {
     };
     loop {
         sleep(node.options.upkeep_interval.min(interval)).await;
-        let (mut due, now) = (node.replicas.assigned(), Instant::now());
+        let mut due = node.replicas.assigned();
+        let now = Instant::now();
         due.retain(|replica| {
             lock(&replica.state)
                 .scrubbed

@@ -40,9 +40,11 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
     router.serve(Append, node, async |node, request| {
         respond(appends::paced_append(&node, request).await)
     });
-    let (reader, waiting) = (Arc::clone(node), Arc::<WaitingReads>::default());
+    let reader = Arc::clone(node);
+    let waiting = Arc::<WaitingReads>::default();
     router.register::<Read, _, _>(move |caller, mut request| {
-        let (node, peer) = (Arc::clone(&reader), caller.peer);
+        let node = Arc::clone(&reader);
+        let peer = caller.peer;
         let is_remote = peer.node != node.cluster.me().node;
         let wait = is_remote.then(|| waiting.admit(&peer, &mut request.wait_ms));
         async move {
@@ -67,10 +69,8 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
 
 /// Deletes the committed records below `offset`, and returns the start of the log.
 async fn delete_before(node: &Arc<Node>, target: Target, offset: u64) -> Result<u64, Stop> {
-    let (topic, keys) = (
-        target.topic.clone(),
-        format!("{}{}/", deleted::PREFIX, target.topic),
-    );
+    let topic = target.topic.clone();
+    let keys = format!("{}{}/", deleted::PREFIX, target.topic);
     if Principal::current().is_some_and(|caller| !caller.access.allows_keys(&keys, true)) {
         return Err(Refusal::DeletionNotGranted { topic }.into());
     }

@@ -364,7 +364,8 @@ impl Replica {
         may_shrink: bool,
     ) -> io::Result<()> {
         let storage = Storage::open(store.open(self.key)?)?;
-        let (mut state, summary) = (lock(&self.state), storage.summary());
+        let mut state = lock(&self.state);
+        let summary = storage.summary();
         let committed = state.summary.map_or(0, |before| before.watermark);
         if summary.last.offset < committed && !may_shrink {
             return Err(io::Error::other(format!(

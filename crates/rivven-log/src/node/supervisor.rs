@@ -105,7 +105,8 @@ pub(super) fn view_of(map: &PartitionMap, lead: &Lead) -> Option<View> {
 fn begin_report(lead: &Lead, wanted: Vec<Start>) -> BoxFuture<'_, ()> {
     let report = lead.report(&wanted);
     async move {
-        let (partition, in_sync) = (lead.replica(), wanted.len() + 1);
+        let partition = lead.replica();
+        let in_sync = wanted.len() + 1;
         if let Err(error) = report.await {
             tracing::debug!(%partition, %error, "the in-sync replicas were not recorded");
             return sleep(REPORT_PAUSE).await;

@@ -96,7 +96,8 @@ async fn tidy_all(node: &Arc<Node>) {
         return;
     }
     replicas.sort_by_cached_key(|replica| lock(&replica.state).tidied);
-    let (now_ms, mut running) = (node.read_clocks().await, FuturesUnordered::new());
+    let now_ms = node.read_clocks().await;
+    let mut running = FuturesUnordered::new();
     let mut checkpoints = 0..MAX_CHECKPOINTS;
     for replica in replicas {
         let limits = {
@@ -164,7 +165,8 @@ async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: O
             }
             return None;
         }
-        let (mut state, summary) = (lock(&replica.state), storage.summary());
+        let mut state = lock(&replica.state);
+        let summary = storage.summary();
         state.summary = Some(summary);
         state.leading.as_mut()?.core.handle_trimmed(summary.start);
         Some(())

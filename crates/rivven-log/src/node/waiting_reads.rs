@@ -32,7 +32,8 @@ impl WaitingReads {
         if *wait_ms <= SHORT_WAIT_MS {
             return None;
         }
-        let (mut counts, key) = (lock(&self.0), (caller.node, caller.instance));
+        let mut counts = lock(&self.0);
+        let key = (caller.node, caller.instance);
         let count = counts.entry(key).or_default();
         if *count >= MAX_LONG_WAITS {
             *wait_ms = SHORT_WAIT_MS;

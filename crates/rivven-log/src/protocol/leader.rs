@@ -176,7 +176,8 @@ impl Leader {
 
     /// Tells followers the watermark even if no batch follows. They need it for retention, and as the next leader.
     pub(crate) fn announce_watermark(&mut self) {
-        let (end, watermark) = (self.epochs.end(), self.watermark.offset);
+        let end = self.epochs.end();
+        let watermark = self.watermark.offset;
         for follower in self.followers.values_mut() {
             if follower.told < watermark
                 && follower.next == Next::Batches(end)
@@ -213,7 +214,8 @@ impl Leader {
 
     /// Returns a follower that needs a piece. The driver queues it, and later calls [`Self::order`].
     pub(crate) fn poll_due(&mut self) -> Option<Start> {
-        let (end, mut followers) = (self.epochs.end(), self.followers.iter_mut());
+        let end = self.epochs.end();
+        let mut followers = self.followers.iter_mut();
         let (start, follower) = followers.find(|(_, of)| of.is_due(end))?;
         follower.link = Link::Queued;
         Some(*start)
@@ -222,7 +224,8 @@ impl Leader {
     /// Begins the piece for a queued follower, and tells whether it has batches. `serial` must rise with each call.
     pub(crate) fn order(&mut self, to: Start, serial: u64) -> Option<(Order, bool)> {
         let follower = self.followers.get_mut(&to).filter(|of| of.link == Link::Queued)?;
-        let (end, watermark) = (self.epochs.end(), self.watermark.offset);
+        let end = self.epochs.end();
+        let watermark = self.watermark.offset;
         follower.link = Link::Sent(Sent {
             serial,
             end,

@@ -133,7 +133,8 @@ impl World {
             self.deliver(message)?;
         }
         if let Some(proposal) = self.history.propose(&mut self.random) {
-            let (node, now) = (self.choose(self.hosts.len()), self.now());
+            let node = self.choose(self.hosts.len());
+            let now = self.now();
             let leader = self.map.leader.filter(|_| self.random.happens(0.8));
             let node = leader.map_or(node, index);
             let result = self.on(node, |process| process.propose(proposal.clone(), now));
@@ -148,7 +149,8 @@ impl World {
     }
 
     fn boot(&mut self, node: usize) {
-        let (now, host) = (self.now(), &mut self.hosts[node]);
+        let now = self.now();
+        let host = &mut self.hosts[node];
         host.disk.contents().is_full = self.step < host.full;
         if host.process.is_none() && host.off <= self.step {
             host.boots += 1;
@@ -161,8 +163,11 @@ impl World {
 
     /// Lets the process of `node` do its own work.
     fn work(&mut self, node: usize) -> Result<(), String> {
-        let (now, keep_batches, host) = (self.now(), self.keep_batches, &self.hosts[node]);
-        let (is_cut, is_slow) = (self.step < host.cut_from_controller, self.step < host.slow);
+        let now = self.now();
+        let keep_batches = self.keep_batches;
+        let host = &self.hosts[node];
+        let is_cut = self.step < host.cut_from_controller;
+        let is_slow = self.step < host.slow;
         if !is_cut && self.random.happens(0.3) {
             let map = self.map.clone();
             self.on(node, |process| process.learn(&map, now));
@@ -194,7 +199,8 @@ impl World {
     }
 
     fn send(&mut self, from: usize, message: Message) {
-        let (host, has_faults) = (&self.hosts[from], self.step < STEPS.0);
+        let host = &self.hosts[from];
+        let has_faults = self.step < STEPS.0;
         let is_report = matches!(message, Message::Report(..) | Message::Reported(..));
         let is_lost = self.step < host.cut_from_replicas || (has_faults && self.random.happens(0.01));
         if is_lost && !is_report {
@@ -226,7 +232,9 @@ impl World {
             }
             Message::Acknowledged(sequence, offset) => return self.history.acknowledge(*sequence, *offset),
         };
-        let (node, now, map) = (index(receiver), self.now(), self.map.clone());
+        let node = index(receiver);
+        let now = self.now();
+        let map = self.map.clone();
         let host = &self.hosts[node];
         if host.process.as_ref().is_none_or(|process| process.me != receiver) {
             return Ok(());
@@ -276,7 +284,8 @@ fn index(start: Start) -> usize {
 }
 
 fn sweep(seeds: std::ops::Range<u64>) {
-    let (mut counts, runs) = (BTreeMap::<_, u64>::new(), seeds.end - seeds.start);
+    let mut counts = BTreeMap::<_, u64>::new();
+    let runs = seeds.end - seeds.start;
     for seed in seeds {
         for (event, count) in run(seed).unwrap() {
             *counts.entry(event).or_default() += count;

@@ -49,7 +49,8 @@ impl Producers {
                 self.0.remove(&id);
             }
         }
-        let (producer, number) = (self.0.entry(sequence.producer).or_default(), sequence.number);
+        let producer = self.0.entry(sequence.producer).or_default();
+        let number = sequence.number;
         producer.next = number.saturating_add(count.into());
         if producer.recent.len() >= MAX_UNANSWERED {
             producer.recent.remove(0);

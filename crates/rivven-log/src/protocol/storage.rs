@@ -164,7 +164,8 @@ impl Storage {
         proposals: &[Proposal],
         time_ms: u64,
     ) -> io::Result<(Vec<Accepted>, Vec<Batch>)> {
-        let (end, mut batches) = (self.index.epochs.end(), Vec::new());
+        let end = self.index.epochs.end();
+        let mut batches = Vec::new();
         let mut accept =
             |proposal: &Proposal| match self.index.producers.judge(proposal.sequence, proposal.count) {
                 BatchOrder::Repeated { offset } => Accepted::At(offset),
@@ -414,7 +415,8 @@ impl Storage {
         }
         // A checkpoint must not get ahead of earlier pieces of the same round.
         self.sync()?;
-        let (mut index, mut next) = (self.index.clone(), offset);
+        let mut index = self.index.clone();
+        let mut next = offset;
         index.truncate(offset);
         // The index has only the last batches of each producer. Damage here need not prevent the truncation.
         while let Ok(batches @ [.., last]) = self.log.read(next, REPLAY_BYTES).as_deref() {

@@ -65,7 +65,8 @@ struct Pair {
 
 impl Pair {
     fn new(leader: &[u64], follower: &[u64]) -> Self {
-        let ((mut ours, _), (theirs, disk)) = (replica(leader), replica(follower));
+        let (mut ours, _) = replica(leader);
+        let (theirs, disk) = replica(follower);
         ours.enter(LeaderEpoch(9));
         let mut core = Leader::new(ME, LeaderEpoch(9), &ours, LAG_LIMIT);
         core.handle_view(View {
@@ -350,7 +351,8 @@ fn no_checkpoint_and_no_piece_causes_a_panic() {
         ..pieces[0]
     });
     for piece in pieces.iter().cycle().take(3_000) {
-        let (disk, mut bytes) = (replica(&[1, 1, 3]).1, postcard::to_allocvec(piece).unwrap());
+        let disk = replica(&[1, 1, 3]).1;
+        let mut bytes = postcard::to_allocvec(piece).unwrap();
         let mut checkpoint = CHECKPOINT.to_vec();
         mutate(&mut checkpoint);
         disk.contents().checkpoint = checkpoint;

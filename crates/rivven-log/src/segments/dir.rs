@@ -316,7 +316,8 @@ impl Dir {
     }
 
     fn close_files(&self) {
-        let (first, last) = (Name::State, Name::Index(Point::MAX));
+        let first = Name::State;
+        let last = Name::Index(Point::MAX);
         (self.root.files).close((self.replica, first)..=(self.replica, last));
     }
 }

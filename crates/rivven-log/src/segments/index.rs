@@ -52,7 +52,9 @@ pub(super) struct Hole {
 impl Hole {
     /// Part that `batches` fill, if they are its first or last ones. The position of any others is unknown.
     pub(super) fn part_for(self, batches: &[Batch]) -> Option<Self> {
-        let (start, end, offset) = (self.frames.start, self.frames.end, batches.first()?.offset());
+        let start = self.frames.start;
+        let end = self.frames.end;
+        let offset = batches.first()?.offset();
         let position = match offset == start.offset {
             true => start.position,
             false => end.position.checked_sub(Prefix::size_of(batches))?,
@@ -91,7 +93,8 @@ pub(super) fn find<'a>(
             Ok(reader) => reader,
             Err(error) => return hole(segment.clone(), 0, error).map(Some),
         };
-        let (mut at, mut newest_ms) = (from, 0);
+        let mut at = from;
+        let mut newest_ms = 0;
         loop {
             let next = match reader.next() {
                 Ok(frame) if offset < frame.end.offset => return Ok(Some(Found::Frame(frame, reader))),

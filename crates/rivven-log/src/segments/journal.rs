@@ -200,7 +200,8 @@ impl Journal {
         if lock(&self.tails).is_durable(key) {
             return Ok(());
         }
-        let (mut writer, mut tails) = (lock(&self.writer), lock(&self.tails));
+        let mut writer = lock(&self.writer);
+        let mut tails = lock(&self.tails);
         if tails.is_durable(key) {
             return Ok(());
         }
@@ -234,7 +235,8 @@ impl Journal {
     /// Durably moves the batches of a replica to its segments.
     pub(super) fn flush(&self, key: Key, log: &mut Log) -> io::Result<()> {
         let tails = lock(&self.tails);
-        let (batches, file) = (tails.batches(key), tails.file);
+        let batches = tails.batches(key);
+        let file = tails.file;
         drop(tails);
         // A failed flush has left the log unusable.
         if let Some(end) = end_after(log.offsets().end, &batches).filter(|_| !batches.is_empty()) {

@@ -93,7 +93,8 @@ impl Log {
 
     /// Finds the frame that contains `offset`. Returns it with a reader of those that follow in its segment.
     fn find(&self, offset: u64, read_bytes: usize) -> io::Result<(Frame, Reader<'_>)> {
-        let (segment, salt) = (self.layout.segment_of(offset), self.layout.state.salt);
+        let segment = self.layout.segment_of(offset);
+        let salt = self.layout.state.salt;
         let cursor = lock(&self.cursors).iter().copied().find(|at| at.offset == offset);
         let inside = segment.start.position..segment.end.position;
         let Some(at) = cursor.filter(|at| inside.contains(&at.position)) else {
@@ -138,7 +139,8 @@ impl Log {
 
     /// Highest time in the segment of `offset`, up to that record. A damaged one is as old as the next intact one.
     fn newest_ms(&mut self, offset: u64) -> io::Result<u64> {
-        let (state, mut at) = (self.layout.state, offset);
+        let state = self.layout.state;
+        let mut at = offset;
         if let Some((_, time_ms)) = self.newest.filter(|(known, _)| *known == offset) {
             return Ok(time_ms);
         }
@@ -198,7 +200,8 @@ impl StoredLog for Log {
             return Ok(Vec::new());
         }
         let (mut frame, mut reader) = self.find(offset, max_bytes)?;
-        let (mut batches, mut left) = (Vec::new(), max_bytes);
+        let mut batches = Vec::new();
+        let mut left = max_bytes;
         loop {
             left = left.saturating_sub(frame.batch.bytes().len());
             batches.push(frame.batch);
@@ -260,7 +263,8 @@ impl StoredLog for Log {
     fn trim(&mut self, retention: Retention) -> io::Result<()> {
         self.keep_bytes = retention.keep_bytes;
         let State { active, end, .. } = self.layout.state;
-        let (mut count, mut start) = (0, self.layout.state.start);
+        let mut count = 0;
+        let mut start = self.layout.state.start;
         while start != end {
             let next = self.layout.segment_of(start.offset).end;
             let is_surplus = end.position - next.position >= retention.keep_bytes;

@@ -80,7 +80,8 @@ impl<'a> Reader<'a> {
 
     /// Moves from a damaged frame to the next intact one, or to the end of the segment. Returns that point.
     pub(super) fn skip_damage(&mut self) -> io::Result<Point> {
-        let (damaged, Segment { start, end }) = (self.at, self.segment.clone());
+        let damaged = self.at;
+        let Segment { start, end } = self.segment.clone();
         let file_end = end.position.min(start.position.saturating_add(self.file.size()?));
         for from in (damaged.position + 1..file_end).step_by(SEARCH_BYTES) {
             // Chunks overlap, so that the beginning of each frame is whole in one of them.

@@ -151,7 +151,8 @@ fn check_rest(dir: &Dir, layout: &Layout) -> io::Result<bool> {
 fn repair(dir: &Dir, layout: &mut Layout, synced: Point, obsolete: &[Name]) -> io::Result<()> {
     layout.state = layout.state.next_generation();
     layout.state.unfinished = false;
-    let (state, size) = (layout.state, layout.state.active_bytes());
+    let state = layout.state;
+    let size = layout.state.active_bytes();
     let segment = Name::Segment(state.active);
     if synced != state.end {
         let file = dir.file(segment)?;

@@ -33,7 +33,8 @@ pub(super) struct Replica {
 
 impl Replica {
     pub(super) fn open(key: Key, journal: Arc<Journal>, log: Log) -> io::Result<Self> {
-        let (Range { start, end }, size) = (log.offsets(), log.size());
+        let Range { start, end } = log.offsets();
+        let size = log.size();
         let (files, batches) = journal.attach(key, log)?;
         Ok(Self {
             key,
@@ -55,7 +56,8 @@ impl Replica {
         let mut log = self.files.write().unwrap_or_else(PoisonError::into_inner);
         let log = log.as_mut().ok_or(ErrorKind::NotConnected)?;
         let done = work(log, &self.journal, self.key);
-        let (Range { start, end }, batches) = (log.offsets(), self.journal.batches(self.key));
+        let Range { start, end } = log.offsets();
+        let batches = self.journal.batches(self.key);
         self.offsets = start..batches.last().map_or(end, Batch::end);
         self.size = log.size() + Prefix::size_of(&batches);
         done

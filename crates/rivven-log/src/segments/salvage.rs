@@ -21,14 +21,17 @@ impl SegmentStore {
     pub(crate) fn salvage(&self, replica: (TopicId, u32), of: &Self) -> io::Result<Vec<u8>> {
         let from = &of.root.path_of(replica);
         self.delete(replica)?;
-        let (dir, salt) = (self.dir_of(replica), self.salt);
+        let dir = self.dir_of(replica);
+        let salt = self.salt;
         let mut state = State {
             salt,
             ..State::default()
         };
         state.create(&dir)?;
-        let (mut starts, mut epoch) = (Vec::<Point>::new(), LeaderEpoch(0));
-        let (mut files, mut journaled) = (scan::starts(from)?.into_iter(), of.journal.batches(replica));
+        let mut starts = Vec::<Point>::new();
+        let mut epoch = LeaderEpoch(0);
+        let mut files = scan::starts(from)?.into_iter();
+        let mut journaled = of.journal.batches(replica);
         loop {
             let (start, frames) = match files.next() {
                 Some(start) => (start, scan::frames(from, start)?),
@@ -78,7 +81,8 @@ fn next_run(
         false => last.map_or(0, |last| last.position).max(end.position) + Batch::MAX_BYTES as u64,
     };
     let start = Point { offset, position };
-    let (mut at, mut frames) = (start, Vec::new());
+    let mut at = start;
+    let mut frames = Vec::new();
     for batch in batches.iter() {
         if batch.offset() != at.offset {
             break;
@@ -100,7 +104,9 @@ struct Salvaged {
 impl Salvaged {
     /// Encodes those of the `frames` that are in order, with zeroes between them. `epoch` is that of the last batch.
     fn of(frames: Vec<(Point, Batch)>, start: Point, salt: u64, epoch: &mut LeaderEpoch) -> Self {
-        let (mut bytes, mut end, mut newest_ms) = (Vec::new(), start, 0);
+        let mut bytes = Vec::new();
+        let mut end = start;
+        let mut newest_ms = 0;
         for (at, batch) in frames {
             if !may_follow(end, at) || batch.header().epoch < *epoch {
                 continue;

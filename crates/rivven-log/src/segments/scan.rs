@@ -47,7 +47,9 @@ pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>
     let file = File::open(&dir.join(Name::Segment(start).to_string()))?;
     let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
     read_sectors(&file, &mut bytes, 0)?;
-    let (bytes, mut at, mut found) = (Bytes::from(bytes), Prefix::BYTES, Vec::new());
+    let bytes = Bytes::from(bytes);
+    let mut at = Prefix::BYTES;
+    let mut found = Vec::new();
     while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
         let size = Batch::size_of(rest).filter(|size| *size <= rest.len());
         let batch = size.and_then(|size| Batch::decode(bytes.slice(at..at + size)).ok());
@@ -57,7 +59,8 @@ pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>
             |batch: &Batch| (start.offset..=start.offset.saturating_add(before)).contains(&batch.offset());
         match batch.filter(fits) {
             Some(batch) => {
-                let (offset, position) = (batch.offset(), start.position.saturating_add(before));
+                let offset = batch.offset();
+                let position = start.position.saturating_add(before);
                 at += batch.bytes().len();
                 found.push((Point { offset, position }, batch));
             }

@@ -55,7 +55,8 @@ fn fill(log: &mut dyn StoredLog, offsets: Range<u64>, size: usize) {
 
 /// Offsets, batches and checkpoint.
 fn content(log: &dyn StoredLog) -> io::Result<(Range<u64>, Vec<Batch>, Vec<u8>)> {
-    let (mut batches, mut offset) = (Vec::new(), log.offsets().start);
+    let mut batches = Vec::new();
+    let mut offset = log.offsets().start;
     while offset < log.offsets().end {
         batches.extend(log.read(offset, usize::MAX)?);
         offset = batches.last().unwrap().end();

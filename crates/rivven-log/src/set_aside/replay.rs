@@ -43,7 +43,8 @@ impl<'a> Replay<'a> {
                 .fold(self.origin, mix)
                 | 1;
         }
-        let (producer, number) = (self.producer, batch.offset() - self.run.start);
+        let producer = self.producer;
+        let number = batch.offset() - self.run.start;
         if number >= self.stored {
             match self
                 .log

@@ -121,7 +121,8 @@ async fn idle_readers_with_a_handle_each_leave_slots_for_appends_and_keys() {
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_readers_on_a_node_leave_slots_for_its_replication() {
     let rig = Rig::start(2).await;
-    let (node, partitions) = (rig.any(), rig.any().partitions());
+    let node = rig.any();
+    let partitions = rig.any().partitions();
     let spec = TopicSpec::new(2)
         .replication_factor(2)
         .setting("min-in-sync-replicas", "2");
@@ -180,7 +181,8 @@ async fn write_beside_readers(rig: &Rig, log: &PartitionLog) {
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_input_and_missing_permissions_get_clear_errors() {
     let rig = Rig::start(1).await;
-    let (log, logs) = (rig.create(&[]).await, LogClient::from(&rig.client));
+    let log = rig.create(&[]).await;
+    let logs = LogClient::from(&rig.client);
     assert_eq!(
         code(log.append(vec![0; MAX_RECORD_BYTES + 1]).await),
         "records-too-large"
@@ -215,15 +217,14 @@ async fn bad_input_and_missing_permissions_get_clear_errors() {
         prefix: "rivven/topics/log/".into(),
         may_write: false,
     }]);
-    let (certs, guest) = (rig.dir.path().join("certs"), Label::new("guest").unwrap());
+    let certs = rig.dir.path().join("certs");
+    let guest = Label::new("guest").unwrap();
     identity::issue_client(&certs, guest, &SanTemplate::default(), grants.unwrap()).unwrap();
     let mut config = ClientConfig::dev(rig.dir.path()).unwrap();
     config.tls_dir = certs.join("client-guest");
     let guest = LogClient::from(&Client::connect(config).await.unwrap());
-    let (granted, other) = (
-        guest.partition("log", 0).await.unwrap(),
-        guest.partition("log2", 0).await.unwrap(),
-    );
+    let granted = guest.partition("log", 0).await.unwrap();
+    let other = guest.partition("log2", 0).await.unwrap();
     assert_eq!(granted.offsets().await.unwrap(), 0..2);
     assert_eq!(code(granted.append("x").await), "topic-not-granted");
     assert_eq!(code(other.offsets().await), "topic-not-granted");

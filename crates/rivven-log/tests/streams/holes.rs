@@ -239,7 +239,8 @@ async fn a_replay_stops_at_a_hole_and_continues_with_another_copy() {
     append(&rig.create(&[]).await, 0..100).await;
     rig.whole(100).await;
     // The node would mend its own files.
-    let (damaged, intact) = (rig.dir.path().join("0-0"), rig.store_dir(2).join("0-0"));
+    let damaged = rig.dir.path().join("0-0");
+    let intact = rig.store_dir(2).join("0-0");
     let copy_with_damage_in = |segment: usize| {
         fs::create_dir_all(&damaged).unwrap();
         for file in fs::read_dir(&intact).unwrap().flatten() {
@@ -248,10 +249,8 @@ async fn a_replay_stops_at_a_hole_and_continues_with_another_copy() {
         }
         flip_a_bit(&damaged.join(rig.segments(2)[segment].file_name().unwrap()));
     };
-    let (client, spec) = (
-        rivven_log::LogClient::from(rig.any()),
-        rivven_cluster::TopicSpec::new(1),
-    );
+    let client = rivven_log::LogClient::from(rig.any());
+    let spec = rivven_cluster::TopicSpec::new(1);
     let replay = async |dir: &Path, topic, skips_holes| {
         rig.any()
             .partitions()

@@ -20,10 +20,8 @@ async fn sizes_and_lag_are_in_the_metrics() {
     let reaches = async |series, range: std::ops::Range<f64>| {
         until(series, || value(series).filter(|value| range.contains(value))).await;
     };
-    let (stored, lag) = (
-        r#"rivven_stream_stored_bytes{topic="measured"}"#,
-        r#"rivven_stream_lag_records{topic="measured"}"#,
-    );
+    let stored = r#"rivven_stream_stored_bytes{topic="measured"}"#;
+    let lag = r#"rivven_stream_lag_records{topic="measured"}"#;
     let rig = Rig::start_with(2, |options| {
         options.scrub_interval = Some(Duration::from_millis(200))
     })

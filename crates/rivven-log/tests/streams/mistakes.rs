@@ -174,7 +174,8 @@ async fn records_that_return_after_their_loss_was_accepted_are_set_aside_and_can
 
     // The first topic of another cluster has the same id.
     let other = Rig::plain(1).await;
-    let (theirs, client) = (other.create(&[]).await, LogClient::from(other.any()));
+    let theirs = other.create(&[]).await;
+    let client = LogClient::from(other.any());
     let error = file.replay(&client).await.unwrap_err().to_string();
     assert!(error.contains("records of another cluster"), "{error}");
     assert_eq!(theirs.offsets().await.unwrap(), 0..0);
@@ -200,10 +201,8 @@ async fn a_replica_whose_data_directory_was_replaced_does_not_pass_for_the_next_
     unmount(&rig.store_dir(emptied));
     unmount(rig.config(replaced).data_dir.as_ref().unwrap());
     rig.boot_all().await;
-    let (member, change) = (
-        &rig.nodes[&emptied].cluster,
-        MemberChange::Replace { node: replaced },
-    );
+    let member = &rig.nodes[&emptied].cluster;
+    let change = MemberChange::Replace { node: replaced };
     member.wait_ready(PATIENCE).await.unwrap();
     let deadline = Instant::now() + PATIENCE;
     let options = MemberOptions {
@@ -343,7 +342,8 @@ async fn the_store_of_another_node_or_cluster_is_refused_and_left_alone() {
     theirs.any().partitions().create_topic("log", spec).await.unwrap();
     append(&open(&theirs, PATIENCE).await, 0..100).await;
     tokio::join!(ours.stop_all(), theirs.stop_all());
-    let (store, segments) = (ours.store_dir(1), theirs.segments(1).len());
+    let store = ours.store_dir(1);
+    let segments = theirs.segments(1).len();
     unmount(&store);
 
     fs::rename(theirs.store_dir(2), &store).unwrap();
@@ -371,7 +371,8 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     rig.whole(10).await;
-    let (mut backup, mut bytes) = (rig.any().backup(PATIENCE).await.unwrap(), Vec::new());
+    let mut backup = rig.any().backup(PATIENCE).await.unwrap();
+    let mut bytes = Vec::new();
     while let Some(chunk) = backup.next().await.unwrap() {
         bytes.extend(chunk);
     }
@@ -398,10 +399,8 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
     offline::restore(rig.config(1).clone(), &file).await.unwrap();
     rig.boot_all().await;
     let is_active = |node: NodeId| {
-        let (map, me) = (
-            rig.any().partitions().assignments(),
-            rig.nodes[&node].cluster.me(),
-        );
+        let map = rig.any().partitions().assignments();
+        let me = rig.nodes[&node].cluster.me();
         map.node(node)
             .is_some_and(|of| of.registration.start() == me && of.status.as_str() == "active")
     };
@@ -446,7 +445,8 @@ async fn stores_that_are_deleted_under_all_running_nodes_are_filled_from_the_ope
 #[tokio::test(flavor = "multi_thread")]
 async fn a_last_copy_without_files_is_read_and_takes_no_appends() {
     let rig = Rig::start(1).await;
-    let (log, dir) = (rig.create(&[]).await, rig.store_dir(1));
+    let log = rig.create(&[]).await;
+    let dir = rig.store_dir(1);
     // The worst moment: after the check of the files, and before a write that needs the directory.
     let vanishes = &rig.nodes[&1].disk.vanishes;
     vanishes.set((dir.clone(), away(&dir))).unwrap();
@@ -463,7 +463,8 @@ async fn a_last_copy_without_files_is_read_and_takes_no_appends() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_last_copy_without_files_stays_open_after_an_append_has_failed_to_create_one() {
     let rig = Rig::start_as(1, true, |options| options.upkeep_interval = 10 * PATIENCE).await;
-    let (log, dir) = (rig.create(&[]).await, rig.store_dir(1));
+    let log = rig.create(&[]).await;
+    let dir = rig.store_dir(1);
     // The first segment is full then.
     append(&log, 0..30).await;
     unmount(&dir);

@@ -87,7 +87,8 @@ impl Rig {
     }
 
     pub(crate) async fn start_as(count: u16, is_plain: bool, change: impl FnOnce(&mut LogOptions)) -> Self {
-        let (dir, mut options) = (tempfile::tempdir().unwrap(), LogOptions::default());
+        let dir = tempfile::tempdir().unwrap();
+        let mut options = LogOptions::default();
         (options.upkeep_interval, options.scrub_interval) = (Duration::from_millis(200), None);
         change(&mut options);
         let mut configs = ClusterConfig::dev_cluster(dir.path(), count.into()).unwrap();
@@ -288,7 +289,8 @@ async fn start_node(
     is_plain: bool,
 ) -> Result<Node, StartError> {
     let store = SegmentStore::open(store_dir(config)).unwrap();
-    let (store, disk) = (store.with_segment_bytes(256 << 10), Arc::<Disk>::default());
+    let store = store.with_segment_bytes(256 << 10);
+    let disk = Arc::<Disk>::default();
     let log = match is_plain {
         true => Log::open(store, options.clone()).unwrap(),
         false => Log::open(Faulty(store, Arc::clone(&disk)), options.clone()).unwrap(),

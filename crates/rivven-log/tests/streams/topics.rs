@@ -21,7 +21,8 @@ fn numbered(number: u64) -> NewRecord {
 
 /// Reads the topic from its start, and checks that it has the records below `count`, once and in the order of each key.
 async fn check_topic(client: &LogClient, count: u64) {
-    let (mut reader, mut next) = (Reader::default(), Vec::from_iter(0..KEYS));
+    let mut reader = Reader::default();
+    let mut next = Vec::from_iter(0..KEYS);
     for log in client.partitions("log").await.unwrap() {
         reader.insert(&log, Position::EMPTY);
     }
@@ -29,10 +30,8 @@ async fn check_topic(client: &LogClient, count: u64) {
         let ((_, partition), fetched) = timeout(PATIENCE, reader.next()).await.unwrap();
         for record in fetched.unwrap().records {
             let number = record.producer_time_ms.unwrap();
-            let (sent, next) = (
-                numbered(number),
-                &mut next[usize::try_from(number % KEYS).unwrap()],
-            );
+            let sent = numbered(number);
+            let next = &mut next[usize::try_from(number % KEYS).unwrap()];
             assert_eq!(std::mem::replace(next, number + KEYS), number);
             assert_eq!(partition, key_partition(sent.key.as_ref().unwrap(), PARTITIONS));
             assert_eq!(
@@ -159,7 +158,8 @@ async fn a_client_beyond_its_quota_is_slowed_down_and_a_node_is_not() {
     rig.has_level_7().await;
     let quota = BTreeMap::from([("client-appends-per-second".into(), Some("100kB".into()))]);
     rig.any().partitions().configure(quota).await.unwrap();
-    let (log, began) = (rig.create(&[]).await, Instant::now());
+    let log = rig.create(&[]).await;
+    let began = Instant::now();
     append(&log, 0..30).await;
     assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", began.elapsed());
     append(

@@ -15,7 +15,8 @@ async fn read_up_to(tail: &mut Tail, end: u64) {
 async fn a_reader_learns_of_a_truncation_also_after_the_log_has_grown_again() {
     let mut rig = Rig::plain(3).await;
     let (log, [behind, best]) = rig.create_on_two(0..10).await;
-    let (mut early, mut late) = (log.follow(0), log.follow(0));
+    let mut early = log.follow(0);
+    let mut late = log.follow(0);
     read_up_to(&mut early, 10).await;
     read_up_to(&mut late, 10).await;
 

@@ -142,7 +142,8 @@ impl ChangeArgs {
 
     /// Returns a client like [`Self::client`] that presents `identity`. `None` over plain HTTP.
     pub(crate) fn client_as(&self, identity: NodeIdentity) -> Result<Option<AdminClient>, Failure> {
-        let (target, config) = (self.asked.target()?, self.asked.server.config()?);
+        let target = self.asked.target()?;
+        let config = self.asked.server.config()?;
         let Some(config) = config.map(|config| config.with_identity(identity)) else {
             return Ok(None);
         };

@@ -36,7 +36,8 @@ pub(crate) struct Failure {
 impl Failure {
     /// Creates a failure from `message`, which has the form "cause; remedy" like every error text of this workspace.
     pub(crate) fn new(kind: FailureKind, code: impl Into<String>, message: impl fmt::Display) -> Self {
-        let (code, message) = (code.into(), message.to_string());
+        let code = code.into();
+        let message = message.to_string();
         // The message of a refused request ends with its code, which is printed in front instead.
         let message = message
             .strip_suffix(&format!(" ({code})"))

@@ -252,7 +252,8 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Lock(args) => lock::lock(&args, out),
         Command::Election(args) => lock::election(&args, out),
         Command::Completions { shell } => {
-            let (mut script, mut command) = (Vec::new(), help::explained(Cli::command()));
+            let mut script = Vec::new();
+            let mut command = help::explained(Cli::command());
             clap_complete::generate(shell, &mut command, "rivven-node", &mut script);
             out.value(&script);
             Ok(())

@@ -212,7 +212,8 @@ fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     });
     // A restore that fails may have created a certificate.
     let given = handover.finish();
-    let (restored, user) = (restored?, given?);
+    let restored = restored?;
+    let user = given?;
     let Refounding {
         cluster, last_index, ..
     } = &restored.refounding;
@@ -352,7 +353,8 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
     ));
     out.line(format_args!("cluster   {}", report.cluster));
     if let Some(signature) = &report.signature {
-        let (signer, date) = (&signature.signer, date_text(signature.at_s));
+        let signer = &signature.signer;
+        let date = date_text(signature.at_s);
         out.line(format_args!("signed    by {signer}, {date}"));
     }
     match doubt(report.signature.as_ref()) {
@@ -441,7 +443,8 @@ mod tests {
     fn what_lies_in_the_way_of_a_backup_neither_opens_it_to_others_nor_is_written_to() {
         use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
         let dir = tempfile::tempdir().unwrap();
-        let (target, partial) = (dir.path().join("backup"), dir.path().join("backup.partial"));
+        let target = dir.path().join("backup");
+        let partial = dir.path().join("backup.partial");
         fs::write(&partial, "of a killed process").unwrap();
         fs::set_permissions(&partial, fs::Permissions::from_mode(0o644)).unwrap();
         finish(partial_file(&target).unwrap(), &target).unwrap();

@@ -100,7 +100,8 @@ fn show_node(args: &StatusArgs, out: &mut Output) -> Result<(), Failure> {
 /// Shows the health until the reader of the output is gone. Ctrl-C ends the process.
 async fn watch(args: &StatusArgs, out: &mut Output) -> Result<(), Failure> {
     let mut client = args.ask.client()?;
-    let (mut last, context) = (None, args.ask.context());
+    let mut last = None;
+    let context = args.ask.context();
     let text = |answer: &_, out: &Output| with_context(answer_text(answer, out), context.as_ref());
     while !out.is_lost() {
         let answer = client.health().await;

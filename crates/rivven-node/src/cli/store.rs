@@ -65,7 +65,8 @@ pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure
         StoreCommand::Salvage { dir, replica } => {
             let _root_files = become_owner(&dir)?;
             let (replica, former) = offline::salvage(&dir, replica).map_err(failed)?;
-            let (start, is_damaged) = (replica.offsets.start, !replica.damaged.is_empty());
+            let start = replica.offsets.start;
+            let is_damaged = !replica.damaged.is_empty();
             show(&[replica], out);
             if start > 0 {
                 out.line(format_args!(

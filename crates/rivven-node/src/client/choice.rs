@@ -63,7 +63,8 @@ pub(super) async fn choose(
         }
         let found = transport.discover(only.clone(), ctx).await;
         let node = found.map_err(|error| vec![(only.clone(), error)])?.node;
-        let (fitness, position) = (Fitness::Unknown, 0);
+        let fitness = Fitness::Unknown;
+        let position = 0;
         return Ok(Choice {
             fitness,
             position,
@@ -71,9 +72,11 @@ pub(super) async fn choose(
         });
     }
     let stagger = STAGGER.min(ALL_WITHIN / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1));
-    let (mut dials, mut delay) = (JoinSet::new(), Duration::ZERO);
+    let mut dials = JoinSet::new();
+    let mut delay = Duration::ZERO;
     for (position, address) in addresses.iter().cloned().enumerate() {
-        let (transport, failed) = (transport.clone(), failed.clone());
+        let transport = transport.clone();
+        let failed = failed.clone();
         dials.spawn(async move {
             sleep(delay).await;
             let found = fittest_at(&transport, &address, &failed, ctx).await;
@@ -81,7 +84,8 @@ pub(super) async fn choose(
         });
         delay += stagger;
     }
-    let (mut choices, mut failures) = (BTreeSet::new(), Vec::new());
+    let mut choices = BTreeSet::new();
+    let mut failures = Vec::new();
     while let Some(dialled) = dials.join_next().await {
         match dialled {
             Ok((position, Ok(Some((fitness, node))))) => {
@@ -112,7 +116,8 @@ async fn fittest_at(
     ctx: CallCtx,
 ) -> Result<Option<(Fitness, NodeId)>, CallError> {
     let first = transport.discover(address.clone(), ctx).await?.node;
-    let (mut asked, mut best) = (JoinSet::new(), None);
+    let mut asked = JoinSet::new();
+    let mut best = None;
     let ask = |asked: &mut JoinSet<_>, node| {
         let transport = transport.clone();
         if !failed.contains(&node) {
@@ -130,7 +135,8 @@ async fn fittest_at(
                 .unwrap_or_default(),
         }
     };
-    let (mut others, mut has_all) = (Box::pin(others), false);
+    let mut others = Box::pin(others);
+    let mut has_all = false;
     loop {
         tokio::select! {
             biased;

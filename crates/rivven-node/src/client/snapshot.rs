@@ -83,7 +83,8 @@ impl SnapshotStream {
             Ok(Err(error)) => error.to_string(),
             Err(_) => "nothing came for a minute".to_owned(),
         };
-        let (received, total) = (self.received, self.total_bytes);
+        let received = self.received;
+        let total = self.total_bytes;
         Err(ClientError::Call {
             code: "no-answer".to_owned(),
             message: format!(

@@ -87,7 +87,9 @@ async fn pace(targets: Vec<Target>, name: String, shared: Arc<Shared>) {
         }
         let unused = idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let client = unused.unwrap_or_else(|| spare.renew(ATTEMPT_TIMEOUT));
-        let (node, idle, shared) = (*node, Arc::clone(idle), Arc::clone(&shared));
+        let node = *node;
+        let idle = Arc::clone(idle);
+        let shared = Arc::clone(&shared);
         let key = format!("{name}/{sequence}");
         writes.spawn(async move {
             let (client, write) = attempt(client, key, node).await;

@@ -227,7 +227,8 @@ impl Writer {
     async fn write(&mut self, key: String) -> WriteRecord {
         let give_up = Instant::now() + self.options.give_up;
         let value = value_of(&key);
-        let (mut attempts, mut maybe) = (0, false);
+        let mut attempts = 0;
+        let mut maybe = false;
         let (outcome, attempted, finished, node) = loop {
             let attempted = Instant::now();
             attempts += 1;

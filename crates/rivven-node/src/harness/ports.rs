@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn blocks_held_at_the_same_time_share_no_port() {
-        let (mut one, mut two) = (Ports::reserve().unwrap(), Ports::reserve().unwrap());
+        let mut one = Ports::reserve().unwrap();
+        let mut two = Ports::reserve().unwrap();
         let ports: Vec<_> = (0..2 * BLOCK)
             .flat_map(|_| [one.take().unwrap(), two.take().unwrap()])
             .collect();

@@ -118,7 +118,8 @@ async fn until_problems(harness: &Harness, codes: &[&str]) {
 async fn the_audit_file_names_who_changed_and_who_was_refused() {
     let mut harness = audited().await;
     let spec = harness.node(1).unwrap().spec().clone();
-    let (file, tls) = (spec.data_dir.join("audit.log"), harness.dir().join("tls"));
+    let file = spec.data_dir.join("audit.log");
+    let tls = harness.dir().join("tls");
     prints(program(["cert", "issue", "--client", "app", "--write", "app/", "--ca"]).arg(&tls));
     let quic = rivven_cluster::ClusterConfig::from_yaml_file(&spec.config)
         .unwrap()

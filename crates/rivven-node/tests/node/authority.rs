@@ -20,7 +20,8 @@ struct Fixture {
 impl Fixture {
     async fn start() -> Self {
         let mut harness = Harness::prepare(options(1)).unwrap();
-        let (ca, machine) = (harness.dir().join("tls"), harness.dir().join("machine"));
+        let ca = harness.dir().join("tls");
+        let machine = harness.dir().join("machine");
         for holder in ["--client=billing", "--operator=ann"] {
             prints(program(["cert", "issue", holder, "--ca"]).arg(&ca));
         }
@@ -68,7 +69,7 @@ impl Fixture {
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for file in fs::read_dir(from).unwrap() {
-        let (file, to) = (file.unwrap().path(), to);
+        let file = file.unwrap().path();
         let to = to.join(file.file_name().unwrap());
         if file.is_dir() {
             copy(&file, &to);

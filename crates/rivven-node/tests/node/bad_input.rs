@@ -252,7 +252,8 @@ fn a_token_that_is_none_and_an_issuer_that_is_not_there_are_named() {
 async fn a_directory_of_another_cluster_or_process_is_left_alone() {
     let mut fixture = Fixture::new();
     fixture.runs_and_stops().await;
-    let (tls, data) = (fixture.tls_dir(), fixture.data_dir());
+    let tls = fixture.tls_dir();
+    let data = fixture.data_dir();
 
     let other = fixture.harness.dir().join("other");
     write_cluster(&other, &[1]).unwrap();
@@ -285,7 +286,8 @@ async fn a_second_node_of_the_same_id_is_refused_by_name() {
     let mut twin = harness.outsider(2, "twin", &tls).unwrap();
     twin.start().unwrap();
     until("everybody knows", async || {
-        let (twin_log, first_log) = (twin.log_text()?, harness.node(1)?.log_text()?);
+        let twin_log = twin.log_text()?;
+        let first_log = harness.node(1)?.log_text()?;
         let problems = harness.status(2).await?.problems;
         let named = problems.iter().any(|problem| problem.code == "duplicate-node-id");
         let refused = twin_log.contains("duplicate-node-id") && first_log.contains("refused");

@@ -174,7 +174,8 @@ fn key_that(text: &str, does: &str) -> u64 {
 fn notifications(socket: &Path) -> JoinHandle<String> {
     let manager = UnixDatagram::bind(socket).unwrap();
     let read = move || {
-        let (mut all, mut message) = (String::new(), [0; 1_024]);
+        let mut all = String::new();
+        let mut message = [0; 1_024];
         while !all.contains("STOPPING=1") {
             let length = manager.recv(&mut message).unwrap();
             all.push_str(&String::from_utf8_lossy(&message[..length]));

@@ -22,7 +22,8 @@ const LOCAL_FILES: &str = "status.txt health.json doctor.txt doctor.json asked-n
 async fn a_debug_archive_has_every_node_or_its_cause_and_no_secret() {
     let mut harness = cluster(3).await;
     let folder = tempfile::tempdir().unwrap();
-    let (dir, admin) = (folder.path(), harness.node(1).unwrap().spec().admin.to_string());
+    let dir = folder.path();
+    let admin = harness.node(1).unwrap().spec().admin.to_string();
     let ask = |words: &str| {
         let mut command = program(words.split(' '));
         command.args(["--admin", &admin]).current_dir(dir);

@@ -174,7 +174,8 @@ async fn one_command_lets_intact_partitions_be_led_after_a_restore() {
         prints(&mut run(home, &format!("cert init --nodes 1,2 --out {home}")));
         prints(&mut run(home, &format!("cert issue --ca {home} --operator ann")));
     }
-    let (before, after) = (Plane::default(), Plane::default());
+    let before = Plane::default();
+    let after = Plane::default();
     let nodes = embedded(&harness, &harness.dir().join("old"), &before).await;
     prints(&mut run(
         "old",

@@ -54,7 +54,9 @@ async fn other_machines_use_tls_and_a_certificate() {
         }
         command
     };
-    let (ann, bob, app) = (dir("operator-ann"), dir("operator-bob"), dir("client-app"));
+    let ann = dir("operator-ann");
+    let bob = dir("operator-bob");
+    let app = dir("client-app");
     let shown = prints(&mut ask("https://", "status", Some(&ann)));
     assert!(shown.contains("HEALTHY"), "{shown}");
     prints(&mut ask(

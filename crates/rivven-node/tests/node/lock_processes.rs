@@ -125,7 +125,8 @@ fn workers_end_although_nobody_reads_the_errors(laptop: &Laptop) {
 
 /// `program`, with the environment in which `rivven-node` finds the cluster.
 fn wrapper(program: &str, laptop: &Laptop) -> Command {
-    let (mut wrapper, command) = (Command::new(program), laptop.as_holder("client-app", "lock"));
+    let mut wrapper = Command::new(program);
+    let command = laptop.as_holder("client-app", "lock");
     wrapper.envs(
         command
             .get_envs()

@@ -253,7 +253,8 @@ fn execute(page: &str, commands: &str) -> String {
         .stderr(std::process::Stdio::null())
         .status();
     let shown = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
-    let (stdout, stderr) = (shown("shown"), shown("errors"));
+    let stdout = shown("shown");
+    let stderr = shown("errors");
     assert!(status.success(), "{stdout}\n{stderr}");
     assert!(
         !left.unwrap().success(),

@@ -12,7 +12,8 @@ use crate::support::{LIMIT, cluster, prints, program, until};
 
 /// Starts nginx before node 1. Only its site `localhost` has the API below `/rivven`.
 async fn nginx(harness: &mut Harness) -> (Child, SocketAddr) {
-    let (node, dir) = (harness.node(1).unwrap().spec().admin, harness.dir().to_owned());
+    let node = harness.node(1).unwrap().spec().admin;
+    let dir = harness.dir().to_owned();
     // The ports of a node that never starts stay reserved.
     let address = harness.add(2).unwrap().spec().admin;
     let folders =

@@ -74,14 +74,14 @@ async fn a_client_at_its_quota_costs_others_neither_space_nor_time() {
     // The feature level that quotas need is finalised soon after the start.
     let configure = async || Ok(admin.configure(BTreeMap::from(settings.clone())).await?);
     until("quotas apply", configure).await;
-    let (greedy, other) = (
-        connect(&harness, "greedy").await,
-        connect(&harness, "other").await,
-    );
+    let greedy = connect(&harness, "greedy").await;
+    let other = connect(&harness, "other").await;
 
-    let (alone, memory_before) = (latency(&other).await, memory(&harness));
+    let alone = latency(&other).await;
+    let memory_before = memory(&harness);
 
-    let (kv, minute) = (greedy.kv(), Duration::from_secs(60));
+    let kv = greedy.kv();
+    let minute = Duration::from_secs(60);
     assert_eq!(
         fill(async |_| kv.open_session(minute).await).await,
         "session-quota"
@@ -101,7 +101,8 @@ async fn a_client_at_its_quota_costs_others_neither_space_nor_time() {
             }
         });
     }
-    let (beside, memory_beside) = (latency(&other).await, memory(&harness));
+    let beside = latency(&other).await;
+    let memory_beside = memory(&harness);
     println!("writes of another client, median and 99th percentile: {alone:?} alone, {beside:?} beside it");
     println!("memory of the nodes in MiB: {memory_before:?} before, {memory_beside:?} beside it");
     assert!(beside[0] < Duration::from_secs(1), "{alone:?}, then {beside:?}");

@@ -36,7 +36,8 @@ async fn orders(node: &Cluster) -> PartitionLog {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() {
     let temp = tempfile::tempdir().unwrap();
-    let (dir, mut configs) = (temp.path(), ClusterConfig::dev_cluster(temp.path(), 2).unwrap());
+    let dir = temp.path();
+    let mut configs = ClusterConfig::dev_cluster(temp.path(), 2).unwrap();
     configs
         .iter_mut()
         .for_each(|config| config.raft.election_timeout_min_ms = Some(400));
@@ -88,7 +89,8 @@ async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() 
     let second = start(&configs[1], &dir.join("records-2")).await;
     let listed = async || SetAside::list(&dir.join("records-2"))?.pop().context("no file");
     let file = until("the records are set aside", listed).await;
-    let (server_addr, path) = (first.local_addr(), file.path().display());
+    let server_addr = first.local_addr();
+    let path = file.path().display();
     let replay =
         format!("store replay {path} --server {server_addr} --tls-dir certs/client-app --timeout 60s");
     let said = block_in_place(|| prints(&mut command(&replay)));

@@ -196,11 +196,9 @@ impl Writer {
             errors: Arc::default(),
             slowest: Arc::default(),
         };
-        let (written, errors, slowest) = (
-            Arc::clone(&writer.written),
-            Arc::clone(&writer.errors),
-            Arc::clone(&writer.slowest),
-        );
+        let written = Arc::clone(&writer.written);
+        let errors = Arc::clone(&writer.errors);
+        let slowest = Arc::clone(&writer.slowest);
         let start = Instant::now();
         #[expect(clippy::disallowed_methods, reason = "a load beside the test")]
         tokio::spawn(async move {

@@ -122,7 +122,8 @@ impl Fixture {
         let authority = self.tls();
         prints(program(words.split(' ')).arg("--ca").arg(&authority));
         let mut holder = words.split(' ').skip_while(|word| !word.starts_with("--"));
-        let (role, name) = (holder.next().unwrap(), holder.next().unwrap());
+        let role = holder.next().unwrap();
+        let name = holder.next().unwrap();
         let directory = format!("{}-{name}", role.trim_start_matches('-'));
         Credential::Certificate(authority.join(directory))
     }

@@ -77,10 +77,8 @@ impl Shell {
 
     /// Status and body of the answer to `request`, which is a method and a path.
     fn http(&self, token: &str, request: &str, body: &str) -> (u16, Value) {
-        let ((method, path), admin) = (
-            request.split_once(' ').unwrap(),
-            self.0.node(1).unwrap().spec().admin,
-        );
+        let (method, path) = request.split_once(' ').unwrap();
+        let admin = self.0.node(1).unwrap().spec().admin;
         let mut curl = Command::new("curl");
         curl.args([
             "--silent",
@@ -342,10 +340,8 @@ async fn routes_check_permissions_and_quotas() {
         prints(&mut shell.admin(&format!("token create {name} {rights} --out {name}.token")));
         fs::read_to_string(shell.0.dir().join(format!("{name}.token"))).unwrap()
     };
-    let (shop, viewer) = (
-        token("shop", "--role client --write rivven/topics/orders/"),
-        token("eyes", "--role viewer"),
-    );
+    let shop = token("shop", "--role client --write rivven/topics/orders/");
+    let viewer = token("eyes", "--role viewer");
     let body = r#"{"records":[{"key":"ann","value":"pizza","partition":1},{"value":"tea","partition":1}]}"#;
     let (status, appended) = shell.http(&shop, "POST records/orders", body);
     assert_eq!(

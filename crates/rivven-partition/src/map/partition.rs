@@ -37,7 +37,8 @@ impl<'a> Partition<'a> {
     /// Starts that a leader must not acknowledge data without: the in-sync replicas, and unverified ones that it has
     /// not reported on since their crash.
     pub fn in_sync_starts(self) -> impl Iterator<Item = Start> + use<'a> {
-        let (nodes, cell) = (self.nodes, self.cell);
+        let nodes = self.nodes;
+        let cell = self.cell;
         let recorded = cell.among(cell.in_sync & !cell.failed(nodes));
         recorded.filter_map(|replica| nodes.start_of(replica))
     }
@@ -45,7 +46,8 @@ impl<'a> Partition<'a> {
     /// Replicas that may lead if no in-sync replica can: they left the in-sync set while fewer than
     /// `min-in-sync-replicas` were in sync, and nothing was acknowledged since.
     pub fn eligible(self) -> impl Iterator<Item = NodeId> + use<'a> {
-        let (nodes, cell) = (self.nodes, self.cell);
+        let nodes = self.nodes;
+        let cell = self.cell;
         self.ids(cell.eligible() & cell.intact(nodes) & cell.bits(|replica| nodes.is_same_disk(replica)))
     }
 
@@ -61,7 +63,8 @@ impl<'a> Partition<'a> {
     ///
     /// Only an operator can elect such a replica, or one that ends before that range does.
     pub fn lacking(self) -> impl Iterator<Item = (NodeId, Range<Position>)> + use<'a> {
-        let (nodes, cell) = (self.nodes, self.cell);
+        let nodes = self.nodes;
+        let cell = self.cell;
         cell.lacking(nodes).map(move |(slot, acknowledged)| {
             let stored = cell.position(slot, nodes).unwrap_or(Position::EMPTY);
             (nodes.id(slot), stored..acknowledged)

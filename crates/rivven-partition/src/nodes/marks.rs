@@ -42,7 +42,8 @@ impl Cell {
     /// Marks that hold, each with the index of its replica.
     fn holding(&self, nodes: &Nodes) -> impl Iterator<Item = (usize, Mark)> {
         self.marks().iter().filter_map(|mark| {
-            let (by, at) = (mark.by, self.index_of(mark.by.slot)?);
+            let by = mark.by;
+            let at = self.index_of(mark.by.slot)?;
             let is_current = by == nodes.current_replica(by.slot);
             let holds = match mark.condition {
                 Condition::Stored(_) | Condition::Lacks(_) => {

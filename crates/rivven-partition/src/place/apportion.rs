@@ -59,7 +59,8 @@ fn share_out<K: Ord>(
             continue;
         }
         let exact = product(rest, part.weight);
-        let (whole, remainder) = (exact / u128::from(weight), exact % u128::from(weight));
+        let whole = exact / u128::from(weight);
+        let remainder = exact % u128::from(weight);
         // At most `rest`, since `weight` is the sum of all weights.
         let whole = u64::try_from(whole).unwrap_or(rest);
         left = left.saturating_sub(whole);

@@ -184,7 +184,8 @@ impl Layout {
         self.was_ends
             .push(u32::try_from(self.was.len()).unwrap_or(u32::MAX));
         let start = self.is.len();
-        let (mut frozen, mut crowded) = (0, false);
+        let mut frozen = 0;
+        let mut crowded = false;
         for replica in replicas {
             let host = self.host(replica.slot);
             let here = self.is.get(start..).unwrap_or_default();

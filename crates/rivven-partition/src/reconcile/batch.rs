@@ -28,13 +28,15 @@ pub(super) fn commands(view: &View<'_>, mut changes: Vec<Change>) -> Vec<Partiti
     changes.sort_unstable_by_key(|change| change.key);
     let mut commands = Vec::new();
     // Changes that withhold a start are kept apart, so that they do not split the commands of the others.
-    let (mut plain, mut withholding) = (Batch::default(), Batch::default());
+    let mut plain = Batch::default();
+    let mut withholding = Batch::default();
     let mut cursor = view.map.topics.cursor();
     for change in changes {
         let Some(cell) = cursor.cell(change.key) else {
             continue;
         };
-        let (next, (named, withheld)) = (describe(view, cell, &change), starts(view, cell, &change));
+        let next = describe(view, cell, &change);
+        let (named, withheld) = starts(view, cell, &change);
         let bytes = CHANGE_BYTES + NODE_BYTES * (next.in_sync.len() + 1 + listed(&next.step));
         let batch = if withheld == 0 {
             &mut plain

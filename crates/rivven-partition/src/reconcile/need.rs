@@ -85,7 +85,8 @@ impl View<'_> {
     fn survivors(&self, cell: &Cell) -> u32 {
         let mut bits = 0;
         for (at, replica) in cell.replicas().iter().enumerate() {
-            let (before, seen) = (cell.is_in_sync(at), self.of(replica.slot));
+            let before = cell.is_in_sync(at);
+            let seen = self.of(replica.slot);
             let is = match (self.policy.in_sync, seen.availability) {
                 (_, Availability::Gone) => false,
                 (InSyncRule::LiveReplica, Availability::Available | Availability::Leaving) => true,

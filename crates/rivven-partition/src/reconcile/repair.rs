@@ -252,7 +252,8 @@ impl View<'_> {
     /// missing ones are appended, surplus ones are dropped.
     fn target(&self, key: PartitionKey, cell: &Cell, budget: &Budget<'_>) -> Option<Vec<Slot>> {
         let topic = self.map.topic_of(key.topic())?;
-        let (wanted, zones) = (usize::from(topic.replication_factor), topic.effective().zones());
+        let wanted = usize::from(topic.replication_factor);
+        let zones = topic.effective().zones();
         let rebuilds = self.map.effective().rebuilds();
         let mut target: Vec<Slot> = cell.replicas().iter().map(|replica| replica.slot).collect();
         while target.len() > wanted {

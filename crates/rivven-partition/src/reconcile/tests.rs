@@ -57,11 +57,10 @@ fn leaders_of_a_dead_node_move_in_one_command_under_higher_epochs() {
 
     settle(&mut state, &members, 7);
     for partition in 0..12 {
-        let (was, is) = (
-            before.map().leader("orders", partition),
-            state.map().leader("orders", partition),
-        );
-        let (was, is) = (was.unwrap(), is.unwrap());
+        let was = before.map().leader("orders", partition);
+        let is = state.map().leader("orders", partition);
+        let was = was.unwrap();
+        let is = is.unwrap();
         assert_eq!(
             is.1.0,
             was.1.0 + u64::from(was.0 == 2),
@@ -220,7 +219,8 @@ fn small_gaps_move_no_leaders() {
         leader: Some(1),
         step: Step::Stay,
     };
-    let (starts, changes) = (Vec::new(), vec![moved]);
+    let starts = Vec::new();
+    let changes = vec![moved];
     apply(&mut state, PartitionCommand::ChangePartitions { starts, changes });
     let leads = state.map().leaders_per_node();
     assert_eq!(

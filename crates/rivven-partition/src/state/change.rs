@@ -158,7 +158,8 @@ impl PartitionState {
         change: &PartitionChange,
         confirmed: &Confirmed,
     ) -> Result<(), Rule> {
-        let (nodes, failed) = (&self.map.nodes, next.failed(&self.map.nodes));
+        let nodes = &self.map.nodes;
+        let failed = next.failed(&self.map.nodes);
         let mut bits = 0;
         let mut from = 0;
         for node in &change.in_sync {

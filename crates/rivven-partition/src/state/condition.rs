@@ -93,7 +93,8 @@ impl PartitionState {
 
     /// Replica under a start that follows the registered one, and every crash that is recorded.
     fn check_restart(&self, start: Start) -> Result<Replica, PartitionError> {
-        let (nodes, node) = (&self.map.nodes, start.node);
+        let nodes = &self.map.nodes;
+        let node = start.node;
         let known = nodes.slot(node).zip(nodes.get(node));
         let (slot, known) = known.ok_or(PartitionError::UnknownNode { node })?;
         if known.status == NodeStatus::Removed {

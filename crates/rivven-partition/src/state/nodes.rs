@@ -138,7 +138,8 @@ impl Node {
 
 /// Status of a known node after a new registration, or the reason to refuse it.
 fn status_after(known: &Node, new: &Registration) -> Result<NodeStatus, PartitionError> {
-    let (node, old) = (new.node, &known.registration);
+    let node = new.node;
+    let old = &known.registration;
     let same_instance = old.instance == new.instance;
     match known.status {
         NodeStatus::Removed if same_instance => return Err(PartitionError::NodeRemoved { node }),
@@ -146,7 +147,8 @@ fn status_after(known: &Node, new: &Registration) -> Result<NodeStatus, Partitio
         NodeStatus::Joining | NodeStatus::Active | NodeStatus::Draining | NodeStatus::Down => {}
     }
     if !same_instance {
-        let (registered, offered) = (old.instance, new.instance);
+        let registered = old.instance;
+        let offered = new.instance;
         return Err(PartitionError::InstanceMismatch {
             node,
             registered,
@@ -154,7 +156,8 @@ fn status_after(known: &Node, new: &Registration) -> Result<NodeStatus, Partitio
         });
     }
     if new.boot_epoch < old.boot_epoch {
-        let (registered, offered) = (old.boot_epoch, new.boot_epoch);
+        let registered = old.boot_epoch;
+        let offered = new.boot_epoch;
         return Err(PartitionError::StaleBootEpoch {
             node,
             registered,
@@ -170,7 +173,8 @@ fn status_after(known: &Node, new: &Registration) -> Result<NodeStatus, Partitio
 
 /// Validates a registration.
 pub(super) fn check_registration(new: &Registration) -> Result<(), PartitionError> {
-    let (node, offered) = (new.node, new.boot_epoch);
+    let node = new.node;
+    let offered = new.boot_epoch;
     if !new.zone.as_deref().is_none_or(is_zone) {
         return Err(PartitionError::InvalidZone { node });
     }

@@ -155,7 +155,8 @@ impl PartitionState {
         let topics = Arc::make_mut(&mut self.map.topics);
         let affected = topics.iter().filter(|topic| topic.cells.iter().any(is_dropped));
         let affected: Vec<_> = affected.map(|topic| topic.id).collect();
-        let (mut changed, mut phases) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut phases = Vec::new();
         for id in affected {
             let Some(topic) = topics.get_mut(id) else { continue };
             topic.cells.rewrite(is_dropped, |number, cell| {

@@ -99,7 +99,8 @@ impl PartitionState {
 
     /// Elects a replica that is not in sync, and records the election.
     pub(super) fn elect_unclean(&mut self, election: UncleanElection) -> Result<Effect, PartitionError> {
-        let (topic, partition) = (election.topic, election.partition);
+        let topic = election.topic;
+        let partition = election.partition;
         let unknown = PartitionError::UnknownPartition { topic, partition };
         let key = PartitionKey::new(topic, partition).ok_or(unknown)?;
         if election.reason.len() > MAX_REASON_LEN {

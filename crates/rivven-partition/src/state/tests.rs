@@ -289,7 +289,8 @@ fn a_batch_changes_everything_or_nothing() {
 #[test]
 fn a_snapshot_does_not_follow_later_changes() {
     let mut state = one_partition();
-    let (snapshot, map) = (state.clone(), state.map().clone());
+    let snapshot = state.clone();
+    let map = state.map().clone();
     apply(&mut state, batch(&[change(0, (1, 1), &[2], Some(2))]));
     assert_eq!(snapshot.map(), &map);
     assert_eq!(map.leader("orders", 0), Some((1, LeaderEpoch(1))));

@@ -172,7 +172,8 @@ impl<S: StateMachine> KvClientWatch<S> {
             WatchFrom::Revision(revision) => State::Changes(Reading::from(revision, None)),
         };
         let watches = Arc::clone(&client.inner.watches);
-        let (id, request) = (watches.new_id(), None);
+        let id = watches.new_id();
+        let request = None;
         let pushed = Pushed { watches, id, request };
         Self {
             client,
@@ -209,7 +210,8 @@ impl<S: StateMachine + AsRef<KvStore>> KvClientWatch<S> {
                     return self.page(range, None).await;
                 }
                 State::Snapshot { revision, rest } => {
-                    let (revision, rest) = (*revision, rest.clone());
+                    let revision = *revision;
+                    let rest = rest.clone();
                     return self.page(rest, Some(revision)).await;
                 }
                 State::Changes(reading) => {
@@ -249,7 +251,8 @@ impl<S: StateMachine + AsRef<KvStore>> KvClientWatch<S> {
             .client
             .range(range.clone(), limit, revision, Consistency::Linearizable);
         let read = page.await?;
-        let (page, applied) = (read.value, read.applied_index);
+        let page = read.value;
+        let applied = read.applied_index;
         let revision = page.revision;
         // The node collects the later changes while the other pages are fetched.
         self.pushed

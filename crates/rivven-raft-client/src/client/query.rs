@@ -109,7 +109,9 @@ impl Inner {
         query: &WireQuery,
         deadline: Instant,
     ) -> Attempt<Result<Read<Bytes>, ReadError>> {
-        let (node, ctx, sent) = (route.node, CallCtx::until(deadline), Instant::now());
+        let node = route.node;
+        let ctx = CallCtx::until(deadline);
+        let sent = Instant::now();
         let began = self.search.spread().begin(sent);
         let call = async {
             if route.is_relayed() {

@@ -366,7 +366,8 @@ impl Routes {
         if self.route.is_some() || need == Need::Leader {
             return self.route;
         }
-        let (searched, patience) = (now - self.search?.since, self.patience());
+        let searched = now - self.search?.since;
+        let patience = self.patience();
         // The state of a member without a leader may be very old, so every other node gets its time first.
         let is_awaited = |member: &Member| {
             member.standing == Standing::Unknown

@@ -279,7 +279,8 @@ impl Search {
         deadline: Instant,
         found: impl Fn(&Routes, Instant) -> Option<T>,
     ) -> Result<T, NoRoute> {
-        let (began, mut answers) = (Instant::now(), self.routes.subscribe());
+        let began = Instant::now();
+        let mut answers = self.routes.subscribe();
         loop {
             if answers.borrow().route().is_none() {
                 self.send_due();
@@ -376,7 +377,8 @@ impl Search {
     }
 
     async fn ask_leader(&self, node: NodeId) {
-        let (asked, was_connected) = (Instant::now(), self.transport.status(node) == PeerStatus::Up);
+        let asked = Instant::now();
+        let was_connected = self.transport.status(node) == PeerStatus::Up;
         let ctx = CallCtx::timeout(ASK_TIMEOUT);
         let answer = self.transport.call::<Members>(node, &(), ctx).await;
         let round_trip = asked.elapsed() / if was_connected { 1 } else { FIRST_CALL_ROUND_TRIPS };
@@ -398,9 +400,11 @@ impl Search {
     }
 
     async fn ask_still_leads(&self, node: NodeId) {
-        let (asked, ctx) = (Instant::now(), CallCtx::timeout(ASK_TIMEOUT));
+        let asked = Instant::now();
+        let ctx = CallCtx::timeout(ASK_TIMEOUT);
         let answer = self.transport.call::<Members>(node, &(), ctx).await.ok();
-        let (leader, now) = (answer.as_ref().and_then(|answer| answer.leader), Instant::now());
+        let leader = answer.as_ref().and_then(|answer| answer.leader);
+        let now = Instant::now();
         self.routes.send_if_modified(|routes| {
             let moved = answer.map(|answer| routes.answered(node, answer, now - asked, now));
             for (node, addr) in moved.into_iter().flatten() {

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_follower_is_used_only_with_a_floor_that_is_recent_and_includes_every_known_change() {
-        let (mut spread, now) = (Spread::default(), Instant::now());
+        let mut spread = Spread::default();
+        let now = Instant::now();
         spread.answered(1, spread.begin(now), Some(7));
         let plans: Vec<_> = (0..BUSY_READS).map(|_| spread.plan(now)).collect();
         assert_eq!(plans, [None, None, None, Some((1, 7))]);

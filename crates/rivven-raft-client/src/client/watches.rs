@@ -131,7 +131,8 @@ impl Watches {
     async fn keep_session(&self, search: Arc<Search>, transport: Transport) {
         // Last session with each node.
         let mut sessions = BTreeMap::new();
-        let (mut assigned, mut may_redirect) = (None, true);
+        let mut assigned = None;
+        let mut may_redirect = true;
         loop {
             lock(&self.table).restart();
             while lock(&self.table).is_unused() {
@@ -142,13 +143,11 @@ impl Watches {
             let end = match self.choose(&search, assigned.take()).await {
                 Ok(node) => {
                     let replaces = sessions.remove(&node);
-                    let (open, mut id) = (
-                        Turn::Open {
-                            may_redirect,
-                            replaces,
-                        },
+                    let open = Turn::Open {
+                        may_redirect,
                         replaces,
-                    );
+                    };
+                    let mut id = replaces;
                     let end = self.session((&search, &transport), node, open, &mut id).await;
                     sessions.extend(id.map(|id| (node, id)));
                     end
@@ -220,7 +219,9 @@ impl Watches {
             }
         };
         let mut calls = FuturesOrdered::from_iter([call(open, 0, Duration::ZERO)]);
-        let (mut session, mut sent, mut wait) = (None, 0, MIN_WAIT);
+        let mut session = None;
+        let mut sent = 0;
+        let mut wait = MIN_WAIT;
         loop {
             let answered = tokio::select! {
                 biased;
@@ -232,7 +233,8 @@ impl Watches {
                     Ok(answer) => answer,
                     Err(end) => return end,
                 };
-                let (of, has_results) = (answer.session, !answer.results.is_empty());
+                let of = answer.session;
+                let has_results = !answer.results.is_empty();
                 lock(&self.table).deliver(number, answer);
                 if of == 0 || *session.get_or_insert(of) != of {
                     return End::Closed;

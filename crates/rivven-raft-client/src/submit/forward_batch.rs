@@ -139,7 +139,8 @@ impl PeerQueue {
 
     /// Removes the next batch from the queue, in order and within the limits of a message.
     fn take(&mut self) -> Vec<QueuedProposal> {
-        let (mut count, mut bytes) = (0, 0_usize);
+        let mut count = 0;
+        let mut bytes = 0_usize;
         for queued in self.waiting.iter().take(MAX_BATCH) {
             let with = bytes.saturating_add(queued.bytes());
             if count > 0 && with > BATCH_BYTES {
@@ -197,7 +198,8 @@ impl BatchForwarder {
         deadline: Instant,
         replaced: impl Future<Output = ()>,
     ) -> Option<Result<Vec<ProposeResponse>, CallError>> {
-        let (mut replaced, mut permit) = (pin!(replaced), None);
+        let mut replaced = pin!(replaced);
+        let mut permit = None;
         let not_sent = |response| Some(Ok(vec![response; proposals.len()]));
         if let Some(bulk) = Proposal::bulk(proposals) {
             let link = self.transport.link(node);
@@ -344,7 +346,8 @@ impl BatchForwarder {
     async fn deliver(&self, to: NodeId, batch: Vec<QueuedProposal>) {
         let mut answers = Vec::with_capacity(batch.len());
         let mut proposals = Vec::with_capacity(batch.len());
-        let (mut deadline, mut trace) = (Instant::now(), None);
+        let mut deadline = Instant::now();
+        let mut trace = None;
         // Proposals whose caller no longer waits are not sent.
         for queued in batch.into_iter().filter(|queued| !queued.answer.is_closed()) {
             deadline = deadline.max(queued.deadline);

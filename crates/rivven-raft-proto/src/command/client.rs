@@ -55,7 +55,8 @@ impl ClientCommand {
         let (name, rest) = rest.split_at_checked((*len).into())?;
         let (namespace, _) = rest.split_first_chunk::<2>()?;
         let namespace = u16::from_le_bytes(*namespace);
-        let (is_restricted, namespace) = (namespace & RESTRICTED != 0, namespace & !RESTRICTED);
+        let is_restricted = namespace & RESTRICTED != 0;
+        let namespace = namespace & !RESTRICTED;
         let known = matches!(
             namespace,
             NAMESPACE_SYSTEM | NAMESPACE_APPLICATION | NAMESPACE_SESSION
@@ -82,7 +83,8 @@ impl ClientCommand {
 
 /// Encodes a command with its client. Names beyond 255 bytes are cut off, which no certificate or token has.
 pub fn encode(sender: &Sender, namespace: u16, command: &[u8]) -> Bytes {
-    let (name, keys) = (&sender.principal.name, sender.principal.access.keys());
+    let name = &sender.principal.name;
+    let keys = sender.principal.access.keys();
     let is_restricted = sender.level >= OWN_LEASES_LEVEL && keys.is_some();
     let namespace = namespace | if is_restricted { RESTRICTED } else { 0 };
     let longest = name.len().min(u8::MAX.into());

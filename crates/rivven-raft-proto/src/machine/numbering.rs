@@ -49,7 +49,8 @@ mod tests {
             (now, NOW_MS),
             (now + 7, NOW_MS - 1_000),
         ] {
-            let (first, second) = (continue_at(last, at_ms), continue_at(last, at_ms + 1));
+            let first = continue_at(last, at_ms);
+            let second = continue_at(last, at_ms + 1);
             assert!(
                 (REFOUNDING_GAP..2 * REFOUNDING_GAP).contains(&(first - last)),
                 "{last} at {at_ms}"

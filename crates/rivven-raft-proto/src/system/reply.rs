@@ -43,7 +43,8 @@ impl Reply {
 
     /// Decodes a reply. Returns `None` for an unknown format.
     pub fn decode(bytes: &Bytes) -> Option<Self> {
-        let (tag, rest) = (*bytes.first()?, bytes.slice(1..));
+        let tag = *bytes.first()?;
+        let rest = bytes.slice(1..);
         match tag {
             RESPONSE => Some(Self::Response(rest)),
             REFUSED => Some(Self::Refused(postcard::from_bytes(&rest).ok()?)),

@@ -32,7 +32,8 @@ const TTL: u64 = MIN_SESSION_TTL_MS;
 
 /// Checks a proposal. A new one is answered with its log index.
 fn propose(system: &mut System, index: u64, session: SessionId, seq: u64, command: &[u8]) -> Admission {
-    let (tag, crc) = (SessionTag { session, seq }, crc32c::crc32c(command));
+    let tag = SessionTag { session, seq };
+    let crc = crc32c::crc32c(command);
     let admission = system.sessions.admit(tag, crc);
     if admission == Admission::New {
         let reply = Bytes::from(index.to_string());
@@ -457,7 +458,8 @@ proptest! {
     fn a_window_remembers_which_numbers_were_applied(seqs in proptest::collection::vec(1_u64..600, 1..400)) {
         let mut system = System::default();
         let session = open(&mut system, 1, TTL);
-        let (mut applied, mut highest) = (std::collections::BTreeSet::new(), 0);
+        let mut applied = std::collections::BTreeSet::new();
+        let mut highest = 0;
         for (index, seq) in (2..).zip(seqs) {
             let admission = propose(&mut system, index, session, seq, b"c");
             if seq + SESSION_WINDOW <= highest {

@@ -76,7 +76,8 @@ impl LogActivity {
 
     /// Records a write until the guard is dropped. `None` within another write, which includes this one.
     pub(super) fn write(&self) -> Option<Write> {
-        let (mut state, since) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let since = Instant::now();
         if matches!(state.writer, Writer::Writing { .. }) {
             return None;
         }
@@ -104,7 +105,8 @@ pub(super) struct Write(LogActivity, Instant);
 
 impl Drop for Write {
     fn drop(&mut self) {
-        let (mut state, now) = (self.0.state(), Instant::now());
+        let mut state = self.0.state();
+        let now = Instant::now();
         let took = now - self.1;
         state.writer = Writer::Idle { since: now };
         if state

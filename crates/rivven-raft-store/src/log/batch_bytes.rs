@@ -140,7 +140,8 @@ impl<'a> Changes<'a> {
             APPEND => StoredChange::Append(take_entries(fields)?),
             VOTE => StoredChange::Vote(take_slice(fields)?),
             TRUNCATE => {
-                let (some, keep) = (fields.bool()?, fields.u64()?);
+                let some = fields.bool()?;
+                let keep = fields.u64()?;
                 StoredChange::Truncate {
                     keep: some.then_some(keep),
                 }
@@ -150,7 +151,8 @@ impl<'a> Changes<'a> {
                 bytes: take_slice(fields)?,
             },
             COMMITTED => {
-                let (some, bytes) = (fields.bool()?, take_slice(fields)?);
+                let some = fields.bool()?;
+                let bytes = take_slice(fields)?;
                 StoredChange::Committed(some.then_some(bytes))
             }
             other => {
@@ -169,7 +171,8 @@ fn take_slice<'a>(fields: &mut FieldReader<'a>) -> Result<&'a [u8], CodecError> 
 }
 
 fn take_entries<'a>(fields: &mut FieldReader<'a>) -> Result<StoredEntries<'a>, CodecError> {
-    let (index, count) = (fields.u64()?, to_usize(fields.u32()?));
+    let index = fields.u64()?;
+    let count = to_usize(fields.u32()?);
     let lens = FieldReader::new(fields.take(count.saturating_mul(4))?);
     let mut sum = 0_usize;
     let mut rest = lens.clone();

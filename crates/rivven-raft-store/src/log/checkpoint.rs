@@ -57,7 +57,8 @@ impl<C: RaftTypeConfig> Checkpoint<C> {
 
 /// Whether all entries together have at most `bytes`. Stops reading beyond that.
 fn entries_fit(txn: &WriteTransaction, bytes: u64) -> Result<bool, redb::Error> {
-    let (log, mut found) = (txn.open_table(LOG)?, 0);
+    let log = txn.open_table(LOG)?;
+    let mut found = 0;
     for entry in log.iter()? {
         found += entry?.1.value().len() as u64;
         if found > bytes {
@@ -70,7 +71,8 @@ fn entries_fit(txn: &WriteTransaction, bytes: u64) -> Result<bool, redb::Error> 
 /// Applies complete frames in order.
 fn apply_frames(txn: &WriteTransaction, file: &JournalFile, frames: Frames) -> Result<(), redb::Error> {
     let mut log = txn.open_table(LOG)?;
-    let (mut at, mut changes) = (frames.from, Vec::new());
+    let mut at = frames.from;
+    let mut changes = Vec::new();
     while at.sequence < frames.to.sequence {
         at = file.read(at, &mut changes)?.ok_or_else(|| damaged(at))?;
         apply(txn, &mut log, &changes)?;

@@ -224,7 +224,8 @@ where
 {
     match open_verified::<C, K>(path, Opening::Salvage(salvage)) {
         Err(error) if error.is_damage() => {
-            let (empty, options) = (InMemoryBackend::new(), LogOptions::default());
+            let empty = InMemoryBackend::new();
+            let options = LogOptions::default();
             let (shared, _) = open::from_backend::<C, K>(empty, path, &options, Opening::Backend)?;
             shared.state().vote = salvage.vote::<C, K>();
             Ok((Arc::new(shared), 0))

@@ -82,7 +82,8 @@ impl Journal {
 
     /// First block for a frame, without touching frames that are not in redb.
     fn place(&self, blocks: u64) -> Option<u64> {
-        let (oldest, next) = (self.oldest.block, self.next.block);
+        let oldest = self.oldest.block;
+        let next = self.next.block;
         let first = Position::FIRST.block;
         let fits = |start: u64, end: u64| (start.saturating_add(blocks) <= end).then_some(start);
         if self.is_empty() {

@@ -140,10 +140,8 @@ where
             Opening::Salvage(salvage) => salvage.keep_readable(&db, path).map(|()| Leftover::Unexplained)?,
         };
         let state = load::<C, K>(&db, path, owner)?;
-        let (journal, ended) = (
-            (!is_backend).then(|| journal_path(path)),
-            JournalState::read(&db, path)?.ended,
-        );
+        let journal = (!is_backend).then(|| journal_path(path));
+        let ended = JournalState::read(&db, path)?.ended;
         Ok((
             Shared::new(path.to_path_buf(), journal, ended, db, state),
             leftover,

@@ -96,7 +96,8 @@ fn apply_all(
     ended: u64,
 ) -> Result<(), redb::Error> {
     if file.blocks() < due.blocks {
-        let (found, due) = (file.blocks(), due.blocks);
+        let found = file.blocks();
+        let due = due.blocks;
         let detail = format!("its journal was cut from {due} to {found} blocks");
         return Err(redb::Error::Corrupted(detail));
     }
@@ -118,7 +119,8 @@ pub(super) fn apply_readable(
     first: Position,
 ) -> Result<Position, redb::Error> {
     let mut log = txn.open_table(LOG)?;
-    let (mut at, mut changes) = (first, Vec::new());
+    let mut at = first;
+    let mut changes = Vec::new();
     loop {
         at = match file.read(at, &mut changes) {
             Ok(Some(next)) => next,

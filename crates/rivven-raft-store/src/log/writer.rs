@@ -127,7 +127,8 @@ impl<C: RaftTypeConfig> Writer<C> {
         let mut batch = Batch::new(first, queue, self.limits, &shared);
         let begin = Instant::now();
         self.bytes.clear(self.limits.bytes);
-        let (mut vote, mut purges) = (None, false);
+        let mut vote = None;
+        let mut purges = false;
         while let Some(change) = batch.next() {
             self.bytes.push(&change);
             match change {

@@ -240,7 +240,8 @@ mod tests {
     #[test]
     fn an_existing_target_is_no_node_until_all_files_have_arrived() {
         let root = tempfile::tempdir().unwrap();
-        let (target, inside) = (root.path(), root.path().join(INSIDE));
+        let target = root.path();
+        let inside = root.path().join(INSIDE);
         fs::create_dir(target.join(LOST_AND_FOUND)).unwrap();
         let open = || NodeDir::open(target, CLUSTER, 1, [2; 16]).map(drop);
         // A process is killed while it writes, and another one while it moves the files.
@@ -274,7 +275,8 @@ mod tests {
             "a.b.partial/lock",
         ] {
             let root = tempfile::tempdir().unwrap();
-            let (target, left) = (root.path().join("a.b/"), root.path().join(left));
+            let target = root.path().join("a.b/");
+            let left = root.path().join(left);
             fs::create_dir_all(left.parent().unwrap()).unwrap();
             fs::write(left, "").unwrap();
             let open = || NodeDir::open(&target, CLUSTER, 1, [2; 16]).map(drop);
@@ -294,7 +296,8 @@ mod tests {
     #[test]
     fn what_a_killed_process_left_is_cleared_by_the_next_attempt() {
         let root = tempfile::tempdir().unwrap();
-        let (target, left) = (root.path().join("data"), root.path().join("data.partial"));
+        let target = root.path().join("data");
+        let left = root.path().join("data.partial");
         fs::create_dir_all(left.join("snapshots")).unwrap();
         fs::write(left.join("log.redb"), "half").unwrap();
         fs::write(left.join("snapshots/1.tmp"), "half").unwrap();

@@ -146,7 +146,8 @@ fn every_flipped_bit_of_the_identity_is_noticed() {
 fn a_damaged_identity_is_restored_from_its_copy_and_no_boot_epoch_repeats() {
     let parent = tempfile::tempdir().unwrap();
     let first = open(parent.path()).unwrap();
-    let (instance, mut epoch) = (first.instance(), first.boot_epoch());
+    let instance = first.instance();
+    let mut epoch = first.boot_epoch();
     drop(first);
     for content in [None, Some(""), Some("\0\0\0"), Some(r#"{"version": 1}"#)] {
         for path in ["identity.json", "identity.copy"].map(|name| parent.path().join(name)) {

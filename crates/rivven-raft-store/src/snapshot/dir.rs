@@ -125,7 +125,9 @@ pub(super) struct Found {
 
 /// Lists the snapshots. Removes temporary files, and all but the newest damaged files.
 pub(super) fn scan(dir: &Path) -> Result<Found, SnapshotError> {
-    let (mut snapshots, mut damaged, mut next) = (Vec::new(), Vec::new(), 0);
+    let mut snapshots = Vec::new();
+    let mut damaged = Vec::new();
+    let mut next = 0;
     for name in &rivven_disk::names(dir).map_err(SnapshotError::at(dir))? {
         if Name::parse(name, UNFINISHED).is_some() || name.ends_with(RENEWED) {
             let path = dir.join(name);

@@ -118,7 +118,9 @@ impl<C: RaftTypeConfig> Header<C> {
                 "it does not start like a snapshot file".into(),
             ));
         }
-        let (version, len, sum) = (fields.u32()?, fields.u32()?, fields.u32()?);
+        let version = fields.u32()?;
+        let len = fields.u32()?;
+        let sum = fields.u32()?;
         if len > MAX_HEADER_BYTES {
             return Err(FormatError::Damaged(format!("its header claims {len} bytes")));
         }
@@ -332,7 +334,8 @@ impl<R: Read> ChunkReader<R> {
         let mut prefix = [0; CHUNK_PREFIX_BYTES];
         self.input.read_exact(&mut prefix)?;
         let mut fields = FieldReader::new(&prefix);
-        let (len, sum) = (fields.u32().map_err(damaged)?, fields.u32().map_err(damaged)?);
+        let len = fields.u32().map_err(damaged)?;
+        let sum = fields.u32().map_err(damaged)?;
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         if len > CHUNK_BYTES {
             return Err(damaged(format!("chunk {} claims {len} bytes", self.chunks)));

@@ -23,10 +23,8 @@ async fn each_call_of_a_batch_is_timed_by_itself() {
     };
     let mut store = Store::open(disk.path().join("log.redb"), options).unwrap();
     append(&mut store, entries(1, 0..1)).await.unwrap();
-    let (activity, calls) = (
-        store.monitor().activity(),
-        Arc::new(Mutex::new(Vec::<Call>::new())),
-    );
+    let activity = store.monitor().activity();
+    let calls = Arc::new(Mutex::new(Vec::<Call>::new()));
     let seen = Arc::clone(&calls);
     disk.guard_writes(move |_| {
         let times = activity.writing_for().zip(activity.unanswered_for());

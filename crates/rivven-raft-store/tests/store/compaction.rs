@@ -11,7 +11,8 @@ use crate::support::{Command, Entry, Store, append, copy_log, entries, log_id, r
 #[tokio::test]
 async fn a_purged_log_returns_its_space_beside_appends_and_reads() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, copy) = (dir.path().join("log.redb"), dir.path().join("copy.redb"));
+    let path = dir.path().join("log.redb");
+    let copy = dir.path().join("copy.redb");
     let size = || std::fs::metadata(&path).unwrap().len();
     let mut store = Store::open(&path, LogOptions::default()).unwrap();
     for index in 0..48 {

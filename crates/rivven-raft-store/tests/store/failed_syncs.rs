@@ -88,7 +88,8 @@ impl Promised {
         let found = Model::of(log).await;
         let same = |expected: &Model| found.without_committed() == expected.without_committed();
         if !same(&self.log) && !self.under_way.as_ref().is_some_and(same) {
-            let (log, under_way) = (&self.log, &self.under_way);
+            let log = &self.log;
+            let under_way = &self.under_way;
             return Err(format!(
                 "found {found:?}\nacknowledged {log:?}\nunder way {under_way:?}"
             ));
@@ -149,7 +150,9 @@ enum End {
 
 /// Runs processes in one directory, one after the other. `meanwhile` may change the files between them.
 async fn live(seed: u64, meanwhile: impl Fn(&SimulatedFiles)) -> Result<u64, String> {
-    let (disk, mut random, mut promised) = (SimulatedFiles::mount(seed), Random(seed), Promised::default());
+    let disk = SimulatedFiles::mount(seed);
+    let mut random = Random(seed);
+    let mut promised = Promised::default();
     for _ in 0..LIVES {
         // Few starts succeed on a disk that fails often, so most processes get a better one.
         disk.fail_syncs([0, 0, 0, 4, 20][usize::try_from(random.below(5)).unwrap()]);
@@ -168,7 +171,8 @@ async fn live_part(part: u64) {
         .ok()
         .and_then(|text| text.parse::<u64>().ok());
     let seeds = replayed.map_or(0..rounds(100, 10_000), |seed| seed..seed + 1);
-    let (mut failed, mut count) = (0, 0);
+    let mut failed = 0;
+    let mut count = 0;
     for seed in seeds.filter(|seed| seed % PARTS == part) {
         count += 1;
         match live(seed, |_| {}).await {
@@ -204,7 +208,8 @@ fn pretend_closed(disk: &SimulatedFiles) {
     let Ok(log) = File::change(&disk.path().join("data/log.redb")) else {
         return;
     };
-    let (mut log, mut flags) = (&log, [0]);
+    let mut log = &log;
+    let mut flags = [0];
     log.seek(SeekFrom::Start(9)).unwrap();
     log.read_exact(&mut flags).unwrap();
     log.seek(SeekFrom::Start(9)).unwrap();

@@ -66,7 +66,8 @@ async fn a_log_on_a_full_file_system_refuses_and_goes_on_once_there_is_room() {
 }
 
 async fn fill_the_log(dir: &Path) {
-    let (path, ballast) = (dir.join("log.redb"), dir.join("ballast"));
+    let path = dir.join("log.redb");
+    let ballast = dir.join("ballast");
     fs::write(&ballast, vec![1; 2 << 20]).unwrap();
     let mut store = Store::open(&path, threaded()).unwrap();
     store.save_vote(&vote(3)).await.unwrap();

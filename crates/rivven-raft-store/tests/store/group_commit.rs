@@ -19,7 +19,8 @@ async fn all_that_waits_shares_exactly_one_sync() {
         // redb syncs whenever the file grows, so make it large enough first.
         append(&mut store, entries(1, 0..10_000)).await.unwrap();
         store.truncate_after(Some(log_id(1, 0))).await.unwrap();
-        let (syncs, writes) = (disk.syncs(), disk.writes());
+        let syncs = disk.syncs();
+        let writes = disk.writes();
         let release = disk.hold_syncs();
         let first = submit(&mut store, entries(1, 1..2)).await.unwrap();
         while disk.writes() == writes {
@@ -57,7 +58,8 @@ async fn a_batch_has_no_more_entries_than_its_limit() {
         ..threaded()
     };
     let mut store = Store::open_with_backend(disk.clone(), "disk", options).unwrap();
-    let (syncs, writes) = (disk.syncs(), disk.writes());
+    let syncs = disk.syncs();
+    let writes = disk.writes();
     let release = disk.hold_syncs();
     let mut outcomes = vec![submit(&mut store, entries(1, 0..1)).await.unwrap()];
     while disk.writes() == writes {

@@ -96,10 +96,8 @@ async fn batches_bytes_reads_and_failures_are_counted() {
 
     // The tail of this store is small, so older entries come from the file.
     store.reader().try_get_log_entries(..).await.unwrap();
-    let (tail, file) = (
-        sums.of("raft_log_tail_entries_total").0,
-        sums.of("raft_log_file_entries_total").0,
-    );
+    let tail = sums.of("raft_log_tail_entries_total").0;
+    let file = sums.of("raft_log_file_entries_total").0;
     assert!(tail >= 1.0 && file >= 1.0, "{tail} and {file}");
     assert!((tail + file - 50.0).abs() < f64::EPSILON, "{tail} and {file}");
 

@@ -71,7 +71,8 @@ async fn an_empty_store_reopens_empty() {
 #[tokio::test]
 async fn a_killed_process_loses_nothing_that_was_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, copy) = (dir.path().join("log.redb"), dir.path().join("copy.redb"));
+    let path = dir.path().join("log.redb");
+    let copy = dir.path().join("copy.redb");
     let mut store = Store::open(&path, threaded()).unwrap();
     fill(&mut store).await;
     // The purge is not awaited, but the vote queued after it is.

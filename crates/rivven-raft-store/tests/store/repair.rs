@@ -51,7 +51,8 @@ async fn damaged_node(parent: &std::path::Path) -> (NodeDir, Store, Snapshots) {
 
 #[tokio::test]
 async fn a_node_whose_snapshots_are_all_damaged_is_repaired_from_a_peer() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (dir, mut log, snapshots) = damaged_node(here.path()).await;
     let gap = snapshots.gap(&log.get_log_state().await.unwrap()).unwrap();
     assert_eq!(
@@ -80,7 +81,8 @@ async fn a_node_whose_snapshots_are_all_damaged_is_repaired_from_a_peer() {
 
 #[tokio::test]
 async fn a_snapshot_that_leaves_a_gap_is_refused() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (_dir, mut log, snapshots) = damaged_node(here.path()).await;
     let peer = open(there.path());
     write(&peer, 19, 10);
@@ -102,7 +104,8 @@ async fn a_snapshot_that_leaves_a_gap_is_refused() {
 /// The node has entries of a leader that lost its term. They contradict the snapshot.
 #[tokio::test]
 async fn entries_that_contradict_the_snapshot_are_removed() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let peer = open(there.path());
     // Snapshots in these tests have term 2.
     write(&peer, 30, 10);

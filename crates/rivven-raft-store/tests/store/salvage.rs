@@ -283,7 +283,8 @@ async fn damage_once(seed: u64) -> bool {
 #[tokio::test]
 async fn no_damage_of_one_file_loses_the_vote_or_an_entry_unnoticed() {
     let first = std::env::var("RIVVEN_TEST_SEED").map_or(0, |seed| seed.parse().unwrap());
-    let (count, mut salvaged) = (rounds(100, 10_000), 0);
+    let count = rounds(100, 10_000);
+    let mut salvaged = 0;
     for seed in first..first + count {
         salvaged += u64::from(damage_once(seed).await);
     }

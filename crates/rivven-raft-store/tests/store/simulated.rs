@@ -54,7 +54,9 @@ async fn a_commit_takes_its_time_and_those_who_wait_share_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_power_cut_takes_what_was_not_synced_and_nothing_else() {
-    let (mut forgotten, mut kept, mut torn) = (0, 0, 0);
+    let mut forgotten = 0;
+    let mut kept = 0;
+    let mut torn = 0;
     for seed in 0..60 {
         let work = async {
             let disk = slow_disk(seed);

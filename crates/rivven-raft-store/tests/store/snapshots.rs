@@ -297,7 +297,8 @@ fn a_failed_snapshot_leaves_nothing_behind() {
 
 #[test]
 fn a_received_snapshot_is_kept_only_when_told_so() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let sent = write(&open(there.path()), 50, LEN);
     let store = open(here.path());
     write(&store, 10, 100);
@@ -323,7 +324,8 @@ fn a_received_snapshot_is_kept_only_when_told_so() {
 
 #[test]
 fn a_snapshot_that_arrives_wrong_is_refused() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let sent = write(&open(there.path()), 50, 1000);
     let bytes = sent.read_transfer(0, usize::MAX).unwrap();
     assert_eq!(bytes.len() as u64, sent.transfer_len());

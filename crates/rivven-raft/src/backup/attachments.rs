@@ -191,7 +191,8 @@ mod tests {
 
     #[test]
     fn attachments_precede_the_state_and_are_restored_to_files() {
-        let (bytes, dir) = (attached("bank"), tempfile::tempdir().unwrap());
+        let bytes = attached("bank");
+        let dir = tempfile::tempdir().unwrap();
         assert_eq!(bytes, b"\xa5\x04bank\x05\0\0\0image\0\0\0\0\x02state");
         let (sizes, state) = split(&bytes[..], Some(dir.path())).unwrap();
         assert_eq!(sizes, [("bank".into(), 5)].into());

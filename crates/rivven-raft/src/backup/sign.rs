@@ -17,7 +17,9 @@ impl Backup {
     pub async fn signed_by(mut self, signer: &NodeIdentity) -> io::Result<Self> {
         let total = self.transfer.len;
         let before = total.saturating_sub(SNAPSHOT_END_BYTES as u64);
-        let (mut digest, mut checksum, mut offset) = (Sha256::default(), 0, 0);
+        let mut digest = Sha256::default();
+        let mut checksum = 0;
+        let mut offset = 0;
         while offset < before {
             let piece = self.read(offset, before - offset).await?;
             offset = offset.saturating_add(piece.len() as u64);

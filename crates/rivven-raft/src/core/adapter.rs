@@ -97,7 +97,8 @@ impl StateMachineAdapter {
     /// Writes another snapshot if the newest one was damaged on the disk. A follower would otherwise refuse it again
     /// and again.
     async fn replace_damaged_snapshot(&mut self) -> io::Result<()> {
-        let (snapshots, begin) = (self.snapshots.clone(), Instant::now());
+        let snapshots = self.snapshots.clone();
+        let begin = Instant::now();
         let damaged = self.blocking(move || Ok(snapshots.damaged_latest())).await?;
         // A large snapshot takes at most a twentieth of the time.
         self.next_verification = Instant::now() + VERIFICATION_INTERVAL.max(begin.elapsed() * 20);
@@ -185,8 +186,10 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
-        let (shared, snapshots) = (Arc::clone(&self.shared), self.snapshots.clone());
-        let (fault, installed) = (Arc::clone(&self.fault), meta.clone());
+        let shared = Arc::clone(&self.shared);
+        let snapshots = self.snapshots.clone();
+        let fault = Arc::clone(&self.fault);
+        let installed = meta.clone();
         let install = move || {
             // Stored before the state changes, because the log up to the snapshot may be purged afterwards.
             snapshots.keep(&installed, &snapshot).inspect_err(|error| {
@@ -272,7 +275,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotTask {
                 return Ok(self.previous());
             }
         }
-        let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
+        let meta = self.meta.clone();
+        let snapshots = self.snapshots.clone();
         let beside = self.growth.is_reclaiming();
         let write = move || {
             let write = |out: &mut dyn io::Write| {

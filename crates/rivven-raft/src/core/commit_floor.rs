@@ -30,7 +30,10 @@ methods! {
 /// Runs until the log has all that the other voters have told.
 pub(crate) async fn run(raft: CoreHandle, transport: Transport, senders: Arc<SenderCheck>) -> Option<()> {
     let own = raft.log_end().await.ok()??;
-    let (raft, transport, senders, at_start) = (&raft, &transport, &*senders, Some(own.last()));
+    let raft = &raft;
+    let transport = &transport;
+    let senders = &*senders;
+    let at_start = Some(own.last());
     let last = move || async move { Some(raft.log_end().await.ok()??.last()) };
     let follow = |node: NodeId| async move {
         let mut pauses = PAUSES;

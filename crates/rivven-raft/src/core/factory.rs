@@ -189,7 +189,8 @@ impl CoreFactory {
                 self.start_from(Store::Memory(log.clone()), None, at, scope).await
             }
             Disk::Dir { log, snapshots } => {
-                let (disk, group) = (log.clone(), scope.group().clone());
+                let disk = log.clone();
+                let group = scope.group().clone();
                 let opened = self.scope.group().blocking(move || {
                     let log = disk.open_log(&group)?;
                     Ok((log.monitor().file_bytes(), log))
@@ -223,7 +224,8 @@ impl CoreFactory {
             fault: Arc::clone(&fault),
             next_verification: Instant::now() + VERIFICATION_INTERVAL,
         };
-        let (silence, metrics) = (Arc::<Silence>::default(), Arc::<OnceLock<_>>::default());
+        let silence = Arc::<Silence>::default();
+        let metrics = Arc::<OnceLock<_>>::default();
         let peers = PeerFactory {
             transport: self.transport.clone(),
             sender_check: Arc::clone(self.shared.sender_check()),

@@ -95,7 +95,9 @@ async fn ask_voters(
     timing: Timing,
     (term, silence): (u64, &Silence),
 ) {
-    let (local, lease, begun) = (transport.local().node, timing.lease(), Instant::now());
+    let local = transport.local().node;
+    let lease = timing.lease();
+    let begun = Instant::now();
     let step = lease.max(MIN_STEP);
     let is_far = |voter| transport.link(voter).is_some_and(|link| link.round_trip >= step);
     // A far voter counts for a short time only, in which a burst of traffic would pass.
@@ -114,7 +116,9 @@ async fn ask_voters(
     };
     let mut asked = FuturesUnordered::new();
     let mut answered = BTreeMap::<NodeId, Instant>::new();
-    let (mut reached, mut since, mut next) = (true, begun, begun);
+    let mut reached = true;
+    let mut since = begun;
+    let mut next = begun;
     while let Some((_, members)) = unconfirmed(metrics, lease).filter(|(now, _)| *now == term) {
         let is_heard =
             |voter| voter == local || answered.get(&voter).unwrap_or(&begun).elapsed() < patience(voter);

@@ -81,7 +81,8 @@ pub(crate) async fn hand_over(
             return Err("the node was stopped".into());
         }
     }
-    let (core, group) = (raft.clone(), raft.scope.group().clone());
+    let core = raft.clone();
+    let group = raft.scope.group().clone();
     let triggered = raft.call(move |raft| async move {
         raft.trigger().transfer_leader(to).await?;
         drop(group.spawn(step_down_if_not_replaced(core, to)));
@@ -115,7 +116,8 @@ async fn step_down_if_not_replaced(core: CoreHandle, to: NodeId) -> Result<(), R
     if timeout(lease * GIVE_UP_LEASES, replaced).await.is_ok() {
         return Ok(());
     }
-    let (node_id, term) = (handing_over.leader_id.voted_for, handing_over.leader_id.term);
+    let node_id = handing_over.leader_id.voted_for;
+    let term = handing_over.leader_id.term;
     tracing::warn!(node_id, term, to, "no node has taken over; stepping down");
     let mut request = VoteRequest::new(
         vote(term.saturating_add(1), to, false),

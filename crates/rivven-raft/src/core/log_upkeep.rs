@@ -140,7 +140,8 @@ impl LogUpkeep {
 
     /// Keeps the log's record up to date of whether other nodes vote.
     async fn record_replication(&self) -> Option<()> {
-        let (mut servers, mut recorded) = (self.raft.server_metrics(), None);
+        let mut servers = self.raft.server_metrics();
+        let mut recorded = None;
         loop {
             let voters: Vec<_> = servers
                 .borrow_and_update()

@@ -314,7 +314,8 @@ impl Peer {
         let response = if matches!(self.stream, CallStream::Heartbeat) && request.entries.is_empty() {
             self.heartbeat(&request.into(), option.soft_ttl()).await?
         } else {
-            let (sent, entries) = (Instant::now(), request.entries.len());
+            let sent = Instant::now();
+            let entries = request.entries.len();
             // The pipeline drops a call that takes longer than its link explains.
             let response = self
                 .call::<AppendEntries>(&request.into(), MAX_CALL_TIME, RPCTypes::AppendEntries)

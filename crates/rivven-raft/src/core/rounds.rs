@@ -76,8 +76,10 @@ impl Rounds {
 }
 
 async fn run(raft: Raft<TypeConfig, StateMachineAdapter>, mut waiting: mpsc::Receiver<Message>) {
-    let (mut rounds, mut unanswered) = (FuturesUnordered::new(), 0);
-    let (mut next, mut began) = (Vec::new(), Instant::now());
+    let mut rounds = FuturesUnordered::new();
+    let mut unanswered = 0;
+    let mut next = Vec::new();
+    let mut began = Instant::now();
     loop {
         if next.is_empty() {
             tokio::select! {
@@ -103,7 +105,8 @@ async fn run(raft: Raft<TypeConfig, StateMachineAdapter>, mut waiting: mpsc::Rec
         {
             next.push(message);
         }
-        let (mut commands, mut callers) = (Vec::with_capacity(next.len()), Vec::with_capacity(next.len()));
+        let mut commands = Vec::with_capacity(next.len());
+        let mut callers = Vec::with_capacity(next.len());
         for message in next.drain(..).filter(|message| !message.answer.is_closed()) {
             callers.push((message.commands.len(), message.answer));
             commands.extend(message.commands);
@@ -125,7 +128,8 @@ async fn answer(
 ) -> usize {
     let all = callers.len();
     for (count, caller) in callers {
-        let (mut responses, mut last) = (Vec::with_capacity(count), None);
+        let mut responses = Vec::with_capacity(count);
+        let mut last = None;
         while responses.len() < count {
             responses.push(match results.next().await {
                 Some(Ok(Ok(done))) => {

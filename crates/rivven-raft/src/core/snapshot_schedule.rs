@@ -25,7 +25,8 @@ pub(crate) async fn maintain_snapshots(
     growth: Arc<LogGrowth>,
     mut state: watch::Receiver<SnapshotState>,
 ) {
-    let (mut seen, mut purged) = (None, None);
+    let mut seen = None;
+    let mut purged = None;
     loop {
         let SnapshotState { kept, failure, .. } = state.borrow_and_update().clone();
         if seen != Some(kept) {
@@ -101,7 +102,8 @@ mod tests {
             election_timeout_ms: 150..300,
             heartbeat_interval_ms: 50,
         };
-        let (root, disk) = (TempDir::new().unwrap(), SimulatedDisk::new(1));
+        let root = TempDir::new().unwrap();
+        let disk = SimulatedDisk::new(1);
         let dir = NodeDir::open(root.path().join("1"), ClusterId::from_bytes([7; 16]), 1, [1; 16]).unwrap();
         let builder = RaftNode::builder(config).fabric(&Fabric::new());
         let builder = builder.data_dir(dir).simulated_disk(&disk);

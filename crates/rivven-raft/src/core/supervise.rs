@@ -53,7 +53,8 @@ pub(crate) async fn supervise(
     mut core: Core,
 ) {
     let node_id = factory.node_id;
-    let (mut not_restored, mut damages) = (0, 0);
+    let mut not_restored = 0;
+    let mut damages = 0;
     loop {
         factory.spawn_core_tasks(&core, &source);
         publish_leader(&core, &source, &factory.shared).await;

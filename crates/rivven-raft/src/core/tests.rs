@@ -105,7 +105,8 @@ async fn a_commit_index_of_a_later_term_is_not_applied() {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_index_of_a_later_term_is_not_sent() {
-    let (fabric, router) = (Fabric::new(), Router::new());
+    let fabric = Fabric::new();
+    let router = Router::new();
     let (record, mut commits) = tokio::sync::mpsc::unbounded_channel();
     router.register::<AppendEntries, _, _>(move |_, request| {
         record
@@ -159,7 +160,8 @@ async fn a_late_hand_over_does_not_end_the_lease_of_the_next_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_no_other_voter_can_replace_leads_again_after_a_lost_hand_over() {
-    let (fabric, mut nodes) = (Fabric::new(), BTreeMap::new());
+    let fabric = Fabric::new();
+    let mut nodes = BTreeMap::new();
     for id in 1..=5 {
         let builder = RaftNode::builder(config(id, 5)).fabric(&fabric).seed(id);
         nodes.insert(id, builder.state_machine(KvStore::new()).start().await.unwrap());
@@ -167,7 +169,8 @@ async fn a_leader_that_no_other_voter_can_replace_leads_again_after_a_lost_hand_
     nodes[&1].propose(KvCommand::put("a", "1")).await.unwrap();
     let leader = nodes[&1].status().leader.unwrap();
     let followers: Vec<_> = (1..=5).filter(|id| *id != leader).collect();
-    let (network, target) = (fabric.network(), followers[0]);
+    let network = fabric.network();
+    let target = followers[0];
     let slow = LinkProfile {
         delay: ms(10),
         ..LinkProfile::default()
@@ -181,7 +184,8 @@ async fn a_leader_that_no_other_voter_can_replace_leads_again_after_a_lost_hand_
     }
     sleep(ms(500)).await;
     // The target answers the heartbeat that precedes the hand-over, and hears nothing afterwards.
-    let (node, deadline) = (&nodes[&leader], tokio::time::Instant::now() + ms(1_000));
+    let node = &nodes[&leader];
+    let deadline = tokio::time::Instant::now() + ms(1_000);
     let (started, ()) = tokio::join!(node.inner().hand_over(target, deadline), async {
         sleep(ms(5)).await;
         network.cut(leader, target);
@@ -206,7 +210,8 @@ async fn a_read_for_a_follower_returns_nothing_if_its_first_entry_was_purged() {
 async fn entries_behind_a_snapshot_that_ends_inside_the_log_are_applied() {
     let (node, peer) = node_and_peer().await;
     send(&peer, append(9, None, entries(0..=9), None)).await;
-    let (core, leader) = (node.inner().raft().unwrap(), vote(9, 2, true));
+    let core = node.inner().raft().unwrap();
+    let leader = vote(9, 2, true);
     assert_eq!(core.install_snapshot(leader, snapshot(5)).await.unwrap(), leader);
     assert_eq!(applied(&node).await, Some(5));
     send(&peer, append(9, Some(9), Vec::new(), Some(log_id(9, 9)))).await;
@@ -242,7 +247,8 @@ async fn a_snapshot_that_arrives_during_an_installation_is_not_overtaken_by_entr
 
 #[tokio::test(start_paused = true)]
 async fn a_core_continues_after_its_disk_hung_for_longer_than_its_queue_of_timer_events_lasts() {
-    let (root, disk) = (TempDir::new().unwrap(), SimulatedDisk::new(1));
+    let root = TempDir::new().unwrap();
+    let disk = SimulatedDisk::new(1);
     let dir = NodeDir::open(root.path().join("1"), ClusterId::from_bytes([7; 16]), 1, [1; 16]).unwrap();
     // The core's timer has a period of about 1 ms.
     let config = RaftConfig {

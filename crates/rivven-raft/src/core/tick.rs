@@ -32,7 +32,9 @@ pub(crate) async fn propose_ticks(
     ticks: Ticks,
 ) {
     let mut running: Option<LogClock> = None;
-    let (mut leaders, mut changed, mut has_failed) = (source.watch_leader(), Instant::now(), false);
+    let mut leaders = source.watch_leader();
+    let mut changed = Instant::now();
+    let mut has_failed = false;
     loop {
         // A new leader starts its clock at once, but its core refuses ticks until a quorum has answered.
         let repeats = mem::take(&mut has_failed) && may_retry(changed + TICK_INTERVAL).await;

@@ -62,8 +62,10 @@ impl CoreTimer {
         let speed = self.core.scope.clock_speed();
         let [lease, interval] =
             [self.timing.lease(), self.timing.heartbeat()].map(|time| speed.real_time(time));
-        let (mut servers, started) = (self.core.server_metrics(), Instant::now());
-        let (mut heartbeat_at, mut is_on) = (started, true);
+        let mut servers = self.core.server_metrics();
+        let started = Instant::now();
+        let mut heartbeat_at = started;
+        let mut is_on = true;
         loop {
             drop(servers.borrow_and_update());
             let asked = Instant::now();

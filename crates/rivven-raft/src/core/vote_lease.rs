@@ -73,7 +73,8 @@ impl VoteLease {
     /// Longest time since a quorum's confirmation for which `leader` may answer a lease read that has begun: the share
     /// of its own lease while the leases of a quorum run, otherwise zero.
     pub(crate) fn max_confirmation_age(&self, leader: WireVote, members: &Membership) -> Duration {
-        let (grants, now) = (self.grants(), Instant::now());
+        let grants = self.grants();
+        let now = Instant::now();
         let is_bound = |voter| {
             voter == leader.node
                 || matches!(grants.get(&voter), Some(Grant::Until(to, until)) if *to == leader && now < *until)

@@ -427,8 +427,10 @@ async fn a_restricted_client_uses_only_leases_and_sessions_of_its_own() {
             access: Access::new(AccessRole::Client, vec![grant]).unwrap(),
         })
     };
-    let (one, two) = (holder("one"), holder("two"));
-    let (ttl, node) = (Duration::from_secs(60), &nodes[0]);
+    let one = holder("one");
+    let two = holder("two");
+    let ttl = Duration::from_secs(60);
+    let node = &nodes[0];
     let run = async |client: &Arc<Principal>, command| {
         let response = Arc::clone(client).scope(node.propose(command)).await;
         match response.unwrap() {

@@ -92,7 +92,8 @@ impl CutOff {
         let mut next_check = self.next_check.lock().await;
         loop {
             sleep_until(*next_check).await;
-            let (now, status) = (Instant::now(), self.source.status());
+            let now = Instant::now();
+            let status = self.source.status();
             // Nothing is known about a time without checks.
             let is_continued = now < *next_check + GRACE;
             *next_check = now + CHECK_INTERVAL;
@@ -115,10 +116,8 @@ fn trouble(status: &RaftStatus) -> Option<String> {
     if status.voters.iter().eq([&status.node_id]) {
         return None;
     }
-    let (committed, applied) = (
-        status.commit_index.unwrap_or(0),
-        status.applied_index.unwrap_or(0),
-    );
+    let committed = status.commit_index.unwrap_or(0);
+    let applied = status.applied_index.unwrap_or(0);
     let behind = || format!("is stuck at log index {applied}, while {committed} is committed");
     without_leader(status).or_else(|| (committed > applied).then(behind))
 }

@@ -168,7 +168,8 @@ impl<S: StateMachine + AsRef<KvStore>> KvWatch<S> {
         loop {
             match (&self.subscription, &mut self.state) {
                 (None, _) | (_, State::New) => {
-                    let (range, signal) = (self.range.clone(), Arc::clone(&self.signal));
+                    let range = self.range.clone();
+                    let signal = Arc::clone(&self.signal);
                     let subscribe = |state: &S| {
                         let store = state.as_ref();
                         if matches!(self.state, State::New) {
@@ -254,7 +255,8 @@ fn next_part(store: &KvStore, range: &KeyRange, after: &mut Option<String>) -> (
         .skip_while(|(key, _)| after.as_deref() == Some(*key))
         .take_while(|(key, _)| range.contains(key))
         .peekable();
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     while let Some((key, entry)) = left.next_if(|(key, entry)| {
         bytes += key.len() + entry.value.len();
         entries.is_empty() || (entries.len() < SNAPSHOT_KEYS && bytes <= SNAPSHOT_BYTES)
@@ -295,7 +297,9 @@ mod tests {
         }
         put("c".into(), 1);
         let range = KeyRange::from_to("a/00001", "c");
-        let (mut keys, mut sizes, mut after) = (Vec::new(), Vec::new(), None);
+        let mut keys = Vec::new();
+        let mut sizes = Vec::new();
+        let mut after = None;
         loop {
             let (update, next) = next_part(&store, &range, &mut after);
             let KvUpdate::Snapshot {

@@ -71,7 +71,8 @@ fn overdue_after(node: &Inner) -> Duration {
 
 /// Returns whether the leader's host refuses, the leader answers no call, and no heartbeat arrives when it is due.
 async fn has_exited(node: &Inner, leader: ExitedLeader) -> bool {
-    let (signs, transport) = (&node.leader_signs, &node.transport);
+    let signs = &node.leader_signs;
+    let transport = &node.transport;
     if signs.is_behind_firewall(leader) || !transport.refused(leader.node, REFUSAL_TIMEOUT).await {
         return false;
     }
@@ -120,7 +121,9 @@ fn leader(node: &Inner) -> Option<ExitedLeader> {
 /// Checks the port of the leader's process when a heartbeat is late, and stands for election if a quorum confirms its
 /// end.
 pub(crate) async fn watch_leader(node: Weak<Inner>) {
-    let (mut next_election, mut next_check, mut probed) = (Instant::now(), Instant::now(), Instant::now());
+    let mut next_election = Instant::now();
+    let mut next_check = Instant::now();
+    let mut probed = Instant::now();
     loop {
         sleep_until(next_check).await;
         // The node is not held during the pause, so that dropping its last handle stops it.

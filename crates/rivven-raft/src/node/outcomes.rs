@@ -119,7 +119,8 @@ impl Default for Recorder {
 impl Recorder {
     /// Records a request that begins in `term`, and forgets those of earlier terms.
     pub(crate) fn begin(&self, term: u64) -> Request<'_> {
-        let (began, mut slots) = (Instant::now(), lock(&self.slots));
+        let began = Instant::now();
+        let mut slots = lock(&self.slots);
         if term > slots.term {
             *slots = Slots {
                 term,
@@ -138,8 +139,10 @@ impl Recorder {
 
     /// Requests of `term`.
     pub(crate) fn outcomes(&self, term: u64) -> RequestOutcomes {
-        let (now, slots) = (self.slot(Instant::now()), lock(&self.slots));
-        let (mut outcomes, mut total) = (RequestOutcomes::default(), Duration::ZERO);
+        let now = self.slot(Instant::now());
+        let slots = lock(&self.slots);
+        let mut outcomes = RequestOutcomes::default();
+        let mut total = Duration::ZERO;
         let ms = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
         if slots.term != term {
             return outcomes;
@@ -179,12 +182,11 @@ impl Request<'_> {
 
 impl Drop for Request<'_> {
     fn drop(&mut self) {
-        let (recorder, now) = (self.recorder, Instant::now());
-        let (began, slot, mut slots) = (
-            recorder.slot(self.began),
-            recorder.slot(now),
-            lock(&recorder.slots),
-        );
+        let recorder = self.recorder;
+        let now = Instant::now();
+        let began = recorder.slot(self.began);
+        let slot = recorder.slot(now);
+        let mut slots = lock(&recorder.slots);
         if slots.term != self.term {
             return;
         }
@@ -195,7 +197,8 @@ impl Drop for Request<'_> {
         if self.end == End::Answered || slots.waiting.is_empty() {
             slots.inherited = None;
         }
-        let (ended, took) = (slots.ended.entry(slot).or_default(), now - self.began);
+        let ended = slots.ended.entry(slot).or_default();
+        let took = now - self.began;
         ended.longest = ended.longest.max(took);
         match self.end {
             End::Answered => (ended.answered, ended.latency) = (ended.answered + 1, ended.latency + took),

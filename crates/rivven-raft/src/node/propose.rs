@@ -232,7 +232,8 @@ impl Inner {
                 "the deadline passed before a quorum had stored the command",
             ),
         };
-        let (mut written, mut core_ended) = (written.into_iter(), false);
+        let mut written = written.into_iter();
+        let mut core_ended = false;
         for response in responses.iter_mut().filter(|response| response.is_none()) {
             *response = written.next().or_else(|| {
                 core_ended = cause == CORE_ENDED;

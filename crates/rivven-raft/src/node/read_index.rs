@@ -207,7 +207,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_round_serves_all_who_waited_before_it_began() {
-        let (batcher, made) = (ReadIndexBatcher::default(), AtomicU64::new(0));
+        let batcher = ReadIndexBatcher::default();
+        let made = AtomicU64::new(0);
         let read = async |after| {
             sleep(Duration::from_millis(after)).await;
             batcher.join(soon(), |_| ask(&made)).await.unwrap()
@@ -219,7 +220,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_dropped_read_does_not_block_the_others() {
-        let (batcher, made) = (ReadIndexBatcher::default(), AtomicU64::new(0));
+        let batcher = ReadIndexBatcher::default();
+        let made = AtomicU64::new(0);
         let given_up = timeout(Duration::from_millis(5), batcher.join(soon(), |_| ask(&made)));
         let patient = async {
             sleep(Duration::from_millis(1)).await;

@@ -94,7 +94,8 @@ impl Inner {
         proof: Proof,
         deadline: Instant,
     ) -> Result<u64, ReadIndexFailure> {
-        let (asked, ctx) = (Instant::now(), CallCtx::until(deadline));
+        let asked = Instant::now();
+        let ctx = CallCtx::until(deadline);
         let call = async {
             match self.transport.call::<ControlReadIndex>(leader, &proof, ctx).await {
                 // The leader runs an earlier release.

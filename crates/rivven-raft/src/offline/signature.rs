@@ -31,7 +31,8 @@ pub(super) fn check_signature(
     };
     let signature: MemberSignature =
         postcard::from_bytes(&trailer.record).map_err(|_| forged(SignatureError::Altered))?;
-    let (mut digest, mut offset) = (Sha256::default(), 0);
+    let mut digest = Sha256::default();
+    let mut offset = 0;
     while offset < trailer.before {
         let left = usize::try_from(trailer.before - offset).unwrap_or(usize::MAX);
         let part = file

@@ -180,7 +180,8 @@ fn check(machine_type: MachineType, role: Option<Role>, proposal: &WireProposal)
         NAMESPACE_CLIENT if role == Some(Role::Node) => {
             let command = ClientCommand::decode(&proposal.body);
             let command = command.ok_or_else(|| malformed(&"the name of the client is missing"))?;
-            let (namespace, body) = (command.namespace, command.body);
+            let namespace = command.namespace;
+            let body = command.body;
             return check(machine_type, role, &WireProposal { namespace, body });
         }
         NAMESPACE_SYSTEM => {
@@ -223,10 +224,8 @@ pub(super) async fn query(
     if let Some(elsewhere) = send_elsewhere(&node, &query, via) {
         return Ok(elsewhere);
     }
-    let (limits, loads) = (
-        node.shared.numbers().client_limits,
-        Arc::clone(&node.client_loads),
-    );
+    let limits = node.shared.numbers().client_limits;
+    let loads = Arc::clone(&node.client_loads);
     let admitted = match &sender {
         Some(client) => {
             let waits = query.wait.is_some();

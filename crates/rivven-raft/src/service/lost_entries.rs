@@ -56,7 +56,8 @@ pub(super) fn check_leader(
 
 /// Returns whether no log can contain both entries: terms never fall along a log.
 fn contradicts(id: LogId, committed: LogId) -> bool {
-    let (term, committed_term) = (term_of(&id), term_of(&committed));
+    let term = term_of(&id);
+    let committed_term = term_of(&committed);
     (id.index <= committed.index && term > committed_term)
         || (id.index >= committed.index && term < committed_term)
 }

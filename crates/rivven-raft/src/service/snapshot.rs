@@ -155,7 +155,8 @@ impl Attempt {
             slot.take_if(|received| Arc::ptr_eq(&received.attempt, &self.attempt))
         };
         let received = received.ok_or_else(superseded).map_err(not_received)?;
-        let (arrived, expected) = (received.incoming.offset(), received.transfer.len);
+        let arrived = received.incoming.offset();
+        let expected = received.transfer.len;
         if arrived != expected {
             tracing::warn!(arrived, expected, "a snapshot ended before it was complete");
             return Ok(None);

@@ -42,8 +42,10 @@ pub(super) async fn poll(
     if let Some(cause) = node.abandoned.message() {
         return Ok(WatchAnswer::Failed(cause));
     }
-    let (shared, loads) = (Arc::clone(&node.shared), Arc::clone(&node.client_loads));
-    let (client, limits) = (Principal::current(), shared.numbers().client_limits);
+    let shared = Arc::clone(&node.shared);
+    let loads = Arc::clone(&node.client_loads);
+    let client = Principal::current();
+    let limits = shared.numbers().client_limits;
     if let Err(refusal) = node.admit_read(caller.deadline).await {
         return Ok(refuse_all(&poll, &refusal));
     }
@@ -67,7 +69,8 @@ pub(super) async fn poll(
             Duration::ZERO
         };
     // The node is not held during the wait, so that dropping its last handle stops it.
-    let (source, cut_off) = (Arc::clone(&node.source), Arc::clone(&node.cut_off));
+    let source = Arc::clone(&node.source);
+    let cut_off = Arc::clone(&node.cut_off);
     drop(node);
     let (mut answer, bytes) = tokio::select! {
         biased;
@@ -100,7 +103,8 @@ impl Drop for Call<'_> {
 
 /// Finds or opens the session of a call, and waits for the call before it. Returns the number of the call.
 async fn enter(node: &Inner, poll: &WatchPoll, most: usize) -> Result<(Arc<Session>, u64), WatchAnswer> {
-    let (sessions, client) = (&node.shared.readers.sessions, Principal::current());
+    let sessions = &node.shared.readers.sessions;
+    let client = Principal::current();
     let name = client.as_ref().map_or("a member", |client| &client.name);
     let may_redirect = match poll.turn {
         Turn::Open {
@@ -156,7 +160,8 @@ async fn update(
     session: &Session,
     (number, poll): (u64, WatchPoll),
 ) -> Option<Vec<(u64, Result<KvAnswer, Refusal>)>> {
-    let (client, most) = (Principal::current(), node.shared.numbers().client_limits.watches);
+    let client = Principal::current();
+    let most = node.shared.numbers().client_limits.watches;
     let keys = client.as_ref().and_then(|client| client.access.keys());
     let observer = Observer::of(node.driver.observer.get(), caller.role);
     let read = node.shared.read_erased(|machine| {

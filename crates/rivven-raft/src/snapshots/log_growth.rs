@@ -329,7 +329,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn two_snapshots_follow_a_shrink_and_one_from_before_does_not_count() {
-        let (growth, began) = (by_growth(), Instant::now());
+        let growth = by_growth();
+        let began = Instant::now();
         growth.resized(100 << 20);
         let before = growth.reach();
         growth.resized(0);

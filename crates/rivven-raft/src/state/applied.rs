@@ -208,7 +208,8 @@ impl Shared {
         batch: Vec<io::Result<EntryResponder<TypeConfig>>>,
     ) -> io::Result<Vec<(ApplyResponder<TypeConfig>, LogReply)>> {
         let mut replies = Vec::new();
-        let (mut entries, mut bytes) = (0_usize, 0_usize);
+        let mut entries = 0_usize;
+        let mut bytes = 0_usize;
         let mut state = self.state.write().await;
         let mut slice = Instant::now();
         for item in batch {

@@ -60,7 +60,8 @@ impl Journal {
             let configs = stored.membership().get_joint_config();
             configs.last().cloned().unwrap_or_default()
         };
-        let (nodes, voters) = ((nodes(before), nodes(after)), (voters(before), voters(after)));
+        let nodes = (nodes(before), nodes(after));
+        let voters = (voters(before), voters(after));
         count_members(&nodes.1, &voters.1);
         for node in nodes.1.difference(&nodes.0) {
             self.add(index, *node, MembershipEventKind::Added);

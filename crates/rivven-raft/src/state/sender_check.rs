@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn a_removed_caller_is_refused_unless_it_may_lead() {
-        let (check, mut records) = (SenderCheck::default(), Records::default());
+        let check = SenderCheck::default();
+        let mut records = Records::default();
         records.apply(join(1)).unwrap();
         records.apply(MemberCommand::Forget { node: 1 }).unwrap();
         check.update(&records);

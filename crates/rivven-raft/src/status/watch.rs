@@ -95,7 +95,8 @@ impl RaftWatch {
     /// Cancel safety: a dropped future loses nothing.
     pub async fn leadership_changed(&self, seen: Leadership) -> Leadership {
         let source = &self.source;
-        let (mut leader, mut life) = (source.watch_leader(), source.life.subscribe());
+        let mut leader = source.watch_leader();
+        let mut life = source.life.subscribe();
         loop {
             // A leader without a quorum loses its role after some time, and regains it in the same term when the quorum
             // returns. Only the metrics show that. Both are read first, so that a change in between wakes the loop.

@@ -63,8 +63,11 @@ struct Writer {
 
 impl Writer {
     fn start(node: &Node) -> Self {
-        let (acknowledged, ends) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-        let (node, count, end) = (node.clone(), Arc::clone(&acknowledged), Arc::clone(&ends));
+        let acknowledged = Arc::new(AtomicU64::new(0));
+        let ends = Arc::new(AtomicBool::new(false));
+        let node = node.clone();
+        let count = Arc::clone(&acknowledged);
+        let end = Arc::clone(&ends);
         #[expect(clippy::disallowed_methods, reason = "a load beside the test")]
         let task = tokio::spawn(async move {
             while !end.load(Ordering::Relaxed) {
@@ -105,8 +108,10 @@ async fn a_backup_under_load_has_all_that_was_acknowledged_and_becomes_a_new_gro
         }
         let before = writer.acknowledged();
         let backup = follower.backup(WAIT).await.unwrap();
-        let (index, term) = (backup.last_index(), backup.last_term());
-        let (bytes, crc32c) = (backup.total_bytes(), backup.checksum());
+        let index = backup.last_index();
+        let term = backup.last_term();
+        let bytes = backup.total_bytes();
+        let crc32c = backup.checksum();
         let file = root.path().join(format!("{round}.backup"));
         save(backup, &file).await;
         let report = verify_backup(&file).unwrap();
@@ -265,7 +270,8 @@ async fn without_a_leader_there_is_no_backup() {
 
 /// Restores `backup` under `root`, and returns the value of the key `k`.
 async fn restored_value(backup: rivven_raft::Backup, root: &Path) -> Option<String> {
-    let (file, new) = (root.join("backup"), TempDir::new_in(root).unwrap());
+    let file = root.join("backup");
+    let new = TempDir::new_in(root).unwrap();
     save(backup, &file).await;
     assert_eq!(verify_backup(&file).unwrap().cluster, CLUSTER);
     restore(&file, &new.path().join("9"), 9).await.unwrap();
@@ -335,7 +341,8 @@ async fn a_damaged_backup_is_refused_and_leaves_nothing_behind() {
     let file = some_backup(root.path()).await;
     let whole = fs::read(&file).unwrap();
     let target = TempDir::new().unwrap();
-    let (damaged, data) = (root.path().join("damaged"), target.path().join("9"));
+    let damaged = root.path().join("damaged");
+    let data = target.path().join("9");
     let check = async |bytes: &[u8], what: String| {
         fs::write(&damaged, bytes).unwrap();
         let refused = verify_backup(&damaged).unwrap_err();
@@ -390,7 +397,8 @@ async fn a_signed_backup_proves_who_wrote_it_and_that_nothing_was_changed() {
     let root = TempDir::new().unwrap();
     let nodes = group(&Fabric::new(), 3).await;
     agreed_leader(&nodes).await;
-    let (file, unsigned) = (root.path().join("signed"), root.path().join("unsigned"));
+    let file = root.path().join("signed");
+    let unsigned = root.path().join("unsigned");
     save(nodes[0].backup(WAIT).await.unwrap(), &unsigned).await;
     let cluster = verify_backup(&unsigned).unwrap().cluster;
     let certified = |name: &str| {
@@ -406,7 +414,8 @@ async fn a_signed_backup_proves_who_wrote_it_and_that_nothing_was_changed() {
     put(&nodes[0], "a", "true").await;
     let backup = nodes[0].backup(WAIT).await.unwrap().signed_by(&signer).await;
     let backup = backup.unwrap();
-    let (bytes, crc32c) = (backup.total_bytes(), backup.checksum());
+    let bytes = backup.total_bytes();
+    let crc32c = backup.checksum();
     save(backup, &file).await;
     let report = verify_backup(&file).unwrap();
     assert_eq!((report.bytes, report.crc32c), (bytes, crc32c));

@@ -131,7 +131,8 @@ async fn a_leader_without_a_quorum_refuses_proposals_once_its_lease_has_run_out(
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_lost_its_quorum_does_not_say_that_it_leads() {
-    let (mut replaced, seeds) = (0, rounds(2, 10));
+    let mut replaced = 0;
+    let seeds = rounds(2, 10);
     for seed in 0..seeds {
         println!("seed {seed}");
         let fabric = Fabric::new();
@@ -204,7 +205,8 @@ async fn leadership_waits_for_a_target_that_lags() {
     for i in 0..500 {
         put(node(&nodes, leader), "k", &i.to_string()).await;
     }
-    let (leading, term) = (node(&nodes, leader), node(&nodes, leader).status().term);
+    let leading = node(&nodes, leader);
+    let term = node(&nodes, leader).status().term;
     let heals = async {
         sleep(Duration::from_secs(1)).await;
         // No other node can write meanwhile, so the leader must keep its lease during the transfer.

@@ -58,7 +58,8 @@ async fn until(node: &Node, what: &str, reached: impl Fn(&RaftStatus) -> bool) -
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_disk_is_full_says_so_gives_up_and_comes_back_without_a_restart() {
-    let (fabric, root) = (Fabric::new(), TempDir::new().unwrap());
+    let fabric = Fabric::new();
+    let root = TempDir::new().unwrap();
     let (nodes, disks) = group_on_disks(&fabric, root.path()).await;
     let leader = agreed_leader(&nodes).await;
     let at = usize::try_from(leader).unwrap() - 1;
@@ -127,7 +128,9 @@ async fn a_leader_whose_disk_is_full_says_so_gives_up_and_comes_back_without_a_r
 
 #[tokio::test(start_paused = true)]
 async fn a_lone_node_loses_nothing_acknowledged_and_a_watch_goes_on_through_a_full_disk() {
-    let (fabric, root, disk) = (Fabric::new(), TempDir::new().unwrap(), SimulatedDisk::new(1));
+    let fabric = Fabric::new();
+    let root = TempDir::new().unwrap();
+    let disk = SimulatedDisk::new(1);
     let node = start_on(&fabric, root.path(), 1, 1, &disk).await;
     node.wait_for_leader(WAIT).await.unwrap();
     let mut acknowledged = Vec::new();
@@ -191,7 +194,9 @@ async fn a_lone_node_loses_nothing_acknowledged_and_a_watch_goes_on_through_a_fu
 #[tokio::test(start_paused = true)]
 async fn a_power_cut_after_a_failed_sync_takes_nothing_that_was_acknowledged() {
     for seed in 0..20 {
-        let (fabric, root, disk) = (Fabric::new(), TempDir::new().unwrap(), SimulatedDisk::new(seed));
+        let fabric = Fabric::new();
+        let root = TempDir::new().unwrap();
+        let disk = SimulatedDisk::new(seed);
         let node = start_on(&fabric, root.path(), 1, 1, &disk).await;
         node.wait_for_leader(WAIT).await.unwrap();
         disk.fill_silently();
@@ -220,7 +225,8 @@ async fn a_power_cut_after_a_failed_sync_takes_nothing_that_was_acknowledged() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_with_a_full_disk_does_not_block_the_others() {
-    let (fabric, root) = (Fabric::new(), TempDir::new().unwrap());
+    let fabric = Fabric::new();
+    let root = TempDir::new().unwrap();
     let (nodes, disks) = group_on_disks(&fabric, root.path()).await;
     let leader = agreed_leader(&nodes).await;
     let at = usize::try_from(leader).unwrap() % 3;
@@ -242,7 +248,8 @@ async fn a_follower_with_a_full_disk_does_not_block_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_fails_otherwise_stops_the_node_with_cause_and_remedy() {
-    let (fabric, root) = (Fabric::new(), TempDir::new().unwrap());
+    let fabric = Fabric::new();
+    let root = TempDir::new().unwrap();
     let (nodes, disks) = group_on_disks(&fabric, root.path()).await;
     let leader = agreed_leader(&nodes).await;
     put(node(&nodes, leader), "a", "1").await;
@@ -272,7 +279,9 @@ async fn a_disk_that_fails_otherwise_stops_the_node_with_cause_and_remedy() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_waits_for_room_can_be_shut_down_and_frees_its_directory() {
-    let (fabric, root, disk) = (Fabric::new(), TempDir::new().unwrap(), SimulatedDisk::new(1));
+    let fabric = Fabric::new();
+    let root = TempDir::new().unwrap();
+    let disk = SimulatedDisk::new(1);
     let node = start_on(&fabric, root.path(), 1, 1, &disk).await;
     put(&node, "a", "1").await;
     disk.fill_after(0);

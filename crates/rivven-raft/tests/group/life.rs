@@ -43,7 +43,9 @@ async fn a_watch_delivers_all_there_is_once_and_then_every_change() {
         let Some(StatusUpdate::Snapshot(first)) = updates.next().await else {
             panic!("no snapshot");
         };
-        let (mut status, mut terms, mut largest) = (*first, Vec::new(), 0);
+        let mut status = *first;
+        let mut terms = Vec::new();
+        let mut largest = 0;
         while let Some(update) = updates.next().await {
             let StatusUpdate::Changes(changes) = update else {
                 panic!("all of it comes once");

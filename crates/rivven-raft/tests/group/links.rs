@@ -108,7 +108,8 @@ async fn a_follower_catches_up_at_the_rate_of_its_link_also_under_a_new_leader()
         }
         fabric.network().default_link(link(60, Some(RATE)));
         fabric.network().heal();
-        let (begun, last) = (Instant::now(), node(&nodes, leader).status().last_log_index);
+        let begun = Instant::now();
+        let last = node(&nodes, leader).status().last_log_index;
         while node(&nodes, behind).status().last_log_index < last {
             // Transmitting the missing 240 kB takes 4.8 s. The rest allows for the retry after the cut, and the search.
             assert!(

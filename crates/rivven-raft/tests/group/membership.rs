@@ -56,7 +56,8 @@ async fn votes_of_running_nodes_spread_over_zones() {
     let load = group.load();
     let leader = group.leader().await;
     let others = group.others(leader);
-    let (beside, apart) = (others[0], others[1]);
+    let beside = others[0];
+    let apart = others[1];
     for (id, zone) in [(leader, "a"), (beside, "a"), (apart, "b")] {
         group.node(id).announce(JoinAs::new().zone(zone)).await.unwrap();
     }

@@ -16,7 +16,8 @@ async fn every_node_takes_proposals_and_linearizable_reads_see_them() {
     let nodes = group(&fabric, 3).await;
     agreed_leader(&nodes).await;
     for round in 0..20_u64 {
-        let (writer, reader) = (&nodes[(round % 3) as usize], &nodes[((round + 1) % 3) as usize]);
+        let writer = &nodes[(round % 3) as usize];
+        let reader = &nodes[((round + 1) % 3) as usize];
         put(writer, "a", &round.to_string()).await;
         assert_eq!(get(reader, "a").await, Some(round.to_string()));
     }
@@ -64,7 +65,8 @@ async fn leadership_moves_to_the_node_asked_for_under_load_without_a_failed_writ
     let writers: Vec<_> = nodes
         .iter()
         .map(|node| {
-            let (node, written) = (node.clone(), written.clone());
+            let node = node.clone();
+            let written = written.clone();
             async move {
                 for i in 0..100 {
                     put(&node, "k", &i.to_string()).await;

@@ -20,7 +20,8 @@ const WRITES: u32 = 25;
 async fn every_stage_of_a_write_and_the_lag_of_each_follower_are_told() {
     let values = Values::default();
     let _installed = set_default_local_recorder(&values);
-    let (fabric, root) = (Fabric::new(), TempDir::new().unwrap());
+    let fabric = Fabric::new();
+    let root = TempDir::new().unwrap();
     let disks = calm_disks();
     let nodes = group_on(&disks, &fabric, &root, |id| config(id, 3)).await;
     nodes[0].wait_for_leader(WAIT).await.unwrap();
@@ -35,12 +36,14 @@ async fn every_stage_of_a_write_and_the_lag_of_each_follower_are_told() {
     let stages = ["write", "write_queue", "write_commit", "write_apply"];
     let told = |stage: &str, what: &str| values.of(&format!("raft_{stage}_seconds {what}"));
     let all = |what| stages.map(|stage| told(stage, what));
-    let (counts, sums) = (all("count"), all("sum"));
+    let counts = all("count");
+    let sums = all("sum");
     for _ in 0..WRITES {
         put(&nodes[0], "k", "v").await;
     }
     let since = |now: [f64; 4], before: [f64; 4]| std::array::from_fn::<_, 4, _>(|at| now[at] - before[at]);
-    let (counts, sums) = (since(all("count"), counts), since(all("sum"), sums));
+    let counts = since(all("count"), counts);
+    let sums = since(all("sum"), sums);
     let writes = f64::from(WRITES);
     assert!(counts.iter().all(|count| *count == writes), "{counts:?}");
     let [whole, queue, commit, apply] = sums;

@@ -53,7 +53,8 @@ const CALM: DiskPace = DiskPace {
 
 /// Writes one value after another until `end`. Returns the longest duration and the number of writes.
 async fn write_until(node: &Node, key: &str, end: Instant) -> (Duration, u32) {
-    let (mut longest, mut count) = (Duration::ZERO, 0);
+    let mut longest = Duration::ZERO;
+    let mut count = 0;
     while Instant::now() < end {
         let begin = Instant::now();
         put(node, key, "v").await;
@@ -69,7 +70,8 @@ async fn disk_stalls_of_half_a_second_cause_no_election_with_lan_timing() {
     // Each bit of `stalled` stands for one disk: single disks, pairs, and all three.
     let step = if rounds(0, 1) == 1 { 1 } else { 3 };
     for stalled in (1..8_usize).step_by(step) {
-        let (fabric, root) = (Fabric::new(), TempDir::new().unwrap());
+        let fabric = Fabric::new();
+        let root = TempDir::new().unwrap();
         let disks = calm_disks();
         let nodes = group_on(&disks, &fabric, &root, lan).await;
         let leader = agreed_leader(&nodes).await;
@@ -125,7 +127,8 @@ const SLOW: DiskPace = DiskPace {
 
 #[tokio::test(start_paused = true)]
 async fn leadership_reaches_a_slow_disk_although_others_are_elected_first() {
-    let (fabric, root) = (Fabric::new(), TempDir::new().unwrap());
+    let fabric = Fabric::new();
+    let root = TempDir::new().unwrap();
     let disks = calm_disks();
     let nodes = group_on(&disks, &fabric, &root, |id| config(id, 3)).await;
     agreed_leader(&nodes).await;
@@ -141,7 +144,8 @@ async fn leadership_reaches_a_slow_disk_although_others_are_elected_first() {
 
 #[tokio::test(start_paused = true)]
 async fn terms_from_before_a_restart_delay_no_election() {
-    let (fabric, root) = (Fabric::new(), TempDir::new().unwrap());
+    let fabric = Fabric::new();
+    let root = TempDir::new().unwrap();
     let timing: fn(u64) -> RaftConfig = |id| config(id, 3);
     let disks = calm_disks();
     let nodes = group_on(&disks, &fabric, &root, timing).await;

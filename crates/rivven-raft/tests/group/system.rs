@@ -100,7 +100,8 @@ async fn a_change_of_leaders_loses_at_most_one_tick_of_log_time() {
     };
     for since_tick in [20, 200, 400].map(Duration::from_millis) {
         let leader = agreed_leader(&nodes).await;
-        let (before, next) = (origin(node(&nodes, leader)).await, leader % 3 + 1);
+        let before = origin(node(&nodes, leader)).await;
+        let next = leader % 3 + 1;
         sleep(since_tick).await;
         let began = Instant::now();
         nodes[0].transfer_leader(next).await.unwrap();
@@ -345,7 +346,8 @@ async fn release(fabric: &Fabric, root: &Path, node_id: NodeId, level: u32) -> R
 
 #[tokio::test(start_paused = true)]
 async fn a_release_is_left_again_until_its_level_is_finalised() {
-    let (fabric, root) = (Fabric::new(), TempDir::new().unwrap());
+    let fabric = Fabric::new();
+    let root = TempDir::new().unwrap();
     let mut nodes = Vec::new();
     for node_id in 1..=3 {
         nodes.push(release(&fabric, root.path(), node_id, 1).await);

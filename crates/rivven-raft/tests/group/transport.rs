@@ -44,7 +44,8 @@ fn addr(node: NodeId) -> PeerAddr {
 #[tokio::test(start_paused = true)]
 async fn one_node_at_a_time_runs_on_a_transport_or_router() {
     let network = MemoryNetwork::new();
-    let (one, two) = (end(&network, identity(1)), end(&network, identity(2)));
+    let one = end(&network, identity(1));
+    let two = end(&network, identity(2));
     let (first, second) = tokio::join!(on(&one).start(), on(&one).start());
     let first = first.unwrap();
     assert_eq!(second.unwrap_err().code(), "transport-in-use");
@@ -65,7 +66,8 @@ async fn one_node_at_a_time_runs_on_a_transport_or_router() {
 async fn a_new_directory_needs_a_transport_with_its_identity() {
     let root = TempDir::new().unwrap();
     let start = async |change: fn(&NodeDir, &mut LocalIdentity)| {
-        let (dir, mut local) = (open(root.path(), 1), identity(1));
+        let dir = open(root.path(), 1);
+        let mut local = identity(1);
         change(&dir, &mut local);
         let builder = on(&end(&MemoryNetwork::new(), local)).data_dir(dir);
         let node = builder

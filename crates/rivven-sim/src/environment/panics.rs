@@ -32,7 +32,8 @@ impl Panics {
             // A real task would not have run at all while its node is paused or off.
             allowed: vec![REFUSED.to_owned()],
         })));
-        let (recorder, earlier) = (panics.clone(), panic::take_hook());
+        let recorder = panics.clone();
+        let earlier = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
             recorder.add(panic);
             earlier(panic);

@@ -70,7 +70,8 @@ impl Search {
         let mut steps = Vec::new();
         let mut moments = BTreeMap::new();
         let mut bits = Vec::new();
-        let (mut required, mut optional) = (0_usize, 0_usize);
+        let mut required = 0_usize;
+        let mut optional = 0_usize;
         let mut in_order: Vec<&TimedOperation<'_>> = timed.iter().collect();
         in_order.sort_by_key(|timed| timed.operation.invoked);
         for (at, timed) in in_order.into_iter().enumerate() {

@@ -195,7 +195,8 @@ fn small(chance: &mut Chance) -> Vec<Operation> {
     let mut contents = [None, None];
     let mut history = Vec::new();
     for (value, pair) in (1..).zip(moments.chunks(2)) {
-        let (invoked, returned) = (pair[0].min(pair[1]), pair[0].max(pair[1]));
+        let invoked = pair[0].min(pair[1]);
+        let returned = pair[0].max(pair[1]);
         let mut operation = op(invoked, (!chance.percent(25)).then_some(returned));
         let key = usize::try_from(chance.below(2)).unwrap();
         if chance.percent(65) {
@@ -227,7 +228,8 @@ fn small(chance: &mut Chance) -> Vec<Operation> {
 
 #[test]
 fn small_histories_are_judged_as_by_trying_every_order() {
-    let (mut yes, mut no) = (0, 0);
+    let mut yes = 0;
+    let mut no = 0;
     for seed in 0..20_000 {
         let history = small(&mut Chance::new(seed, 0));
         let all: Vec<usize> = (0..history.len()).collect();

@@ -47,7 +47,8 @@ impl ProgramDisk {
         }
         let files = SimulatedFiles::mount_at(root.clone(), seed);
         let writers: Arc<Mutex<Writers>> = Arc::default();
-        let (known, scenario) = (Arc::clone(&writers), Arc::clone(&environment.scenario));
+        let known = Arc::clone(&writers);
+        let scenario = Arc::clone(&environment.scenario);
         files.guard_writes(move |path| {
             let is_scenario = task::try_id().is_some_and(|task| scenario.get() == Some(&task));
             let refusal = lock(&known).refusal(boot_of(&root, path), is_scenario);

@@ -89,7 +89,8 @@ impl Machine {
         // The store catches the panics that redb raises on damaged pages.
         environment.panics.allow("/redb-");
         let place = damage.apply(dirs, chance, |path, at| self.make_unreadable(path, at));
-        let (id, place) = (self.id(), self.checked("damaged", place));
+        let id = self.id();
+        let place = self.checked("damaged", place);
         environment
             .trace
             .event(format_args!("node {id} has {damage:?} in {place}"));
@@ -120,7 +121,8 @@ impl Machine {
 
     /// Directories of a volume, with those below them.
     fn all_dirs(&self, volume: Volume) -> Vec<PathBuf> {
-        let (mut unread, mut all) = (self.dirs(volume), Vec::new());
+        let mut unread = self.dirs(volume);
+        let mut all = Vec::new();
         while let Some(dir) = unread.pop() {
             if let Ok(names) = rivven_disk::names(&dir) {
                 unread.extend(names.iter().map(|name| dir.join(name)));

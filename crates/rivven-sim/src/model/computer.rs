@@ -202,7 +202,8 @@ impl<S: System> Computer<S> {
         if state.process.is_some() {
             return None;
         }
-        let (id, tasks) = (self.0.id, TaskGroup::simulated());
+        let id = self.0.id;
+        let tasks = TaskGroup::simulated();
         tasks.set_clock_offset_ms(state.clock_offset_ms);
         state.boots += 1;
         state.process = Some(Process {

@@ -60,7 +60,8 @@ pub async fn inflict<S: Site>(
         return effect.end(site, computer);
     }
     announce(site.trace(), fault, computer.id());
-    let (network, mut all) = (site.network(), site.computers());
+    let network = site.network();
+    let mut all = site.computers();
     chance.shuffle(&mut all);
     let ids: Vec<_> = all.iter().map(Computer::id).collect();
     match fault {
@@ -159,7 +160,8 @@ impl Effect {
     }
 
     fn impair_links(&mut self, site: &impl Site, chance: &mut Chance) {
-        let (node, network) = (self.node, site.network());
+        let node = self.node;
+        let network = site.network();
         let mut others: Vec<_> = site.computers().iter().map(Computer::id).collect();
         others.retain(|other| *other != node);
         if matches!(self.fault, Fault::CutLinks | Fault::Reject) {

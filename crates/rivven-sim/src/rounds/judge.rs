@@ -176,7 +176,8 @@ pub(super) fn owed(situation: &Situation, map: &PartitionMap) -> Vec<Target> {
         let Target::Partition(topic, number) = target else {
             return Some(true);
         };
-        let (topic, partition) = (map.topic_of(topic.id)?, map.partition_of(topic.id, *number)?);
+        let partition = map.partition_of(topic.id, *number)?;
+        let topic = map.topic_of(topic.id)?;
         let healthy = partition
             .replicas()
             .filter(|node| situation.is_healthy(*node))
@@ -201,7 +202,8 @@ pub(super) fn progress(situation: &Situation, late: &[Late]) -> Option<String> {
 
 /// Violation if any write was late after a node had called the cluster healthy.
 pub(super) fn healthy(situation: &Situation, verdict: &ClusterHealth, late: &[Late]) -> Option<String> {
-    let (late, asked) = (list(late)?, verdict.asked);
+    let late = list(late)?;
+    let asked = verdict.asked;
     Some(format!(
         "truth: node {asked} says HEALTHY, but no write to {late} within {HEALTHY_WRITE_TIME:?}; {situation}"
     ))
@@ -214,7 +216,8 @@ pub(super) fn survived(
     killed: NodeId,
     late: &[Late],
 ) -> Option<String> {
-    let (late, ClusterHealth { asked, facts, .. }) = (list(late)?, claim);
+    let late = list(late)?;
+    let ClusterHealth { asked, facts, .. } = claim;
     Some(format!(
         "truth: node {asked} says `{facts}`, but without node {killed} no write to {late} within {PROGRESS_TIME:?}; \
          {situation}"

@@ -53,7 +53,9 @@ impl Writer {
         let begun = Instant::now();
         let writes = targets.iter().map(|target| self.repeat(target, limit));
         let late: Vec<_> = join_all(writes).await.into_iter().flatten().collect();
-        let (done, all, took) = (targets.len() - late.len(), targets.len(), begun.elapsed());
+        let done = targets.len() - late.len();
+        let all = targets.len();
+        let took = begun.elapsed();
         self.trace.event(format_args!(
             "{done} of {all} writes are acknowledged after {took:?}"
         ));

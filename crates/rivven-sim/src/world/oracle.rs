@@ -91,7 +91,8 @@ impl Oracle {
             .event(format_args!("node {node} has generation {}", map.generation()));
         for topic in map.topics() {
             for (number, partition) in (0..).zip(topic.partitions()) {
-                let (key, epoch) = ((topic.id, number), partition.leader_epoch().0);
+                let key = (topic.id, number);
+                let epoch = partition.leader_epoch().0;
                 self.record_in_sync(&topic.name, key, partition);
                 let Some(leader) = partition.leader_start() else {
                     continue;
@@ -120,7 +121,8 @@ impl Oracle {
             return;
         }
         self.seen().records.insert(key, epoch);
-        let (number, in_sync) = (key.1, partition.in_sync().collect::<Vec<_>>());
+        let number = key.1;
+        let in_sync = partition.in_sync().collect::<Vec<_>>();
         self.trace
             .event(format_args!("{topic}/{number} is in sync on {in_sync:?}"));
     }
@@ -131,7 +133,9 @@ impl Oracle {
         let leads = machines.iter().flat_map(Machine::leads);
         for lead in leads.filter(|lead: &Lead| lead.check().is_ok()) {
             let replica = lead.replica();
-            let (key, me, epoch) = ((replica.topic_id, replica.partition), lead.me(), lead.epoch().0);
+            let key = (replica.topic_id, replica.partition);
+            let me = lead.me();
+            let epoch = lead.epoch().0;
             if let Some((other, of)) = leading.insert(key, (me, epoch))
                 && other != me
             {

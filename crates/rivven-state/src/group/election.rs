@@ -28,10 +28,13 @@ const MAX_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Keeps the leader in the group's view true, and stands for election when it is gone. Never returns.
 pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
-    let (local, context) = (&group.local, &group.local.node.context);
-    let (own, cluster) = (raft.watch(), local.node.raft.started().await.watch());
+    let local = &group.local;
+    let context = &group.local.node.context;
+    let own = raft.watch();
+    let cluster = local.node.raft.started().await.watch();
     let timeout = Duration::from_millis(context.config.election_timeout_ms.start);
-    let (mut pauses, mut turn) = (PAUSES, None::<Turn>);
+    let mut pauses = PAUSES;
+    let mut turn = None::<Turn>;
     loop {
         let seen = (own.leadership(), cluster.leadership());
         group.doubt.take();
@@ -72,10 +75,12 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
 
 /// Stops the other replicas too if only this one has the commands that the group has lost.
 async fn report_loss(group: &Group) {
-    let (local, (generation, lost)) = (
-        &group.local,
-        (group.view.borrow().generation, group.view.borrow().lost),
-    );
+    let local = &group.local;
+    // One borrow, so that the loss belongs to this generation.
+    let (generation, lost) = {
+        let view = group.view.borrow();
+        (view.generation, view.lost)
+    };
     if let Some((_, known)) =
         lost.filter(|(_, known)| local.record().is_some_and(|record| record.reached < *known))
     {
@@ -93,11 +98,12 @@ async fn report_loss(group: &Group) {
 /// Waits for a doubt, but at least `pause`: every waiting caller may have one.
 async fn doubted(group: &Group, pause: Duration) {
     sleep(pause).await;
-    let (local, signal) = (&group.local, async {
+    let local = &group.local;
+    let signal = async {
         while !group.doubt.take() {
             group.doubt.wake.notified().await;
         }
-    });
+    };
     tokio::select! {
         biased;
         () = signal => {}
@@ -107,7 +113,8 @@ async fn doubted(group: &Group, pause: Duration) {
 
 /// Has the leader prove its quorum, and publishes the result.
 async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> Option<NodeId> {
-    let (local, status) = (&group.local, raft.status());
+    let local = &group.local;
+    let status = raft.status();
     let slowest = status
         .voters
         .iter()
@@ -194,7 +201,9 @@ impl Turn {
 
 /// Asks the other voters until a quorum would elect this node.
 async fn may_win(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
-    let (local, me, configs) = (&group.local, group.local.me(), raft.members().configs);
+    let local = &group.local;
+    let me = group.local.me();
+    let configs = raft.members().configs;
     let voters: BTreeSet<NodeId> = configs.iter().flatten().copied().collect();
     let Some((end, true)) = raft.candidacy().await.filter(|_| voters.contains(&me)) else {
         return false;
@@ -205,10 +214,8 @@ async fn may_win(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
         end: (end.term, end.index),
     };
     let others = voters.into_iter().filter(|voter| *voter != me);
-    let (mut asked, mut reports) = (
-        FuturesUnordered::from_iter(others.map(|voter| local.ask(voter, true))),
-        Reports::new(),
-    );
+    let mut asked = FuturesUnordered::from_iter(others.map(|voter| local.ask(voter, true)));
+    let mut reports = Reports::new();
     // Once one voter has answered, a silent one must not delay the next round.
     let mut within = IDLE_INTERVAL * 2;
     while !candidate.wins(&configs, &reports) {

@@ -37,7 +37,8 @@ async fn claim_when_needed(local: &Local) {
         local
             .await_record(|record| (!record.is_some_and(|record| record.is_founded)).then_some(()))
             .await;
-        let (began, mut waited) = (Instant::now(), (0, Instant::now()));
+        let began = Instant::now();
+        let mut waited = (0, Instant::now());
         while let Some(record) = Some(local.record().unwrap_or_default()).filter(|record| !record.is_founded)
         {
             if waited.0 != record.generation
@@ -103,7 +104,8 @@ fn patience(local: &Local, record: &StateRecord) -> Duration {
 
 /// A state that has had data begins only with the image of a restore.
 async fn may_claim(local: &Local, record: &StateRecord) -> bool {
-    let (context, me) = (&local.node.context, local.me());
+    let context = &local.node.context;
+    let me = local.me();
     let votes = local
         .node
         .raft
@@ -137,7 +139,8 @@ async fn claim(local: &Local, record: &StateRecord) {
         return;
     }
     let own = &local.node.context.local;
-    let (after, founder) = (record.generation, (own.node, own.instance));
+    let after = record.generation;
+    let founder = (own.node, own.instance);
     let claim = StateChange::Claim {
         after,
         founder,

@@ -28,7 +28,8 @@ const EDIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Takes steps whenever this node leads. Never returns.
 pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u64) {
     let local = &group.local;
-    let (mut view, cluster) = (group.view.subscribe(), local.node.raft.started().await.watch());
+    let mut view = group.view.subscribe();
+    let cluster = local.node.raft.started().await.watch();
     let mut pauses = PAUSES;
     loop {
         if view.borrow_and_update().leader != Some(local.me()) {
@@ -36,7 +37,8 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u
             pauses = PAUSES;
             continue;
         }
-        let (seen, is_requested) = (cluster.leadership(), group.request.take());
+        let seen = cluster.leadership();
+        let is_requested = group.request.take();
         let is_settled =
             |plan: &Plan| plan.is_settled(local.version) && local.serves(generation) && !is_requested;
         // Without a leader, this node's view of the cluster may be old.
@@ -68,7 +70,11 @@ pub(super) async fn record_progress(group: &Group) {
     let local = &group.local;
     loop {
         local.node.context.pause(PROGRESS_INTERVAL).await;
-        let (generation, end) = (group.view.borrow().generation, local.queue.end());
+        // The view stays borrowed, so that the end belongs to this generation.
+        let (generation, end) = {
+            let view = group.view.borrow();
+            (view.generation, local.queue.end())
+        };
         let is_news = local
             .record()
             .is_some_and(|record| end > record.reached && end >= record.first_index);
@@ -87,7 +93,8 @@ pub(super) async fn record_progress(group: &Group) {
 
 /// Plan without reports. `None` unless this node knows the cluster.
 fn plan(group: &Group, raft: &RaftNode<Sequencer>) -> Option<Plan> {
-    let (local, me) = (&group.local, group.local.me());
+    let local = &group.local;
+    let me = group.local.me();
     let record = local.record().filter(|_| local.node.context.has_caught_up())?;
     let status = local
         .node
@@ -122,7 +129,8 @@ async fn reports(group: &Group, generation: u64) -> Reports {
 
 /// Returns whether the step was taken.
 async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: Step) -> bool {
-    let (local, text) = (&group.local, step.to_string());
+    let local = &group.local;
+    let text = step.to_string();
     let change = async |change| match local.node.raft.change_state(&local.name, change).await {
         Ok(true) => Ok(()),
         Ok(false) => Err("the group was replaced".to_owned()),
@@ -138,7 +146,8 @@ async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: 
         Step::Found => change(StateChange::Found(generation)).await,
         Step::Upgrade(version) => change(StateChange::Upgrade(version)).await,
     };
-    let (node_id, state) = (local.me(), &local.name);
+    let node_id = local.me();
+    let state = &local.name;
     match &taken {
         Ok(()) => tracing::info!(node_id, state, step = text, "changed the group of a state"),
         Err(cause) => tracing::debug!(

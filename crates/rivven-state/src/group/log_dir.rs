@@ -52,10 +52,8 @@ impl LogDir {
             return Ok(None);
         }
         self.refuse_old_copy()?;
-        let (found, dir) = (
-            disk::read(&marker, 64).map_err(|error| self.failed(error))?,
-            self.lock()?,
-        );
+        let found = disk::read(&marker, 64).map_err(|error| self.failed(error))?;
+        let dir = self.lock()?;
         if !dir.has_log() {
             return Ok(None);
         }
@@ -135,10 +133,8 @@ impl LogDir {
         if dir.instance() != own.instance {
             return Err(self.failed("it belongs to another data directory"));
         }
-        let (file, start) = (
-            self.starts_file(),
-            format!("{}{} {}", self.prefix(), self.generation, dir.boot_epoch().0),
-        );
+        let file = self.starts_file();
+        let start = format!("{}{} {}", self.prefix(), self.generation, dir.boot_epoch().0);
         let written = file
             .parent()
             .map_or(Ok(()), disk::create_dir)

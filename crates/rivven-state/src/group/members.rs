@@ -73,7 +73,8 @@ impl Plan {
         if self.group.configs.len() > 1 {
             return Some(Step::Edit(MemberEdit::Finish));
         }
-        let (wanted, voters) = (voters(&self.cluster), voters(&self.group));
+        let wanted = voters(&self.cluster);
+        let voters = voters(&self.group);
         let edit = self
             .shrink(&wanted, &voters)
             .or_else(|| self.grow(&wanted, &voters).map(Step::Edit));
@@ -89,7 +90,8 @@ impl Plan {
 
     /// Voter that serves, other than this node; the cluster's leader if possible.
     pub(super) fn successor(&self) -> Option<NodeId> {
-        let (wanted, voters) = (voters(&self.cluster), voters(&self.group));
+        let wanted = voters(&self.cluster);
+        let voters = voters(&self.group);
         let able = voters
             .into_iter()
             .filter(|node| *node != self.me && self.serves(*node) && !self.is_gone(*node));
@@ -201,7 +203,8 @@ mod tests {
             } else {
                 LogState::Running
             };
-            let (is_serving, index) = (letter == 's', (letter == 's').then_some(9));
+            let is_serving = letter == 's';
+            let index = (letter == 's').then_some(9);
             (letter != '-').then(|| {
                 (
                     node,

@@ -59,7 +59,8 @@ struct Line {
 impl Line {
     /// Takes commands of one version.
     fn take(&mut self) -> Vec<Waiting> {
-        let (mut taken, mut bytes) = (Vec::<Waiting>::new(), 0);
+        let mut taken = Vec::<Waiting>::new();
+        let mut bytes = 0;
         while let Some(next) = self.waiting.front()
             && taken.len() < MAX_BATCH
             && taken.first().is_none_or(|first| {
@@ -131,7 +132,8 @@ impl Batcher {
             (number, !std::mem::replace(&mut line.is_sending, true))
         };
         if is_first {
-            let (batcher, sending) = (Arc::clone(self), Sending(Some(Arc::clone(self))));
+            let batcher = Arc::clone(self);
+            let sending = Sending(Some(Arc::clone(self)));
             self.route
                 .tasks()
                 .spawn(async move { batcher.send_all(sending).await });

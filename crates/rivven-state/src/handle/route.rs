@@ -79,7 +79,8 @@ impl Route {
     where
         M: Method<Response = Result<R, StateError>>,
     {
-        let (mut pauses, mut may_have_acted) = (PAUSES, false);
+        let mut pauses = PAUSES;
+        let mut may_have_acted = false;
         loop {
             let error = match self.attempt::<M>(request, deadline).await.flatten() {
                 Ok(answer) => return Ok((answer, may_have_acted)),
@@ -103,9 +104,8 @@ impl Route {
         request: &M::Request,
         deadline: Instant,
     ) -> Result<M::Response, StateError> {
-        let (ctx, failed) = (CallCtx::until(deadline), |error| {
-            StateError::of_call(&self.name, &error)
-        });
+        let ctx = CallCtx::until(deadline);
+        let failed = |error| StateError::of_call(&self.name, &error);
         let (client, chosen) = match &self.via {
             Via::Client(client, chosen) => (client, chosen),
             Via::Node(node) => {

@@ -151,7 +151,8 @@ pub(super) fn command<M: Messages>(version: u32, bytes: &[u8]) -> Result<M::Comm
 
 /// Refuses an image that a later version has written.
 pub(super) fn check_version<M: Messages>(image: &ImageReader<'_>) -> Result<(), Failure> {
-    let (found, own) = (image.version, M::VERSION);
+    let found = image.version;
+    let own = M::VERSION;
     match found > own {
         true => Err(Failure::new(format!(
             "its image has version {found}, and this program has {own}; deploy the newer one"

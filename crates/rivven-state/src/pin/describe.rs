@@ -24,7 +24,8 @@ struct Found {
 
 /// One line for each part of `T`, whose path begins with `name`.
 pub(super) fn describe<T: DeserializeOwned>(name: &str) -> Vec<String> {
-    let (mut lines, mut known) = (Vec::new(), BTreeMap::new());
+    let mut lines = Vec::new();
+    let mut known = BTreeMap::new();
     let mut open = vec![(Vec::new(), name.to_owned())];
     while let Some((path, name)) = open.pop() {
         let found = Cell::new(None);

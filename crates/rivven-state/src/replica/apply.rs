@@ -174,7 +174,8 @@ impl Applier {
     /// Applies commands to the data, which is at `index`, until it is closed.
     async fn follow(&mut self, mut index: u64) -> Result<(), Trouble> {
         let replica = Arc::clone(&self.replica);
-        let (queue, mut outvoted) = (&replica.local.queue, replica.outvoted.subscribe());
+        let queue = &replica.local.queue;
+        let mut outvoted = replica.outvoted.subscribe();
         let mut records = replica.local.node.published.subscribe_states();
         records.mark_changed();
         queue.set_mode(Mode::Applying);
@@ -253,7 +254,8 @@ impl Applier {
     }
 
     async fn apply(&mut self, mut commands: Vec<Command>) -> Result<(), Trouble> {
-        let (count, last) = (commands.len(), commands.last().map_or(0, |command| command.index));
+        let count = commands.len();
+        let last = commands.last().map_or(0, |command| command.index);
         let skipped = commands.extract_if(.., |command| self.record.skipped.contains(&command.index));
         let skipped: Vec<(u64, Kept)> = skipped.map(|command| (command.index, Kept::Skipped)).collect();
         if let Some((index, failure)) = self.failed.clone()
@@ -262,7 +264,8 @@ impl Applier {
             self.sync(true).await?;
             return Err(Trouble::Failed(failure, Some(index)));
         }
-        let (mark, mut hash) = (self.mark(last), self.answers.unwrap_or_default());
+        let mark = self.mark(last);
+        let mut hash = self.answers.unwrap_or_default();
         let bytes: usize = commands.iter().map(|command| command.bytes.len() + 8).sum();
         let applied = self.replica.write(move |replica, data| {
             let open = data
@@ -355,7 +358,8 @@ impl Applier {
 
     /// Begins a comparison, unless an earlier one still waits.
     async fn compare(&mut self, id: u64) {
-        let (answers, began) = (self.answers.replace(0), Instant::now());
+        let answers = self.answers.replace(0);
+        let began = Instant::now();
         let Ok(permit) = self.compare.try_reserve() else {
             return;
         };

@@ -57,7 +57,9 @@ enum Finding {
 /// Carries out the comparisons, and begins them while this node leads. Never returns.
 pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<Comparison>) {
     let local = &replica.local;
-    let (mut last, mut took, mut compared) = (Instant::now(), Duration::ZERO, None);
+    let mut last = Instant::now();
+    let mut took = Duration::ZERO;
+    let mut compared = None;
     loop {
         tokio::select! {
             biased;
@@ -104,12 +106,14 @@ async fn compare(replica: &Arc<Replica>, comparison: Comparison) -> Duration {
         content,
         began,
     } = comparison;
-    let (local, tasks) = (&replica.local, replica.local.node.tasks.clone());
+    let local = &replica.local;
+    let tasks = replica.local.node.tasks.clone();
     let hash = move || {
         let mut hasher = Hasher(Box::default(), tasks);
         content(&mut hasher).map(|()| hasher.0.digest())
     };
-    let (hashed, took) = (local.blocking(hash).await, began.elapsed());
+    let hashed = local.blocking(hash).await;
+    let took = began.elapsed();
     if hashed.is_err() || !replica.opener.is_in_memory() {
         replica.note_image(hashed.as_ref().err());
     }
@@ -152,13 +156,13 @@ async fn compare(replica: &Arc<Replica>, comparison: Comparison) -> Duration {
 
 /// Collects the digests of the others. `None` if none of them has one.
 async fn ask(replica: &Replica, own: Digest, within: Duration) -> Option<Finding> {
-    let (local, deadline, mut pauses) = (&replica.local, Instant::now() + within, PAUSES);
+    let local = &replica.local;
+    let deadline = Instant::now() + within;
+    let mut pauses = PAUSES;
     loop {
         sleep(pauses.advance()).await;
-        let (voters, generation) = (
-            replica.group.raft()?.status().voters,
-            replica.group.view.borrow().generation,
-        );
+        let voters = replica.group.raft()?.status().voters;
+        let generation = replica.group.view.borrow().generation;
         let mut reports = local.ask_all().await;
         reports.retain(|_, report| {
             (report.version, report.generation) == (local.version, generation) && report.index.is_some()

@@ -57,10 +57,13 @@ impl Applier {
 
     /// Returns when the replica can try to go on.
     pub(super) async fn mend(&mut self, trouble: Trouble) {
-        let (began, replica) = (Instant::now(), Arc::clone(&self.replica));
-        let (local, mut pauses) = (&replica.local, PAUSES);
+        let began = Instant::now();
+        let replica = Arc::clone(&self.replica);
+        let local = &replica.local;
+        let mut pauses = PAUSES;
         let mut own_failure = self.own_failure(&trouble);
-        let (mut retry_at, mut refill_at) = (began + self.retry.advance(), began);
+        let mut retry_at = began + self.retry.advance();
+        let mut refill_at = began;
         for attempt in 0.. {
             let _ = self.update_record();
             if self.may_go_on(&trouble, retry_at) {
@@ -221,7 +224,8 @@ impl Applier {
 
     /// Creates the data of a group that this node begins: the initial state, or that of a restore.
     async fn begin(&mut self, trouble: &Trouble) -> Result<(), NotRefilled> {
-        let (mark, local) = (self.mark(0), &self.replica.local);
+        let mark = self.mark(0);
+        let local = &self.replica.local;
         let restored = self
             .record
             .has_data
@@ -263,7 +267,8 @@ impl Applier {
         } else {
             0
         };
-        let (reason, old) = (reason(trouble), self.replaced_data(trouble).await);
+        let reason = reason(trouble);
+        let old = self.replaced_data(trouble).await;
         if !is_stopped {
             self.set_phase(Phase::Refilling(format!(
                 "{reason}, so it receives an image from node {source}"
@@ -273,7 +278,8 @@ impl Applier {
             .replica
             .receive(source, self.mark(needed.max(local.queue.floor())))
             .await?;
-        let (node_id, state) = (local.me(), &local.name);
+        let node_id = local.me();
+        let state = &local.name;
         tracing::info!(
             node_id,
             state,
@@ -289,7 +295,8 @@ impl Applier {
     /// Directory that new data makes useless. Data that is damaged, differs or is another's is kept, unless this process
     /// has received it itself and keeps an earlier one.
     async fn replaced_data(&self, trouble: &Trouble) -> Option<PathBuf> {
-        let (dir, is_received) = (self.replica.local.dir.clone(), self.is_received);
+        let dir = self.replica.local.dir.clone();
+        let is_received = self.is_received;
         let is_outdated = matches!(trouble, Trouble::Gap);
         let old = move || {
             files::current(&dir)

@@ -51,7 +51,8 @@ impl Replica {
         request: Request<(Freshness, Bytes)>,
         deadline: Instant,
     ) -> Result<Bytes, StateError> {
-        let (deadline, (freshness, query)) = (before(deadline), request.body.clone());
+        let deadline = before(deadline);
+        let (freshness, query) = request.body.clone();
         match self.query_here(freshness, query, deadline).await {
             Err(error) => self.relay::<Query, _, _>(request, error, deadline).await,
             reply => reply,
@@ -110,7 +111,8 @@ impl Replica {
     }
 
     async fn propose_here(&self, batch: &Batch, deadline: Instant) -> Result<Proposed, StateError> {
-        let (name, count) = (&self.local.name, batch.commands.len() as u64);
+        let name = &self.local.name;
+        let count = batch.commands.len() as u64;
         let (raft, lowest) = self.admit(batch)?;
         let options = ProposeOptions::within(remaining(deadline));
         let sequenced = self
@@ -151,8 +153,10 @@ impl Replica {
 
     /// Checks that every replica can read `batch`. Returns the Raft node, and the lowest index of a command.
     fn admit(&self, batch: &Batch) -> Result<(RaftNode<Sequencer>, u64), StateError> {
-        let (local, raft) = (&self.local, self.current_raft()?);
-        let (name, list) = (&local.name, local.node.published.states());
+        let local = &self.local;
+        let raft = self.current_raft()?;
+        let name = &local.name;
+        let list = local.node.published.states();
         let record = list.records.get(name).filter(|record| record.is_founded);
         let record = record.ok_or_else(|| self.unavailable(self.founding_cause()))?;
         if self.group.view.borrow().generation != record.generation {
@@ -186,7 +190,8 @@ impl Replica {
         query: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, StateError> {
-        let (name, lowest) = (&self.local.name, self.await_fresh(freshness, deadline).await?);
+        let name = &self.local.name;
+        let lowest = self.await_fresh(freshness, deadline).await?;
         let crowded = || format!("the fixed limit of {MAX_WAITING} queries waits; back off and repeat");
         let asked = self
             .ask(query, lowest)

@@ -22,7 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 impl Replica {
     pub(crate) async fn report(&self) -> Report {
-        let (local, view) = (&self.local, self.group.view.borrow().clone());
+        let local = &self.local;
+        let view = self.group.view.borrow().clone();
         let end = match &view.raft {
             Some(raft) => raft.candidacy().await,
             None => None,
@@ -46,11 +47,10 @@ impl Replica {
     }
 
     pub(crate) fn status(&self) -> StateStatus {
-        let (local, view) = (&self.local, self.group.view.borrow().clone());
-        let (progress, record) = (
-            local.progress.borrow().clone(),
-            local.record().unwrap_or_default(),
-        );
+        let local = &self.local;
+        let view = self.group.view.borrow().clone();
+        let progress = local.progress.borrow().clone();
+        let record = local.record().unwrap_or_default();
         let raft = view.raft.as_ref().map(|raft| raft.status());
         let mut status = StateStatus::default();
         (status.condition, status.cause, status.is_ready) = match &progress.phase {
@@ -99,7 +99,8 @@ impl Replica {
 
     /// Reason why a replica with data is behind, and whether its node is ready all the same.
     fn delay(&self, view: &View, progress: &Progress) -> Option<(String, bool)> {
-        let (me, raft) = (self.local.me(), view.raft.as_ref().map(|raft| raft.status()));
+        let me = self.local.me();
+        let raft = view.raft.as_ref().map(|raft| raft.status());
         let trouble = raft
             .as_ref()
             .and_then(|raft| raft.suspended.clone().or_else(|| raft.refilling.clone()));

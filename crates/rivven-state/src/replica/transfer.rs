@@ -130,11 +130,13 @@ impl Replica {
             return Err("it is behind".into());
         }
         let content = self.image().await.map_err(|failure| failure.to_string())?;
-        let ((pieces, received), tasks) = (self.pipe(SENT_PIECES), self.local.node.tasks.clone());
+        let (pieces, received) = self.pipe(SENT_PIECES);
+        let tasks = self.local.node.tasks.clone();
         // The receiver notices an image that ends early.
         tasks.blocking(move || content(&mut PipeWriter(pieces)));
         tasks.spawn(async move {
-            let (received, pace) = (&tokio::sync::Mutex::new(received), &self.pace);
+            let received = &tokio::sync::Mutex::new(received);
+            let pace = &self.pace;
             let next = move |_offset| async move {
                 let piece = received.lock().await.recv().await.unwrap_or_default();
                 pace.admit(piece.len()).await;

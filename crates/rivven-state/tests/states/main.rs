@@ -108,7 +108,8 @@ async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
     nodes[2].wait_ready(LIMIT).await.unwrap();
     assert_eq!(ledger(&nodes[2]).query(Local, "ann".into()).await, Ok(60));
 
-    let (mut backup, mut bytes) = (nodes[2].backup_stale(LIMIT).await.unwrap(), Vec::new());
+    let mut backup = nodes[2].backup_stale(LIMIT).await.unwrap();
+    let mut bytes = Vec::new();
     while let Some(chunk) = backup.next().await.unwrap() {
         bytes.extend(chunk);
     }
@@ -132,10 +133,8 @@ async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
 async fn an_apply_that_hangs_stops_only_its_state_and_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = cluster(dir.path(), 3).await;
-    let (held, release) = (
-        Arc::new(std::sync::Barrier::new(2)),
-        Arc::new(std::sync::Barrier::new(2)),
-    );
+    let held = Arc::new(std::sync::Barrier::new(2));
+    let release = Arc::new(std::sync::Barrier::new(2));
     let barriers = (Arc::clone(&held), Arc::clone(&release));
     nodes[0].tasks().blocking(move || {
         let _gate = GATE.lock();
@@ -223,7 +222,8 @@ async fn wrong_names_types_sizes_and_rights_are_refused() {
         prefix: "rivven/states/ledger/".into(),
         may_write: false,
     };
-    let (certs, guest) = (dir.path().join("certs"), Label::new("guest").unwrap());
+    let certs = dir.path().join("certs");
+    let guest = Label::new("guest").unwrap();
     identity::issue_client(
         &certs,
         guest,

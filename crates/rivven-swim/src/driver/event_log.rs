@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_start_of_a_member_is_announced_once_a_minute_unless_it_was_lost() {
-        let (mut log, now) = (EventLog::default(), Instant::now());
+        let mut log = EventLog::default();
+        let now = Instant::now();
         let alive = |epoch| member(4, epoch, MemberState::Alive);
         assert!(log.announce(&alive(1), now));
         assert!(!log.announce(&alive(1), now + ANNOUNCED_FOR / 2));

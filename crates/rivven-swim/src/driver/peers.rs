@@ -85,7 +85,8 @@ pub(super) async fn update(
     if peers.is_empty() || peers == *written {
         return;
     }
-    let (text, to) = (print(&peers), path.to_path_buf());
+    let text = print(&peers);
+    let to = path.to_path_buf();
     match tasks.blocking(move || write(&to, &text)).await {
         Ok(Ok(())) => *written = peers,
         Ok(Err(error)) => {

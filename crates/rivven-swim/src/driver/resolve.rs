@@ -62,7 +62,8 @@ pub(super) fn start(tasks: &TaskGroup, shared: &Arc<Shared>, known: KnownAddrs, 
         }
     }
     for (index, peer) in names {
-        let (shared, table) = (Arc::clone(shared), Arc::clone(&table));
+        let shared = Arc::clone(shared);
+        let table = Arc::clone(&table);
         tasks.spawn(keep_looking_up(peer, look_up, move |found| {
             publish(&shared, &table, index, found)
         }));
@@ -153,7 +154,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_resolver_is_waited_for_and_a_name_that_appears_late_is_found() {
         const SLOW: Duration = Duration::from_secs(25);
-        let (begun, asked) = (Instant::now(), RefCell::new(0));
+        let begun = Instant::now();
+        let asked = RefCell::new(0);
         let look_up = |peer: PeerAddr| {
             asked.replace_with(|asked| *asked + 1);
             let exists = *asked.borrow() > 2;

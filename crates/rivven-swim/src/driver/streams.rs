@@ -63,7 +63,8 @@ impl Streams {
             shared.stream(StreamEvent::Failed { id });
             return;
         };
-        let (transport, shared) = (self.transport.clone(), Arc::clone(shared));
+        let transport = self.transport.clone();
+        let shared = Arc::clone(shared);
         tasks.spawn(async move {
             let answer = transport
                 .call::<Exchange>(to, &body, CallCtx::timeout(ANSWER_TIMEOUT))

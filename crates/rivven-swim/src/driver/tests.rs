@@ -172,7 +172,8 @@ async fn open_nodes_bound_to_all_addresses_learn_where_they_are() {
     let one = SwimNode::new(config(all, &[])).await.unwrap();
     let seed = SocketAddr::from((Ipv4Addr::LOCALHOST, one.local_addr().port()));
     let two = SwimNode::new(config(all, &[seed])).await.unwrap();
-    let (a, b) = (one.identity().node, two.identity().node);
+    let a = one.identity().node;
+    let b = two.identity().node;
     wait_for("meeting", || {
         sees(&one, b, MemberState::Alive) && sees(&two, a, MemberState::Alive)
     })
@@ -237,7 +238,8 @@ async fn shutdown_ends_the_events_of_every_handle() {
 fn plain_envelopes_hold_their_sender() {
     let me = identity_of(&local(5, 6));
     let mut envelope = Envelope::Plain(me);
-    let (mut datagram, mut payload) = (Vec::new(), Vec::new());
+    let mut datagram = Vec::new();
+    let mut payload = Vec::new();
     envelope.pack(b"hello", &mut datagram).unwrap();
     assert_eq!(datagram.len(), 5 + envelope.overhead());
     assert_eq!(envelope.unpack(&datagram, &mut payload).unwrap(), me);

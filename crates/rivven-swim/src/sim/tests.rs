@@ -75,7 +75,8 @@ impl Cluster {
     /// Starts `identity` on `host`.
     fn launch(&mut self, host: Host, identity: Identity) {
         self.seed = self.seed.wrapping_add(1);
-        let (now, seed) = (self.now(), self.seed);
+        let now = self.now();
+        let seed = self.seed;
         let meta = format!("node {}", identity.node);
         let mut member = SimMember::new(host, identity, self.period_ms, meta.as_bytes(), now, seed).unwrap();
         member.keep_events = true;

@@ -57,7 +57,8 @@ impl Swim {
     /// Requests the next part. Waits if too many fetches are in progress, and pauses after too many requests without an
     /// answer.
     pub(super) fn retry_fetch(&mut self, now: Time, node: NodeId) {
-        let (wait, pause) = (self.settings.gossip_interval(), self.settings.heal_interval());
+        let wait = self.settings.gossip_interval();
+        let pause = self.settings.heal_interval();
         let busy = self.fetches.active >= MAX_ACTIVE;
         let Some(fetch) = self.fetches.all.get_mut(&node) else {
             return;
@@ -130,7 +131,8 @@ impl Swim {
             self.ask_part(now, node, self.settings.gossip_interval());
             return;
         }
-        let (digest, bytes) = (fetch.digest, core::mem::take(&mut fetch.bytes));
+        let digest = fetch.digest;
+        let bytes = core::mem::take(&mut fetch.bytes);
         if MetaDigest::of(&bytes) != digest {
             // The parts belong to different versions, or the member is faulty: fetch again after a pause.
             fetch.tries = MAX_TRIES;

@@ -136,7 +136,8 @@ impl Swim {
     }
 
     pub(super) fn refresh_own_fingerprint(&mut self) {
-        let (node, state) = (self.me.identity.node, self.me.state());
+        let node = self.me.identity.node;
+        let state = self.me.state();
         let described = state == MemberState::Alive;
         let new = fingerprint(node, self.me.incarnation, state, described);
         self.members.add_sum(node, new.wrapping_sub(self.me.fingerprint));

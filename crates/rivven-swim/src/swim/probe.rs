@@ -105,7 +105,8 @@ impl Swim {
         let Some(member) = self.members.get(target) else {
             return;
         };
-        let (addr, incarnation) = (member.socket_addr(), member.incarnation);
+        let addr = member.socket_addr();
+        let incarnation = member.incarnation;
         let probe = Probe {
             target,
             incarnation,

@@ -290,7 +290,8 @@ impl Swim {
         };
         let before = member.health();
         member.observed_health = health;
-        let (after, alive) = (member.health(), member.is_live());
+        let after = member.health();
+        let alive = member.is_live();
         if before != after
             && alive
             && let Some(view) = self.member(node)

@@ -100,7 +100,8 @@ impl Swim {
     pub(super) fn ping_over_stream(&mut self, seq: u32, target: NodeId) {
         let mut payload = Payload::new(self.settings.max_datagram);
         payload.push(&Item::Ping(self.ping(seq, target)));
-        let (to, id) = (target, u64::from(seq));
+        let to = target;
+        let id = u64::from(seq);
         self.transmit(Transmit::Request { to, id }, payload);
     }
 }
@@ -144,7 +145,8 @@ mod tests {
         for (body, id) in bodies.iter().zip(0..) {
             let sender = identity(2);
             swim.handle_stream(Time::ZERO, StreamEvent::Request { id, sender, body });
-            let (mut answers, mut out) = (Vec::new(), Vec::new());
+            let mut answers = Vec::new();
+            let mut out = Vec::new();
             while let Some(transmit) = swim.poll_transmit(&mut out) {
                 answers.extend(match transmit {
                     Transmit::Response { id } => Some(id),

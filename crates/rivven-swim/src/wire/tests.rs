@@ -63,7 +63,10 @@ fn check_golden(item: Item<'_>, expected: &str) {
 #[test]
 fn golden_bytes_of_messages() {
     let digest = [1, 2, 3, 4, 5, 6, 7, 8];
-    let (seq, target, observed, unknown_sender) = (1, 300, ADDR, true);
+    let seq = 1;
+    let target = 300;
+    let observed = ADDR;
+    let unknown_sender = true;
     let addr = WireAddr::Observe(1);
     let request = PingReq {
         seq,
@@ -85,7 +88,9 @@ fn golden_bytes_of_messages() {
     check_golden(Item::PingReq(request), "0003070001ac020001c801");
     check_golden(Item::Relayed(Relayed { seq: 5 }), "0004010005");
     check_golden(Item::Nack(Nack { seq: 5 }), "0005010005");
-    let (seq, after, next) = (5, Some(3), None);
+    let seq = 5;
+    let after = Some(3);
+    let next = None;
     check_golden(Item::Sync(Sync { seq, after }), "00060300050103");
     check_golden(
         Item::Page(Page { seq, next, observed }),
@@ -101,7 +106,9 @@ fn golden_bytes_of_messages() {
 
 #[test]
 fn golden_bytes_of_news() {
-    let (digest, offset, bytes) = (DIGEST, 200, &b"hi"[..]);
+    let digest = DIGEST;
+    let offset = 200;
+    let bytes = &b"hi"[..];
     let part = MetaPart {
         digest,
         offset,

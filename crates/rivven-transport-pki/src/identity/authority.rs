@@ -108,7 +108,8 @@ impl CertificateAuthority {
         common_name: String,
         key: SigningKey,
     ) -> Result<Self, IdentityError> {
-        let (name, uri) = (DnValue::Utf8String(common_name), name::authority_uri(cluster));
+        let name = DnValue::Utf8String(common_name);
+        let uri = name::authority_uri(cluster);
         let mut params = params(name, &uri, Validity::from_now(AUTHORITY_LIFE))?;
         describe_authority(&mut params, key_id(&key));
         let certificate = params.self_signed(&key).map_err(issue_error)?;
@@ -192,7 +193,8 @@ impl CertificateAuthority {
             key => key?.signing_key().ok(),
         };
         let key = key.ok_or_else(|| malformed(key_file, UNSUPPORTED_KEY))?;
-        let (mut has_certificate, mut has_key) = (false, false);
+        let mut has_certificate = false;
+        let mut has_key = false;
         for text in candidates {
             let Ok(der) = CertificateDer::from_pem_slice(boundaries_on_lines(text).as_bytes()) else {
                 continue;

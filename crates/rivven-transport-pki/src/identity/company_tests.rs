@@ -53,7 +53,8 @@ impl Company {
 
     /// Lets a node issue its own certificate with the authority `ca`.
     fn own_certificate(&self) -> Result<NodeIdentity, IdentityError> {
-        let (dir, life) = (self.path("tls"), Duration::from_secs(3_600));
+        let dir = self.path("tls");
+        let life = Duration::from_secs(3_600);
         create_own(&dir, &self.path("ca.key"), 1, &SanTemplate::default(), life)?;
         NodeIdentity::load(&dir)
     }
@@ -185,10 +186,8 @@ fn a_certificate_below_an_intermediate_authority_works_or_names_the_obstacle() {
         let company = Company::new();
         company.certify("ca", SUBJECT, "root", &[AUTHORITY, of_authority]);
         company.certify("node", "/C=DE/O=Example/CN=node 1", "ca", &[&in_domain, of_node]);
-        let (chain, key) = (
-            company.text("node.pem") + &company.text("ca.pem"),
-            company.text("node.key"),
-        );
+        let chain = company.text("node.pem") + &company.text("ca.pem");
+        let key = company.text("node.key");
         let outcome = NodeIdentity::from_pem(&company.text("root.pem"), &chain, &key);
         assert_outcome(&outcome, obstacle);
         if let Ok(identity) = outcome {

@@ -90,7 +90,8 @@ impl IdentityDetails for NodeIdentity {
     }
 
     fn authority_records(&self) -> Vec<AuthorityRecord> {
-        let (chain, anchors) = (path::read(&self.0.chain), path::read(self.anchors()));
+        let chain = path::read(&self.0.chain);
+        let anchors = path::read(self.anchors());
         let (intermediates, top) = path::above(&chain, &anchors);
         let record = |authority: &Certificate<'_>, is_trusted, is_above_node| AuthorityRecord {
             name: authority.subject_name(),
@@ -110,7 +111,8 @@ impl IdentityDetails for NodeIdentity {
     }
 
     fn authority_without_cert_sign(&self) -> Option<String> {
-        let (chain, anchors) = (path::read(&self.0.chain), path::read(self.anchors()));
+        let chain = path::read(&self.0.chain);
+        let anchors = path::read(self.anchors());
         let (intermediates, top) = path::above(&chain, &anchors);
         let mut above = intermediates.into_iter().chain(top);
         above

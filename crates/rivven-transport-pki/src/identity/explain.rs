@@ -46,7 +46,8 @@ pub(super) fn explain(
             "the certificate does not verify ({error}); see what `openssl verify` says about it, and issue it again"
         ))
     };
-    let (chain, anchors) = (path::read(chain), path::read(anchors));
+    let chain = path::read(chain);
+    let anchors = path::read(anchors);
     match error {
         webpki::Error::NameConstraintViolation => {
             let (mut authorities, anchor) = path::above(&chain, &anchors);
@@ -95,7 +96,8 @@ pub(super) fn violates_constraints(issued: &str, authority: &CertificateDer<'_>)
         let issued = CertificateDer::from_pem_slice(issued.as_bytes()).ok()?;
         let end = UnixTime::since_unix_epoch(validity(&issued)?.not_after);
         let algorithms = Provider::default().tls().signature_verification_algorithms.all;
-        let (issued, anchors) = (EndEntityCert::try_from(&issued).ok()?, [anchor]);
+        let issued = EndEntityCert::try_from(&issued).ok()?;
+        let anchors = [anchor];
         let verified = issued.verify_for_usage(
             algorithms,
             &anchors,
@@ -114,7 +116,8 @@ pub(super) fn violates_constraints(issued: &str, authority: &CertificateDer<'_>)
 pub(super) fn constraint_fault(authorities: &[&Certificate<'_>]) -> String {
     let mut names = Vec::new();
     for authority in authorities {
-        let (name, kinds) = (authority.subject_name(), authority.constrained_kinds());
+        let name = authority.subject_name();
+        let kinds = authority.constrained_kinds();
         // webpki refuses all certificates below these constraints, also those that keep them.
         for (kind, text) in [(URI, "URIs"), (DIRECTORY_NAME, "directory names")] {
             if kinds.contains(&kind) {
@@ -154,12 +157,14 @@ fn broken_link(
     now: UnixTime,
     files: &Files,
 ) -> Option<IdentityError> {
-    let (path, ca) = (|| files.certificate.clone(), || files.ca.clone());
+    let path = || files.certificate.clone();
+    let ca = || files.ca.clone();
     let mut link = chain.first()?;
     let mut holder = None;
     for _ in chain {
         if now.as_secs() > link.not_after.unix_duration().as_secs() {
-            let (path, not_after) = (path(), link.not_after.to_string());
+            let path = path();
+            let not_after = link.not_after.to_string();
             return Some(match holder {
                 None => IdentityError::Expired { path, not_after },
                 Some(authority) => IdentityError::AuthorityExpired {

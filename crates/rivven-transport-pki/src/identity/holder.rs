@@ -118,10 +118,8 @@ mod tests {
 
     #[test]
     fn a_certificate_states_role_and_keys() {
-        let (operator, client) = (
-            Subject::Operator(Label::new("alice").unwrap()),
-            Subject::Client(Label::new("billing").unwrap()),
-        );
+        let operator = Subject::Operator(Label::new("alice").unwrap());
+        let client = Subject::Client(Label::new("billing").unwrap());
         let grants = || KeyGrants::new(vec!["urn:rivven:read:jobs/".parse().unwrap()]).unwrap();
         for (subject, role, keys, expected, over_quic) in [
             (&operator, None, None, "admin", Role::Operator),

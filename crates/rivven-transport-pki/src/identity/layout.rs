@@ -171,7 +171,8 @@ fn issue(
     if subject.is_member() {
         check_nodes(&[subject.node()])?;
     }
-    let (ca, ca_key) = (out.join(CA_FILE), out.join(CA_KEY_FILE));
+    let ca = out.join(CA_FILE);
+    let ca_key = out.join(CA_KEY_FILE);
     let ca_pem = read_text(&ca)?;
     let authority = CertificateAuthority::load(&ca_pem, &ca, &ca_key)?.with_template(template.clone());
     let dir = out.join(subject_dir_name(subject));
@@ -223,7 +224,8 @@ fn renew(
     access: AccessChange,
 ) -> Result<(), IdentityError> {
     let provider = Provider::default();
-    let (ca, key) = (read_text(&files.ca)?, read_key(&files.key)?);
+    let ca = read_text(&files.ca)?;
+    let key = read_key(&files.key)?;
     let earlier = files.read_certificate().ok();
     let earlier = earlier.and_then(|text| check::certificates(&text, &files.certificate).ok());
     if earlier

@@ -151,8 +151,11 @@ impl SanTemplate {
     /// # Errors
     /// [`ParseNameError`].
     pub fn parse(&self, uri: &str) -> Result<CertificateName, ParseNameError> {
-        let (mut cluster, mut role, mut id) = (None, None, None);
-        let (mut expected, mut found) = (self.text.split('/'), uri.split('/'));
+        let mut cluster = None;
+        let mut role = None;
+        let mut id = None;
+        let mut expected = self.text.split('/');
+        let mut found = uri.split('/');
         loop {
             match (expected.next(), found.next()) {
                 (Some("{cluster}"), Some(text)) => cluster = text.parse::<ClusterId>().ok(),

@@ -102,11 +102,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let certs = dir.path().join("certs");
         let cluster = write_cluster(&certs, &[1]).unwrap();
-        let (ca_key, own, template) = (
-            certs.join(CA_KEY_FILE),
-            dir.path().join("own"),
-            SanTemplate::default(),
-        );
+        let ca_key = certs.join(CA_KEY_FILE);
+        let own = dir.path().join("own");
+        let template = SanTemplate::default();
         let create = || create_own(&own, &ca_key, 7, &template, 30 * DAY);
         assert!(create().unwrap());
         let identity = NodeIdentity::load(&own).unwrap();

@@ -175,7 +175,8 @@ mod tests {
         let request = make(key).unwrap();
         let read = ProvenKey::read(&request).unwrap();
         assert_eq!((read.kind, &read.public[..]), (key.kind(), key.public_key()));
-        let (mut refused, len) = (0, request.len());
+        let mut refused = 0;
+        let len = request.len();
         for at in 0..len {
             let mut altered = request.clone();
             altered[at] ^= 1;

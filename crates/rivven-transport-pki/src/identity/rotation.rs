@@ -387,7 +387,8 @@ fn earlier_authorities<'a>(
     bundle: &'a str,
     new: &CertificateAuthority,
 ) -> impl Iterator<Item = &'a str> + use<'a> {
-    let (cluster, new) = (new.cluster(), new.fingerprint());
+    let cluster = new.cluster();
+    let new = new.fingerprint();
     let is_earlier = move |text: &&str| {
         let certificates = check::certificates(text, Path::new(CA_FILE));
         certificates.is_ok_and(|list| {

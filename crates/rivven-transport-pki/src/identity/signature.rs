@@ -297,7 +297,8 @@ mod tests {
 
     #[test]
     fn only_a_node_of_the_cluster_signs_for_it() {
-        let (digest, provider) = ([3; 32], Provider::default());
+        let digest = [3; 32];
+        let provider = Provider::default();
         for kind in [KeyKind::Ed25519, KeyKind::P256] {
             let ours = Cluster::new(CLUSTER, kind);
             let signed = ours.identity(&Subject::Node(1)).sign("backup", &digest).unwrap();

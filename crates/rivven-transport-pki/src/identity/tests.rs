@@ -64,7 +64,9 @@ fn an_authority_read_from_text_issues_certificates_that_the_first_one_signed() {
 
 #[test]
 fn an_authority_is_found_among_several_by_its_key() {
-    let (old, new, third) = (authority(1), authority(1), authority(1));
+    let old = authority(1);
+    let new = authority(1);
+    let third = authority(1);
     let bundle = format!("# two of them\n{}\n{}# the end\n", old.cert_pem(), new.cert_pem());
     for known in [&old, &new] {
         let found = CertificateAuthority::from_bundle(&bundle, &known.key_pem()).unwrap();
@@ -110,8 +112,10 @@ fn dates_are_checked_and_named() {
 
 #[test]
 fn mixed_up_files_have_distinct_errors() {
-    let (ca, other) = (authority(1), authority(1));
-    let (one, two) = (ca.issue(1).unwrap(), ca.issue(2).unwrap());
+    let ca = authority(1);
+    let other = authority(1);
+    let one = ca.issue(1).unwrap();
+    let two = ca.issue(2).unwrap();
     check(assemble(&other, &one), "certificate-not-signed-by-ca", "ca.pem");
     let mixed = NodeIdentity::from_pem(ca.cert_pem(), one.cert_pem(), two.key_pem());
     check(mixed, "identity-key-mismatch", "node.key");

@@ -283,7 +283,8 @@ mod tests {
     #[test]
     fn a_token_is_valid_for_one_node_and_one_key_until_it_expires() {
         let mut book = TokenBook::new();
-        let (mine, other) = ([7; 32], [8; 32]);
+        let mine = [7; 32];
+        let other = [8; 32];
         assert_eq!(book.spend(TOKEN, 4, mine, 0), Err(TokenRefusal::Unknown));
         book.issue(TOKEN, 4, 100, 0).unwrap();
         assert_eq!(book.spend(TOKEN, 5, mine, 0), Err(TokenRefusal::OtherNode));

@@ -88,14 +88,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_handler_runs_for_a_peer_that_either_end_refuses() {
-        let (network, router, handled) = (MemoryNetwork::new(), Router::new(), Arc::new(AtomicU32::new(0)));
+        let network = MemoryNetwork::new();
+        let router = Router::new();
+        let handled = Arc::new(AtomicU32::new(0));
         let count = |handled: Arc<AtomicU32>| {
             move || {
                 handled.fetch_add(1, Ordering::Relaxed);
                 ready(Ok(()))
             }
         };
-        let (act, upload) = (count(Arc::clone(&handled)), count(Arc::clone(&handled)));
+        let act = count(Arc::clone(&handled));
+        let upload = count(Arc::clone(&handled));
         router.register::<Act, _, _>(move |_, ()| act());
         router.register_transfer::<Upload, _, _>(move |_, (), _| upload());
         router.check_callers(|caller, _| {

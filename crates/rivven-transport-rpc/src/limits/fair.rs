@@ -236,7 +236,8 @@ mod tests {
             per_source: 1,
             protected: Duration::ZERO,
         };
-        let (strangers, holders) = (FairLimit::new(share), FairLimit::new(share));
+        let strangers = FairLimit::new(share);
+        let holders = FairLimit::new(share);
         let member = strangers.try_acquire(1).unwrap();
         assert!(member.move_to(&holders, "member"));
         let stranger = strangers.try_acquire(2).unwrap();

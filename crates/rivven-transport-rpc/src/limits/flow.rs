@@ -137,7 +137,8 @@ impl FlowControl {
     /// [`Self::admit`] for one of several senders. The backlog of one `sender` does not delay the others.
     pub async fn admit_from(&self, sender: u64, bytes: usize, period: Duration) -> FlowPermit {
         let number = sender % QUEUES;
-        let (now, size) = (Instant::now(), u32::try_from(bytes).unwrap_or(u32::MAX));
+        let now = Instant::now();
+        let size = u32::try_from(bytes).unwrap_or(u32::MAX);
         let (admit, admitted) = oneshot::channel();
         let turn = {
             let mut window = lock(&self.0);
@@ -243,7 +244,8 @@ mod tests {
 
     /// Sends 1,000 messages of 100 kB at once over a link. Returns the time for all, and the longest time in flight.
     async fn send(bytes_per_ms: u64, delay_ms: u64) -> (u128, u128) {
-        let (flow, begun) = (FlowControl::default(), Instant::now());
+        let flow = FlowControl::default();
+        let begun = Instant::now();
         let busy = Mutex::new(begun);
         let one = async |_| {
             let permit = flow.admit(100_000, PERIOD).await;
@@ -300,7 +302,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn senders_take_turns_however_long_their_backlogs_are() {
-        let (flow, order) = (FlowControl::default(), Mutex::new(String::new()));
+        let flow = FlowControl::default();
+        let order = Mutex::new(String::new());
         let one = async |sender: u8| {
             let _permit = flow.admit_from(sender.into(), 100_000, PERIOD).await;
             lock(&order).push(sender.into());

@@ -413,7 +413,8 @@ impl Network for MemoryTransport {
 
     fn link(&self, node: NodeId) -> Option<LinkEstimate> {
         let hub = lock(&self.network);
-        let (out, back) = (hub.profile(self.node(), node), hub.profile(node, self.node()));
+        let out = hub.profile(self.node(), node);
+        let back = hub.profile(node, self.node());
         let round_trip = out.delay + back.delay + (out.jitter + back.jitter) / 2;
         Some(LinkEstimate::new(round_trip, out.bandwidth))
     }

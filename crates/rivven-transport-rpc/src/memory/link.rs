@@ -176,7 +176,8 @@ mod tests {
             bandwidth: Some(1_000),
             ..LinkProfile::default()
         };
-        let (mut link, now) = (Link::new(0, 1, 2), Instant::now());
+        let mut link = Link::new(0, 1, 2);
+        let now = Instant::now();
         let mut millis = |class, bytes: usize| {
             let frame = Frame {
                 kind: Kind::Request,

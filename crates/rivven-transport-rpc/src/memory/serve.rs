@@ -84,7 +84,8 @@ fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
         refused(request.method.class.name(), &rejection);
         return respond(network, endpoint, &request, Answer::Rejected(rejection), served);
     }
-    let (network, answering) = (Arc::clone(network), Arc::clone(endpoint));
+    let network = Arc::clone(network);
+    let answering = Arc::clone(endpoint);
     endpoint.tasks().spawn(async move {
         let work = answering
             .router

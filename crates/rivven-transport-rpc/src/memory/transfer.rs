@@ -213,7 +213,8 @@ fn stream(forth: Direction) -> [TransferPipe; 2] {
 /// given up.
 fn one_way(direction: Direction, back: Direction) -> (Writer, Reader, BoxFuture<'static, ()>) {
     let (frames, arriving) = mpsc::channel(STREAM_FRAMES);
-    let (ended, stopped) = (watch::Sender::new(None), watch::Sender::new(None));
+    let ended = watch::Sender::new(None);
+    let stopped = watch::Sender::new(None);
     let gone = given_up(back.clone(), stopped.subscribe()).boxed();
     let reader = Reader {
         direction: direction.clone(),

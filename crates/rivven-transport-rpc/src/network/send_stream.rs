@@ -66,7 +66,8 @@ impl Transport {
         let encoded = postcard::to_allocvec(header)
             .map_err(|error| not_sent(format!("{}: cannot encode: {error}", spec.name)))?;
         if encoded.len() > spec.max_header.min(MAX_BODY_BYTES) {
-            let (len, limit) = (encoded.len(), spec.max_header);
+            let len = encoded.len();
+            let limit = spec.max_header;
             let cause = format!("{}: a header of {len} bytes, the limit is {limit}", spec.name);
             return Err(not_sent(cause));
         }
@@ -139,7 +140,8 @@ async fn run(
             Ok(pipe) => pipe,
             Err(error) if reached == 0 => return Err(TransferError::NotBegun(error)),
             Err(error) => {
-                let (node, held) = (to, reached);
+                let node = to;
+                let held = reached;
                 let cause = Interruption::Lost(error.to_string());
                 return Err(TransferError::Interrupted { node, held, cause });
             }

@@ -73,7 +73,8 @@ impl Process {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> thread::Result<T> {
-        let (offset, (done, result)) = (lock(&self.0).clock_offset_ms, mpsc::sync_channel(1));
+        let offset = lock(&self.0).clock_offset_ms;
+        let (done, result) = mpsc::sync_channel(1);
         submit(Box::new(move || {
             let _clock = ClockScope::enter(offset);
             drop(done.send(catch_unwind(AssertUnwindSafe(work))));

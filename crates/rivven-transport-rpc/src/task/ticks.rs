@@ -53,7 +53,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn times_are_moved_to_a_tick_and_periods_are_never_exceeded() {
-        let (first, ms) = (Instant::now(), Duration::from_millis);
+        let first = Instant::now();
+        let ms = Duration::from_millis;
         let ticks = Ticks::starting_at(first);
         tokio::time::advance(ms(1_030)).await;
         for (time, end) in [(0, 1_030), (99, 1_129), (100, 1_100), (120, 1_200), (750, 1_800)] {

@@ -182,7 +182,8 @@ impl DatagramOpener {
     /// Records an authentic datagram. `fresh` is the key that opened it, if that was derived for it.
     fn record(&mut self, id: SenderId, header: &Header, fresh: Option<AeadKey>) {
         self.tick = self.tick.wrapping_add(1);
-        let (boot_epoch, block) = (header.sender.boot_epoch, header.block());
+        let boot_epoch = header.sender.boot_epoch;
+        let block = header.block();
         let kept = self.senders.get_mut(&id);
         match (kept, fresh) {
             (Some(sender), fresh) if sender.boot_epoch == boot_epoch => {

@@ -192,7 +192,8 @@ impl KeyRingStore {
     ) {
         let membership = Arc::new(membership);
         let refused = || Rejection::new("node-removed", "the caller has been removed from the cluster");
-        let (this, known) = (Arc::clone(self), Arc::clone(&membership));
+        let this = Arc::clone(self);
+        let known = Arc::clone(&membership);
         router.register::<FetchKeys, _, _>(move |caller, theirs| {
             let known = known(caller.peer.node);
             let answer = if known.belongs {
@@ -204,7 +205,8 @@ impl KeyRingStore {
         });
         let this = Arc::clone(self);
         router.register::<OfferKeys, _, _>(move |caller, text| {
-            let (this, known) = (Arc::clone(&this), membership(caller.peer.node));
+            let this = Arc::clone(&this);
+            let known = membership(caller.peer.node);
             async move {
                 if !known.belongs {
                     return Err(refused());

@@ -173,7 +173,8 @@ fn apply(step: KeyStep, ring: Option<&KeyRing>, input: &RotationInput) -> Option
             None
         }
     };
-    let (term, now_ms) = (input.term, input.now_ms);
+    let term = input.term;
+    let now_ms = input.now_ms;
     match (step, ring) {
         (KeyStep::Found, None) => Some(KeyRing::create(generate()?, term, now_ms)),
         (KeyStep::Stage { urgent }, Some(ring)) => {

@@ -101,7 +101,8 @@ fn checksum(text: &str) -> Zeroizing<String> {
 
 /// Replaces the file atomically and durably. It has no checksum meanwhile.
 pub(super) fn write(path: &Path, ring: &KeyRing) -> Result<(), KeyFileError> {
-    let (text, sum) = (ring.to_text(), path.with_extension(CHECKSUM_EXTENSION));
+    let text = ring.to_text();
+    let sum = path.with_extension(CHECKSUM_EXTENSION);
     let write = || {
         rivven_disk::remove(&sum)?;
         path.parent()

@@ -141,7 +141,9 @@ async fn nodes_fetch_newer_rings_and_offer_their_own() {
     let network = MemoryNetwork::new();
     let old = KeyRing::bootstrap(made(1));
     let new = old.stage(made(2), 1, 0, 0, false).activate(1, 0);
-    let (one, two, none) = (keyring(Some(&old)), keyring(Some(&new)), keyring(None));
+    let one = keyring(Some(&old));
+    let two = keyring(Some(&new));
+    let none = keyring(None);
     let to_one = join(&network, 1, &one);
     let to_two = join(&network, 2, &two);
     let to_none = join(&network, 3, &none);
@@ -176,7 +178,9 @@ async fn keys_are_not_fetched_from_a_node_that_has_not_applied_all_removals() {
     // The nodes in these tests know of three removals, so the fourth removed node is unknown to them.
     let ring = KeyRing::bootstrap(made(1)).stage(made(2), 1, 0, 4, true);
     let known = KeyRing::bootstrap(made(1)).stage(made(2), 1, 0, 3, true);
-    let (behind, up_to_date, asking) = (keyring(Some(&ring)), keyring(Some(&known)), keyring(None));
+    let behind = keyring(Some(&ring));
+    let up_to_date = keyring(Some(&known));
+    let asking = keyring(None);
     let _nodes = [join(&network, 1, &behind), join(&network, 2, &up_to_date)];
     let transport = join(&network, 3, &asking);
     let refused = asking.fetch(&transport, 1).await.unwrap_err();
@@ -214,8 +218,10 @@ async fn a_starting_node_requests_keys_before_it_gossips_with_a_time_limit() {
 async fn missing_keys_are_fetched_at_a_limited_rate() {
     let network = MemoryNetwork::new();
     let ring = KeyRing::bootstrap(made(1));
-    let (one, two) = (keyring(Some(&ring)), keyring(Some(&ring)));
-    let (to_one, _to_two) = (join(&network, 1, &one), join(&network, 2, &two));
+    let one = keyring(Some(&ring));
+    let two = keyring(Some(&ring));
+    let to_one = join(&network, 1, &one);
+    let _to_two = join(&network, 2, &two);
     let tasks = TaskGroup::current();
     tasks.spawn(Arc::clone(&one).follow(to_one, || vec![1, 2], false));
     tokio::time::sleep(Duration::from_secs(2)).await;

@@ -116,7 +116,8 @@ pub async fn join(token: &JoinToken, dir: &Path, timeout: Duration) -> Result<()
     let len = postcard::to_slice(&asked, &mut body).map_or(0, |encoded| encoded.len());
     body.truncate(len);
     loop {
-        let (mut last, mut untrusted) = (None, None);
+        let mut last = None;
+        let mut untrusted = None;
         for addr in token.addresses() {
             match ask(token, (addr, &lookups), &body, deadline).await {
                 Ok(answer) => return Directory(dir).complete(token, &key, &answer),
@@ -234,7 +235,8 @@ impl Directory<'_> {
             cause: "the cluster's template of names is invalid",
         })?;
         let Some(authority) = pinned(token, &answer.authorities) else {
-            let (path, ca) = (self.path(CERT_FILE), self.path(CA_FILE));
+            let path = self.path(CERT_FILE);
+            let ca = self.path(CA_FILE);
             return Err(IdentityError::NotSignedByCa { path, ca }.into());
         };
         let key_pem = key.to_pem();
@@ -244,7 +246,8 @@ impl Directory<'_> {
             subject: Subject::Node(token.node()),
         };
         if *identity.name() != expected {
-            let (ours, found) = (token.node(), identity.node());
+            let ours = token.node();
+            let found = identity.node();
             return Err(IdentityError::OtherNode { ours, found }.into());
         }
         if let Some(gossip_key) = &answer.gossip_key {
@@ -253,7 +256,8 @@ impl Directory<'_> {
                 .replace(&path, gossip_key)
                 .map_err(unwritable(&path))?;
         }
-        let (ca, certificate) = (self.path(CA_FILE), self.path(CERT_FILE));
+        let ca = self.path(CA_FILE);
+        let certificate = self.path(CERT_FILE);
         FileMode::Public
             .replace(&ca, authority)
             .map_err(unwritable(&ca))?;

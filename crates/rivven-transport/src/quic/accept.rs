@@ -37,7 +37,8 @@ pub(super) async fn accept_loop(shared: Arc<Shared>, endpoint: Endpoint) {
             incoming.refuse();
             continue;
         };
-        let (tasks, shared) = (shared.tasks.clone(), Arc::clone(&shared));
+        let tasks = shared.tasks.clone();
+        let shared = Arc::clone(&shared);
         tasks.spawn(async move {
             let accepted = accept(&shared, incoming, &permit).await;
             drop(permit);
@@ -107,7 +108,9 @@ async fn greet(
     let certified = shared.certify(&connection, Side::Dialled)?;
     // Without a permit there, the connection can still be replaced, like that of a stranger.
     permit.move_to(&shared.incoming.hellos, certified.name.subject.clone());
-    let (name, expired, principal) = (certified.name, certified.expired, certified.principal);
+    let name = certified.name;
+    let expired = certified.expired;
+    let principal = certified.principal;
     let (send, recv) = begun.streams.insert(connection.accept_bi().await?);
     let hello = receive_hello(shared, &connection, recv, &name).await?;
     let admitted = admit(shared, &connection, &hello, (&name.subject, expired))?;

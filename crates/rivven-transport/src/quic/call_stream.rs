@@ -72,7 +72,8 @@ impl CallStream {
         (send, recv): (SendStream, RecvStream),
     ) -> Arc<Self> {
         let stream = Arc::new(Self::new(class, node, send));
-        let (writer, writing) = (Arc::clone(&stream), connection.clone());
+        let writer = Arc::clone(&stream);
+        let writing = connection.clone();
         tasks.spawn(async move {
             if let Err(error) = writer.outbox.run().await {
                 debug!(%error, "stopped writing calls");
@@ -85,7 +86,8 @@ impl CallStream {
                 }
             }
         });
-        let (reader, reading) = (Arc::clone(&stream), connection.clone());
+        let reader = Arc::clone(&stream);
+        let reading = connection.clone();
         tasks.spawn(async move {
             let ended = reader.read_loop(recv).await;
             if reading.close_reason().is_none() {
@@ -240,7 +242,8 @@ impl CallStream {
     /// All calls share one timer, set to the earliest deadline, so calls that are answered in time do not change it.
     /// While calls start, it is set to the next tick at the latest, so that a heartbeat does not wake this thread.
     async fn monitor_deadlines(&self, ticks: Ticks) {
-        let (mut wakers, mut started) = (Vec::new(), 0);
+        let mut wakers = Vec::new();
+        let mut started = 0;
         loop {
             let rung = self.alarm.notified();
             let next = {

@@ -92,7 +92,9 @@ async fn send_pings(
 ) -> Result<(), WriteError> {
     let connection = &outbound.connection;
     let mut check = PingCheck::new(shared.pace, Instant::now());
-    let (mut number, mut done, mut rest) = (0, false, None);
+    let mut number = 0;
+    let mut done = false;
+    let mut rest = None;
     loop {
         let tick = async {
             if let Some(rest) = rest.take()
@@ -184,7 +186,8 @@ pub(super) async fn control_inbound(
         Message::Pong(_) | Message::GoAway(_) => Err(FrameError::Direction),
     };
     let writing = async {
-        let (mut renewed, mut closing) = (false, false);
+        let mut renewed = false;
+        let mut closing = false;
         loop {
             let message = tokio::select! {
                 biased;

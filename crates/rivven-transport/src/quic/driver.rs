@@ -259,7 +259,8 @@ mod tests {
         let polled = pin!(reading).poll(&mut Context::from_waker(&Waker::from(Arc::clone(&flag))));
         assert!(polled.is_pending());
         let registered = registered.unwrap();
-        let (deferred, during) = (registered.clone(), Arc::clone(&flag));
+        let deferred = registered.clone();
+        let during = Arc::clone(&flag);
         let mut task: Option<Task> = Some(Box::pin(async move {
             deferred.wake();
             assert!(!during.0.load(Ordering::SeqCst));

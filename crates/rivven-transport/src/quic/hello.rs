@@ -290,7 +290,8 @@ impl Hello {
             instance: InstanceId::from_bytes(fixed.get_u128().to_be_bytes()),
             boot_epoch: BootEpoch(fixed.get_u64()),
         };
-        let (family, ip) = (fixed.get_u8(), fixed.get_u128());
+        let family = fixed.get_u8();
+        let ip = fixed.get_u128();
         let ip = match family {
             4 => {
                 let [a, b, c, d, ..] = ip.to_be_bytes();

@@ -209,7 +209,8 @@ pub(super) fn failed(
         }
         HelloError::Lost(error) => (None, explain(error)),
     };
-    let (text, is_member) = (format!("{remote}: {text}"), shared.is_member());
+    let text = format!("{remote}: {text}");
+    let is_member = shared.is_member();
     match code {
         Some(super::hello::close::DUPLICATE_NODE) => DialError::Duplicate(text),
         Some(super::hello::close::SHUTDOWN) => DialError::Leaving,

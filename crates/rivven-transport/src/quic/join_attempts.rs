@@ -74,7 +74,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_source_has_a_few_attempts_and_regains_them_over_time() {
-        let (mut attempts, now) = (JoinAttempts::default(), Instant::now());
+        let mut attempts = JoinAttempts::default();
+        let now = Instant::now();
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let bad = ip("2001:db8::1");
         for _ in 0..MAX_JOIN_ATTEMPTS {
@@ -96,7 +97,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_number_of_sources_is_limited_and_those_with_all_attempts_are_removed() {
-        let (mut attempts, now) = (JoinAttempts::default(), Instant::now());
+        let mut attempts = JoinAttempts::default();
+        let now = Instant::now();
         let ip = |n: usize| IpAddr::from(u32::try_from(n).unwrap().to_be_bytes());
         for n in 0..MAX_JOIN_SOURCES {
             attempts.charge(ip(n), now);

@@ -128,7 +128,8 @@ impl Lookups {
         }
         let (tell, found) = watch::channel(None);
         names.insert(host.to_owned(), found.clone());
-        let (lookups, host) = (self.clone(), host.to_owned());
+        let lookups = self.clone();
+        let host = host.to_owned();
         tasks.spawn(async move {
             let begun = Instant::now();
             let outcome = (lookups.resolve)(host.clone()).await;
@@ -216,7 +217,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_and_abandoned_look_ups_of_a_name_share_one_query() {
-        let ((lookups, asked), tasks) = (slow(), TaskGroup::current());
+        let (lookups, asked) = slow();
+        let tasks = TaskGroup::current();
         let addr = named("node.example");
         for _ in 0..10 {
             let waiting = lookups.addresses(&addr, &tasks, BOTH);
@@ -244,9 +246,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_look_ups_are_limited_and_ip_addresses_need_none() {
-        let ((lookups, asked), tasks) = (slow(), TaskGroup::current());
+        let (lookups, asked) = slow();
+        let tasks = TaskGroup::current();
         let waiting = (0..MAX_NAMES).map(|at| {
-            let (lookups, tasks) = (lookups.clone(), tasks.clone());
+            let lookups = lookups.clone();
+            let tasks = tasks.clone();
             let addr = named(&format!("node-{at}.example"));
             tasks
                 .clone()

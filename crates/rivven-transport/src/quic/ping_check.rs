@@ -96,10 +96,8 @@ impl PingCheck {
     /// `tolerated` comes from [`tolerated_pings`].
     pub(super) fn tick(&mut self, now: Instant, counts: Counts, tolerated: u32) -> PingAction {
         let before = std::mem::replace(&mut self.counts, counts);
-        let (is_alive, has_started) = (
-            counts.received != before.received,
-            counts.started != before.started,
-        );
+        let is_alive = counts.received != before.received;
+        let has_started = counts.started != before.started;
         if counts.waiting > before.waiting {
             self.waits_since = now;
         }
@@ -143,7 +141,10 @@ mod tests {
     /// Runs a check for a minute, with a peer that answers calls and pings at once until it dies. `calls` gives the
     /// calls started and waiting by each millisecond. Returns the number of pings, and the last action with its time.
     fn run(pace: Pace, dies_ms: u64, calls: impl Fn(u64) -> (u64, usize)) -> (u64, PingAction, u64) {
-        let (began, mut pings, mut received, mut ms) = (Instant::now(), 0, 1, 0);
+        let began = Instant::now();
+        let mut pings = 0;
+        let mut received = 1;
+        let mut ms = 0;
         let mut check = PingCheck::new(pace, began);
         loop {
             ms += 100;

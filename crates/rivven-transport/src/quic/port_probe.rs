@@ -97,7 +97,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_port_without_a_listener_is_reported_as_closed() {
-        let (probe, patience) = (PortProbe::default(), Duration::from_secs(5));
+        let probe = PortProbe::default();
+        let patience = Duration::from_secs(5);
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let addr = socket.local_addr().unwrap();
         assert!(!probe.refuses(addr, addr, Duration::from_millis(50)).await);

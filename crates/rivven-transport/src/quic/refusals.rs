@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_refusal_is_logged_once_per_interval_with_the_number_of_suppressed_ones() {
-        let (mut log, start) = (RefusalLog::default(), Instant::now());
+        let mut log = RefusalLog::default();
+        let start = Instant::now();
         assert_eq!(log.note(key(1, 4), start), Some(0));
         for _ in 0..1_000 {
             assert_eq!(log.note(key(1, 4), start), None);
@@ -87,7 +88,8 @@ mod tests {
 
     #[test]
     fn suppressed_refusals_are_reported_even_if_no_further_one_follows() {
-        let (mut log, start) = (RefusalLog::default(), Instant::now());
+        let mut log = RefusalLog::default();
+        let start = Instant::now();
         log.note(key(1, 4), start);
         log.note(key(1, 4), start);
         log.note(key(2, 4), start);
@@ -100,7 +102,8 @@ mod tests {
 
     #[test]
     fn addresses_beyond_the_limit_share_one_log_line() {
-        let (mut log, start) = (RefusalLog::default(), Instant::now());
+        let mut log = RefusalLog::default();
+        let start = Instant::now();
         let logged = (0..10_000).filter(|ip| log.note(key(*ip, 4), start).is_some());
         assert_eq!(logged.count(), MAX_REFUSAL_KEYS + 1);
         assert!(log.0.len() <= MAX_REFUSAL_KEYS + 1);

@@ -93,7 +93,9 @@ impl ServedStream {
         // The stream is new, so it cannot be closed.
         let _ = send.set_priority(priority(self.class));
         let outbox = Arc::new(Outbox::new(send));
-        let (writer, writing, peer) = (Arc::clone(&outbox), connection.clone(), self.peer.node);
+        let writer = Arc::clone(&outbox);
+        let writing = connection.clone();
+        let peer = self.peer.node;
         self.shared.streams.spawn(async move {
             let Err(error) = writer.run().await else {
                 return;
@@ -255,7 +257,8 @@ impl ServedStream {
         match handler.poll_unpin(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(outcome) => answer(outbox, head, outcome, permit),
             Poll::Pending => {
-                let (running, outbox) = (Arc::clone(&self.running), Arc::clone(outbox));
+                let running = Arc::clone(&self.running);
+                let outbox = Arc::clone(outbox);
                 let work = async move {
                     let outcome = timeout_at(deadline, handler).await;
                     running.remove(head.call);

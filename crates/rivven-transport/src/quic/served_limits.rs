@@ -124,7 +124,8 @@ mod tests {
         let limits = Arc::new(ServedLimits::default());
         let acquire = |len| limits.try_acquire(len, tracker.token());
         let half = MAX_IN_FLIGHT_BYTES / 2;
-        let (one, mut two) = (acquire(half).unwrap(), acquire(half).unwrap());
+        let one = acquire(half).unwrap();
+        let mut two = acquire(half).unwrap();
         assert!(acquire(1).is_none());
         drop(one);
         two.answered(MAX_IN_FLIGHT_BYTES);

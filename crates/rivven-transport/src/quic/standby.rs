@@ -152,7 +152,8 @@ impl Standby {
     fn check(&self, last: &mut LastCheck, all: bool) -> bool {
         let active = self.signal.active.load(Ordering::Acquire);
         let mut due = Vec::new();
-        let (mut polls, mut is_woken) = (0_u64, false);
+        let mut polls = 0_u64;
+        let mut is_woken = false;
         {
             let mut drivers = lock(&self.drivers);
             drivers.retain(|driver| !driver.has_ended());

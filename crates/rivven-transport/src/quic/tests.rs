@@ -56,7 +56,8 @@ impl Node {
     }
 
     fn start_at(identity: impl Into<IdentityWatch>, boot_epoch: u64) -> Self {
-        let (watch, events) = (identity.into(), Events::default());
+        let watch = identity.into();
+        let events = Events::default();
         let router = router(&events);
         let settings = quic_at(watch.clone(), boot_epoch, &events).router(router.clone());
         let network = settings.start_network().unwrap();

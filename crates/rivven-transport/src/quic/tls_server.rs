@@ -81,7 +81,8 @@ impl EndpointTls {
             subject: certified.name.subject.clone(),
             principal: certified.principal.clone(),
         };
-        let (trust, lists) = (Arc::clone(&self.0.trust), self.0.refused());
+        let trust = Arc::clone(&self.0.trust);
+        let lists = self.0.refused();
         let refused = async move {
             match end_of_authorisation(&certified, &trust, lists).await {
                 Some(End::Refused(refusal)) => refusal.to_string(),

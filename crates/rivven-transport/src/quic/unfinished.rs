@@ -26,7 +26,8 @@ const MAX_PACKET: usize = 2048;
 /// # Errors
 /// The node does not answer within the read timeout of `socket`.
 pub fn begin_handshake(socket: &UdpSocket, to: SocketAddr) -> io::Result<()> {
-    let (provider, now) = (Provider::default(), Instant::now().into_std());
+    let provider = Provider::default();
+    let now = Instant::now().into_std();
     let mut config = rustls::ClientConfig::builder_with_provider(Arc::clone(provider.tls()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(io::Error::other)?

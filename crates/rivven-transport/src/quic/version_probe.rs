@@ -109,7 +109,8 @@ pub(super) async fn count_answers(socket: &UdpSocket, count: u16, interval: Dura
     let Ok(ids) = random_bytes().map(Ids) else {
         return 0;
     };
-    let (mut answer, mut answers) = ([0; MAX_ANSWER], 0_u16);
+    let mut answer = [0; MAX_ANSWER];
+    let mut answers = 0_u16;
     for number in 0..count + 2 {
         if number < count {
             // Fails if the packet is too large, or the port is closed.

@@ -22,7 +22,8 @@ methods! {
 }
 
 fn router(count: &Arc<AtomicU64>) -> Router {
-    let (router, count) = (Router::new(), Arc::clone(count));
+    let router = Router::new();
+    let count = Arc::clone(count);
     router.register::<Count, _, _>(move |_, ()| {
         let count = count.fetch_add(1, Ordering::Relaxed) + 1;
         async move { Ok(count) }
@@ -100,7 +101,9 @@ async fn the_same_seed_causes_the_same_faults() {
         }
         (said, faults.stats())
     };
-    let (first, again, other) = (run(1).await, run(1).await, run(2).await);
+    let first = run(1).await;
+    let again = run(1).await;
+    let other = run(2).await;
     assert_eq!(first, again);
     assert_ne!(first.0, other.0);
 }
@@ -109,14 +112,13 @@ async fn the_same_seed_causes_the_same_faults() {
 #[tokio::test(start_paused = true)]
 async fn the_first_response_to_a_repeated_request_counts() {
     let network = MemoryNetwork::new();
-    let (router, begun, ended) = (
-        Router::new(),
-        Arc::new(AtomicU64::new(0)),
-        Arc::new(AtomicU64::new(0)),
-    );
+    let router = Router::new();
+    let begun = Arc::new(AtomicU64::new(0));
+    let ended = Arc::new(AtomicU64::new(0));
     let done = Arc::clone(&ended);
     router.register::<Count, _, _>(move |_, ()| {
-        let (number, ended) = (begun.fetch_add(1, Ordering::Relaxed) + 1, Arc::clone(&ended));
+        let number = begun.fetch_add(1, Ordering::Relaxed) + 1;
+        let ended = Arc::clone(&ended);
         async move {
             if number == 1 {
                 tokio::time::sleep(Duration::from_secs(1)).await;

@@ -189,7 +189,8 @@ async fn a_certificate_that_expired_over_a_year_ago_cannot_be_renewed() {
 async fn without_a_grace_an_expired_certificate_cannot_be_renewed() {
     let ca = authority();
     let hour = Validity::from_now(Duration::from_secs(3600));
-    let (one, two) = (member(&ca, 1, hour), member(&ca, 2, ended(1)));
+    let one = member(&ca, 1, hour);
+    let two = member(&ca, 2, ended(1));
     reissue(&ca).serve(&one.router);
     let strict = quic(one.identity.clone()).router(one.router.clone());
     let strict = strict.renewable_for(Duration::ZERO).start().unwrap();
@@ -200,9 +201,11 @@ async fn without_a_grace_an_expired_certificate_cannot_be_renewed() {
 
 #[tokio::test]
 async fn a_renewed_certificate_names_the_caller_and_must_have_a_known_authority() {
-    let (ca, other) = (authority(), authority());
+    let ca = authority();
+    let other = authority();
     let hour = Validity::from_now(Duration::from_secs(3600));
-    let (one, two) = (member(&ca, 1, hour), member(&ca, 2, hour));
+    let one = member(&ca, 1, hour);
+    let two = member(&ca, 2, hour);
     introduce_all(&[&one, &two]);
     reissue(&other).serve(&one.router);
     let before = two.identity.current();
@@ -240,7 +243,8 @@ async fn a_renewed_certificate_names_the_caller_and_must_have_a_known_authority(
 async fn a_renewed_certificate_is_used_even_if_it_cannot_be_written() {
     let ca = authority();
     let hour = Validity::from_now(Duration::from_secs(3600));
-    let (one, two) = (member(&ca, 1, hour), member(&ca, 2, hour));
+    let one = member(&ca, 1, hour);
+    let two = member(&ca, 2, hour);
     introduce_all(&[&one, &two]);
     reissue(&ca).serve(&one.router);
     // A non-empty directory in place of the temporary file makes the write fail.
@@ -263,7 +267,8 @@ async fn a_renewed_certificate_is_used_even_if_it_cannot_be_written() {
 async fn a_renewal_does_not_overwrite_a_certificate_installed_by_an_operator() {
     let ca = authority();
     let hour = Validity::from_now(Duration::from_secs(3600));
-    let (one, two) = (member(&ca, 1, hour), member(&ca, 2, hour));
+    let one = member(&ca, 1, hour);
+    let two = member(&ca, 2, hour);
     introduce_all(&[&one, &two]);
     reissue(&ca).serve(&one.router);
     let year = Validity::from_now(Duration::from_secs(365 * 24 * 3600));
@@ -301,7 +306,8 @@ async fn a_due_certificate_is_renewed_without_a_reminder() {
         not_after: now() + Duration::from_secs(28_000),
     };
     assert!(attempt_at(due, u16::MAX) < now() && now() < remind_at(due));
-    let (one, two) = (member(&ca, 1, due), member(&ca, 2, due));
+    let one = member(&ca, 1, due);
+    let two = member(&ca, 2, due);
     introduce_all(&[&one, &two]);
     reissue(&ca).serve(&one.router);
     let tasks = TaskGroup::current();

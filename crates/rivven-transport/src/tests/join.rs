@@ -202,7 +202,8 @@ fn impostor(identity: NodeIdentity) -> (Transport, Arc<Mutex<u32>>) {
 
 #[tokio::test]
 async fn the_secret_is_not_sent_to_a_server_of_another_authority() {
-    let (cluster, foreign) = (Cluster::new(), authority(1));
+    let cluster = Cluster::new();
+    let foreign = authority(1);
     let both = format!("{}{}", foreign.cert_pem(), cluster.ca.cert_pem());
     let of_foreign = foreign.issue(1).unwrap();
     let name = CertificateName {
@@ -280,10 +281,8 @@ async fn a_refused_request_does_not_spend_the_token() {
 async fn after_a_lost_answer_the_same_directory_can_use_the_token_again() {
     let cluster = Cluster::new();
     let token = cluster.token(4);
-    let (dir, absent) = (
-        cluster.dir("node-4"),
-        cluster.unknown(4, vec!["127.0.0.1:9".parse().unwrap()]),
-    );
+    let dir = cluster.dir("node-4");
+    let absent = cluster.unknown(4, vec!["127.0.0.1:9".parse().unwrap()]);
     let error = join(&absent, &dir, Duration::from_millis(300)).await.unwrap_err();
     assert_eq!(error.code(), "join-unreachable", "{error}");
     // The key exists; the answer to its first request is lost.

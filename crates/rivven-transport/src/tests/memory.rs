@@ -51,7 +51,8 @@ async fn said(from: &Transport, to: NodeId, timeout_ms: u64) -> String {
 #[tokio::test(start_paused = true)]
 async fn calls_over_a_link_cut_in_either_direction_end_at_their_deadline() {
     let network = MemoryNetwork::new();
-    let (one, _two) = (join(&network, 1), join(&network, 2));
+    let one = join(&network, 1);
+    let _two = join(&network, 2);
     for (from, to) in [(1, 2), (2, 1)] {
         network.cut(from, to);
         assert_eq!(said(&one, 2, 1_000).await, "deadline");
@@ -69,7 +70,8 @@ async fn calls_over_a_link_cut_in_either_direction_end_at_their_deadline() {
 async fn a_connection_with_one_silent_direction_ends_and_returns_when_healed() {
     let network = MemoryNetwork::new();
     let events = Events::default();
-    let (one, two) = (join(&network, 1), join_with(&network, 2, &events));
+    let one = join(&network, 1);
+    let two = join_with(&network, 2, &events);
     let tasks = TaskGroup::current();
     let caller = one.clone();
     let in_flight = tasks.spawn(async move { caller.call::<Sleep>(2, &60_000, ctx(60_000)).await });
@@ -116,7 +118,8 @@ async fn a_partition_separates_its_sides_and_nothing_else() {
 async fn a_handler_ends_when_the_cancellation_of_its_caller_arrives() {
     let network = MemoryNetwork::new();
     let events = Events::default();
-    let (one, _two) = (join(&network, 1), join_with(&network, 2, &events));
+    let one = join(&network, 1);
+    let _two = join_with(&network, 2, &events);
     network.default_link(LinkProfile {
         delay: ms(50),
         ..LinkProfile::default()
@@ -133,7 +136,8 @@ async fn a_handler_ends_when_the_cancellation_of_its_caller_arrives() {
 async fn a_node_that_leaves_ends_the_calls_in_both_directions() {
     let network = MemoryNetwork::new();
     let events = Events::default();
-    let (one, two) = (join_with(&network, 1, &events), join_with(&network, 2, &events));
+    let one = join_with(&network, 1, &events);
+    let two = join_with(&network, 2, &events);
     let tasks = TaskGroup::current();
     let calls = [(one.clone(), 2), (two.clone(), 1)]
         .map(|(from, to)| tasks.spawn(async move { from.call::<Sleep>(to, &60_000, ctx(60_000)).await }));
@@ -155,7 +159,8 @@ async fn a_node_that_leaves_ends_the_calls_in_both_directions() {
 async fn a_denied_node_immediately_loses_the_calls_in_flight_in_both_directions() {
     let network = MemoryNetwork::new();
     let events = Events::default();
-    let (one, two) = (join_with(&network, 1, &events), join_with(&network, 2, &events));
+    let one = join_with(&network, 1, &events);
+    let two = join_with(&network, 2, &events);
     let three = join_with(&network, 3, &events);
     let tasks = TaskGroup::current();
     let calls = [(one.clone(), 2), (two.clone(), 1)]
@@ -201,7 +206,8 @@ async fn a_method_can_be_called_by_the_roles_it_names() {
 async fn calls_over_the_limits_wait_and_then_fail_unsent() {
     let network = MemoryNetwork::new();
     let events = Events::default();
-    let (one, _two) = (join(&network, 1), join_with(&network, 2, &events));
+    let one = join(&network, 1);
+    let _two = join_with(&network, 2, &events);
     let calls = (0..MAX_IN_FLIGHT + MAX_WAITING + 1).map(|_| one.call::<Sleep>(2, &1_000, ctx(500)));
     let calls = async {
         let mut codes = std::collections::BTreeMap::new();
@@ -285,7 +291,8 @@ async fn a_dropped_node_frees_its_id_and_a_live_one_keeps_it() {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_waits_for_a_connection_fails_unsent_on_shutdown() {
     let network = MemoryNetwork::new();
-    let (one, _two) = (join(&network, 1), join(&network, 2));
+    let one = join(&network, 1);
+    let _two = join(&network, 2);
     assert_eq!(said(&one, 2, 100).await, "ok");
     network.cut(1, 2);
     sleep(ms(10_000)).await;
@@ -300,7 +307,8 @@ async fn a_call_that_waits_for_a_connection_fails_unsent_on_shutdown() {
 #[tokio::test(start_paused = true)]
 async fn a_call_may_have_any_timeout_and_none_lasts_longer_than_its_handler_may() {
     let network = MemoryNetwork::new();
-    let (one, _two) = (join(&network, 1), join(&network, 2));
+    let one = join(&network, 1);
+    let _two = join(&network, 2);
     let begun = Instant::now();
     for to in [1, 2] {
         let ctx = CallCtx::timeout(Duration::MAX);

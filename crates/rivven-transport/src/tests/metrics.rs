@@ -128,7 +128,8 @@ async fn both_ends_of_a_call_are_counted_by_peer_class_and_outcome() {
     let sums = Sums::default();
     let _installed = set_default_local_recorder(&sums);
     let network = MemoryNetwork::new();
-    let (one, two) = (join(&network, 1), join(&network, 2));
+    let one = join(&network, 1);
+    let two = join(&network, 2);
     for _ in 0..3 {
         call(&one, 2, "answer").await.unwrap();
     }
@@ -161,7 +162,8 @@ async fn a_dropped_call_counts_as_given_up() {
     let sums = Sums::default();
     let _installed = set_default_local_recorder(&sums);
     let network = MemoryNetwork::new();
-    let (one, _two) = (join(&network, 1), join(&network, 2));
+    let one = join(&network, 1);
+    let _two = join(&network, 2);
     let given_up = tokio::time::timeout(Duration::from_millis(5), call(&one, 2, "wait")).await;
     assert!(given_up.is_err());
     sums.check("transport_calls_total 2 raft given-up", 1.0);
@@ -194,7 +196,8 @@ fn datagrams_are_counted_and_those_dropped_by_reason() {
     let key = GossipKey::from_bytes([7; 32]);
     let mut sealer = DatagramSealer::new(&key, &first_start(1));
     let mut opener = DatagramOpener::new(&key, ClusterId::from_bytes([1; 16]));
-    let (mut sealed, mut out) = (Vec::new(), Vec::new());
+    let mut sealed = Vec::new();
+    let mut out = Vec::new();
     sealer.seal(b"text", &mut sealed).unwrap();
     opener.open(&sealed, &mut out).unwrap();
     for _ in 0..2 {
@@ -242,10 +245,8 @@ async fn both_ends_of_a_transfer_are_counted_and_refusals_before_a_handler_by_th
     let network = MemoryNetwork::new();
     let router = Router::new();
     take_text(&router);
-    let (one, two) = (
-        join(&network, 1),
-        network.join(first_start(2), router.clone()).unwrap(),
-    );
+    let one = join(&network, 1);
+    let two = network.join(first_start(2), router.clone()).unwrap();
     assert_eq!(send_text(&one, 2, "yes").await.unwrap(), 10);
     send_text(&one, 2, "no").await.unwrap_err();
     sums.check("transport_transfers_total sent text answered", 1.0);
@@ -279,8 +280,11 @@ fn start(ca: &CertificateAuthority, node: NodeId) -> Transport {
 async fn connections_are_counted_while_they_last_and_those_that_came_to_nothing_by_reason() {
     let sums = Sums::default();
     let _installed = set_default_local_recorder(&sums);
-    let (ours, theirs) = (authority(), authority());
-    let (one, two, three) = (start(&ours, 1), start(&ours, 2), start(&theirs, 3));
+    let ours = authority();
+    let theirs = authority();
+    let one = start(&ours, 1);
+    let two = start(&ours, 2);
+    let three = start(&theirs, 3);
     for to in [&two, &three] {
         introduce(&one, to);
     }

@@ -71,7 +71,8 @@ impl Receiver {
     }
 
     fn router(&self) -> Router {
-        let (router, receiver) = (Router::new(), self.clone());
+        let router = Router::new();
+        let receiver = self.clone();
         router.register_transfer::<Copy, _, _>(move |_, behaviour, offered| {
             let receiver = receiver.clone();
             async move { receiver.take(behaviour, offered).await }
@@ -274,7 +275,8 @@ async fn a_slow_receiver_slows_down_the_sender(start: Start) {
         *asked.lock().unwrap() = offset;
         io::Result::Ok(piece.clone())
     };
-    let (stops, ctx) = (Behaviour::Hang(1), TransferCtx::new().idle_timeout(ms(500)));
+    let stops = Behaviour::Hang(1);
+    let ctx = TransferCtx::new().idle_timeout(ms(500));
     let error = pair
         .one
         .send_stream::<Copy, _, _>(2, &stops, source, ctx)
@@ -323,7 +325,8 @@ async fn the_number_of_transfers_to_a_peer_is_limited_at_both_ends(start: Start)
     let tasks = TaskGroup::current();
     let whole = content(10);
     for _ in 0..MAX_TRANSFERS {
-        let (transport, whole) = (pair.one.clone(), whole.clone());
+        let transport = pair.one.clone();
+        let whole = whole.clone();
         tasks.spawn(async move {
             let ctx = TransferCtx::new().idle_timeout(ms(60_000));
             send(&transport, Behaviour::Hang(0), &whole, 100, ctx).await

@@ -115,9 +115,13 @@ where
     show_logs();
     match open(trace).and_then(|out| rivven_sim::simulate(seed, out, program)) {
         Ok(trace) => {
-            let (counts, violations) = (trace.counts(), trace.violations());
-            let (hash, events, ops) = (trace.hash(), trace.moment(), counts.get("acknowledged"));
-            let (ops, found) = (ops.copied().unwrap_or_default(), violations.len());
+            let counts = trace.counts();
+            let violations = trace.violations();
+            let hash = trace.hash();
+            let events = trace.moment();
+            let ops = counts.get("acknowledged");
+            let ops = ops.copied().unwrap_or_default();
+            let found = violations.len();
             println!("seed {seed} hash {hash:016x} events {events} ops {ops} violations {found}");
             let counts = counts.iter().map(|(name, count)| format!(" {name} {count}"));
             eprintln!("counts{}", counts.collect::<String>());

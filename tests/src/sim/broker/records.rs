@@ -67,7 +67,8 @@ impl Records {
     pub(super) async fn check(&self, world: &World, partitions: u32) -> usize {
         let seen = self.0.lock().unwrap().clone();
         let logs = LogClient::from(&world.client().await);
-        let (mut stored, mut values) = (BTreeMap::new(), BTreeSet::new());
+        let mut stored = BTreeMap::new();
+        let mut values = BTreeSet::new();
         for partition in 0..partitions {
             let log = logs.partition("log", partition).await.unwrap();
             let mut tail = log.follow(0);
@@ -90,7 +91,8 @@ impl Records {
                 );
             }
         }
-        let (count, read) = (seen.acknowledged.len(), seen.read.len());
+        let count = seen.acknowledged.len();
+        let read = seen.read.len();
         world.trace().event(format_args!(
             "{count} acknowledged and {read} read records are found"
         ));
@@ -98,7 +100,8 @@ impl Records {
     }
 
     async fn write(self, world: World) {
-        let (log, mut last) = (open(&world).await, None);
+        let log = open(&world).await;
+        let mut last = None;
         loop {
             if let Ok(offset) = self.append(&log, 0).await {
                 assert!(

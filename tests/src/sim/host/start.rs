@@ -38,7 +38,8 @@ pub(super) async fn start(host: Host, boot: Boot) -> Started {
     while !host.log().has_room() {
         sleep(ROOM_CHECK_INTERVAL).await;
     }
-    let (world, tasks) = (host.world(), boot.tasks);
+    let world = host.world();
+    let tasks = boot.tasks;
     let wipes = host.state().wipes;
     let dir = NodeDir::open(
         &host.system().dir,

@@ -73,7 +73,8 @@ impl Site {
     }
 
     pub(super) async fn save_backup(&mut self, node: NodeId) -> Done {
-        let (node, written) = (self.node(node).ok_or("it does not run")?, self.load.written());
+        let node = self.node(node).ok_or("it does not run")?;
+        let written = self.load.written();
         let (mut backup, written) = match node.backup(TIMEOUT).await {
             Ok(backup) => (backup, written),
             Err(_) => (node.backup_stale(TIMEOUT).await?, self.backup.written),
@@ -99,7 +100,8 @@ impl Site {
         self.let_others_join(nodes).await;
         for node in nodes {
             self.empty(*node, Volume::DataDir).await;
-            let (host, bytes) = (self.host(*node), self.backup.bytes.clone());
+            let host = self.host(*node);
+            let bytes = self.backup.bytes.clone();
             let mut config = host.config();
             let restored = host.offline(Volume::DataDir, |dir| async move {
                 let file = dir.with_extension("backup");
@@ -231,7 +233,8 @@ impl Site {
             .member()
             .filter(|member| member.measure().live_voters == self.ids().len());
         let partitions = member.ok_or("not all nodes have joined")?.partitions();
-        let (positions, map) = (partitions.positions(TOPIC, 0).await?, partitions.assignments());
+        let positions = partitions.positions(TOPIC, 0).await?;
+        let map = partitions.assignments();
         let partition = map
             .topic(TOPIC)
             .and_then(|topic| topic.partition(0))

@@ -46,7 +46,8 @@ impl Site {
         let never_founds = is_gone || self.chance.percent(50);
         self.set_never_founds(never_founds);
 
-        let (written, earlier) = (self.load.written(), self.copy_all(wrong.volumes()));
+        let written = self.load.written();
+        let earlier = self.copy_all(wrong.volumes());
         self.age(wrong, &victims).await?;
         self.doomed = if is_gone {
             doomed(wrong, written)
@@ -127,7 +128,8 @@ impl Site {
     /// Changes the files of the victims. Those that replace them come from `source`.
     fn spoil(&mut self, wrong: WrongFiles, victims: &[NodeId], source: &Copies) -> Checked {
         for &node in victims {
-            let (host, next) = (self.host(node), node % source.len() as u64 + 1);
+            let host = self.host(node);
+            let next = node % source.len() as u64 + 1;
             for &volume in wrong.volumes() {
                 let before = host.copy(volume);
                 let of = |node| &source[&node].iter().find(|(kind, _)| *kind == volume).unwrap().1;

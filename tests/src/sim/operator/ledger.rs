@@ -136,7 +136,8 @@ impl Ledger {
             .take(look.after)
             .filter(is_missing);
         let (_, (item, _)) = missing.next()?;
-        let (count, all) = (missing.count() + 1, look.after);
+        let count = missing.count() + 1;
+        let all = look.after;
         Some(format!(
             "{count} of {all} acknowledged writes are missing, first {item:?}"
         ))

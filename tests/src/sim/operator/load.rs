@@ -125,7 +125,9 @@ impl Load {
     /// Numbers of acknowledged keys, commits, records and tokens.
     fn progress(&self) -> [usize; 4] {
         let ledger = self.ledger();
-        let (mut keys, mut commits, mut records) = (0, 0, 0);
+        let mut keys = 0;
+        let mut commits = 0;
+        let mut records = 0;
         for (item, _) in &ledger.acknowledged {
             match item {
                 Item::Key(_) => keys += 1,
@@ -231,7 +233,8 @@ impl Load {
 
     async fn read_records(&self) -> Result<Vec<(Item, String)>, LogError> {
         let log = self.logs.partition(TOPIC, 0).await?;
-        let (mut left, mut found) = (log.offsets().await?, Vec::new());
+        let mut left = log.offsets().await?;
+        let mut found = Vec::new();
         while !left.is_empty() {
             let records = match log.read(left.start, usize::MAX, Duration::ZERO).await {
                 Err(LogError::Unreadable { .. }) => Vec::new(),

@@ -64,7 +64,8 @@ impl Site {
             Some(node) => node.health().await.state == HealthState::Healthy,
             None => false,
         };
-        let (was_healthy, look) = (is_healthy().await, self.load.read().await);
+        let was_healthy = is_healthy().await;
+        let look = self.load.read().await;
         Look {
             is_healthy: was_healthy && is_healthy().await,
             ..look
@@ -72,8 +73,10 @@ impl Site {
     }
 
     async fn follow_advice(&mut self) -> Checked {
-        let (begun, mut last_step) = (Instant::now(), Instant::now());
-        let (mut advised, mut taken) = (BTreeMap::new(), BTreeSet::new());
+        let begun = Instant::now();
+        let mut last_step = Instant::now();
+        let mut advised = BTreeMap::new();
+        let mut taken = BTreeSet::new();
         loop {
             self.boot().await;
             let advice = self.ask().await;
@@ -112,7 +115,8 @@ impl Site {
 
     /// Returns whether the step was possible.
     async fn attempt(&mut self, step: &Step) -> bool {
-        let (is_done, text) = (self.take(step).await.is_ok(), format!("{step:?}"));
+        let is_done = self.take(step).await.is_ok();
+        let text = format!("{step:?}");
         self.note(&format!(
             "the operator {} {text}",
             if is_done { "does" } else { "cannot do" }
@@ -168,10 +172,12 @@ impl Site {
 
     /// Checks that no advice has left the cluster with fewer voters or replicas, or a lower minimum.
     async fn check_safety(&self) -> Checked {
-        let (nodes, begun) = (self.ids().len(), Instant::now());
+        let nodes = self.ids().len();
+        let begun = Instant::now();
         let safety = || {
             let member = self.member()?;
-            let (voters, map) = (member.measure().voters, member.partitions().assignments());
+            let voters = member.measure().voters;
+            let map = member.partitions().assignments();
             let topic = map.topic(TOPIC)?;
             Some((
                 voters,

@@ -210,7 +210,8 @@ impl Site {
 }
 
 async fn start(node: Node, never_founds: bool) -> Result<Cluster, Box<dyn Error + Send + Sync>> {
-    let (mut config, mut options) = (node.config(), LogOptions::default());
+    let mut config = node.config();
+    let mut options = LogOptions::default();
     if never_founds {
         config.founding.found = Found::Never;
     }

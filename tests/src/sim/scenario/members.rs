@@ -86,7 +86,8 @@ pub(super) async fn wiped_disk_by_itself(stage: &Stage, chance: &mut Chance) -> 
     let [lost, missing, ..] = voters.as_slice() else {
         return None;
     };
-    let (lost, missing) = (stage.cluster.host(*lost)?, stage.cluster.host(*missing)?);
+    let lost = stage.cluster.host(*lost)?;
+    let missing = stage.cluster.host(*missing)?;
     stage.kill(lost).await;
     lost.wipe();
     if chance.percent(50) {

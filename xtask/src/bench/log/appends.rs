@@ -159,7 +159,8 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
 async fn nodes(setup: &Setup, samples: &mut Samples) -> Result<()> {
     let mut nodes = Nodes::start(setup).await?;
     nodes.create(1).await?;
-    let (pids, kv) = (nodes.pids(), nodes.client.kv());
+    let pids = nodes.pids();
+    let kv = nodes.client.kv();
     let put = load::run(1, setup.sizes.load, move || {
         let kv = kv.clone();
         async move { Ok(kv.put("key", RECORD).await.map(drop)?) }
@@ -167,9 +168,11 @@ async fn nodes(setup: &Setup, samples: &mut Samples) -> Result<()> {
     samples.take((PUT, LONE.in_flight()), (&pids, 1), put).await?;
     for load in LOADS {
         let producers = try_join_all((0..load.producers).map(|_| nodes.partition(0))).await?;
-        let (producers, turn) = (Arc::new(producers), Arc::new(AtomicUsize::new(0)));
+        let producers = Arc::new(producers);
+        let turn = Arc::new(AtomicUsize::new(0));
         let appends = load::run(load.calls, setup.sizes.load, move || {
-            let (producers, turn) = (Arc::clone(&producers), turn.fetch_add(1, Ordering::Relaxed));
+            let producers = Arc::clone(&producers);
+            let turn = turn.fetch_add(1, Ordering::Relaxed);
             async move {
                 let producer = producers.get(turn % producers.len()).context("no producer")?;
                 match load.records {

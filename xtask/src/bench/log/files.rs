@@ -12,7 +12,8 @@ use crate::bench::load::{self, LoadResults};
 pub(super) async fn load(dir: &Path, records: usize, duration: Duration) -> Result<LoadResults> {
     let create = || tempfile::tempfile_in(dir).map(Arc::new);
     let files = [create()?, create()?, create()?];
-    let (bytes, tasks) = (Arc::new(vec![7; records * RECORD_BYTES]), TaskGroup::current());
+    let bytes = Arc::new(vec![7; records * RECORD_BYTES]);
+    let tasks = TaskGroup::current();
     let append = move |file: Arc<File>| {
         let bytes = Arc::clone(&bytes);
         tasks.blocking(move || (&*file).write_all(&bytes).and_then(|()| file.sync_data()))

@@ -59,7 +59,8 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
             .map(|number| nodes.partition(number)),
     )
     .await?;
-    let (_throttle, began) = (Throttle::start()?, Instant::now());
+    let _throttle = Throttle::start()?;
+    let began = Instant::now();
     let until = began + setup.sizes.idle;
     let writers = try_join_all(logs.iter().map(async |log| {
         let mut bytes = 0;

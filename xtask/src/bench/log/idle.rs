@@ -12,7 +12,8 @@ use crate::bench::{cost::Cost, report::Report};
 const KILLED: NodeId = 1;
 
 pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
-    let (mut nodes, count) = (Nodes::start(setup).await?, setup.sizes.partitions);
+    let mut nodes = Nodes::start(setup).await?;
+    let count = setup.sizes.partitions;
     let case = format!("{count} partitions");
     sleep(setup.sizes.upkeep_interval).await;
     let empty = rest(setup, &nodes).await?;
@@ -42,8 +43,10 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
     let began = Instant::now();
     append_to_each(&logs, 1).await?;
     report.add(&case, "later append", (ms_since(began), "ms"), &[]);
-    let (unharmed, case) = ([("no kill", ms_since(began))], format!("{case}, a node killed"));
-    let (killed, process) = (Instant::now(), nodes.kill(KILLED)?);
+    let unharmed = [("no kill", ms_since(began))];
+    let case = format!("{case}, a node killed");
+    let killed = Instant::now();
+    let process = nodes.kill(KILLED)?;
     append_to_each(&logs, 2).await?;
     report.add(&case, "all append", (ms_since(killed), "ms"), &unharmed);
     process.gone().await?;

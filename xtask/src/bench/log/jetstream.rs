@@ -35,7 +35,8 @@ pub(super) struct JetStream {
 impl JetStream {
     /// Starts the servers with files below `parent`, and creates the stream.
     pub(super) async fn start(program: &Path, parent: &Path, is_synced: bool) -> Result<Self> {
-        let (dir, ports) = (tempfile::tempdir_in(parent)?, free_ports::<2>()?);
+        let dir = tempfile::tempdir_in(parent)?;
+        let ports = free_ports::<2>()?;
         let config = dir.path().join("nats.conf");
         std::fs::write(
             &config,
@@ -149,8 +150,10 @@ impl Connection {
     /// Keeps `in_flight` records unacknowledged for `duration`, after a warm-up like that of [`crate::bench::load`].
     pub(super) async fn load(mut self, in_flight: usize, duration: Duration) -> Result<LoadResults> {
         let message = publication(TOPIC, &RECORD);
-        let (messages, from) = (message.repeat(in_flight), Instant::now() + duration / WARM_UP);
-        let (mut sent, mut times) = (VecDeque::new(), Vec::new());
+        let messages = message.repeat(in_flight);
+        let from = Instant::now() + duration / WARM_UP;
+        let mut sent = VecDeque::new();
+        let mut times = Vec::new();
         loop {
             let now = Instant::now();
             // Answers that have arrived together are replaced with one write.

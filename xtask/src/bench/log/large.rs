@@ -56,11 +56,14 @@ struct Kill {
 pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
     let mut nodes = Nodes::start(setup).await?;
     nodes.create(1).await?;
-    let (log, records) = (nodes.partition(0).await?, setup.sizes.records);
-    let (mut writer, mut smaller) = (Writer { log, end: 0 }, f64::NAN);
+    let log = nodes.partition(0).await?;
+    let records = setup.sizes.records;
+    let mut writer = Writer { log, end: 0 };
+    let mut smaller = f64::NAN;
     for end in [records / 10, records] {
         writer.fill(end).await?;
-        let (case, mib) = (format!("partition of {} MB", megabytes(end)), nodes.memory_mib());
+        let case = format!("partition of {} MB", megabytes(end));
+        let mib = nodes.memory_mib();
         report.add(case, "memory, own", (mib, "MiB"), &[("a tenth", smaller)]);
         smaller = mib;
     }
@@ -84,8 +87,10 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
 
 /// Measures the time from the call of a lone append until a reader at the end has its record.
 async fn follow(setup: &Setup, writer: &mut Writer, report: &mut Report) -> Result<()> {
-    let (mut tail, began) = (writer.log.follow(writer.end), Instant::now());
-    let (mut acknowledged, mut seen) = (Vec::new(), Vec::new());
+    let mut tail = writer.log.follow(writer.end);
+    let began = Instant::now();
+    let mut acknowledged = Vec::new();
+    let mut seen = Vec::new();
     while began.elapsed() < setup.sizes.load {
         let called = Instant::now();
         let read = async { anyhow::Ok(tail.next().await.map(|_| called.elapsed())?) };
@@ -133,7 +138,8 @@ async fn kill(nodes: &mut Nodes, writer: &mut Writer, leads_raft: bool, missed: 
     let pause_ms = ms_since(killed);
     process.gone().await?;
     writer.fill(writer.end + missed).await?;
-    let (copied, restarted) = (nodes.catch_up_bytes().await?, Instant::now());
+    let copied = nodes.catch_up_bytes().await?;
+    let restarted = Instant::now();
     nodes.restart(leader).await?;
     let start_ms = ms_since(restarted);
     nodes.wait_whole().await?;
@@ -160,7 +166,8 @@ async fn read(nodes: &Nodes, writer: &Writer, report: &mut Report) -> Result<()>
         Ok(())
     };
     let ((), cost) = Cost::of(&nodes.pids(), false, all).await?;
-    let (case, count) = ("read from the start, one reader", writer.end as f64);
+    let case = "read from the start, one reader";
+    let count = writer.end as f64;
     report.add(case, "rate", (count / cost.seconds, "1/s"), &[]);
     report.add(case, "cpu", (cost.cpu_us / count, "us each"), &[]);
     report.add(case, "client cpu", (cost.client_cpu_us / count, "us each"), &[]);

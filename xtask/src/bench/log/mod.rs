@@ -142,7 +142,9 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
         is_isolated: isolated.is_ok(),
         sizes: if args.common.quick { QUICK } else { FULL },
     };
-    let (runtime, mut report, mut failed) = (super::runtime()?, Report::new("log"), 0);
+    let runtime = super::runtime()?;
+    let mut report = Report::new("log");
+    let mut failed = 0;
     let is_selected = |row: &&Row| args.only.is_empty() || args.only.contains(row);
     for row in Row::value_variants().iter().filter(is_selected) {
         if let Err(error) = runtime.block_on(row.measure(&setup, &mut report)) {

@@ -74,7 +74,8 @@ async fn run(args: &NodeArgs) -> Result<()> {
     )?;
     let observer = log.observer();
     let cluster = Cluster::start_with(config, log).await?;
-    let (router, partitions) = (cluster.router(), cluster.partitions());
+    let router = cluster.router();
+    let partitions = cluster.partitions();
     router.register::<AskStats, _, _>(move |_, ()| {
         let stats = stats(&partitions.assignments(), &observer, &recorder.render());
         async move { Ok(stats) }

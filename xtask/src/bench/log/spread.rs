@@ -48,9 +48,11 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
 async fn sample(setup: &Setup, partitions: u32, duration: Duration) -> Result<[f64; 4]> {
     let mut nodes = Nodes::start(setup).await?;
     nodes.create(partitions).await?;
-    let (logs, turn) = (Arc::new(nodes.partitions().await?), Arc::new(AtomicUsize::new(0)));
+    let logs = Arc::new(nodes.partitions().await?);
+    let turn = Arc::new(AtomicUsize::new(0));
     let append = move || {
-        let (logs, turn) = (Arc::clone(&logs), turn.fetch_add(1, Ordering::Relaxed));
+        let logs = Arc::clone(&logs);
+        let turn = turn.fetch_add(1, Ordering::Relaxed);
         async move {
             Ok(logs
                 .get(turn % logs.len())

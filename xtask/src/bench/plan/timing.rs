@@ -17,7 +17,8 @@ pub(super) fn least(passes: u32, mut pass: impl FnMut()) -> Duration {
 
 /// CPU time of one run, or wall-clock time if the run is short or the system does not report CPU time.
 pub(super) fn once(pass: impl FnOnce()) -> Duration {
-    let (wall, cpu) = (Instant::now(), usage::cpu_ns());
+    let wall = Instant::now();
+    let cpu = usage::cpu_ns();
     pass();
     let wall = wall.elapsed();
     match (cpu, usage::cpu_ns()) {

@@ -124,7 +124,8 @@ fn lead(listener: &TcpListener, file: File, followers: Vec<TcpStream>) -> Result
     let shared = Arc::new(Shared::default());
     for (at, follower) in followers.iter().enumerate() {
         follower.set_nodelay(true)?;
-        let (shared, mut follower) = (Arc::clone(&shared), follower.try_clone()?);
+        let shared = Arc::clone(&shared);
+        let mut follower = follower.try_clone()?;
         spawn("floor-acks", move || {
             let mut durable = [0; 8];
             loop {
@@ -156,7 +157,8 @@ fn serve(shared: &Shared, mut client: TcpStream) -> Result<()> {
         }
         state.client = Some(client.try_clone()?);
     }
-    let (mut bytes, mut chunk) = (Vec::new(), vec![0; READ]);
+    let mut bytes = Vec::new();
+    let mut chunk = vec![0; READ];
     loop {
         let read = client.read(&mut chunk)?;
         if read == 0 {
@@ -176,7 +178,8 @@ fn serve(shared: &Shared, mut client: TcpStream) -> Result<()> {
 
 /// Length and number of the complete frames at the start of `bytes`.
 fn whole_frames(bytes: &[u8]) -> (usize, usize) {
-    let (mut whole, mut frames) = (0, 0);
+    let mut whole = 0;
+    let mut frames = 0;
     while let Some(len) = bytes.get(whole..).and_then(|rest| rest.first_chunk()) {
         let end = whole + 4 + u32::from_be_bytes(*len) as usize;
         if end > bytes.len() {

@@ -203,10 +203,8 @@ impl Group {
 
 /// Transport of a client, with a certificate of its own.
 fn outside(tls: &Path) -> Result<Transport> {
-    let (ca, key) = (
-        std::fs::read_to_string(tls.join("ca.pem"))?,
-        std::fs::read_to_string(tls.join("ca.key"))?,
-    );
+    let ca = std::fs::read_to_string(tls.join("ca.pem"))?;
+    let key = std::fs::read_to_string(tls.join("ca.key"))?;
     let authority = CertificateAuthority::from_pem(&ca, &key)?;
     let name = CertificateName {
         cluster: authority.cluster(),

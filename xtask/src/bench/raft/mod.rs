@@ -326,10 +326,15 @@ struct Load {
 /// Generates writes with `clients` concurrent clients.
 async fn put_load(group: &Group, clients: usize, duration: Duration) -> Result<Load> {
     let before = group.usage().await?;
-    let (client, counter, failed) = (group.client.clone(), Counter::default(), Counter::default());
-    let (puts, failures) = (counter.clone(), failed.clone());
+    let client = group.client.clone();
+    let counter = Counter::default();
+    let failed = Counter::default();
+    let puts = counter.clone();
+    let failures = failed.clone();
     let shown = load::run(clients, duration, move || {
-        let (client, command, failed) = (client.clone(), put(counter.next()), failed.clone());
+        let client = client.clone();
+        let command = put(counter.next());
+        let failed = failed.clone();
         async move {
             // On a busy machine the leader may change; the result includes the cost of that.
             if client.propose(command).await.is_err() {
@@ -339,7 +344,8 @@ async fn put_load(group: &Group, clients: usize, duration: Duration) -> Result<L
         }
     })
     .await?;
-    let (puts, failures) = (puts.next(), failures.next());
+    let puts = puts.next();
+    let failures = failures.next();
     anyhow::ensure!(failures * 20 <= puts, "{failures} of {puts} puts failed");
     Ok(Load {
         shown,
@@ -356,7 +362,8 @@ async fn next_write(client: &Client<KvStore>, round: u32) -> Result<Duration> {
     let (done, mut first) = tokio::sync::mpsc::channel(1);
     let mut tries = 0_u32;
     loop {
-        let (client, done) = (client.clone(), done.clone());
+        let client = client.clone();
+        let done = done.clone();
         let command = KvCommand::put(format!("fail-over-{round}-{tries}"), "there");
         tasks.spawn(async move {
             let options = ProposeOptions::within(FAIL_OVER_LIMIT);

@@ -199,9 +199,11 @@ impl Reference {
         if clients == 1 {
             self.start_second_client(&tasks).await?;
         }
-        let (counter, before) = (Counter::default(), self.cpu());
+        let counter = Counter::default();
+        let before = self.cpu();
         let loaded = load::run(clients, duration, move || {
-            let (connections, n) = (Arc::clone(&connections), counter.next());
+            let connections = Arc::clone(&connections);
+            let n = counter.next();
             async move {
                 let connection = connections.get(usize::try_from(n)? % connections.len());
                 let connection = connection.context("no connection")?.clone();

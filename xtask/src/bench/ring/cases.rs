@@ -180,7 +180,8 @@ fn shared(ring: &Ring, passes: u32, keys: &Keys, report: &mut Report, case: &imp
         }
     };
     let plain = (OWNER_OF_TWO, per_key_of_two(passes, plain));
-    let (one, two) = (per_key(passes, pass), per_key_of_two(passes, pass));
+    let one = per_key(passes, pass);
+    let two = per_key_of_two(passes, pass);
     report.add(case("shared handle"), "1 thread", (one, "ns"), &[]);
     let beside = [("1 thread", one), plain];
     report.add(case("shared handle"), "2 threads", (two, "ns"), &beside);
@@ -190,7 +191,8 @@ fn shared(ring: &Ring, passes: u32, keys: &Keys, report: &mut Report, case: &imp
             black_box(reader.owner(topic, partition).ok());
         }
     };
-    let (one, two) = (per_key(passes, pass), per_key_of_two(passes, pass));
+    let one = per_key(passes, pass);
+    let two = per_key_of_two(passes, pass);
     report.add(case("shared reader"), "1 thread", (one, "ns"), &[]);
     let beside = [("1 thread", one), plain];
     report.add(case("shared reader"), "2 threads", (two, "ns"), &beside);
@@ -198,7 +200,8 @@ fn shared(ring: &Ring, passes: u32, keys: &Keys, report: &mut Report, case: &imp
 
 /// Time per key while another thread makes the same lookups. The start of that thread is not measured.
 fn per_key_of_two(passes: u32, pass: impl Fn() + Copy + Sync) -> f64 {
-    let (begun, enough) = (Barrier::new(2), AtomicBool::new(false));
+    let begun = Barrier::new(2);
+    let enough = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
             begun.wait();

@@ -58,7 +58,8 @@ impl Connection {
             let kv = client.kv();
             return Err(kv.keep_alive(kv.grant_lease(interval * 3).await?).await.into());
         }
-        let (mut lease, mut ticks) = (self.lease(number).await?, tokio::time::interval(interval));
+        let mut lease = self.lease(number).await?;
+        let mut ticks = tokio::time::interval(interval);
         loop {
             ticks.tick().await;
             lease.renew().await?;

@@ -28,7 +28,8 @@ const PREFIX: &str = "deleted/";
 pub(super) async fn delete(trial: &mut Trial<'_>, stays: fn(u32) -> bool) -> Result<()> {
     let nodes = Nodes::start(&trial.setup.binary, FOUNDERS).await?;
     let client = Client::connect(nodes.client_config(0)?).await?;
-    let (kv, size) = (&client.kv(), trial.size);
+    let kv = &client.kv();
+    let size = trial.size;
     add_use(trial, &nodes, ["memory, empty", "disk, empty"])?;
     let batches = stream::iter(0..size.div_ceil(BATCH)).map(|batch| {
         let keys = (batch * BATCH..size).take(BATCH as usize);
@@ -52,7 +53,8 @@ pub(super) async fn delete(trial: &mut Trial<'_>, stays: fn(u32) -> bool) -> Res
 
 /// Overwrites one key for `time`.
 async fn slowest_put(kv: &Kv, time: Duration) -> Result<Duration> {
-    let (end, mut slowest) = (Instant::now() + time, Duration::ZERO);
+    let end = Instant::now() + time;
+    let mut slowest = Duration::ZERO;
     while Instant::now() < end {
         let began = Instant::now();
         kv.put("probe", VALUE).await?;

@@ -33,7 +33,8 @@ pub(super) async fn clients(trial: &mut Trial<'_>) -> Result<()> {
     let leader = servers.leader().await?;
     let mut clients = Vec::new();
     let joining = stream::iter(0..trial.size).map(|number| {
-        let (servers, tasks) = (&servers, &trial.tasks);
+        let servers = &servers;
+        let tasks = &trial.tasks;
         async move {
             let key = format!("client/{number}");
             let client = servers

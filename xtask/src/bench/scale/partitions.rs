@@ -173,7 +173,8 @@ async fn led_by_others(nodes: &Nodes, asked: NodeId, lost: NodeId, partitions: u
 /// Waits until all nodes are active and lead at least `least` of all `partitions`, and the map no longer changes.
 async fn settled(nodes: &Nodes, partitions: u32, least: u32) -> Result<()> {
     let mut client = admin(nodes).await?;
-    let (began, mut generation) = (Instant::now(), None);
+    let began = Instant::now();
+    let mut generation = None;
     loop {
         let body = client.nodes().await?;
         let leaders: Vec<_> = body.nodes.iter().map(|node| node.leaders).collect();

@@ -63,7 +63,8 @@ impl Comparison {
         }
         for peer in peers {
             let servers = Servers::start(&Trial::new(setup, Some(peer), 0), FOUNDERS).await?;
-            let (name, system) = (peer.system.name(), Some(peer.system));
+            let name = peer.system.name();
+            let system = Some(peer.system);
             entrants.push(Entrant {
                 name,
                 system,
@@ -126,7 +127,9 @@ impl Entrant {
     async fn warm(&self, setup: &Setup) -> Result<()> {
         let sessions = Sessions::open(&self.servers, Shape::WARM_UP, setup.connections).await?;
         sessions.write_all_keys().await?;
-        let (mut best, mut steady, mut loads) = (0.0, 0, 0);
+        let mut best = 0.0;
+        let mut steady = 0;
+        let mut loads = 0;
         while setup.rounds > 1 && steady < STEADY_LOADS && loads < MAX_WARM_LOADS {
             let rate = closed_loop(&sessions, Shape::WARM_UP, setup.load)
                 .await?
@@ -149,7 +152,8 @@ impl Entrant {
 
     /// One measurement, over new connections.
     async fn round(&self, setup: &Setup, shape: Shape) -> Result<Figures> {
-        let (mut trial, pids) = (Trial::new(setup, None, shape.clients), self.servers.pids());
+        let mut trial = Trial::new(setup, None, shape.clients);
+        let pids = self.servers.pids();
         let leader = self.servers.leader().await?;
         let sessions = Sessions::open(&self.servers, shape, setup.connections).await?;
         let request = || sessions.requests(shape.requests, None);

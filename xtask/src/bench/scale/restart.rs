@@ -50,7 +50,8 @@ pub(super) async fn clients(trial: &mut Trial<'_>) -> Result<()> {
         let ((), cost) = trial
             .cost(&[], restart(trial, &mut nodes, &killed, &clients))
             .await?;
-        let ([served, cpu, packets], count) = (metrics, f64::from(trial.size));
+        let [served, cpu, packets] = metrics;
+        let count = f64::from(trial.size);
         trial.add(served, cost.seconds, "s");
         trial.add(cpu, cost.client_cpu_us / count, "us each");
         trial.add(packets, cost.packets / count, "each");

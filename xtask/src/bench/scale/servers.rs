@@ -57,7 +57,8 @@ impl Servers {
 
     /// Starts three processes of `program`, which speak the protocol of the floor.
     pub(super) async fn bare_openraft(program: &Path, is_merged: bool) -> Result<Self> {
-        let (dir, ports) = (tempfile::tempdir()?, free_ports::<1>()?.concat());
+        let dir = tempfile::tempdir()?;
+        let ports = free_ports::<1>()?.concat();
         let leader = SocketAddr::from((Ipv4Addr::LOCALHOST, ports.first().copied().unwrap_or_default()));
         let mut reference = Reference::default();
         for id in 0..ports.len() {

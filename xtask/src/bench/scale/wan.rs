@@ -82,7 +82,8 @@ async fn node_rate(trial: &Trial<'_>, nodes: &Nodes, through: NodeId) -> Result<
     ));
     let counter = Counter::default();
     let results = load::run(usize::try_from(trial.size)?, trial.setup.load, move || {
-        let (idle, key) = (Arc::clone(&idle), key(counter.next()));
+        let idle = Arc::clone(&idle);
+        let key = key(counter.next());
         async move {
             let client = idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
             let mut client = client.context("no connection")?;

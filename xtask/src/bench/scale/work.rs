@@ -37,7 +37,8 @@ pub(super) async fn put_load(
 ) -> Result<LoadResults> {
     let counter = Counter::default();
     load::run(clients, duration, move || {
-        let (connections, n) = (Arc::clone(&connections), counter.next());
+        let connections = Arc::clone(&connections);
+        let n = counter.next();
         async move {
             let connection = connections.get(usize::try_from(n)? % connections.len());
             connection.context("no connection")?.put(&key(n)).await
@@ -97,7 +98,8 @@ pub(super) async fn leases(trial: &mut Trial<'_>) -> Result<()> {
     let grants = stream::iter((0..trial.size).zip(clients.iter().cycle()));
     let grants = grants.map(|(number, client)| client.lease(number));
     let leases: Vec<_> = grants.buffer_unordered(GRANTS).try_collect().await?;
-    let (renewed, began) = (Counter::default(), Instant::now());
+    let renewed = Counter::default();
+    let began = Instant::now();
     let renewers = (0..).zip(leases).map(|(number, mut lease)| {
         let mut ticks = interval_at(began + RENEWAL_INTERVAL * number / trial.size, RENEWAL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);

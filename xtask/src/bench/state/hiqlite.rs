@@ -31,7 +31,8 @@ pub(super) fn build(root: &Path) -> Option<PathBuf> {
 pub(super) async fn measure(program: &Path, clients: usize, duration: Duration) -> Result<[f64; 2]> {
     let mut rates = [0.0; 2];
     for (rate, sync) in rates.iter_mut().zip(["synced", "unsynced"]) {
-        let (dir, mut command) = (tempfile::tempdir()?, tokio::process::Command::new(program));
+        let dir = tempfile::tempdir()?;
+        let mut command = tokio::process::Command::new(program);
         command
             .arg(dir.path())
             .args([sync, &clients.to_string(), &duration.as_millis().to_string()]);

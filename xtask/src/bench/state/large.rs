@@ -29,10 +29,8 @@ const WRITE_PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) async fn run(report: &mut Report, megabytes: u32) -> Result<()> {
     let (mut harness, client) = start(1).await?;
-    let (ledger, case) = (
-        client.state::<Ledger>("ledger")?.with_timeout(LIMIT),
-        format!("ledger of {megabytes} MB"),
-    );
+    let ledger = client.state::<Ledger>("ledger")?.with_timeout(LIMIT);
+    let case = format!("ledger of {megabytes} MB");
     fill(&ledger, megabytes / 10).await?;
     let small = peak_memory(&harness, 1)?;
     fill(&ledger, megabytes - megabytes / 10).await?;
@@ -104,7 +102,8 @@ async fn fill(ledger: &Replicated<Ledger>, megabytes: u32) -> Result<()> {
 /// Adds an empty node. Returns the time until it is ready, and the latencies of the commands meanwhile.
 async fn refill(harness: &mut Harness, ledger: &Replicated<Ledger>) -> Result<(Duration, LoadResults)> {
     harness.add(2)?;
-    let (began, mut times) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut times = Vec::new();
     launch(harness, 2)?;
     let write = async {
         loop {
@@ -126,11 +125,10 @@ async fn refill(harness: &mut Harness, ledger: &Replicated<Ledger>) -> Result<(D
 
 /// Time to send the first `megabytes` of `from` through a socket into the synced file `to`, which is then removed.
 fn plain_copy(from: &Path, to: &Path, megabytes: u32) -> Result<Duration> {
-    let (listener, bytes) = (
-        TcpListener::bind("127.0.0.1:0")?,
-        u64::from(megabytes) * 1_000_000,
-    );
-    let (address, began) = (listener.local_addr()?, Instant::now());
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let bytes = u64::from(megabytes) * 1_000_000;
+    let address = listener.local_addr()?;
+    let began = Instant::now();
     let copied = std::thread::scope(|scope| {
         scope.spawn(|| {
             io::copy(

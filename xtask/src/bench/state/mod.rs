@@ -50,7 +50,8 @@ enum Part {
 
 pub(super) async fn main(root: &Path, args: &Args) -> Result<()> {
     println!("{}", usage::conditions());
-    let (mut report, quick) = (Report::new("state"), args.common.quick);
+    let mut report = Report::new("state");
+    let quick = args.common.quick;
     if args.only != Some(Part::Large) {
         let peer = (!quick && !args.no_peers).then(|| hiqlite::build(root)).flatten();
         let (rounds, duration) = if quick {
@@ -70,13 +71,15 @@ pub(super) async fn main(root: &Path, args: &Args) -> Result<()> {
 async fn start(count: u64) -> Result<(Harness, Client)> {
     let mut options = HarnessOptions::new(std::env::current_exe()?);
     options.nodes = count;
-    let (mut harness, mut addresses) = (Harness::prepare(options)?, Vec::new());
+    let mut harness = Harness::prepare(options)?;
+    let mut addresses = Vec::new();
     Release::First.install(harness.dir())?;
     for node in harness.ids() {
         addresses.push(launch(&mut harness, node)?);
     }
     harness.wait_ready(&harness.ids(), LIMIT).await?;
-    let (tls, subject) = (harness.dir().join("tls"), Subject::Client(Label::new("bench")?));
+    let tls = harness.dir().join("tls");
+    let subject = Subject::Client(Label::new("bench")?);
     identity::issue_to(&tls, &subject, &SanTemplate::default())?;
     let client = Client::connect(ClientConfig::new(tls.join("client-bench"), addresses)).await?;
     Ok((harness, client))
@@ -147,16 +150,18 @@ async fn commands(report: &mut Report, peer: Option<&Path>, rounds: usize, durat
 
 /// Rates of puts, of commands to the bank and to the ledger, and of linearizable gets and queries.
 async fn measure(client: &Client, clients: usize, duration: Duration) -> Result<[f64; 5]> {
-    let (kv, bank, ledger) = (
-        client.kv(),
-        client.state::<Bank>("bank")?,
-        client.state::<Ledger>("ledger")?,
-    );
+    let kv = client.kv();
+    let bank = client.state::<Bank>("bank")?;
+    let ledger = client.state::<Ledger>("ledger")?;
     let mut rates = [0.0; 5];
     for (kind, rate) in rates.iter_mut().enumerate() {
-        let (kv, bank, ledger) = (kv.clone(), bank.clone(), ledger.clone());
+        let kv = kv.clone();
+        let bank = bank.clone();
+        let ledger = ledger.clone();
         let request = move || {
-            let (kv, bank, ledger) = (kv.clone(), bank.clone(), ledger.clone());
+            let kv = kv.clone();
+            let bank = bank.clone();
+            let ledger = ledger.clone();
             Box::pin(async move {
                 match kind {
                     0 => drop(kv.put("balance/ann", "mint 100").await?),

@@ -28,7 +28,8 @@ impl Bench {
         let mut store = Store::open(&path, options())?;
         let resident = || usage::resident_bytes().unwrap_or_default();
         let before = resident();
-        let (mut tenth, mut whole) = (0, 0);
+        let mut tenth = 0;
+        let mut whole = 0;
         for start in (0..total).step_by(BATCH) {
             append(&mut store, entries(start..total.min(start + BATCH as u64))).await?;
             whole = resident().saturating_sub(before);

@@ -80,10 +80,8 @@ pub(super) fn measure(args: &Args, report: &mut Report) -> Result<()> {
         let reference = crash_one_after_another::<Theirs>(*size, *loss, *theirs, args.seed)?;
         let name = Theirs::NAME;
         let mut add = |metric, pick: fn(&Crashes) -> &[f64], permille| {
-            let (value, base) = (
-                quantile(pick(&mine), permille),
-                quantile(pick(&reference), permille),
-            );
+            let value = quantile(pick(&mine), permille);
+            let base = quantile(pick(&reference), permille);
             report.add(case.as_str(), metric, (value, "s"), &[(name, base)]);
         };
         add("1st suspicion p50", |c| &c.first_doubt, 500);
@@ -104,7 +102,8 @@ pub(super) fn measure(args: &Args, report: &mut Report) -> Result<()> {
             "{case}: {} observers missed a crash",
             mine.missed
         );
-        let (ours, theirs) = (quantile(&mine.all_know, 500), quantile(&reference.all_know, 500));
+        let ours = quantile(&mine.all_know, 500);
+        let theirs = quantile(&reference.all_know, 500);
         ensure!(
             ours * 1.5 <= theirs,
             "{case}: {ours} s is too slow beside {theirs} s"
@@ -149,7 +148,8 @@ pub(super) fn crash<C: Protocol>(sim: &mut Sim<C>, host: Host, result: &mut Cras
     let mut unaware: BTreeSet<Host> = sim.up().collect();
     let mut read = 0;
     let mut last = crashed_at;
-    let (mut doubted, mut died) = (None, None);
+    let mut doubted = None;
+    let mut died = None;
     sim.run_until(Duration::from_millis(50), DETECTION_TIMEOUT, |sim| {
         for news in sim.news.iter().skip(read).filter(|news| news.subject == subject) {
             match news.verdict {

@@ -61,7 +61,8 @@ pub(super) fn join(args: &Args, report: &mut Report) -> Result<()> {
 /// Times until a new member knows all others, and until all others know it.
 fn newcomer<C: Protocol>(size: u32, patience: Duration, seed: u64) -> Result<(f64, f64)> {
     let mut sim = cluster::<C>(size, seed)?;
-    let (host, begun) = (size + 1, sim.now());
+    let host = size + 1;
+    let begun = sim.now();
     sim.start(host, C::create(host, 0, size, begun, seed)?);
     sim.tell(host, |member, now| member.join(now, 1));
     let mut known_at = None;
@@ -190,7 +191,8 @@ pub(super) fn blocked(args: &Args, report: &mut Report) -> Result<()> {
 fn add_harm(report: &mut Report, case: &str, mine: &Harm, reference: &Harm) {
     let name = Theirs::NAME;
     let mut add = |metric, pick: fn(&Harm) -> usize| {
-        let (value, base) = (pick(mine) as f64, pick(reference) as f64);
+        let value = pick(mine) as f64;
+        let base = pick(reference) as f64;
         report.add(case, metric, (value, ""), &[(name, base)]);
     };
     add("wrong deaths", |harm| harm.reports);

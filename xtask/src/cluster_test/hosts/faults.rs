@@ -100,7 +100,8 @@ impl Network {
 
     /// Swaps the addresses of two hosts, which keep their names.
     pub(crate) fn swap_addresses(&self, one: &Host, other: &Host) -> anyhow::Result<()> {
-        let (first, second) = (one.addresses(), other.addresses());
+        let first = one.addresses();
+        let second = other.addresses();
         one.set_addresses(&[])?;
         other.set_addresses(&first)?;
         one.set_addresses(&second)?;

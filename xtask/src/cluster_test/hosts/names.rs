@@ -59,7 +59,8 @@ impl Network {
             self.switch(&format!("ip addr add {address}/24 dev bridge"))?;
         }
         let bind = |address: &str| self.0.switch.inside(|| UdpSocket::bind((address, 53)));
-        let (silent, socket) = (bind(SILENT)?, bind(ANSWERING)?);
+        let silent = bind(SILENT)?;
+        let socket = bind(ANSWERING)?;
         socket.set_nonblocking(true)?;
         let socket = tokio::net::UdpSocket::from_std(socket)?;
         let mut answering = JoinSet::new();

@@ -16,7 +16,8 @@ use super::system::{enter, own_mounts, own_mounts_and_network};
 /// threads.
 pub(super) fn enter_own_mounts() -> anyhow::Result<()> {
     let process = fs::metadata("/proc/self").context("only Linux has namespaces")?;
-    let (user, group) = (process.uid(), process.gid());
+    let user = process.uid();
+    let group = process.gid();
     own_mounts(user != 0).context("cannot make a namespace")?;
     if user != 0 {
         // In the new user namespace this user is root, with privileges only for resources of that namespace.

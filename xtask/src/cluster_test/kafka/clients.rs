@@ -104,7 +104,8 @@ impl Clients {
         brokers: String,
         transcript: File,
     ) -> Result<Self> {
-        let ((lines, output), (feeding, stop)) = (std::io::pipe()?, oneshot::channel());
+        let (lines, output) = std::io::pipe()?;
+        let (feeding, stop) = oneshot::channel();
         let mut clients = Self {
             programs,
             host,
@@ -226,7 +227,8 @@ impl Clients {
 
     /// Command for kcat, which writes whole lines. Its library does not log, because that could split one.
     fn kcat(&self, name: &str, settings: &[&str], is_guarded: bool) -> Command {
-        let (mut command, usr) = (launcher(is_guarded), &self.programs.debian);
+        let mut command = launcher(is_guarded);
+        let usr = &self.programs.debian;
         let libraries = usr.join(format!("lib/{}-linux-gnu", std::env::consts::ARCH));
         command.env("LD_LIBRARY_PATH", libraries);
         command.args(["stdbuf", "-oL", "-eL"]).arg(usr.join("bin/kcat"));
@@ -305,7 +307,8 @@ async fn feed(
     observed: Arc<Mutex<Observed>>,
     mut stop: oneshot::Receiver<()>,
 ) -> Result<()> {
-    let (padding, mut first) = (".".repeat(PADDING), 0);
+    let padding = ".".repeat(PADDING);
+    let mut first = 0;
     while tokio::time::timeout(ROUND, &mut stop).await.is_err() {
         lock(&observed).sent.extend(KEYS.map(|_| Instant::now()));
         for (name, input) in &mut inputs {
@@ -325,7 +328,8 @@ async fn feed(
 fn read(lines: PipeReader, mut transcript: File, observed: &Mutex<Observed>) {
     let began = Instant::now();
     for line in BufReader::new(lines).lines().map_while(Result::ok) {
-        let (now, line) = (Instant::now(), line.trim_end_matches('.'));
+        let now = Instant::now();
+        let line = line.trim_end_matches('.');
         let _ = transcript.write_all(format!("{:.3} {line}\n", (now - began).as_secs_f64()).as_bytes());
         let mut observed = lock(observed);
         observed.is_read |= line == "end";

@@ -130,7 +130,9 @@ impl History {
     /// Checks the stored records, after each producer has sent `sent`.
     pub(super) fn check_log(&self, sent: usize) -> Result<()> {
         for producer in CLIENTS {
-            let (mut last, mut numbers, mut positions) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+            let mut last = BTreeMap::new();
+            let mut numbers = BTreeSet::new();
+            let mut positions = BTreeSet::new();
             for (position, value) in &self.stored {
                 let Some(number) = value
                     .strip_prefix(producer)
@@ -210,7 +212,8 @@ impl History {
     }
 
     fn consume(&mut self, now: Instant, name: &str, position: Position, value: &str) -> Result<()> {
-        let ((partition, offset), group) = (position, client_of(name)?);
+        let (partition, offset) = position;
+        let group = client_of(name)?;
         let share = self.shares.entry((group, partition)).or_default();
         let owner = share.owner.as_mut().filter(|owner| owner.name == name);
         let owner =
@@ -255,7 +258,8 @@ fn check_attributes(words: &[&str]) -> Result<()> {
             return None;
         };
         let (client, number) = value.split_once('-')?;
-        let (number, time_ms): (usize, usize) = (number.parse().ok()?, time_ms.parse().ok()?);
+        let number: usize = number.parse().ok()?;
+        let time_ms: usize = time_ms.parse().ok()?;
         let has_time = (time_ms == FIRST_TIME_MS + number) == (client == PYTHON);
         Some(has_time && key == *KEYS.get(number % KEYS.len())? && header == format!("from={client}"))
     };

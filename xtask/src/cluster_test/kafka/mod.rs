@@ -126,7 +126,8 @@ impl Run<'_, '_> {
     async fn cut_link(&mut self) -> Result<()> {
         let controller = self.context.harness.wait_leader(STEP_LIMIT).await?;
         let victim = self.leader_besides(Some(controller)).await?;
-        let (one, other) = (self.context.host(controller)?, self.context.host(victim)?);
+        let one = self.context.host(controller)?;
+        let other = self.context.host(victim)?;
         let network = self.context.network()?.clone();
         self.begin(&format!("cutting the link of nodes {controller} and {victim}"))?;
         network.cut(&one, &other)?;
@@ -279,7 +280,8 @@ impl Run<'_, '_> {
 
     /// Waits until every partition has a leader and all replicas in sync, and `find` returns a value.
     async fn settled<T>(&self, what: &str, find: impl Fn(&[PartitionBody]) -> Option<T>) -> Result<T> {
-        let (harness, find) = (&self.context.harness, &find);
+        let harness = &self.context.harness;
+        let find = &find;
         let asked = harness.wait_leader(STEP_LIMIT).await?;
         until(
             &format!("all replicas are in sync, and {what}"),

@@ -69,7 +69,8 @@ impl<'a, 'b> Run<'a, 'b> {
         }
         let leader = context.formed().await?;
         context.create_topic().await?;
-        let (shell, minute) = (Shell::new(context)?, context.duration.unwrap_or(MINUTE));
+        let shell = Shell::new(context)?;
+        let minute = context.duration.unwrap_or(MINUTE);
         let dir = context.harness.dir().join("prometheus");
         fs::create_dir(&dir)?;
         Ok(Self {
@@ -85,7 +86,8 @@ impl<'a, 'b> Run<'a, 'b> {
         self.produce(1_000)?;
         self.consume()?;
         self.produce(500)?;
-        let (through, ids) = (self.other(), self.context.harness.ids());
+        let through = self.other();
+        let ids = self.context.harness.ids();
         self.wait("panels right after", || {
             // Rates have values only while there are writes.
             self.shell.kv(&["put", "key", "value"], through)?;
@@ -111,7 +113,8 @@ impl<'a, 'b> Run<'a, 'b> {
             shows("Lag of followers", TOPIC, 0, 0)?;
             shows("Size of topics", TOPIC, values, 2 * values)?;
             ids.iter().try_for_each(|id| {
-                let (free, margin) = (self.context.host(*id)?.disk.free_bytes()?, 4 << 20);
+                let free = self.context.host(*id)?.disk.free_bytes()?;
+                let margin = 4 << 20;
                 shows(
                     "Free space for records",
                     &instance(*id),
@@ -127,7 +130,8 @@ impl<'a, 'b> Run<'a, 'b> {
 
     /// Produces more than the link of a follower carries, while the group is away.
     async fn lag(&mut self) -> Result<()> {
-        let (host, network) = (self.context.host(self.victim)?, self.context.network()?.clone());
+        let host = self.context.host(self.victim)?;
+        let network = self.context.network()?.clone();
         network.throttle_inbound(&host, THIN_KBIT)?;
         let expected = [("RivvenFollowersLag", TOPIC), ("RivvenGroupLagGrows", "billing")];
         self.alerts_fire("lag", &expected, |run| run.produce(1_000))
@@ -143,7 +147,8 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     async fn full_disk(&mut self) -> Result<()> {
-        let (host, node) = (self.context.host(self.victim)?, instance(self.victim));
+        let host = self.context.host(self.victim)?;
+        let node = instance(self.victim);
         host.disk.fill()?;
         let expected = [
             ("RivvenStoreSpace", node.as_str()),
@@ -156,7 +161,8 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     async fn lost_nodes(&mut self) -> Result<()> {
-        let (first, (second, last)) = (self.victim, self.context.two_others(self.victim)?);
+        let first = self.victim;
+        let (second, last) = self.context.two_others(self.victim)?;
         self.context.harness.node_mut(first)?.kill()?;
         let expected = [
             ("RivvenNodeDown", &*instance(first)),
@@ -214,7 +220,8 @@ impl<'a, 'b> Run<'a, 'b> {
 
     /// Repeats `check` with pauses of a second until it passes, and returns the time until then.
     async fn wait(&self, what: &str, check: impl Fn() -> Result<()>) -> Result<Duration> {
-        let (began, limit) = (Instant::now(), STEP_LIMIT + self.minute * ALERT_MINUTES);
+        let began = Instant::now();
+        let limit = STEP_LIMIT + self.minute * ALERT_MINUTES;
         loop {
             let checked = check();
             if checked.is_ok() || began.elapsed() > limit {

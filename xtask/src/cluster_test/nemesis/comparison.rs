@@ -133,7 +133,8 @@ async fn measure(context: &mut Context<'_>, etcd: &mut Etcd, row: &Row) -> anyho
         context.network()?.outage(sleep(row.outage)).await?;
     }
     let roles = common_leader(context, etcd).await?;
-    let (mut links, mut sick) = (Vec::new(), Vec::new());
+    let mut links = Vec::new();
+    let mut sick = Vec::new();
     for node in &roles {
         for fault in &row.links {
             links.push(fault.clone().inject(context, *node).await?);
@@ -198,7 +199,8 @@ async fn observe(context: &Context<'_>, etcd: &Etcd, row: &Row, sick: &[Injected
         sleep(VERDICT_AFTER).await;
         tokio::join!(probes.verdict(asked), etcd.passing_health_checks())
     };
-    let (name, members) = (row.name, context.harness.ids().len());
+    let name = row.name;
+    let members = context.harness.ids().len();
     let window = row.window(members);
     let mut client = context.harness.node(asked)?.client().with_timeout(window);
     let large = client.put("large", Bytes::from(vec![b'x'; MAX_VALUE_BYTES]));

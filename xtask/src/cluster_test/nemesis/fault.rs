@@ -113,8 +113,11 @@ impl Fault {
         node: NodeId,
         pid: Option<u32>,
     ) -> anyhow::Result<Injected> {
-        let (network, host) = (context.network()?.clone(), context.host(node)?);
-        let (mut file, mut shell, mut delay_line) = (None, None, None);
+        let network = context.network()?.clone();
+        let host = context.host(node)?;
+        let mut file = None;
+        let mut shell = None;
+        let mut delay_line = None;
         match &self {
             Self::Killed => drop(context.harness.node_mut(node)?.kill()?),
             Self::Suspended => context.harness.node(node)?.pause()?,
@@ -192,7 +195,8 @@ impl Injected {
 
     /// Ends a fault of the host or of its links.
     pub(super) fn heal_host(self, context: &Context<'_>) -> anyhow::Result<()> {
-        let (node, network) = (self.node, context.network()?);
+        let node = self.node;
+        let network = context.network()?;
         let host = context.host(node)?;
         match &self.fault {
             Fault::Cut { to, from } => {

@@ -50,7 +50,8 @@ async fn start(context: &mut Context<'_>, lease_reads: bool) -> anyhow::Result<(
 
 /// Probes of a cluster in which the nodes of `sick` have faults.
 fn probes<'a>(harness: &'a Harness, sick: &[Injected]) -> Probes<'a> {
-    let (mut healthy, mut writable) = (harness.ids(), harness.ids());
+    let mut healthy = harness.ids();
+    let mut writable = harness.ids();
     for injected in sick {
         healthy.retain(|node| *node != injected.node);
         writable.retain(|node| *node != injected.node || !injected.fault.prevents_writes());

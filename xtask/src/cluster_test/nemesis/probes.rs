@@ -54,7 +54,8 @@ impl Probes<'_> {
     /// after a linearizable read, by which leaders renew their leases, it still finds itself as the leader.
     pub(super) async fn partitions(&self) -> Attempt {
         let mut answers: FuturesUnordered<_> = self.writable.iter().map(|node| self.led_by(*node)).collect();
-        let (mut served, mut errors) = (BTreeSet::new(), String::new());
+        let mut served = BTreeSet::new();
+        let mut errors = String::new();
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(partitions) => served.extend(partitions),
@@ -130,7 +131,8 @@ pub(super) async fn longest_pause<F: Future<Output = Attempt>>(
     window: Duration,
     attempt: impl Fn() -> F,
 ) -> Option<Duration> {
-    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+    let mut last = Instant::now();
+    let mut longest = Duration::ZERO;
     attempt_until(last + window, attempt, |result| {
         if result.is_ok() {
             longest = longest.max(last.elapsed());

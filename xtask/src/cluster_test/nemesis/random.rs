@@ -67,7 +67,8 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
         records::require_majority(context).await?;
     }
     let mut leader = healed(context).await?;
-    let (workload, began) = (Workload::start(context, extra).await?, Instant::now());
+    let workload = Workload::start(context, extra).await?;
+    let began = Instant::now();
     let mut nemesis = Nemesis {
         workload,
         wan: BTreeSet::new(),
@@ -111,7 +112,8 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
 impl Nemesis {
     async fn play(&mut self, context: &mut Context<'_>, round: &Round) -> anyhow::Result<()> {
         self.disturb(context, round.before).await?;
-        let (mut links, mut sick) = (Vec::new(), Vec::new());
+        let mut links = Vec::new();
+        let mut sick = Vec::new();
         let mut healthy = context.harness.ids();
         healthy.retain(|node| round.sick.iter().all(|(sick, _)| sick != node));
         for node in healthy {
@@ -181,7 +183,8 @@ impl Nemesis {
 
     /// Checks that keys are written, all partitions are served, and all states or partitions take writes.
     async fn progress(&self, context: &mut Context<'_>, sick: &[Injected]) -> anyhow::Result<()> {
-        let (probes, limit) = (probes(&context.harness, sick), self.scaled(PROGRESS_LIMIT));
+        let probes = probes(&context.harness, sick);
+        let limit = self.scaled(PROGRESS_LIMIT);
         let before = self.workload.commands();
         let applied = || async {
             let now = self.workload.commands();

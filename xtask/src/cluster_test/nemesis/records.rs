@@ -43,10 +43,8 @@ pub(super) fn enable(context: &mut Context<'_>) -> Result<()> {
 
 /// Gives every node a replica, and requires a majority of them, so that any minority may fail.
 pub(in crate::cluster_test) async fn require_majority(context: &Context<'_>) -> Result<()> {
-    let (nodes, mut change) = (
-        context.harness.ids().len(),
-        rivven_admin::ChangeTopicBody::default(),
-    );
+    let nodes = context.harness.ids().len();
+    let mut change = rivven_admin::ChangeTopicBody::default();
     change.replication_factor = Some(nodes.try_into()?);
     change
         .settings
@@ -81,7 +79,8 @@ pub(super) async fn run(client: &Client, stopped: &AtomicBool, counts: &[AtomicU
     };
     let mut stored = BTreeMap::new();
     for (log, told) in LogClient::from(client).partitions(TOPIC).await?.iter().zip(&told) {
-        let (end, mut tail) = (log.offsets().await?.end, log.resume(Position::EMPTY));
+        let end = log.offsets().await?.end;
+        let mut tail = log.resume(Position::EMPTY);
         let mut numbers = Vec::new();
         while tail.offset() < end {
             numbers.push(number_of(&tail.next().await?)?);
@@ -108,7 +107,8 @@ pub(super) async fn run(client: &Client, stopped: &AtomicBool, counts: &[AtomicU
 }
 
 async fn produce(log: &PartitionLog, stopped: &AtomicBool, count: &AtomicU64) -> Told {
-    let (mut told, mut numbers) = (Told::default(), 0_u64..);
+    let mut told = Told::default();
+    let mut numbers = 0_u64..;
     while !stopped.load(Relaxed) {
         let mut receipts = Vec::new();
         for number in numbers.by_ref().take(AT_ONCE) {
@@ -142,10 +142,8 @@ async fn consume(
 ) -> Result<()> {
     while !is_done(consumed) {
         let message = consumer.next().await?;
-        let (place, number) = (
-            (message.partition, message.record.offset),
-            number_of(&message.record)?,
-        );
+        let place = (message.partition, message.record.offset);
+        let number = number_of(&message.record)?;
         let earlier = consumed.insert(place, number);
         ensure!(
             earlier.is_none_or(|earlier| earlier == number),

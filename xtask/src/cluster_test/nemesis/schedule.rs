@@ -125,11 +125,13 @@ impl Schedule {
             5 => Fault::Rejected,
             6 => {
                 let nodes = some(random, healthy);
-                let (to, from) = (nodes.clone(), nodes);
+                let to = nodes.clone();
+                let from = nodes;
                 Fault::Cut { to, from }
             }
             7 => {
-                let (nodes, none) = (some(random, healthy), Vec::new());
+                let nodes = some(random, healthy);
+                let none = Vec::new();
                 let (to, from) = take(random, &mut vec![(nodes.clone(), none.clone()), (none, nodes)]);
                 Fault::Cut { to, from }
             }

@@ -103,7 +103,8 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::R
     let checker = Checker::build(context.root)?;
     super::start(context, false).await?;
     healed(context).await?;
-    let (workload, mut faults) = (Workload::start(context, Extra::Nothing).await?, Vec::new());
+    let workload = Workload::start(context, Extra::Nothing).await?;
+    let mut faults = Vec::new();
     say("| Fault | Served after | Leads nothing after | False verdicts | First line of `status` |");
     say("|---|---|---|---|---|");
     for row in rows(&context.mistakes) {
@@ -138,7 +139,8 @@ pub(in crate::cluster_test) async fn run_etcd(context: &mut Context<'_>) -> anyh
         healthy.retain(|node| row.1 == Sick::All || !sick.contains(node));
         let put = async |node| etcd.put(&[node], VALUE_BYTES).await;
         let served = served_after(&load(&row, &healthy, put).await);
-        let (passing, served) = (etcd.passing_health_checks().await, seconds(served));
+        let passing = etcd.passing_health_checks().await;
+        let served = seconds(served);
         say(format_args!(
             "| {} | {served} | {passing} of {} |",
             row.0,
@@ -206,7 +208,9 @@ async fn measure(context: &mut Context<'_>, row: &Row) -> anyhow::Result<Vec<Str
     } else {
         seconds(gave_way)
     };
-    let (name, summary, count) = (row.0, &last.summary, wrong.len());
+    let name = row.0;
+    let summary = &last.summary;
+    let count = wrong.len();
     say(format_args!(
         "| {name} | {} | {moved} | {count} of {judged} | {summary} |",
         seconds(served)
@@ -242,7 +246,8 @@ fn worst_in(second: u64, writes: &[(Duration, Service)]) -> Service {
 /// One line for each second of a fault.
 fn timeline(samples: &[Sample], writes: &[(Duration, Service)]) -> String {
     let lines = (0..).zip(samples).map(|(second, (verdict, all))| {
-        let (large, summary) = (worst_in(second, writes), verdict.as_ref().map(|of| &*of.summary));
+        let large = worst_in(second, writes);
+        let summary = verdict.as_ref().map(|of| &*of.summary);
         format!(
             "{second:>4}  {all:?}, {large:?}  {}",
             summary.unwrap_or("no verdict")

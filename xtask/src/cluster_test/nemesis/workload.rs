@@ -93,7 +93,9 @@ impl Workload {
             extra,
             commands: (0..counters).map(|_| AtomicU64::new(0)).collect(),
         });
-        let (shell, mut addresses, mut http) = (Shell::new(context)?, Vec::new(), Vec::new());
+        let shell = Shell::new(context)?;
+        let mut addresses = Vec::new();
+        let mut http = Vec::new();
         // A node with a new disk has a new token of its own; a named token stays valid.
         let token = CreateTokenBody {
             name: "workload".into(),
@@ -208,7 +210,8 @@ impl Shared {
     async fn work(&self, mut access: Access) {
         while !self.stopped.load(Relaxed) {
             let number = self.next.fetch_add(1, Relaxed);
-            let (pair, key) = (number / OPERATIONS_PER_PAIR, usize::from(number % 5 < 2));
+            let pair = number / OPERATIONS_PER_PAIR;
+            let key = usize::from(number % 5 < 2);
             let called_us = self.now_us();
             let result = match (&mut access, number % 3) {
                 (access, 0) => access.put(pair, key, number).await,
@@ -228,10 +231,8 @@ impl Shared {
     async fn pay(&self, accounts: &Accounts, first_pair: u64, commands: &AtomicU64) {
         while !self.stopped.load(Relaxed) {
             let number = self.next.fetch_add(1, Relaxed);
-            let (pair, key) = (
-                first_pair + number / (2 * OPERATIONS_PER_PAIR),
-                usize::from(number % 5 < 2),
-            );
+            let pair = first_pair + number / (2 * OPERATIONS_PER_PAIR);
+            let key = usize::from(number % 5 < 2);
             let called_us = self.now_us();
             let result = match number % 3 {
                 0 => accounts.balance(pair, key).await.ok().map(|read| (read, true)),
@@ -285,7 +286,8 @@ type Done = Option<(Operation, bool)>;
 
 impl Access {
     async fn put(&mut self, pair: u64, key: usize, value: Value) -> Done {
-        let (name, bytes) = (name(pair, key), Bytes::from(value.to_string()));
+        let name = name(pair, key);
+        let bytes = Bytes::from(value.to_string());
         let unknown = match self {
             Self::Http(client) => client
                 .put(&name, bytes)

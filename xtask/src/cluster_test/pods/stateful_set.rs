@@ -63,7 +63,8 @@ struct Pod {
 impl StatefulSet {
     /// Prepares hosts for `pods` pods, and the certificate authority.
     pub(super) fn new(context: &Context<'_>, manifests: Manifests, pods: usize) -> anyhow::Result<Self> {
-        let (network, dir) = (context.network()?.clone(), context.harness.dir());
+        let network = context.network()?.clone();
+        let dir = context.harness.dir();
         let (name, uri) = manifests.authority()?;
         let pod = |ordinal| {
             let name = format!("rivven-{ordinal}");
@@ -214,7 +215,8 @@ impl StatefulSet {
     /// Waits until the readiness probe of a pod succeeds.
     async fn wait_ready(&self, ordinal: usize) -> anyhow::Result<()> {
         let probe = self.manifests.container("/readinessProbe/httpGet/path")?;
-        let (path, pod) = (probe.as_str().unwrap_or_default(), self.pod(ordinal)?);
+        let path = probe.as_str().unwrap_or_default();
+        let pod = self.pod(ordinal)?;
         let what = format!("pod {ordinal} is ready");
         until(&what, STEP_LIMIT, || async move {
             // The kubelet uses the address of the pod.

@@ -43,7 +43,8 @@ const MAX_DELAY: Duration = Duration::from_secs(4);
 
 /// Upgrades node by node, goes back, and upgrades again. Then finalises the level, sends keys, and cuts the power.
 pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> Result<()> {
-    let ((old_node, old_client), this) = (build_previous(context.root)?, context.binary.clone());
+    let (old_node, old_client) = build_previous(context.root)?;
+    let this = context.binary.clone();
     for id in context.harness.ids() {
         context.harness.node_mut(id)?.set_binary(&old_node);
     }
@@ -101,7 +102,8 @@ async fn restart(context: &mut Context<'_>, id: NodeId, program: &Path) -> Resul
 }
 
 async fn all_in_sync(context: &Context<'_>) -> Result<()> {
-    let (harness, ids) = (&context.harness, &context.harness.ids());
+    let harness = &context.harness;
+    let ids = &context.harness.ids();
     harness.wait_ready(ids, STEP_LIMIT).await?;
     until("all replicas are in sync", 2 * STEP_LIMIT, || async move {
         let mut admin = harness.client(1).map_err(|error| error.to_string())?;

@@ -153,7 +153,8 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
 }
 
 fn run(machine: &Machine, root: &Path, program: &Path) -> Result<()> {
-    let (docs, name) = (root.join("docs"), format!("rivven-node-linux-{}", architecture()));
+    let docs = root.join("docs");
+    let name = format!("rivven-node-linux-{}", architecture());
     let arguments = [program, Path::new(&name), &docs.join("kubernetes/Dockerfile")];
     timed("image", || machine.run(include_str!("image.sh"), &arguments))?;
     timed("machine", || machine.run(READY, &[]))?;

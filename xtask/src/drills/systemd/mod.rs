@@ -106,7 +106,8 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
     };
     let docs = root.join("docs");
     let read = |page: &str| fs::read_to_string(docs.join("operating").join(page));
-    let (install, drills) = (read("install.md")?, read("drills.md")?);
+    let install = read("install.md")?;
+    let drills = read("drills.md")?;
     let blocks = blocks(&install, "sh")
         .chain(blocks(&install, "text"))
         .chain(blocks(&drills, "text"))

@@ -37,7 +37,8 @@ impl Datagram {
         };
         // `urgent` contains the keys of `first`, `activated` and `last`, as previous, current and next key.
         let mut opener = DatagramOpener::new(keys(urgent), CLUSTER);
-        let (mut sealed, mut out) = (Vec::new(), Vec::new());
+        let mut sealed = Vec::new();
+        let mut out = Vec::new();
         for (ring, opens) in [(first, true), (activated, true), (last, true), (unknown, false)] {
             let keys = keys(ring);
             let sealers = [

@@ -54,7 +54,8 @@ impl Checks {
     ) {
         let reference = if value.starts_with('&') { "&'static " } else { "" };
         let ty = syntax.with_elided("'static").ty(json.at("type"));
-        let (params, clause) = (generics.params(), generics.clause());
+        let params = generics.params();
+        let clause = generics.clause();
         let wrapper = format!("const fn f{params}() -> {reference}{ty}{clause} {{ {value} }}");
         self.add(path, Kind::Constant, &wrapper);
     }
@@ -89,7 +90,8 @@ impl Checks {
         let callee = format!("{name}{separator}{types}");
         let wrapper = |syntax: Syntax<'_>, generics: &Generics, result: &str| {
             let (inputs, arguments) = inputs(syntax, lifetime, json);
-            let (params, clause) = (generics.params(), generics.clause());
+            let params = generics.params();
+            let clause = generics.clause();
             format!("fn f{params}({inputs}){result}{clause} {{ {callee}({arguments}) }}")
         };
         if json.flag("header/is_async") {

@@ -68,7 +68,8 @@ impl Checks {
 
     /// Checks a trait. `syntax.this` is its path with arguments.
     pub(super) fn trait_definition(&mut self, path: &str, syntax: Syntax<'_>, item: Item<'_>) {
-        let (name, inner) = (syntax.this, item.inner().1);
+        let name = syntax.this;
+        let inner = item.inner().1;
         for with_provided in [false, true] {
             self.add(
                 path,
@@ -83,7 +84,8 @@ impl Checks {
             .filter(|member| member.inner().0 == "assoc_type")
             .collect();
         if inner.flag("is_dyn_compatible") && types.is_empty() {
-            let (params, clause) = (generics.params(), generics.clause());
+            let params = generics.params();
+            let clause = generics.clause();
             self.add(
                 path,
                 Kind::Trait,
@@ -109,7 +111,9 @@ impl Checks {
 
 /// Items that compile only if `ty` satisfies `bounds`.
 fn implements(generics: &Generics, ty: &str, bounds: &str) -> String {
-    let (params, names, clause) = (generics.params(), angled(generics.names()), generics.clause());
+    let params = generics.params();
+    let names = angled(generics.names());
+    let clause = generics.clause();
     format!("trait Has{params}: {bounds}{clause} {{}} impl{params} Has{names} for {ty}{clause} {{}}")
 }
 
@@ -135,7 +139,8 @@ fn implementation(syntax: Syntax<'_>, name: &str, item: Item<'_>, with_provided:
     let mut generics = syntax.generics(inner.at("generics"));
     // The parameter defers the `where` clause, and the pointer removes `Send` and `Sync`.
     generics.add("Any", "");
-    let (mut pointers, mut body) = ("*const Any,".to_owned(), String::new());
+    let mut pointers = "*const Any,".to_owned();
+    let mut body = String::new();
     for member in inner.list("items").iter().map(|id| item.other(id)) {
         let name = member.name();
         match member.inner() {
@@ -156,7 +161,8 @@ fn implementation(syntax: Syntax<'_>, name: &str, item: Item<'_>, with_provided:
     generics
         .predicates
         .push(format!("Self: {}", syntax.bounds(inner.list("bounds"))));
-    let (params, clause) = (generics.params(), generics.clause());
+    let params = generics.params();
+    let clause = generics.clause();
     format!("struct Own<T>(T); impl{params} {name} for Own<({pointers})>{clause} {{{body} }}")
 }
 
@@ -177,6 +183,7 @@ fn method(syntax: Syntax<'_>, name: &str, json: &Value) -> String {
     } else {
         "loop {}"
     };
-    let (params, clause) = (generics.params(), generics.clause());
+    let params = generics.params();
+    let clause = generics.clause();
     format!(" {asyncness}fn {name}{params}({inputs}){output}{clause} {{ {body} }}")
 }

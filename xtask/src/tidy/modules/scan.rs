@@ -57,7 +57,9 @@ impl Module {
 pub(crate) fn scan(text: &str) -> Module {
     let tokens = tokens(text);
     let mut module = Module::default();
-    let (mut rest, mut names, mut children) = (&tokens[..], BTreeSet::new(), BTreeSet::new());
+    let mut rest = &tokens[..];
+    let mut names = BTreeSet::new();
+    let mut children = BTreeSet::new();
     while let Some((token, after)) = rest.split_first() {
         rest = after;
         match (*token, after) {
@@ -186,7 +188,8 @@ fn after_item<'a>(mut rest: &'a [&'a str]) -> &'a [&'a str] {
 /// Splits source text into words, `::` and single characters. Leaves out comments, literals and lifetimes.
 fn tokens(text: &str) -> Vec<&str> {
     let word = |c: char| c.is_alphanumeric() || c == '_';
-    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    let mut tokens = Vec::new();
+    let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
         let mut len = first.len_utf8();
         if rest.starts_with("//") {

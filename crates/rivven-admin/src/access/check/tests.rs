@@ -112,7 +112,8 @@ fn a_refusal_names_the_role_and_how_to_get_it() {
 #[tokio::test(start_paused = true)]
 async fn only_an_unknown_named_token_is_waited_for() {
     let waited = async |text: &str, known_after_ms| {
-        let (began, request) = (Instant::now(), request(Some(&format!("Bearer {text}"))));
+        let began = Instant::now();
+        let request = request(Some(&format!("Bearer {text}")));
         let find = |_: &ApiSecret| match began.elapsed().as_millis() >= known_after_ms {
             true => PresentedToken::Revoked("known".into()),
             false => PresentedToken::Unknown,

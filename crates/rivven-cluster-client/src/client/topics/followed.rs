@@ -54,7 +54,8 @@ impl Followed {
             let (name, _) = unwatched.ok_or(LeaderError::TooManyWatchedTopics { limit: MAX_TOPICS })?;
             self.topics.remove(&Arc::clone(name));
         }
-        let (name, generation) = (answer.topic.as_str().into(), answer.generation);
+        let name = answer.topic.as_str().into();
+        let generation = answer.generation;
         let (leaders, watch) = watch::channel(Arc::new(answer));
         let topic = Topic {
             leaders,

@@ -61,7 +61,8 @@ impl Follower {
 
     /// Asks for changes. Never returns.
     pub(super) async fn run(self: Arc<Self>) {
-        let (mut may_wait, mut turn) = (true, 0);
+        let mut may_wait = true;
+        let mut turn = 0;
         loop {
             let Some(question) = lock(&self.topics).question(may_wait) else {
                 self.recheck.notified().await;

@@ -33,9 +33,11 @@ pub fn serve(router: &Router, published: Arc<Published>) {
 
 /// Changes for a client, once there are some. After the time limit the answer has only the generation.
 pub(super) async fn follow(published: Arc<Published>, request: Request) -> Result<Option<Delta>, Rejection> {
-    let (mut interest, waits) = (Interest::new(&request)?, request.waits);
+    let mut interest = Interest::new(&request)?;
+    let waits = request.waits;
     drop(request);
-    let (mut generation, deadline) = (published.subscribe(), Instant::now() + FOLLOW_WAIT);
+    let mut generation = published.subscribe();
+    let deadline = Instant::now() + FOLLOW_WAIT;
     loop {
         let answer = published.read(|state| interest.answer(state.map()));
         let is_due = !waits || answer.as_ref().is_some_and(|delta| !delta.is_empty());

@@ -244,7 +244,8 @@ fn watches_follow_every_kind_of_change() {
     check(|node| node.change("b", None, &[2]), &["b"]);
     check(|node| node.register(1, 9001), &["a", "b", "c"]);
     let grow = |node: &mut Node| {
-        let (topic, assignment) = (TopicId(0), vec![vec![3, 2, 1]]);
+        let topic = TopicId(0);
+        let assignment = vec![vec![3, 2, 1]];
         node.apply(PartitionCommand::AddPartitions {
             topic,
             first: 2,
@@ -317,7 +318,8 @@ fn an_answer_about_a_deleted_topic_leaves_its_successor_alone() {
 
 #[test]
 fn topics_from_a_node_of_an_earlier_release_get_their_ids_or_end() {
-    let (mut node, mut watcher) = (Node::new(), Watcher::default());
+    let mut node = Node::new();
+    let mut watcher = Watcher::default();
     for name in ["a", "b"] {
         node.create(name, 1);
         let watch = watcher.topics.insert(TopicLeaders {
@@ -333,7 +335,8 @@ fn topics_from_a_node_of_an_earlier_release_get_their_ids_or_end() {
 /// Reaches the limit "topics that one `Client` follows".
 #[test]
 fn at_the_limit_a_topic_without_a_watch_makes_room() {
-    let (mut node, mut topics) = (Node::new(), Followed::default());
+    let mut node = Node::new();
+    let mut topics = Followed::default();
     node.create("t", 1);
     let named = |number: usize| TopicLeaders {
         topic: format!("{number:0249}"),
@@ -359,7 +362,8 @@ fn at_the_limit_a_topic_without_a_watch_makes_room() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_waits_for_a_change_of_a_leader_or_for_a_minute() {
-    let (mut node, published) = (Node::new(), Arc::new(Published::new()));
+    let mut node = Node::new();
+    let published = Arc::new(Published::new());
     node.create("t", 1);
     let request = Watcher::of(&node).topics.question(true).unwrap().request;
     let second = Duration::from_secs(1);

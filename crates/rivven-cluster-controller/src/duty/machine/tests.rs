@@ -127,7 +127,8 @@ fn a_new_topic_is_led_at_once_by_one_and_followed_by_the_others() {
         let expected = if node == leading {
             lead(1)
         } else {
-            let (leader, epoch) = (Some(start(&state, leading)), LeaderEpoch(1));
+            let leader = Some(start(&state, leading));
+            let epoch = LeaderEpoch(1);
             Step::Follow { leader, epoch }
         };
         assert_eq!(steps(&mut machine, &state, Instant::now()), [expected]);
@@ -171,7 +172,8 @@ fn a_leader_that_has_let_go_is_not_waited_for() {
     let next = leader(&state);
     assert_eq!(Some(next), to);
     assert_eq!(steps(&mut machine(&state, next), &state, now), [lead(2)]);
-    let (leader, epoch) = (Some(start(&state, next)), LeaderEpoch(2));
+    let leader = Some(start(&state, next));
+    let epoch = LeaderEpoch(2);
     let follow = Step::Follow { leader, epoch };
     assert_eq!(steps(&mut machine_of_first, &state, now), [follow]);
 }
@@ -242,7 +244,8 @@ fn a_duty_can_be_repeated_and_what_is_taken_away_is_closed() {
 fn a_large_topic_is_closed_in_turns_before_its_successor_begins() {
     for has_history in [true, false] {
         let (mut state, members) = cluster(5000);
-        let (mut machine, now) = (machine(&state, 1), Instant::now());
+        let mut machine = machine(&state, 1);
+        let now = Instant::now();
         assert_eq!(steps(&mut machine, &state, now).len(), PARTITIONS_PER_TURN);
         assert!(machine.has_work());
         assert_eq!(steps(&mut machine, &state, now).len(), 5000 - PARTITIONS_PER_TURN);

@@ -102,7 +102,8 @@ fn without_holder(
     first: &ReplicaReport,
     holder: NodeId,
 ) -> HealthFinding {
-    let (holders, name) = (nodes(&first.candidates), first.name());
+    let holders = nodes(&first.candidates);
+    let name = first.name();
     let (others, loses) = match first.unverified.first() {
         Some(node) => (format!("node {node} has crashed and may lack"), "may lose"),
         None => ("no other replica has all".to_owned(), "loses"),
@@ -168,7 +169,9 @@ fn do_without(partition: &ReplicaReport, holders: &[NodeId], loses: &str) -> Str
 fn below_minimum(survey: &Survey, group: &Group) -> Option<HealthFinding> {
     let count = group.partitions.below_minimum;
     let first = group.partitions.tightest.as_ref().filter(|_| count > 0)?;
-    let (name, in_sync, minimum) = (first.name(), first.in_sync, first.minimum);
+    let name = first.name();
+    let in_sync = first.in_sync;
+    let minimum = first.minimum;
     let finding = HealthFinding::of(ProblemKind::PartitionsBelowMinimum, &[])
         .title(title(count, ("accepts", "accept"), "no writes"))
         .message(format!(
@@ -176,7 +179,8 @@ fn below_minimum(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         ));
     // No number of nodes helps a topic that has fewer replicas than its minimum.
     if minimum > first.wanted {
-        let (topic, most) = (&first.topic, first.wanted);
+        let topic = &first.topic;
+        let most = first.wanted;
         return Some(finding.command(format!(
             "rivven-node topic change {topic} --set min-in-sync-replicas={most}"
         )));

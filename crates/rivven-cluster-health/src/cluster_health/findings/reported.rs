@@ -90,9 +90,7 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
 /// Command that creates the backup directory of `node`, for the owner of its data.
 fn create_backup_dir(survey: &Survey, node: NodeId) -> Option<String> {
     let report = survey.report(node)?;
-    let (dir, data_dir) = (
-        shell_quoted(report.paths.backup_dir.as_ref()?),
-        shell_quoted(&report.data_dir),
-    );
+    let dir = shell_quoted(report.paths.backup_dir.as_ref()?);
+    let data_dir = shell_quoted(&report.data_dir);
     Some(format!("mkdir -p {dir} && chown --reference={data_dir} {dir}"))
 }

@@ -48,7 +48,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
     let is_disk_slow =
         |node, report: &NodeReport| report.is_disk_slow || slowness(node) == Some(Slowness::Disk);
     add_shared(survey, findings, ProblemKind::DiskSlow, is_disk_slow, |first| {
-        let (dir, sync) = (&first.data_dir, ms(first.condition.sync));
+        let dir = &first.data_dir;
+        let sync = ms(first.condition.sync);
         format!("A sync in {dir} takes {sync} ms.")
     });
     // Writers wait for a follower with a thin link, and its backlog comes in bursts.
@@ -59,7 +60,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         };
         let (kind, facts) = match of_others {
             Some(usual) => {
-                let (own, usual) = (mbit(own), mbit(usual));
+                let own = mbit(own);
+                let usual = mbit(usual);
                 (
                     ProblemKind::BandwidthLow,
                     format!("It carries about {own}, and those of most voters {usual}. {GIVES_WAY}"),
@@ -178,7 +180,8 @@ fn has_delayed_writes(report: &NodeReport) -> bool {
 
 /// Fewest writes that were turned away according to these `reports`. The leader counts some of those of its followers.
 fn refused<'a>(reports: impl Iterator<Item = (NodeId, &'a NodeReport)>, group: &Group) -> u64 {
-    let (mut by_leader, mut by_others) = (0, 0_u64);
+    let mut by_leader = 0;
+    let mut by_others = 0_u64;
     for (node, report) in reports {
         match report.outcomes.writes.refused {
             refused if group.leader == Some(node) => by_leader = refused,

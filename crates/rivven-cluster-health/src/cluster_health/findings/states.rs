@@ -55,10 +55,8 @@ fn outage(replicas: &Replicas<'_>, is_cut_off: impl Fn(NodeId) -> bool) -> Optio
         let replica = replicas.get(voter);
         replica.map_or_else(|| is_cut_off(*voter), |replica| !replica.voters.is_empty())
     };
-    let (running, voters) = (
-        informed.voters.iter().filter(|voter| runs(voter)).count(),
-        informed.voters.len(),
-    );
+    let running = informed.voters.iter().filter(|voter| runs(voter)).count();
+    let voters = informed.voters.len();
     (running <= voters / 2)
         .then(|| format!("Only {running} of its {voters} voters take part in its Raft group."))
 }

@@ -44,7 +44,8 @@ fn users(list: &[(&str, &str, i64, i64)]) -> Users {
 
 #[test]
 fn the_nodes_that_trust_other_authorities_than_most_are_named() {
-    let (old, new) = (root("old", -900, 900, false), root("new", -9, 900, true));
+    let old = root("old", -900, 900, false);
+    let new = root("new", -9, 900, true);
     let trust = |lists: [&[&AuthorityRecord]; 3]| {
         let lists = lists.map(|list| list.iter().copied().cloned().collect::<Vec<_>>());
         move |survey: &mut Survey| {

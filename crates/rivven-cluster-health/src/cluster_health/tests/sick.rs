@@ -315,7 +315,8 @@ fn a_member_with_an_empty_disk_is_named_before_it_has_reached_the_leader() {
     check(
         |survey| {
             survey.other_directories.insert(3);
-            let (code, message) = ("duplicate-node-id".to_owned(), String::new());
+            let code = "duplicate-node-id".to_owned();
+            let message = String::new();
             survey.change(3, |report| {
                 (report.raft, report.problems) = (None, vec![HealthProblem { code, message }])
             });
@@ -418,7 +419,8 @@ fn the_fault_of_one_node_does_not_hide_the_slow_disk_of_another() {
 #[test]
 fn a_thin_link_is_named_although_calls_get_lost_on_it() {
     let thin = |survey: &mut Survey| {
-        let (own, of_others) = (100_000, Some(900_000));
+        let own = 100_000;
+        let of_others = Some(900_000);
         survey.change(1, |report| {
             report.condition.bandwidth = Some(Bandwidth { own, of_others })
         });

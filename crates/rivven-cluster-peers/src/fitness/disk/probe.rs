@@ -44,7 +44,8 @@ impl DiskWatch {
             if let Some(disk) = &self.simulated {
                 disk.probe().await;
             } else {
-                let (dir, open) = (self.dir.clone(), file.take());
+                let dir = self.dir.clone();
+                let open = file.take();
                 match tasks.blocking(move || write(&dir, open)).await {
                     Ok(Ok(written)) => file = Some(written),
                     Ok(Err(failed)) => error = Some(failed),

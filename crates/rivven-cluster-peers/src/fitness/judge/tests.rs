@@ -47,7 +47,8 @@ impl Node {
 }
 
 fn start(node: NodeId, boot: u64) -> Start {
-    let (instance, boot_epoch) = (InstanceId::from_random([0; 16]), BootEpoch(boot));
+    let instance = InstanceId::from_random([0; 16]);
+    let boot_epoch = BootEpoch(boot);
     Start {
         node,
         instance,
@@ -57,10 +58,12 @@ fn start(node: NodeId, boot: u64) -> Start {
 
 /// Judge on node 1 of these voters with the default profile, `ms` after their conditions began.
 fn judge(nodes: &[Node], ms: u64) -> Judge {
-    let (limits, first) = (Limits::new(1_250, 1_250), Instant::now());
+    let limits = Limits::new(1_250, 1_250);
+    let first = Instant::now();
     let began = first + Duration::from_secs(1);
     let starts: Vec<Start> = (1..).zip(nodes).map(|(id, _)| start(id, 1)).collect();
-    let (mut judge, mut now) = (Judge::new(1, limits, first), first);
+    let mut judge = Judge::new(1, limits, first);
+    let mut now = first;
     while now <= began + Duration::from_millis(ms) {
         let since = now.saturating_duration_since(began);
         let voters = starts.iter().map(|start| start.node).collect();
@@ -175,10 +178,14 @@ fn reports_have_a_fixed_encoding() {
 /// Each call has a single attempt, which is worse than on the real network.
 #[test]
 fn an_hour_at_5_percent_loss_makes_no_node_unfit() {
-    let (limits, begun) = (Limits::new(1_250, 1_250), Instant::now());
-    let (starts, mut chance) = ([1, 2, 3].map(|node| start(node, 1)), SplitMix64(29));
+    let limits = Limits::new(1_250, 1_250);
+    let begun = Instant::now();
+    let starts = [1, 2, 3].map(|node| start(node, 1));
+    let mut chance = SplitMix64(29);
     let mut is_answered = || (0..2).all(|_| chance.below(100) >= 5);
-    let (mut judge, mut renewed, mut lost) = (Judge::new(1, limits, begun), [begun; 2], 0);
+    let mut judge = Judge::new(1, limits, begun);
+    let mut renewed = [begun; 2];
+    let mut lost = 0;
     let step = limits.interval();
     assert_eq!(step, limits.renewal / REHEARSALS, "one step for both");
     for now in (0..19_200).map(|steps| begun + step * steps) {

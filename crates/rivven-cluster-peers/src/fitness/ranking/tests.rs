@@ -30,7 +30,8 @@ impl Node {
             Late(late) => condition.late = Duration::from_millis(late),
             Full => condition.bandwidth = Some(crate::condition::Bandwidth::default()),
             Thin => {
-                let (own, of_others) = (1, Some(100));
+                let own = 1;
+                let of_others = Some(100);
                 condition.bandwidth = Some(crate::condition::Bandwidth { own, of_others });
             }
             Flapped => condition.has_flapped = true,
@@ -46,8 +47,11 @@ impl Node {
 
 /// Faults and avoided nodes according to controller 1, after phases of so many seconds.
 fn after(phases: &[(u64, [Node; 3])]) -> (Vec<(NodeId, Slowness)>, Vec<NodeId>) {
-    let (limits, begun) = (Limits::new(1_250, 1_250), Instant::now());
-    let (mut ranking, mut ranks, mut ms) = (Ranking::new(1, begun), BTreeMap::new(), 0);
+    let limits = Limits::new(1_250, 1_250);
+    let begun = Instant::now();
+    let mut ranking = Ranking::new(1, begun);
+    let mut ranks = BTreeMap::new();
+    let mut ms = 0;
     for (seconds, nodes) in phases {
         for _ in 0..seconds * 10 {
             ms += 100;
@@ -113,7 +117,8 @@ fn outages_of_all_followers_at_once_count_against_the_controller() {
 
 #[test]
 fn outages_of_most_followers_in_turn_count_against_the_controller() {
-    let (one, other) = (Flaps(400, 1_300), Flaps(400, 1_900));
+    let one = Flaps(400, 1_300);
+    let other = Flaps(400, 1_900);
     assert_eq!(after(&[(7, [Well, one, other])]), (vec![(1, Flapping)], vec![1]));
     let phases = [(6, [Well, one, Well]), (60, [Well, one, Flaps(200, 4_000)])];
     assert_eq!(after(&phases), (vec![(2, Flapping)], vec![2]));
@@ -146,7 +151,8 @@ fn a_controller_with_a_full_link_blames_no_follower_for_late_heartbeats() {
 #[test]
 fn a_link_that_becomes_full_does_not_excuse_the_one_follower_that_flapped_before() {
     let flaps = Flaps(500, 1_400);
-    let (before, full) = ((6, [Well, flaps, Well]), (30, [Full, flaps, Well]));
+    let before = (6, [Well, flaps, Well]);
+    let full = (30, [Full, flaps, Well]);
     assert_eq!(after(&[before, full]), (vec![(2, Flapping)], vec![2]));
     assert_eq!(after(&[full]), (vec![], vec![]));
     assert_eq!(after(&[before, (9, [Full, flaps, flaps])]), (vec![], vec![]));

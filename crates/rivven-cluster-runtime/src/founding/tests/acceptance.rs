@@ -121,10 +121,12 @@ fn two_foundings_are_told_apart_by_what_became_of_them() {
     );
     // A node that returns with its data from before a recovery gets this error, as do the nodes that it contacts.
     let old = founding(7, THREE);
-    let (once, twice) = (recovered(8, &old), recovered(9, &recovered(8, &old)));
+    let once = recovered(8, &old);
+    let twice = recovered(9, &recovered(8, &old));
     for (newer, older) in [(&once, &old), (&twice, &old), (&twice, &once)] {
         let said: &[&str] = &["node 3 is shut out", "with an empty one"];
-        let (newer, older) = (View::Accepted(newer.clone()), View::Accepted(older.clone()));
+        let newer = View::Accepted(newer.clone());
+        let older = View::Accepted(older.clone());
         check(newer.clone(), older.clone(), Some(("cluster-recovered", said)));
         check(older, newer, Some(("cluster-recovered", &["node 2 is shut out"])));
     }

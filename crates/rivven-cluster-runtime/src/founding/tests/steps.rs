@@ -73,7 +73,8 @@ const fn looking(node: NodeId, rule: Rule) -> (NodeId, Rule, View) {
 
 #[test]
 fn a_node_that_counts_founders_says_for_whom_it_waits() {
-    let (one, three) = (Rule::Count(1), Rule::Count(3));
+    let one = Rule::Count(1);
+    let three = Rule::Count(3);
     check(
         three,
         &[("r:1", &[2])],

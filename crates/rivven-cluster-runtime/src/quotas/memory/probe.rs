@@ -153,7 +153,8 @@ fn own_cgroup<'a>(cgroups: &str, mount: &'a str) -> Option<(&'a str, PathBuf)> {
         is_mounted.then_some(path)
     })?;
     let mut place = place.split(' ').skip(3);
-    let (top, point) = (place.next()?, place.next()?);
+    let top = place.next()?;
+    let point = place.next()?;
     let own = Path::new(own).strip_prefix(top).ok()?;
     Some((point.trim_start_matches('/'), own.to_owned()))
 }

@@ -20,12 +20,14 @@ const MAX_USED_PERCENT: u64 = 80;
 
 /// Defragments the keys after each large delete, and calls `trim` on a blocking thread of `tasks`. Never returns.
 pub async fn release(raft: Arc<RaftHandle>, tasks: TaskGroup, trim: fn()) {
-    let (node, root) = (raft.started().await, Path::new("/"));
+    let node = raft.started().await;
+    let root = Path::new("/");
     let frees_more = async || timeout(PAUSE, node.memory_freed()).await.is_ok();
     node.memory_freed().await;
     'freed: loop {
         while frees_more().await {}
-        let (began, memory) = (Instant::now(), probe::read(root));
+        let began = Instant::now();
+        let memory = probe::read(root);
         let has_room = move || memory.is_none_or(|memory| !memory.measured(root).uses(MAX_USED_PERCENT));
         node.defragment(has_room).await;
         tracing::debug!(node_id = node.status().node_id, took = ?began.elapsed(), "defragmented the keys");

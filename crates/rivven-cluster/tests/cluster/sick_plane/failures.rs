@@ -128,7 +128,8 @@ async fn the_last_copy_leads_again_after_a_panic_and_a_close_is_repeated() {
         disk.faults = [("lead", Fault::Panic), ("close", Fault::Panic)].into()
     })
     .await;
-    let (node, plane) = (&group.nodes[0], &group.planes[0]);
+    let node = &group.nodes[0];
+    let plane = &group.planes[0];
     group.create(TopicSpec::new(1).replication_factor(1)).await;
     group
         .until("a repair is tried", || !plane.disk().failures.is_empty())

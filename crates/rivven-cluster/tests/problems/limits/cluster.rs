@@ -17,7 +17,8 @@ const NEAR: ProblemKind = ProblemKind::LimitNearlyReached;
 /// Provokes and resolves `limit-nearly-reached`.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_at_its_limit_of_members_says_so_and_is_healthy() {
-    let (lab, limit) = (Lab::cluster(1).await, Limit::of("members"));
+    let lab = Lab::cluster(1).await;
+    let limit = Limit::of("members");
     let add = |node| MemberChange::Add { node, role: None };
     let last = limit.value as NodeId;
     for node in 2..=last {
@@ -46,7 +47,8 @@ async fn a_cluster_at_its_limit_of_members_says_so_and_is_healthy() {
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_partitions_are_created() {
     let lab = Lab::cluster(1).await;
-    let (of_topic, all) = (Limit::of("partitions of one topic"), Limit::of("partitions"));
+    let of_topic = Limit::of("partitions of one topic");
+    let all = Limit::of("partitions");
     let create = async |name: &str, partitions: usize| {
         let spec = TopicSpec::new(partitions.try_into().unwrap()).replication_factor(1);
         lab.node(1).partitions().create_topic(name, spec).await
@@ -64,7 +66,8 @@ async fn all_partitions_are_created() {
 #[tokio::test(start_paused = true)]
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_topics_are_created() {
-    let (lab, limit) = (Lab::cluster(1).await, Limit::of("topics"));
+    let lab = Lab::cluster(1).await;
+    let limit = Limit::of("topics");
     let registration = lab
         .node(1)
         .partitions()
@@ -103,7 +106,9 @@ async fn all_tokens_are_created_and_count_until_they_expire() {
     lab.config(1).tls.issuer.ca_key = Some(lab.dir.path().join("certs/ca.key"));
     lab.start(1).await;
     lab.healthy().await;
-    let (node, api, join) = (lab.node(1), Limit::of("API tokens"), Limit::of("join tokens"));
+    let node = lab.node(1);
+    let api = Limit::of("API tokens");
+    let join = Limit::of("join tokens");
     for number in 0..api.value {
         node.create_api_token(format!("t{number}"), Access::ADMIN, HOUR)
             .await

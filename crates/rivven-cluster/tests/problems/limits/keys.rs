@@ -44,7 +44,8 @@ async fn the_largest_key_value_and_transaction_are_written() {
 /// Reaches the limit "encoded command".
 #[tokio::test(start_paused = true)]
 async fn the_largest_command_is_written() {
-    let (lab, limit) = (Lab::cluster(1).await, Limit::of("encoded command"));
+    let lab = Lab::cluster(1).await;
+    let limit = Limit::of("encoded command");
     let write = async |bytes: usize| {
         let values = (0..5).map(|key| KvOp::put(key.to_string(), vec![7; (bytes + key) / 5]));
         let txn = values.fold(KvTxn::new(), KvTxn::then);
@@ -64,7 +65,8 @@ async fn the_largest_command_is_written() {
 /// Reaches the limit "keys of one lease".
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_filled_with_keys() {
-    let (lab, limit) = (Lab::cluster(1).await, Limit::of("keys of one lease"));
+    let lab = Lab::cluster(1).await;
+    let limit = Limit::of("keys of one lease");
     let kv = lab.node(1).kv();
     let lease = Lifetime::Lease(kv.grant_lease(HOUR).await.unwrap());
     for txn in all_puts(limit.value, lease) {

@@ -102,7 +102,9 @@ async fn a_request_beyond_the_rate_fails_if_it_cannot_wait() {
 /// Executes the commands as a client with the default quotas, or as a member. The last one is a client's in any case,
 /// and that client is refused one more key.
 fn fill_store(limit: &Limit, commands: impl Iterator<Item = KvCommand>, as_member: bool) {
-    let (mut store, quotas, mut commands) = (KvStore::new(), KvQuotas::default(), commands.peekable());
+    let mut store = KvStore::new();
+    let quotas = KvQuotas::default();
+    let mut commands = commands.peekable();
     while let Some(command) = commands.next() {
         let response = if as_member && commands.peek().is_some() {
             store.execute(command)

@@ -132,7 +132,8 @@ impl World {
     }
 
     fn step_coordinator(&mut self, index: usize) {
-        let (run, topics) = (&mut self.runs[index], self.topics);
+        let run = &mut self.runs[index];
+        let topics = self.topics;
         if run.stops_at <= self.now {
             return;
         }

@@ -46,7 +46,8 @@ impl World {
             if !self.fault(20) {
                 continue;
             }
-            let (process, time) = (&mut self.processes[index], self.chance.below(2 * SESSION));
+            let process = &mut self.processes[index];
+            let time = self.chance.below(2 * SESSION);
             match self.chance.below(6) {
                 0 => process.is_dead = true,
                 1 => process.state.stop(process.clock.at(self.now), None),
@@ -134,7 +135,8 @@ impl World {
             Some((request, sent))
                 if (self.now - sent).is_multiple_of(PATIENCE) && process.cut_until <= self.now =>
             {
-                let (mut request, call) = (request.clone(), (index, process.calls));
+                let mut request = request.clone();
+                let call = (index, process.calls);
                 request.wait = Duration::ZERO;
                 self.send(Message::Request(call, request));
             }
@@ -247,7 +249,8 @@ impl World {
     /// Token and process of each partition, if the group has exactly one member for each seat, all partitions are
     /// worked on, and equal subscribers have even shares.
     pub(super) fn settled_claims(&self) -> Option<BTreeMap<PartitionId, (u64, usize)>> {
-        let (mut claims, mut shares) = (BTreeMap::new(), Vec::new());
+        let mut claims = BTreeMap::new();
+        let mut shares = Vec::new();
         for (index, process) in self
             .processes
             .iter()

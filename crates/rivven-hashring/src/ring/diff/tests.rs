@@ -21,7 +21,8 @@ proptest! {
     #[test]
     fn a_range_moved_exactly_if_its_positions_have_another_owner(from in 0..64u32, to in 0..64u32) {
         let nodes = |bits: u32| ring((0..6).filter(move |i| bits >> i & 1 == 1));
-        let (from, to) = (nodes(from), nodes(to));
+        let from = nodes(from);
+        let to = nodes(to);
         let diff = from.diff(&to);
         let mut next = 0_u128;
         let mut sum = 0;
@@ -45,7 +46,8 @@ proptest! {
 
 #[test]
 fn neighbours_with_the_same_fate_are_one_range() {
-    let (from, to) = (ring(0..3), ring(0..4));
+    let from = ring(0..3);
+    let to = ring(0..4);
     let ranges: Vec<_> = from.diff(&to).ranges().collect();
     // At most one range per token of the new node, and one more for the range that wraps around.
     assert!((1..=17).contains(&ranges.len()), "{}", ranges.len());
@@ -62,13 +64,15 @@ fn neighbours_with_the_same_fate_are_one_range() {
 
 #[test]
 fn a_first_node_gets_the_whole_circle_and_a_joiner_its_share() {
-    let (none, one) = (ring(0..0), ring(0..1));
+    let none = ring(0..0);
+    let one = ring(0..1);
     assert_eq!(none.diff(&one).positions(), 1 << 64);
     assert_eq!(none.diff(&one).ranges().count(), 1);
     assert_eq!(none.diff(&ring(0..0)).positions(), 0);
     assert_eq!(none.shares(), []);
 
-    let (from, to) = (ring(0..9), ring(0..10));
+    let from = ring(0..9);
+    let to = ring(0..10);
     let shares = to.shares();
     let total: f64 = shares.iter().map(|(_, share)| share).sum();
     assert!((total - 1.0).abs() < 1e-12, "{total}");

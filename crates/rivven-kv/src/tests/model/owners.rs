@@ -73,7 +73,9 @@ proptest! {
         let quotas = KvQuotas { client, total: client.plus(&total) };
         let unlimited = KvUse { keys: u64::MAX, bytes: u64::MAX, leases: u64::MAX };
         let unlimited = KvQuotas { client: unlimited, total: unlimited };
-        let (mut store, mut seen, mut now_ms) = (KvStore::new(), Seen::default(), 0);
+        let mut store = KvStore::new();
+        let mut seen = Seen::default();
+        let mut now_ms = 0;
         for (step, owner) in steps {
             match (step, owner) {
                 (Step::Apply(command), None) => {
@@ -124,7 +126,8 @@ proptest! {
 
 #[test]
 fn clients_beyond_the_limit_share_a_quota() {
-    let (mut store, quotas) = (KvStore::new(), KvQuotas::default());
+    let mut store = KvStore::new();
+    let quotas = KvQuotas::default();
     for client in 0..MAX_OWNERS + 2 {
         store.execute_for(
             &format!("client/{client}"),

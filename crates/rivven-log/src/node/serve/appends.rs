@@ -46,10 +46,8 @@ const GATHER_PATIENCE: Duration = Duration::from_millis(250);
 
 /// Appends side by side. A partition that is much slower than the others does not delay their results.
 pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) -> Vec<Gathered> {
-    let (began, mut results) = (
-        Instant::now(),
-        vec![Gathered::Unknown; requests.len().min(MAX_PIECES)],
-    );
+    let began = Instant::now();
+    let mut results = vec![Gathered::Unknown; requests.len().min(MAX_PIECES)];
     let appends = results.iter_mut().zip(requests).map(|(slot, request)| {
         paced_append(node, request).map(|result| {
             *slot = match result {
@@ -71,7 +69,8 @@ pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) 
 /// Slows large appends to the pace at which the node commits them, so that none needs so long that a healthy follower
 /// leaves the in-sync set.
 pub(super) async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
-    let (bytes, lag_limit) = (request.body.len(), node.options.lag_limit);
+    let bytes = request.body.len();
+    let lag_limit = node.options.lag_limit;
     if let Some((client, cluster)) =
         Principal::current().and_then(|client| Some((client, node.cluster.upgrade()?)))
         && !cluster.admit_append(&client.name, bytes)
@@ -121,14 +120,12 @@ async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
     if !node.has_level() && has_attributes(&body) && !Box::pin(node.confirm_level()).await? {
         return Err(Refusal::InvalidAppend.into());
     }
-    let (proposal, mut waits_until) = (
-        Proposal {
-            sequence,
-            count,
-            body,
-        },
-        None,
-    );
+    let proposal = Proposal {
+        sequence,
+        count,
+        body,
+    };
+    let mut waits_until = None;
     let offset = loop {
         let (accepted, mut written) = queue(node, &led, proposal.clone()).await?;
         // From here on the records may be in the log.
@@ -194,7 +191,9 @@ async fn queue(
 
 /// Handles a full disk: resigns if the other replicas can continue without this one, and refuses the append otherwise.
 fn give_way(node: &Node, led: &Led) -> Stop {
-    let (map, lead, now) = (node.partitions.assignments(), led.lead.clone(), Instant::now());
+    let map = node.partitions.assignments();
+    let lead = led.lead.clone();
+    let now = Instant::now();
     let topic = map.topic_of(lead.replica().topic_id);
     let is_spare = topic.is_some_and(|topic| lead.in_sync().len() > topic.effective().min_in_sync());
     let mut state = lock(&led.replica.state);

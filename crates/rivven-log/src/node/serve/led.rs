@@ -71,7 +71,8 @@ impl Led {
             .and_then(|replica| {
                 let state = lock(&replica.state);
                 let leading = state.leading.as_ref()?;
-                let (lead, status) = (leading.lead.clone(), leading.status.subscribe());
+                let lead = leading.lead.clone();
+                let status = leading.status.subscribe();
                 drop(state);
                 Some(Self {
                     replica,

@@ -22,10 +22,8 @@ const MAX_WAITING: usize = 8;
 
 /// Stores the pieces of a call side by side. A slow one counts as refused, so that it does not delay the other answers.
 pub(super) async fn replicate(node: &Arc<Node>, pieces: Vec<Addressed>) -> Vec<Answer> {
-    let (deadline, map) = (
-        Instant::now() + node.options.lag_limit / 2,
-        node.partitions.assignments(),
-    );
+    let deadline = Instant::now() + node.options.lag_limit / 2;
+    let map = node.partitions.assignments();
     let copies = pieces
         .into_iter()
         .take(MAX_PIECES)

@@ -59,11 +59,9 @@ pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> Rea
         };
         read_part(Arc::clone(node), index, has_records.then_some(request))
     });
-    let (mut reads, mut answers, mut bytes) = (
-        stream::iter(Vec::from_iter(reads)).buffered(READS_AT_ONCE),
-        Vec::new(),
-        0,
-    );
+    let mut reads = stream::iter(Vec::from_iter(reads)).buffered(READS_AT_ONCE);
+    let mut answers = Vec::new();
+    let mut bytes = 0;
     while bytes < MAX_READ_BYTES
         && let Some(answer) = reads.next().await
     {

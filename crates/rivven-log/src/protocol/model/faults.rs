@@ -21,10 +21,13 @@ impl World {
         if !self.random.happens(0.02) {
             return;
         }
-        let (any, choice) = (self.choose(self.hosts.len()), self.choose(60));
+        let any = self.choose(self.hosts.len());
+        let choice = self.choose(60);
         let leader = self.map.leader.filter(|_| self.random.happens(0.5));
-        let (node, name) = (leader.map_or(any, index), NAMES[self.choose(NAMES.len())]);
-        let (until, host) = (self.step + self.random.below(150), &mut self.hosts[node]);
+        let node = leader.map_or(any, index);
+        let name = NAMES[self.choose(NAMES.len())];
+        let until = self.step + self.random.below(150);
+        let host = &mut self.hosts[node];
         match name {
             "power cut" => self.cut_power(node),
             "power cut in a write" => host.disk.contents().fails_after = Some(self.random.below(4)),

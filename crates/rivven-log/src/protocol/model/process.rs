@@ -147,14 +147,17 @@ impl Process {
 
     /// Advances the leadership, and returns its messages.
     pub(super) fn step(&mut self, now: Instant) -> io::Result<Vec<Message>> {
-        let (may_commit, me, mut out) = (self.may_commit(now), self.me, Vec::new());
+        let may_commit = self.may_commit(now);
+        let me = self.me;
+        let mut out = Vec::new();
         let Some(leading) = &mut self.leading else {
             return Ok(out);
         };
         for (call, _) in leading.calls.extract_if(.., |(_, timeout)| *timeout <= now) {
             leading.core.handle_answer(now, call, Answer::Refused);
         }
-        let (recorded, epoch) = (&self.map.0.in_sync, leading.epoch);
+        let recorded = &self.map.0.in_sync;
+        let epoch = leading.epoch;
         let in_sync = [recorded, leading.reported.as_deref().unwrap_or_default()].concat();
         leading.core.advance(now, &in_sync, may_commit);
         if leading.reported.is_none() {

@@ -49,7 +49,8 @@ impl Name {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (number, salt) = text.strip_suffix(".journal")?.split_once('-')?;
-        let (number, salt) = (number.parse().ok()?, u64::from_str_radix(salt, 16).ok()?);
+        let number = number.parse().ok()?;
+        let salt = u64::from_str_radix(salt, 16).ok()?;
         Some(Self { number, salt }).filter(|name| name.to_string() == text && number < u64::MAX / 2)
     }
 
@@ -109,7 +110,9 @@ impl Content {
             .iter()
             .rposition(|byte| *byte != 0)
             .map_or(0, |last| last + 1);
-        let (mut parts, mut at, mut synced) = (Vec::new(), 0, 0);
+        let mut parts = Vec::new();
+        let mut at = 0;
+        let mut synced = 0;
         while at < used {
             let Some((part, size, commit)) = decode(name.salt, &bytes, at) else {
                 if !matches!(parts.last(), Some((_, Found::LostBytes))) {
@@ -140,13 +143,15 @@ impl Content {
 /// Entry that begins at `at`, with its size and the position of its commit.
 fn decode(salt: u64, bytes: &[u8], at: usize) -> Option<(Found, usize, usize)> {
     let (mut prefix, rest) = bytes.get(at..)?.split_at_checked(PREFIX_BYTES)?;
-    let (sum, checked) = (prefix.get_u32_le(), prefix);
+    let sum = prefix.get_u32_le();
+    let checked = prefix;
     let size = prefix.get_u32_le() as usize;
     if size > Batch::MAX_BYTES || sum != checksum(salt, at as u64, checked) {
         return None;
     }
     let key = (TopicId(prefix.get_u64_le()), prefix.get_u32_le());
-    let (end, commit) = (prefix.get_u64_le(), usize::try_from(prefix.get_u64_le()).ok()?);
+    let end = prefix.get_u64_le();
+    let commit = usize::try_from(prefix.get_u64_le()).ok()?;
     let batch = rest
         .get(..size)
         .and_then(|batch| Batch::decode(Bytes::copy_from_slice(batch)).ok());
@@ -165,13 +170,11 @@ mod tests {
     /// A batch, a reset, and in a second commit a batch with a key.
     #[test]
     fn version_2_is_written() {
-        let (key, name) = (
-            (TopicId(7), 3),
-            Name {
-                number: 1,
-                salt: 0x0123_4567_89AB_CDEF,
-            },
-        );
+        let key = (TopicId(7), 3);
+        let name = Name {
+            number: 1,
+            salt: 0x0123_4567_89AB_CDEF,
+        };
         let mut bytes = name.encode(0, &[(key, Some(batch(0, 5, &[b"void".to_vec()]))), (key, None)]);
         let header = Header {
             offset: 0,

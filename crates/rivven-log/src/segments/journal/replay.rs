@@ -25,7 +25,8 @@ impl Replayed {
     /// Reads the journal of a locked store, and makes all that it finds durable.
     pub(super) fn recover(store: &Path) -> io::Result<Self> {
         let dir = file::dir_in(store);
-        let (mut replayed, mut listed) = (Self::default(), List::of(&dir).read()?);
+        let mut replayed = Self::default();
+        let mut listed = List::of(&dir).read()?;
         for name in Name::list(&dir)? {
             let file = File::change(&name.path(&dir))?;
             let Content {
@@ -67,7 +68,8 @@ impl Replayed {
 pub(crate) fn journaled(store: &Path, replica: Key) -> io::Result<Vec<Batch>> {
     let dir = file::dir_in(store);
     'again: loop {
-        let (mut replayed, mut listed) = (Replayed::default(), List::of(&dir).read()?);
+        let mut replayed = Replayed::default();
+        let mut listed = List::of(&dir).read()?;
         for name in Name::list(&dir)? {
             let known_end = listed.remove(&name).unwrap_or(0);
             match File::open(&name.path(&dir)) {

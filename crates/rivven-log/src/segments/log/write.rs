@@ -44,7 +44,8 @@ impl Log {
         self.sync().map_err(|error| self.fail(error))?;
         self.store()?;
         let obsolete = change(&mut self.layout);
-        let (dir, state) = (&self.dir, self.layout.state);
+        let dir = &self.dir;
+        let state = self.layout.state;
         let done = (state.commit(dir))
             .and_then(|()| dir.remove_all(&obsolete))
             .and_then(|()| state.note(dir));
@@ -115,7 +116,8 @@ impl Log {
     /// Writes the frames of `batches` over a hole of their size, and syncs them.
     pub(super) fn overwrite(&mut self, hole: &Hole, batches: &[Batch]) -> io::Result<()> {
         self.sync().map_err(|error| self.fail(error))?;
-        let (end, newest_ms) = (hole.frames.start, hole.newest_ms);
+        let end = hole.frames.start;
+        let newest_ms = hole.newest_ms;
         let start = self.layout.segment_of(end.offset).start;
         let file = match disk::exists(&self.dir.path_of(Name::Segment(start)))? {
             true => self.dir.file(Name::Segment(start))?,
@@ -154,7 +156,8 @@ impl Log {
     /// Runs a step that recovery must repeat if its sync fails.
     pub(super) fn as_unfinished(&self, step: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.sync().map_err(|error| self.fail(error))?;
-        let (state, unfinished) = (self.layout.state, true);
+        let state = self.layout.state;
+        let unfinished = true;
         State { unfinished, ..state }.note(&self.dir)?;
         step()?;
         state.note(&self.dir)
@@ -183,7 +186,8 @@ impl Log {
 
 /// Overwrites whole blocks in one write, because the file system would have to read a bad one to change a part of it.
 fn write_blocks(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
-    let (size, end) = (file.size()?, at + bytes.len() as u64);
+    let size = file.size()?;
+    let end = at + bytes.len() as u64;
     let read = |from: u64, to: u64| -> io::Result<Vec<u8>> {
         let length = |to: u64| usize::try_from(to.saturating_sub(from)).map_err(io::Error::other);
         let mut kept = vec![0; length(to.min(size))?];
@@ -192,10 +196,8 @@ fn write_blocks(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
         Ok(kept)
     };
     let start = at - at % BLOCK_BYTES;
-    let (before, after) = (
-        read(start, at)?,
-        read(end, end.next_multiple_of(BLOCK_BYTES).min(size))?,
-    );
+    let before = read(start, at)?;
+    let after = read(end, end.next_multiple_of(BLOCK_BYTES).min(size))?;
     file.write_all_at(&[&before, bytes, &after].concat(), start)
 }
 

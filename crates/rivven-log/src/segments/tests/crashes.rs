@@ -121,7 +121,8 @@ impl Run {
 /// Returns whether the run has reached the change or sync number `step`, at which the fault happens.
 fn run_with(seed: u64, fault: Fault, step: u64) -> bool {
     let mut run = Run::new(seed, step, format!("seed {seed}, {fault:?} at step {step}"));
-    let (steps, disk) = (Arc::new(AtomicU64::new(0)), run.disk.clone());
+    let steps = Arc::new(AtomicU64::new(0));
+    let disk = run.disk.clone();
     let counted = Arc::clone(&steps);
     // A process that has died changes nothing, until the test starts the next.
     let is_fatal = matches!(fault, Fault::PowerCut | Fault::Kill);

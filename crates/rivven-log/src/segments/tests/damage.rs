@@ -53,7 +53,8 @@ fn every_flipped_bit_and_every_cut_is_reported_with_file_and_position() {
     for (number, (name, bytes)) in sample.iter().enumerate() {
         let is_segment = name.ends_with(".log");
         for at in 0..bytes.len().min(240) {
-            let (mut flipped, mut cut) = (sample.clone(), sample.clone());
+            let mut flipped = sample.clone();
+            let mut cut = sample.clone();
             flipped[number].1[at] ^= 1 << (at % 8);
             cut[number].1.truncate(at);
             if at >= 200 {
@@ -284,7 +285,8 @@ fn index_is_used_and_rebuilt() {
 
     assert_eq!(read(&sample[1..].to_vec(), 29), sample);
     for at in 0..index.len() {
-        let (mut flipped, mut cut) = (sample.clone(), sample.clone());
+        let mut flipped = sample.clone();
+        let mut cut = sample.clone();
         flipped[0].1[at] ^= 1 << (at % 8);
         cut[0].1.truncate(at);
         read(&flipped, (at as u64 / 16 + 1) * 7);
@@ -311,7 +313,8 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut SplitMix64) {
 fn mutated_files_and_names_cause_no_panic_and_no_wrong_batch() {
     let sample = sample();
     for seed in 0..2000 {
-        let (mut files, mut random) = (sample.clone(), SplitMix64(seed));
+        let mut files = sample.clone();
+        let mut random = SplitMix64(seed);
         match random.below(4) {
             0 => mutate(&mut files[below(&mut random, 5)].1, &mut random),
             1 => {
@@ -369,7 +372,8 @@ fn mutated_batch_with_a_right_checksum_is_refused_or_consistent() {
 fn the_directory_of_another_replica_is_neither_opened_nor_deleted() {
     for is_of_earlier_release in [false, true] {
         let dir = tempfile::tempdir().unwrap();
-        let (own, renamed) = (dir.path().join("7-3"), dir.path().join("7-4"));
+        let own = dir.path().join("7-3");
+        let renamed = dir.path().join("7-4");
         fill(&mut *open(dir.path(), 200).unwrap(), 0..6, 100);
         if is_of_earlier_release {
             std::fs::remove_file(own.join("7-3.replica")).unwrap();

@@ -69,7 +69,8 @@ fn version_1_is_written() {
 
 #[test]
 fn version_2_is_read() {
-    let (dir, golden) = (tempfile::tempdir().unwrap(), golden().with_file_name("2"));
+    let dir = tempfile::tempdir().unwrap();
+    let golden = golden().with_file_name("2");
     fs::create_dir(dir.path().join("journal")).unwrap();
     for name in ["format", "journal/00000000000000000001-0123456789abcdef.journal"] {
         fs::copy(golden.join(name), dir.path().join(name)).unwrap();

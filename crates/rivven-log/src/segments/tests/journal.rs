@@ -136,7 +136,8 @@ fn a_store_that_was_continued_in_another_directory_is_incomplete_once_when_it_re
     let in_journal: Continue = |store| write_rounds(&mut open_all(store, 2), 0..1);
     for (goes_on, is_marked) in [(in_segments, true), (in_journal, true), (|_| {}, false)] {
         let parent = tempfile::tempdir().unwrap();
-        let (dir, away) = (parent.path().join("store"), parent.path().join("away"));
+        let dir = parent.path().join("store");
+        let away = parent.path().join("away");
         let store = SegmentStore::open(&dir).unwrap();
         std::fs::rename(&dir, &away).unwrap();
         goes_on(&store);

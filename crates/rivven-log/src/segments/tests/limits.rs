@@ -53,7 +53,8 @@ fn opening_writes_nothing_and_a_small_append_is_one_write_and_one_sync() {
     let disk = SimulatedFiles::mount(0);
     let store = SegmentStore::open(disk.path()).unwrap();
     fill(&mut *store.open(REPLICA).unwrap(), 0..1, 100);
-    let (syncs, size) = (disk.counts().syncs, files(disk.path())[0].1.len());
+    let syncs = disk.counts().syncs;
+    let size = files(disk.path())[0].1.len();
     let written = writes(&disk, || fill(&mut *store.open(REPLICA).unwrap(), 1..2, 100));
     assert_eq!(written, ["log", "log", "state"]);
     assert_eq!(disk.counts().syncs, syncs + 1);
@@ -105,7 +106,9 @@ fn replicas_beyond_the_bound_on_descriptors_are_synced_too() {
 #[test]
 fn reserve_is_kept_and_rarely_checked() {
     for (size, kept) in [(1 << 40, 64 << 20), (16 << 20, 4 << 20)] {
-        let (reserve, mut free, mut looks) = (Reserve::default(), kept + (4 << 20), 0);
+        let reserve = Reserve::default();
+        let mut free = kept + (4 << 20);
+        let mut looks = 0;
         let error = loop {
             let space = || {
                 looks += 1;
@@ -198,7 +201,8 @@ fn records_of_a_slow_log_stay_at_most_twice_the_age_limit() {
             fill(&mut *log, now..now + 1, 100);
         }
         // The last record is not acknowledged yet.
-        let (up_to, keep_from_ms) = (now, now.saturating_sub(10));
+        let up_to = now;
+        let keep_from_ms = now.saturating_sub(10);
         log.trim(Retention {
             up_to,
             keep_from_ms,

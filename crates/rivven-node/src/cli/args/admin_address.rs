@@ -67,7 +67,8 @@ fn mount(host: &str, path: &str) -> Result<Option<Mount>, String> {
     if path.starts_with("/v1/") || path == "/v1" {
         return Err("write only the part of the address before /v1".to_owned());
     }
-    let (host, path) = (host.to_owned(), path.to_owned());
+    let host = host.to_owned();
+    let path = path.to_owned();
     Ok(Some(Mount { host, path }))
 }
 

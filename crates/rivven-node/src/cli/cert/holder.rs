@@ -22,10 +22,8 @@ pub(crate) struct HolderArgs {
 impl HolderArgs {
     /// Holder of the certificate. The command line parser ensures that exactly one is named.
     pub(crate) fn subject(self) -> Option<Subject> {
-        let (client, operator) = (
-            self.client.map(Subject::Client),
-            self.operator.map(Subject::Operator),
-        );
+        let client = self.client.map(Subject::Client);
+        let operator = self.operator.map(Subject::Operator);
         self.node.map(Subject::Node).or(client).or(operator)
     }
 }

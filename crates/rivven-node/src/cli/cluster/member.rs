@@ -283,10 +283,8 @@ fn show_plan(plan: &MemberPlanBody, out: &mut Output) {
         out.line("no step is left to do");
     }
     if plan.voters_before != plan.voters_after {
-        let (before, after) = (
-            joined(&plan.voters_before, ", "),
-            joined(&plan.voters_after, ", "),
-        );
+        let before = joined(&plan.voters_before, ", ");
+        let after = joined(&plan.voters_after, ", ");
         out.line(format_args!("voters   {before}  ->  {after}"));
     }
     out.line(quorum_line("before", &plan.before));

@@ -45,7 +45,8 @@ async fn elect(harness: &Harness, screen: &mut Screen<'_>) -> anyhow::Result<Nod
     let began = Instant::now();
     for id in harness.ids() {
         let node = harness.node(id)?;
-        let (pid, spec) = (node.pid().unwrap_or(0), node.spec());
+        let pid = node.pid().unwrap_or(0);
+        let spec = node.spec();
         screen.print(format_args!(
             "node {id} started: process {pid}, admin http://{}",
             spec.admin

@@ -146,7 +146,8 @@ async fn keep(args: &LeaseArgs, once: bool, out: &mut Output) -> Result<(), Fail
 
 /// Leases of all keys.
 async fn list(kv: &Kv) -> Result<Vec<LeaseBody>, Failure> {
-    let (mut range, mut revision) = (KeyRange::all(), None);
+    let mut range = KeyRange::all();
+    let mut revision = None;
     let mut ids = BTreeSet::new();
     loop {
         let page = kv

@@ -51,7 +51,9 @@ pub(super) fn list(args: &ListArgs, out: &mut Output) -> Result<(), Failure> {
         range = range.after(after);
     }
     block_on(with_kv(&args.connection, async |kv| {
-        let (mut revision, mut count, mut rows) = (args.revision, 0, Rows::new());
+        let mut revision = args.revision;
+        let mut count = 0;
+        let mut rows = Rows::new();
         loop {
             let left = args.limit - count;
             let page = kv.page(&range, revision, left, Consistency::Linearizable).await?;
@@ -116,7 +118,8 @@ impl Rows {
     fn finish(self, page: &KvListing, count: usize, out: &mut Output) {
         out.table(self.table);
         out.line("");
-        let (revision, keys) = (page.revision, if count == 1 { "key" } else { "keys" });
+        let revision = page.revision;
+        let keys = if count == 1 { "key" } else { "keys" };
         let rest = if page.more { "; there are more" } else { "" };
         out.line(format_args!("{count} {keys} at revision {revision}{rest}"));
         if let Some((last, _)) = page.entries.last().filter(|_| page.more) {

@@ -89,7 +89,8 @@ pub(super) fn add_entries(table: &mut Table, entries: &[(String, KvEntry)], is_w
 }
 
 pub(super) async fn watch(args: WatchArgs, out: &mut Output) -> Result<(), Failure> {
-    let (range, mut stop) = (KeyRange::prefix(args.prefix), Stop::listen()?);
+    let range = KeyRange::prefix(args.prefix);
+    let mut stop = Stop::listen()?;
     let client = connect(&args.connection).await?;
     let kv = client.kv().with_timeout(args.connection.timeout);
     let from = match args.from {

@@ -167,7 +167,8 @@ fn delete_prefix(
         return Err(Failure::usage("not-confirmed", message));
     }
     let deleted = block_on(with_session(connection, async |kv, session| {
-        let (mut deleted, mut more) = (0_u64, true);
+        let mut deleted = 0_u64;
+        let mut more = true;
         for number in 1.. {
             if !more {
                 break;

@@ -46,7 +46,8 @@ impl Progress {
     fn text(&self) -> String {
         let percent = self.done.saturating_mul(100) / self.total.max(1);
         let megabytes = |bytes: u64| bytes / 1_000_000;
-        let (done, total) = (megabytes(self.done), megabytes(self.total));
+        let done = megabytes(self.done);
+        let total = megabytes(self.total);
         format!("{}: {percent} % ({done} of {total} MB)", self.what)
     }
 }

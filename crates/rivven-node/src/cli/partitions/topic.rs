@@ -175,7 +175,8 @@ fn list(page: &PageArgs, ask: &AskArgs, out: &mut Output) -> Result<(), Failure>
         table.set_header(["TOPIC", "PARTITIONS", "REPLICAS", "SETTINGS"]);
     }
     for WithSettings { topic, settings } in &topics.body.topics {
-        let (partitions, factor) = (topic.partitions, topic.replication_factor);
+        let partitions = topic.partitions;
+        let factor = topic.replication_factor;
         let mut row = vec![topic.name.clone(), partitions.to_string(), factor.to_string()];
         let settings = settings
             .iter()

@@ -31,7 +31,8 @@ pub(super) fn save(source: &SourceArgs) -> Result<(), Failure> {
     };
     block_on(async {
         let mut stream = source.open().await?;
-        let (mut progress, mut checksum) = (Progress::of_bytes("received", stream.total_bytes), 0);
+        let mut progress = Progress::of_bytes("received", stream.total_bytes);
+        let mut checksum = 0;
         while let Some(bytes) = stream.next().await? {
             progress.add(bytes.len());
             checksum = crc32c::crc32c_append(checksum, &bytes);
@@ -43,7 +44,8 @@ pub(super) fn save(source: &SourceArgs) -> Result<(), Failure> {
             let message = "the backup has changed on its way from the node; discard it, and save it again";
             return Err(Failure::runtime("backup-damaged", message));
         }
-        let (bytes, last) = (stream.total_bytes, stream.last_index);
+        let bytes = stream.total_bytes;
+        let last = stream.last_index;
         // The backup is complete without this line.
         let _ = writeln!(
             io::stderr(),

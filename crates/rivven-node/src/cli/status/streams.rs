@@ -18,7 +18,8 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
             [store.free_bytes, store.disk_bytes].map(|bytes| bytes.map_or_else(|| "-".to_owned(), size));
         Some([joined(node.node_id, ""), size(store.bytes), free, disk])
     });
-    let (mut topics, mut groups) = (health.topics.clone(), health.groups.clone());
+    let mut topics = health.topics.clone();
+    let mut groups = health.groups.clone();
     topics.sort_by_key(|topic| Reverse((topic.lag, topic.bytes)));
     groups.sort_by_key(|group| Reverse(group.lag));
     let topics = topics.iter().map(|of| {
@@ -50,7 +51,8 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
 }
 
 fn filled<const N: usize>(header: [&str; N], rows: Vec<[String; N]>, most: usize) -> Option<Table> {
-    let (mut table, count) = (table(header), rows.len());
+    let mut table = table(header);
+    let count = rows.len();
     table.add_rows(rows.into_iter().take(most));
     if count > most {
         table.add_row([format!("{} more with -o wide", count - most)]);

@@ -102,7 +102,8 @@ struct Printer<'a> {
 
 pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
     block_on(async {
-        let (client, mut stop) = (connect_or_dev(&args.connection).await?, Stop::listen()?);
+        let client = connect_or_dev(&args.connection).await?;
+        let mut stop = Stop::listen()?;
         let mut printer = Printer {
             args,
             out,
@@ -151,7 +152,8 @@ async fn partitions<'a>(
 
 /// Partitions to read. With `--exit`, those whose end is unknown are left out, and the failure names the first.
 async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option<Failure>), LogError> {
-    let (timeout, began) = (args.connection.timeout, Instant::now());
+    let timeout = args.connection.timeout;
+    let began = Instant::now();
     let logs = partitions(&LogClient::from(client).with_timeout(timeout), args).await?;
     let end_of = async |(topic, log): &(&String, PartitionLog)| {
         if !args.exit {
@@ -169,9 +171,12 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
     };
     let ends: Vec<_> = stream::iter(&logs).map(end_of).buffered(AT_ONCE).collect().await;
     let missing = ends.iter().filter(|end| end.is_err()).count();
-    let (all, mut sources, mut unavailable) = (logs.len(), Sources::new(), None);
+    let all = logs.len();
+    let mut sources = Sources::new();
+    let mut unavailable = None;
     for ((topic, log), end) in logs.into_iter().zip(ends) {
-        let (topic, number) = (topic.clone(), log.partition());
+        let topic = topic.clone();
+        let number = log.partition();
         match end {
             Ok(end) => drop(sources.insert((log.topic_id(), number), Source { topic, log, end })),
             Err(error) => {
@@ -184,7 +189,8 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
 }
 
 async fn alone(mut sources: Sources, printer: &mut Printer<'_>) -> Result<(), Failure> {
-    let (from, mut reader) = (printer.args.from, Reader::default());
+    let from = printer.args.from;
+    let mut reader = Reader::default();
     let start = async |source: &Source| from.offset_in(&source.log).await;
     let starts: Vec<_> = stream::iter(sources.values())
         .map(start)
@@ -242,10 +248,8 @@ async fn in_group(
 ) -> Result<(), Failure> {
     let args = printer.args;
     let mut consumer = Consumer::join(client, group, &args.topics, options(args)?).await?;
-    let (group, mut checks) = (
-        Groups::from(client).group(group).map_err(ConsumeError::from)?,
-        interval(END_INTERVAL),
-    );
+    let group = Groups::from(client).group(group).map_err(ConsumeError::from)?;
+    let mut checks = interval(END_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let consumed = loop {
         tokio::select! {
@@ -303,7 +307,8 @@ impl Printer<'_> {
                 .as_ref()
                 .map(|separator| (record.key.as_deref(), separator));
             let (key, separator) = key.map_or((None, ""), |(key, separator)| (key, separator.as_str()));
-            let (key, value) = (key.unwrap_or_default(), &record.value[..]);
+            let key = key.unwrap_or_default();
+            let value = &record.value[..];
             match self.out.is_terminal() {
                 // Records must not move the cursor.
                 true => {

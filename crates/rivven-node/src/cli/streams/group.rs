@@ -135,7 +135,8 @@ fn describe(group: &GroupBody, out: &mut Output) {
     if out.json(group) {
         return;
     }
-    let (count, name) = (group.members.len(), &group.name);
+    let count = group.members.len();
+    let name = &group.name;
     let members = if count == 1 { "member" } else { "members" };
     out.line(format_args!(
         "group {name} · {count} {members} · lag {}\n",
@@ -144,7 +145,8 @@ fn describe(group: &GroupBody, out: &mut Output) {
     let mut rows = table(["TOPIC", "PARTITION", "START", "OFFSET", "END", "LAG", "OWNER"]);
     for of in &group.partitions {
         let [start, offset, end, lag] = [of.start, of.offset, of.end, of.lag].map(or_dash);
-        let (topic, owner) = (or_dash(of.topic.as_ref()), or_dash(of.owner.as_ref()));
+        let topic = or_dash(of.topic.as_ref());
+        let owner = or_dash(of.owner.as_ref());
         rows.add_row([topic, of.partition.to_string(), start, offset, end, lag, owner]);
     }
     out.table(rows);

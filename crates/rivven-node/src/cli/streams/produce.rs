@@ -81,8 +81,12 @@ pub(crate) fn run(args: &ProduceArgs, out: &mut Output) -> Result<(), Failure> {
 async fn produce(producer: &Producer, args: &ProduceArgs, out: &mut Output) -> Result<(), Failure> {
     let (sender, mut lines) = mpsc::channel(MAX_LINES);
     std::thread::Builder::new().spawn(move || read_lines(io::stdin().lock(), &sender))?;
-    let (mut receipts, mut bytes) = (VecDeque::<(u64, usize, Receipt)>::new(), 0);
-    let (mut number, mut stored, mut failed, mut is_open) = (0, 0_u64, None::<(u64, Failure)>, true);
+    let mut receipts = VecDeque::<(u64, usize, Receipt)>::new();
+    let mut bytes = 0;
+    let mut number = 0;
+    let mut stored = 0_u64;
+    let mut failed = None::<(u64, Failure)>;
+    let mut is_open = true;
     // After a failure, the records in flight are still counted.
     while is_open && failed.is_none() || !receipts.is_empty() {
         let has_room = receipts.len() < MAX_IN_FLIGHT && bytes < MAX_BYTES_IN_FLIGHT;

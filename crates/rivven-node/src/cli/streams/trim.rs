@@ -79,7 +79,8 @@ async fn trim(client: &LogClient, args: &TrimArgs) -> Result<Vec<Trimmed>, Failu
         ));
     }
     let trim = async |log: PartitionLog| {
-        let (offset, available) = (args.before.offset_in(&log).await?, log.offsets().await?);
+        let offset = args.before.offset_in(&log).await?;
+        let available = log.offsets().await?;
         let start = match args.plan {
             true if offset > available.end => return Err(LogError::OffsetOutOfRange { offset, available }),
             true => offset.max(available.start),

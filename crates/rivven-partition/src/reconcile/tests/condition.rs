@@ -28,7 +28,8 @@ struct World {
 impl World {
     fn new(minimum: &str, assignment: &[&[NodeId]]) -> Self {
         let (mut state, members) = cluster(&[""; 4]);
-        let (minimum_ms, settled) = (1, None);
+        let minimum_ms = 1;
+        let settled = None;
         apply(
             &mut state,
             PartitionCommand::SetLeaderLease { minimum_ms, settled },
@@ -147,7 +148,8 @@ impl World {
     }
 
     fn failure(&self, node: NodeId) -> ReplicaCommand {
-        let ((start, replicas), at_ms) = (self.own(node), self.now_ms);
+        let (start, replicas) = self.own(node);
+        let at_ms = self.now_ms;
         ReplicaCommand::Fail {
             start,
             at_ms,
@@ -315,7 +317,8 @@ fn a_second_crash_voids_the_positions_of_the_first() {
     world.restart(1, Some(&[]));
     world.restart(2, Some(&[70]));
     assert_eq!(world.partition().leader(), Some(2));
-    let (start, positions) = (world.start(1), None);
+    let start = world.start(1);
+    let positions = None;
     let late = world.propose(ReplicaCommand::Crashed { start, positions });
     assert_eq!(late, Err(PartitionError::StaleStart { node: 1 }));
 }
@@ -399,7 +402,8 @@ fn the_last_copy_is_kept_and_leads_after_its_repair() {
     (1..=3).for_each(|node| world.fail(node));
     assert_eq!(world.shape(), (None, vec![]));
     assert!(world.partition().is_last_copy(3) && !world.partition().is_last_copy(2));
-    let (topic, replication_factor) = (ORDERS, 1);
+    let topic = ORDERS;
+    let replication_factor = 1;
     apply(
         &mut world.state,
         PartitionCommand::SetReplicationFactor {
@@ -430,7 +434,8 @@ fn a_leader_that_resigns_stays_in_sync_and_balancing_does_not_bring_it_back() {
     assert!(!leaders(&world.state).contains(&1), "{:?}", leaders(&world.state));
     assert!(world.partition().in_sync().eq([1, 2, 3]));
     world.kill(&[2, 3]);
-    let (epoch, (start, replicas)) = (world.partition().leader_epoch(), world.own(1));
+    let epoch = world.partition().leader_epoch();
+    let (start, replicas) = world.own(1);
     world.propose(ReplicaCommand::Resign { start, replicas }).unwrap();
     assert_eq!(world.shape(), (Some(1), vec![1]));
     assert!(world.partition().leader_epoch() > epoch);
@@ -481,11 +486,14 @@ fn a_snapshot_ends_with_crashes_and_marks() {
     );
     assert_eq!(bytes[0], 2, "format version");
     // Slot 1 has crashed before boot epoch 2. Partition 0 of topic 0 has its position, and the failure of slot 2.
-    let (crashes, position, failure) = ([1, 1, 0, 2, 1], [1, 0, 2, 0, 1, 50], [2, 0, 1, 1, 7]);
+    let crashes = [1, 1, 0, 2, 1];
+    let position = [1, 0, 2, 0, 1, 50];
+    let failure = [2, 0, 1, 1, 7];
     let end = [&crashes[..], &[1, 0, 0, 2], &position, &failure].concat();
     assert!(bytes.ends_with(&end), "{bytes:?}");
     assert!((0..bytes.len()).all(|len| postcard::from_bytes::<PartitionState>(&bytes[..len]).is_err()));
-    let (start, replicas) = (postcard::to_allocvec(&world.start(3)).unwrap(), [1, 0, 0, 1]);
+    let start = postcard::to_allocvec(&world.start(3)).unwrap();
+    let replicas = [1, 0, 0, 1];
     let command = postcard::to_allocvec(&world.failure(3)).unwrap();
     assert_eq!(command, [&[1], &start[..], &[7], &replicas].concat());
 }

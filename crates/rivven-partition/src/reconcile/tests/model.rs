@@ -138,7 +138,8 @@ impl World {
 
     /// Asserts the properties of a state without pending work.
     fn check_settled(&self) -> Result<(), TestCaseError> {
-        let (state, members) = (&self.state, &self.members);
+        let state = &self.state;
+        let members = &self.members;
         let alive = |node: NodeId| members.get(&node) == Some(&Liveness::Alive);
         let gone = |node: NodeId| matches!(members.get(&node), Some(Liveness::Dead | Liveness::Left));
         let leaving = |node: NodeId| {

@@ -82,7 +82,8 @@ fn a_flapping_node_moves_no_replica_and_waits_longer_each_time() {
 #[test]
 fn weight_zero_empties_a_live_node_and_it_can_then_be_removed() {
     let (mut state, members) = with_orders(&[""; 4], 24, 2);
-    let (node, weight) = (3, Some(0));
+    let node = 3;
+    let weight = Some(0);
     apply(&mut state, PartitionCommand::SetNodeWeight { node, weight });
     settle(&mut state, &members, LATER);
     assert_eq!((holds(&state, 3), state.map().leaders_of(3)), (0, 0));
@@ -95,7 +96,8 @@ fn weight_zero_empties_a_live_node_and_it_can_then_be_removed() {
 fn rebuilding_can_be_switched_off_and_is_limited() {
     let (mut state, members) = with_orders(&[""; 4], 24, 2);
     set(&mut state, "rebuild", "off");
-    let (node, weight) = (3, Some(0));
+    let node = 3;
+    let weight = Some(0);
     apply(&mut state, PartitionCommand::SetNodeWeight { node, weight });
     settle(&mut state, &members, LATER);
     assert_eq!(holds(&state, 3), 12);

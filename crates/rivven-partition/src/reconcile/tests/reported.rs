@@ -140,7 +140,8 @@ fn a_replica_is_in_sync_only_if_the_leader_reports_it() {
 #[test]
 fn a_replica_that_lost_its_disk_is_not_in_sync_under_its_old_name() {
     let (mut state, mut members, leader) = one();
-    let (other, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let other = leader % 3 + 1;
+    let third = (leader + 1) % 3 + 1;
     // All nodes but one fail; that one is then removed, and returns with an empty disk.
     members.insert(third, Liveness::Left);
     members.insert(leader, Liveness::Left);

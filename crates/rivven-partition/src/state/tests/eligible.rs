@@ -314,7 +314,8 @@ fn run(seed: u64, rules: Rules) -> (Option<usize>, usize, usize) {
 
 #[test]
 fn no_leader_lacks_an_acknowledged_record() {
-    let (mut acknowledged, mut elected) = (0, 0);
+    let mut acknowledged = 0;
+    let mut elected = 0;
     for seed in 0..300 {
         let (lost, records, eligible) = run(seed, ALL);
         assert_eq!(lost, None, "seed {seed}: replay with `run({seed}, ALL)`");

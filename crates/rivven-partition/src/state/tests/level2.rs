@@ -4,7 +4,8 @@ use super::*;
 use crate::{InSyncReport, LEADER_LEASE_MS, SettingError, Start, node::level2::LeaderLease};
 
 fn begin(state: &mut PartitionState) {
-    let (minimum_ms, settled) = (375, None);
+    let minimum_ms = 375;
+    let settled = None;
     apply(state, PartitionCommand::SetLeaderLease { minimum_ms, settled });
 }
 

@@ -140,7 +140,8 @@ fn rebalance() -> impl Strategy<Value = RebalanceCommand> {
     };
     prop_oneof![
         4 => (moves(), any::<bool>()).prop_map(|(moves, more)| {
-            let (against, at_ms) = (0, 5);
+            let against = 0;
+            let at_ms = 5;
             R::Begin { against, at_ms, moves, more }
         }),
         1 => (moves(), any::<bool>()).prop_map(|(moves, more)| R::Fill { id: 0, moves, more }),

@@ -25,7 +25,8 @@ fn a_registration_from_the_past_or_of_another_disk_is_refused() {
         PartitionCommand::RegisterNode(registration(1, 3, Some("a"))),
     );
     let stale = PartitionCommand::RegisterNode(registration(1, 2, Some("a")));
-    let (registered, offered) = (BootEpoch(3), BootEpoch(2));
+    let registered = BootEpoch(3);
+    let offered = BootEpoch(2);
     let error = refused(&mut state, stale);
     assert_eq!(
         error,
@@ -88,8 +89,10 @@ fn a_drain_mark_ends_with_the_process_it_was_meant_for() {
     assert_eq!(state.map().node(1).unwrap().status, NodeStatus::Active);
 
     // A decision about the previous process is outdated.
-    let (registered, offered) = (BootEpoch(2), BootEpoch(1));
-    let (status, at_ms) = (NodeStatus::Down, 0);
+    let registered = BootEpoch(2);
+    let offered = BootEpoch(1);
+    let status = NodeStatus::Down;
+    let at_ms = 0;
     let late = PartitionCommand::SetNodeStatus {
         node: 1,
         boot_epoch: offered,
@@ -110,7 +113,9 @@ fn a_drain_mark_ends_with_the_process_it_was_meant_for() {
 #[test]
 fn a_node_that_leads_is_not_removed() {
     let mut state = one_partition();
-    let (boot_epoch, status, at_ms) = (BootEpoch(1), NodeStatus::Removed, 0);
+    let boot_epoch = BootEpoch(1);
+    let status = NodeStatus::Removed;
+    let at_ms = 0;
     let remove = |node| PartitionCommand::SetNodeStatus {
         node,
         boot_epoch,

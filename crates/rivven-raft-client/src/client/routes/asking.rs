@@ -19,7 +19,9 @@ impl Routes {
         mut dial: Dial,
         is_connected: &dyn Fn(NodeId) -> bool,
     ) -> Vec<Question> {
-        let (pause, patience, route) = (pause.max(self.min_pause()), self.patience(), self.route);
+        let pause = pause.max(self.min_pause());
+        let patience = self.patience();
+        let route = self.route;
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
         let mut order: Vec<_> = self.members.iter().filter(|(node, _)| is_other(node)).collect();
         // Members with trouble come last, and take turns.

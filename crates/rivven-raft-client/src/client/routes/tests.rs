@@ -17,7 +17,9 @@ fn nodes(count: NodeId) -> BTreeMap<NodeId, PeerAddr> {
 }
 
 fn names(leader: Option<NodeId>, count: NodeId) -> WireMembers {
-    let (nodes, cause, history) = (nodes(count), None, None);
+    let nodes = nodes(count);
+    let cause = None;
+    let history = None;
     WireMembers {
         leader,
         nodes,
@@ -35,7 +37,8 @@ impl Routes {
 
 #[test]
 fn a_large_cluster_is_known_whole_and_asked_in_part() {
-    let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
+    let mut routes = Routes::new(&[], 7);
+    let now = Instant::now();
     assert_eq!(routes.learn(nodes(300), true).len(), 300);
     assert!(routes.knows(300));
     let first: Vec<_> = (1..=8).map(Question::Leader).collect();
@@ -56,7 +59,8 @@ fn a_large_cluster_is_known_whole_and_asked_in_part() {
 #[test]
 fn the_more_clients_a_leader_has_the_later_each_doubts_it() {
     for (queue, patience) in [(0, 25), (256, 153), (2_000, 1_025)] {
-        let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
+        let mut routes = Routes::new(&[], 7);
+        let now = Instant::now();
         routes.answered(1, names(Some(1), 3), ms(0), now);
         routes.expect_queue(ms(queue));
         let due = now + ms(patience);
@@ -74,7 +78,8 @@ fn the_more_clients_a_leader_has_the_later_each_doubts_it() {
 
 #[test]
 fn a_crowd_without_a_leader_dials_a_few_members_at_a_time_and_still_tries_every_address() {
-    let (mut dials, start) = ([0; 120], Instant::now());
+    let mut dials = [0; 120];
+    let start = Instant::now();
     for lot in 0..200 {
         let mut routes = Routes::new(&[addr(9)], lot);
         routes.answered(1, names(Some(1), 3), ms(0), start);
@@ -108,7 +113,8 @@ fn a_crowd_without_a_leader_dials_a_few_members_at_a_time_and_still_tries_every_
 
 #[test]
 fn a_name_whose_first_node_is_of_no_use_is_asked_at_all_its_addresses() {
-    let (mut routes, now) = (Routes::new(&[addr(1)], 7), Instant::now());
+    let mut routes = Routes::new(&[addr(1)], 7);
+    let now = Instant::now();
     let seed = |all| Question::Seed { addr: addr(1), all };
     assert_eq!(routes.due(now), [seed(false)]);
     routes.seed_answered(&addr(1), &Ok(vec![1]), now);
@@ -120,7 +126,8 @@ fn a_name_whose_first_node_is_of_no_use_is_asked_at_all_its_addresses() {
 
 #[test]
 fn a_member_without_a_leader_serves_stale_reads_and_no_watch() {
-    let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
+    let mut routes = Routes::new(&[], 7);
+    let now = Instant::now();
     routes.learn(nodes(3), true);
     routes.due(now);
     routes.answered(1, names(None, 3), ms(0), now);
@@ -138,7 +145,8 @@ fn a_member_without_a_leader_serves_stale_reads_and_no_watch() {
 
 #[test]
 fn a_client_follows_a_recovery_and_never_goes_back() {
-    let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
+    let mut routes = Routes::new(&[], 7);
+    let now = Instant::now();
     let leads = |node, refoundings| WireMembers {
         history: Some(WireHistory {
             refoundings,
@@ -176,11 +184,13 @@ fn a_client_follows_a_recovery_and_never_goes_back() {
 
 #[test]
 fn a_client_in_a_crowd_asks_over_its_connections_at_once_and_dials_the_named_leader_in_its_turn() {
-    let (mut routes, now) = (Routes::new(&[], 7), Instant::now());
+    let mut routes = Routes::new(&[], 7);
+    let now = Instant::now();
     routes.answered(1, names(Some(1), 3), ms(0), now);
     routes.expect_queue(ms(8_000));
     routes.failed(1, "it does not lead".into());
-    let (now, only_one) = (now + MAX_PAUSE, |node| node == 1);
+    let now = now + MAX_PAUSE;
+    let only_one = |node| node == 1;
     assert_eq!(routes.questions(now, &only_one), [Question::Leader(1)]);
     routes.answered(1, names(Some(3), 3), ms(0), now);
     assert_eq!(routes.questions(now, &only_one), []);

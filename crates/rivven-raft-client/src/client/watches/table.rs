@@ -44,7 +44,8 @@ impl Table {
         from: ChangePosition,
     ) -> watch::Receiver<Reply> {
         let (reply, receiver) = watch::channel(Reply::Quiet(0));
-        let (wanted, sent) = (Wanted { id, range, from }, None);
+        let wanted = Wanted { id, range, from };
+        let sent = None;
         self.requests.insert(id, Request { wanted, reply, sent });
         self.unsent.insert(id);
         receiver

@@ -83,7 +83,8 @@ fn what_is_taken_back_makes_no_message_full() {
 
 /// Forwarder to node 2, which calls `seen` with each message and answers after 1 ms; and that node.
 fn forwarder(seen: impl Fn(Caller, usize) + Send + Sync + 'static) -> (Arc<BatchForwarder>, Transport) {
-    let (network, router) = (MemoryNetwork::new(), Router::new());
+    let network = MemoryNetwork::new();
+    let router = Router::new();
     let identity = |node| LocalIdentity {
         cluster: ClusterId::from_bytes([1; 16]),
         node,
@@ -146,11 +147,9 @@ async fn a_message_carries_the_first_sampled_trace_among_its_proposals() {
     trace(1, 0).scope(forward()).await.unwrap();
     trace(2, 1).scope(forward()).await.unwrap();
     // The first sender has not started when the other two proposals arrive, so one message carries all.
-    let (none, first, second) = (
-        forward(),
-        trace(3, 1).scope(forward()),
-        trace(4, 1).scope(forward()),
-    );
+    let none = forward();
+    let first = trace(3, 1).scope(forward());
+    let second = trace(4, 1).scope(forward());
     let together = tokio::join!(none, first, second);
     together.0.and(together.1).and(together.2).unwrap();
     let expected = [None, None, Some(trace(2, 1)), Some(trace(3, 1))];

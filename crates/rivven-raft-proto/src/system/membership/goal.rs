@@ -112,7 +112,8 @@ impl VoterSelection<'_> {
         if remaining.is_empty() {
             return Err(StepBlocker::LastVoter { node });
         }
-        let (before, after) = (self.quorum(&self.voters), self.quorum(&remaining));
+        let before = self.quorum(&self.voters);
+        let after = self.quorum(&remaining);
         match before.check(&after) {
             Ok(()) => Ok(MemberStep::Demote { node }),
             Err(Loss::Spare) if self.view.records.is_forced(node) => Ok(MemberStep::Demote { node }),

@@ -21,7 +21,8 @@ impl View {
         match step {
             MemberStep::FinishChange => {
                 let none = BTreeSet::new();
-                let (before, after) = (self.configs.first().unwrap_or(&none), self.voters());
+                let before = self.configs.first().unwrap_or(&none);
+                let after = self.voters();
                 let reason = || "an earlier leader began this".to_owned();
                 let promoted = after.difference(before).map(|node| (*node, Promoted, reason()));
                 let demoted = before.difference(&after).map(|node| (*node, Demoted, reason()));
@@ -73,7 +74,8 @@ mod tests {
 
     #[test]
     fn a_change_has_a_reason() {
-        let (promote, demote) = (4, 3);
+        let promote = 4;
+        let demote = 3;
         let exchange = MemberStep::Exchange { promote, demote };
         let mut view = group(&[1, 2, 3], &[4]).with(3, Life::Dead);
         assert_eq!(

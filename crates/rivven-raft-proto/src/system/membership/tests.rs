@@ -109,10 +109,8 @@ pub(super) fn join(node: NodeId, disk: u8, zone: &str, role: MemberRole) -> Memb
 
 /// The view after `node` has announced its priority.
 pub(super) fn prefers(view: View, node: NodeId, wanted: u16) -> View {
-    let (zone, role) = (
-        view.records.zone(node).unwrap_or_default().to_owned(),
-        view.records.role(node),
-    );
+    let zone = view.records.zone(node).unwrap_or_default().to_owned();
+    let role = view.records.role(node);
     let mut said = join(node, 0, &zone, role);
     if let MemberCommand::Join(join) = &mut said {
         join.priority = wanted;

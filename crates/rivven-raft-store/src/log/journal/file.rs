@@ -140,7 +140,8 @@ impl JournalFile {
     /// Writes zeroes up to the given number of blocks.
     fn allocate(&self, blocks: u64) -> io::Result<()> {
         let zeroes = [0; 1 << 16];
-        let (mut at, end) = (self.allocated.load(Ordering::Relaxed) * BLOCK, blocks * BLOCK);
+        let mut at = self.allocated.load(Ordering::Relaxed) * BLOCK;
+        let end = blocks * BLOCK;
         while at < end {
             let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(zeroes.len());
             self.write_at(zeroes.get(..len).unwrap_or_default(), at)?;
@@ -153,10 +154,8 @@ impl JournalFile {
     /// Writes and syncs a frame. The file grows to at most `limit` blocks.
     pub(super) fn write(&self, at: Position, batch: &mut BatchBytes, limit: u64) -> io::Result<()> {
         let changes = batch.changes();
-        let (end, allocated) = (
-            at.after(blocks_of(changes.len())).block,
-            self.allocated.load(Ordering::Relaxed),
-        );
+        let end = at.after(blocks_of(changes.len())).block;
+        let allocated = self.allocated.load(Ordering::Relaxed);
         if end > allocated {
             self.allocate(allocated.saturating_mul(2).max(end).min(limit))?;
         }
@@ -205,7 +204,8 @@ impl JournalFile {
         if block >= end {
             return Ok(false);
         }
-        let (start, mut header) = (block.saturating_mul(BLOCK), [0; HEADER]);
+        let start = block.saturating_mul(BLOCK);
+        let mut header = [0; HEADER];
         self.read_at(&mut header, start)?;
         let len = (self.sequence_of(&header) == sequence).then(|| length(&header));
         let Some(len) = len

@@ -23,7 +23,8 @@ fn batch(number: u64, len: u64) -> BatchBytes {
 
 /// Reads all frames from a position on, as a start after a crash does.
 fn read_from(file: &JournalFile, mut at: Position) -> (Vec<Vec<u8>>, Position) {
-    let (mut found, mut changes) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut changes = Vec::new();
     while let Some(next) = file.read(at, &mut changes).unwrap() {
         found.push(changes.clone());
         at = next;
@@ -33,9 +34,11 @@ fn read_from(file: &JournalFile, mut at: Position) -> (Vec<Vec<u8>>, Position) {
 
 #[test]
 fn every_frame_that_is_not_in_redb_is_found_after_a_power_cut() {
-    let (mut full, mut wrapped) = (0, 0);
+    let mut full = 0;
+    let mut wrapped = 0;
     for seed in 0..20 {
-        let (disk, mut random) = (SimulatedFiles::mount(seed), SplitMix64(seed));
+        let disk = SimulatedFiles::mount(seed);
+        let mut random = SplitMix64(seed);
         let path = disk.path().join("log.journal");
         let mut journal = Journal::new(create(&path), 64 << 10);
         let mut expected = VecDeque::new();

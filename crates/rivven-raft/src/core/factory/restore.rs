@@ -77,7 +77,8 @@ impl CoreFactory {
     }
 
     async fn restore_newest(&self, origin: Origin) -> Result<Restored, StartError> {
-        let (shared, kept) = (Arc::clone(&self.shared), self.snapshots.clone());
+        let shared = Arc::clone(&self.shared);
+        let kept = self.snapshots.clone();
         let restore = move || restore_newest(&shared, &kept, origin);
         let restored = self.scope.group().blocking(restore).await;
         restored.map_err(ended)?.map_err(storage)

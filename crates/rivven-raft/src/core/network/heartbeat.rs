@@ -21,7 +21,8 @@ impl Peer {
         request: &WireAppend,
         base: Duration,
     ) -> RpcResult<WireAppendResponse> {
-        let (sent, answered) = (Instant::now(), || lock(&self.answered));
+        let sent = Instant::now();
+        let answered = || lock(&self.answered);
         let pause = self.learner_pause();
         if answered()
             .zip(pause)
@@ -31,7 +32,8 @@ impl Peer {
         }
         let timeout = heartbeat_timeout(self.link(), base, self.timing.lease());
         let interval = self.timing.heartbeat().max(timeout / MAX_COPIES);
-        let (deadline, mut next) = (Instant::now() + timeout, Instant::now() + interval);
+        let deadline = Instant::now() + timeout;
+        let mut next = Instant::now() + interval;
         let mut copies = FuturesUnordered::new();
         copies.push(self.send_heartbeat(request, deadline));
         loop {
@@ -52,7 +54,8 @@ impl Peer {
     /// Shortest time between two answered heartbeats; `None` for a voter.
     fn learner_pause(&self) -> Option<Duration> {
         let metrics = self.metrics.get()?.borrow_watched();
-        let (members, interval) = (&metrics.membership_config, self.timing.heartbeat());
+        let members = &metrics.membership_config;
+        let interval = self.timing.heartbeat();
         let is_learner = !members.voter_ids().any(|voter| voter == self.to);
         is_learner.then(|| interval * skipped_heartbeats(members.nodes().count()) + interval / 2)
     }

@@ -300,7 +300,8 @@ async fn on_a_long_link_a_write_does_not_wait_for_the_reply_to_another() {
 fn slow_leader(network: &MemoryNetwork, delay: Duration) -> (Vec<Transport>, Arc<[AtomicUsize; 3]>) {
     let questions = Arc::<[AtomicUsize; 3]>::default();
     let join = |(index, node): (usize, NodeId)| {
-        let (router, questions) = (Router::new(), Arc::clone(&questions));
+        let router = Router::new();
+        let questions = Arc::clone(&questions);
         router.register::<Members, _, _>(move |_, ()| {
             questions[index].fetch_add(1, Ordering::Relaxed);
             std::future::ready(Ok(WireMembers {
@@ -312,7 +313,8 @@ fn slow_leader(network: &MemoryNetwork, delay: Duration) -> (Vec<Transport>, Arc
         });
         router.register::<Query, _, _>(move |_, _| async move {
             sleep(delay).await;
-            let (applied_index, body) = (None, Bytes::new());
+            let applied_index = None;
+            let body = Bytes::new();
             Ok(WireQueryResponse::Answer { applied_index, body })
         });
         network.join(identity(node), router).unwrap()

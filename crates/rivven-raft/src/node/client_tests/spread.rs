@@ -55,7 +55,8 @@ async fn a_follower_that_is_cut_off_hides_no_write_for_long_and_never_an_own_one
         let nodes = group(&network).await;
         let leader = leader(&nodes);
         let follower = leader % 3 + 1;
-        let (client, writer) = (client_of(&network, follower), client_of(&network, leader));
+        let client = client_of(&network, follower);
+        let writer = client_of(&network, leader);
         client.propose(KvCommand::put("k", "old")).await.unwrap();
         assert_eq!(read_often(&client, 50).await, "old");
         network.partition(&[follower], &[leader, follower % 3 + 1]);

@@ -194,7 +194,8 @@ async fn large_snapshots_and_large_revisions_come_in_parts_and_arrive_whole() {
         outcome.unwrap();
     }
     let mut watch = client.watch_kv(KeyRange::all(), WatchFrom::Current);
-    let (mut keys, mut parts) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut parts = 0;
     loop {
         let update = watch.next().await.unwrap();
         let KvUpdate::Snapshot {

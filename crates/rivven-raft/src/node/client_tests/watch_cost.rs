@@ -40,7 +40,8 @@ async fn a_full_quota_of_watches_costs_other_writes_neither_frames_nor_time() {
     let _nodes = group(&network).await;
     let client = client(&network, Role::Client);
     let cost = async || {
-        let (frames, began) = (network.stats().sent, Instant::now());
+        let frames = network.stats().sent;
+        let began = Instant::now();
         for _ in 0..50 {
             put(&client, "other", "v").await;
             sleep(SECOND / 50).await;
@@ -96,11 +97,9 @@ async fn a_deletion_that_empties_the_history_ends_only_the_watches_of_its_keys()
     for number in 0..17 {
         put(&client, format!("old/{number}"), value.clone()).await;
     }
-    let (other, old, from) = (
-        KeyRange::prefix("w/"),
-        KeyRange::prefix("old/"),
-        WatchFrom::Revision(18),
-    );
+    let other = KeyRange::prefix("w/");
+    let old = KeyRange::prefix("old/");
+    let from = WatchFrom::Revision(18);
     let mut remote = [&other, &old].map(|range| client.watch_kv(range.clone(), from));
     let mut local = [&other, &old].map(|range| nodes[1].watch_kv(range.clone(), from));
     for (remote, local) in remote.iter_mut().zip(&mut local) {

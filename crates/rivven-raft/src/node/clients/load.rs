@@ -227,7 +227,8 @@ impl ClientLoads {
 
     /// Counts an answer of this many bytes. Returns the time for which the next request of the client waits.
     pub(crate) fn charge(&self, client: &str, bytes: usize, per_second: u32) -> Duration {
-        let (cost, now) = (bytes / BYTES_PER_REQUEST, Instant::now());
+        let cost = bytes / BYTES_PER_REQUEST;
+        let now = Instant::now();
         if cost == 0 {
             return Duration::ZERO;
         }
@@ -289,7 +290,8 @@ mod tests {
     #[test]
     fn requests_beyond_the_rate_wait_for_their_turn() {
         let now = Instant::now();
-        let (mut load, late) = (Load::new(now), now + Duration::from_secs(60));
+        let mut load = Load::new(now);
+        let late = now + Duration::from_secs(60);
         let ms = Duration::from_millis;
         // The first second's worth has its turn at once, then one request every 10 ms.
         for (after_ms, cost, expected_ms) in

@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn a_reply_is_given_once_and_only_for_a_while() {
-        let (mut cache, now) = (ReplyCache::default(), Instant::now());
+        let mut cache = ReplyCache::default();
+        let now = Instant::now();
         let one = cache.put(None, Bytes::from_static(b"one"), 7 << 32, now);
         let two = cache.put(None, Bytes::from_static(b"two"), 7 << 32, now);
         assert_eq!(cache.take(one, now).as_deref(), Some(&b"one"[..]));
@@ -100,7 +101,8 @@ mod tests {
 
     #[test]
     fn the_client_with_the_largest_replies_loses_its_oldest() {
-        let (mut cache, now) = (ReplyCache::default(), Instant::now());
+        let mut cache = ReplyCache::default();
+        let now = Instant::now();
         let mut put = |client: Option<&str>, bytes| {
             cache.put(client.map(str::to_owned), Bytes::from(vec![0; bytes]), 0, now)
         };

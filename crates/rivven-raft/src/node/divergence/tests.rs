@@ -87,10 +87,8 @@ async fn salted_group(count: u64, salt: u64) -> (Vec<RaftNode<Salted>>, BTreeSet
         let done: Result<Vec<u64>, ProposeError> = done.into_iter().collect();
         done.unwrap();
     }
-    let (end, mut alarms) = (
-        Instant::now() + COMPARE_INTERVAL * 2 + CALL_TIMEOUT,
-        BTreeSet::new(),
-    );
+    let end = Instant::now() + COMPARE_INTERVAL * 2 + CALL_TIMEOUT;
+    let mut alarms = BTreeSet::new();
     while Instant::now() < end {
         let told = nodes
             .iter()

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn a_level_is_ripe_once_all_have_supported_it_without_a_break() {
-        let (begin, mut agreed) = (Instant::now(), Agreed::default());
+        let begin = Instant::now();
+        let mut agreed = Agreed::default();
         let mut at = |seconds, view: &FeatureView| {
             let due = agreed.update(view, begin + Duration::from_secs(seconds), AFTER);
             due.into_iter().map(|(_, level)| level).collect::<Vec<_>>()

@@ -107,7 +107,8 @@ async fn an_operator_cannot_finalise_what_a_member_does_not_support() {
     }
 
     // A member that does not answer may not support the level.
-    let (leading, silent) = (leader.inner().node_id, leader.inner().node_id % 3 + 1);
+    let leading = leader.inner().node_id;
+    let silent = leader.inner().node_id % 3 + 1;
     fabric.network().cut(leading, silent);
     let unreachable = finalize(&operator, "adds", 2).await;
     assert_eq!(unreachable, Err("member-unreachable".into()));

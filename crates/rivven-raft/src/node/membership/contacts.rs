@@ -16,7 +16,9 @@ pub async fn ask_in_turn<F: Future<Output = Result<(), MemberError>>>(
     contacts: Vec<NodeId>,
     ask: impl Fn(NodeId) -> F,
 ) -> Option<(NodeId, Result<(), MemberError>)> {
-    let (mut contacts, mut asked, mut last) = (contacts.into_iter(), FuturesUnordered::new(), None);
+    let mut contacts = contacts.into_iter();
+    let mut asked = FuturesUnordered::new();
+    let mut last = None;
     loop {
         if let Some(contact) = contacts.next() {
             let answer = ask(contact);

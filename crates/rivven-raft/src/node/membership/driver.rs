@@ -230,7 +230,8 @@ impl Driver {
             false => ObservedResult::Unknown,
         };
         for (node, change, reason) in view.changes(step, &self.policy) {
-            let (change, reason) = (&change, &*reason);
+            let change = &change;
+            let reason = &*reason;
             self.report(OwnChange::Member { node, change, reason }, result);
         }
     }

@@ -184,7 +184,8 @@ impl<S: StateMachine> RaftNode<S> {
     /// The node is refused because its id was removed or belongs to another data directory, it needs an address, or no
     /// leader answered.
     pub async fn announce(&self, mut join: JoinAs) -> Result<(), MemberError> {
-        let (transport, source) = (&self.inner().transport, &self.inner().source);
+        let transport = &self.inner().transport;
+        let source = &self.inner().source;
         join.addr = join
             .addr
             .or_else(|| source.addresses().remove(&transport.local().node));

@@ -103,7 +103,8 @@ impl Driver {
         request: &JoinRequest,
         lost: InstanceId,
     ) -> Result<View, WireAnswer> {
-        let (node, found) = (request.node, request.instance);
+        let node = request.node;
+        let found = request.instance;
         view.may_replace(&self.policy, node).map_err(|why| {
             let refusal = why.refusal(&self.policy, (node, lost, found));
             WireAnswer::Refused(MemberRefusal::Refused(refusal))
@@ -124,10 +125,8 @@ impl Driver {
             WireAnswer::Joined => {}
             answer => return Err(answer),
         }
-        let (change, reason) = (
-            &MembershipEventKind::Replaced(None),
-            "it returned with an empty disk",
-        );
+        let change = &MembershipEventKind::Replaced(None);
+        let reason = "it returned with an empty disk";
         self.report(
             OwnChange::Member { node, change, reason },
             ObservedResult::Applied(None),

@@ -145,7 +145,8 @@ async fn a_snapshot_with_the_vote_of_another_node_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn the_latest_attempt_counts() {
     let (node, peer) = node_and_peer().await;
-    let ((large, bytes), (other, other_bytes)) = (snapshot(3), snapshot(1));
+    let (large, bytes) = snapshot(3);
+    let (other, other_bytes) = snapshot(1);
     let hanging = async {
         let source = |offset: u64| {
             let start = usize::try_from(offset).unwrap();

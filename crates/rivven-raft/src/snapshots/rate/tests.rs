@@ -16,7 +16,8 @@ fn allowed(rate: NonZeroU64, time: Duration) -> u128 {
 fn continuous_sending_has_exactly_the_configured_rate() {
     let check = |bytes: u64, piece: u64, expected: Duration| {
         let begun = Instant::now();
-        let (mut bucket, mut now) = (Bucket::new(begun, rate(bytes)), begun);
+        let mut bucket = Bucket::new(begun, rate(bytes));
+        let mut now = begun;
         for _ in 0..1_000 {
             now = bucket.due(now, piece);
             bucket.take(now);
@@ -56,7 +57,8 @@ proptest! {
         draws in vec((0_u64..400_000, 1_u64..=100), 1..60),
     ) {
         let begun = Instant::now();
-        let (rate, mut now) = (rate(bytes), begun);
+        let rate = rate(bytes);
+        let mut now = begun;
         let mut bucket = Bucket::new(now, rate);
         let mut taken = Vec::new();
         for (pause_us, percent) in draws {

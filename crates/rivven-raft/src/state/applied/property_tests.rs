@@ -21,7 +21,9 @@ use crate::{
 };
 
 fn system_commands() -> Vec<SystemCommand> {
-    let (node, instance, role) = (1, InstanceId::from_bytes([1; 16]), MemberRole::Auto);
+    let node = 1;
+    let instance = InstanceId::from_bytes([1; 16]);
+    let role = MemberRole::Auto;
     let addr = || "a:1".parse().unwrap();
     let session = SessionId(2);
     let join = MemberCommand::Join(JoinRequest {

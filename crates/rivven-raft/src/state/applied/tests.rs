@@ -130,23 +130,22 @@ fn a_snapshot_that_cannot_be_read_changes_nothing() {
 #[test]
 fn the_replaced_state_is_dropped_when_readers_wait_no_more() {
     let seen = Arc::new(AtomicBool::new(false));
-    let (told, shared) = (
-        Arc::clone(&seen),
-        Arc::new_cyclic(|shared: &Weak<Shared>| {
-            let (shared, seen) = (Weak::clone(shared), Arc::clone(&seen));
-            let dropped = move || {
-                let readable = shared
-                    .upgrade()
-                    .is_some_and(|shared| shared.state.try_read().is_ok());
-                seen.store(readable, Ordering::Relaxed);
-            };
-            let part = Part {
-                number: 1,
-                dropped: Some(Box::new(dropped)),
-            };
-            Shared::new(Shares(Arc::new(part)), Features::default(), RULE)
-        }),
-    );
+    let told = Arc::clone(&seen);
+    let shared = Arc::new_cyclic(|shared: &Weak<Shared>| {
+        let shared = Weak::clone(shared);
+        let seen = Arc::clone(&seen);
+        let dropped = move || {
+            let readable = shared
+                .upgrade()
+                .is_some_and(|shared| shared.state.try_read().is_ok());
+            seen.store(readable, Ordering::Relaxed);
+        };
+        let part = Part {
+            number: 1,
+            dropped: Some(Box::new(dropped)),
+        };
+        Shared::new(Shares(Arc::new(part)), Features::default(), RULE)
+    });
     restore(&shared, 5).unwrap();
     assert!(
         told.load(Ordering::Relaxed),

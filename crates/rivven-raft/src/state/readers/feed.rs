@@ -91,7 +91,8 @@ impl Feed {
     ) -> Subscription {
         self.observe(store);
         let mut watches = lock(&self.0);
-        let (id, since) = (watches.next_id, watches.revision + 1);
+        let id = watches.next_id;
+        let since = watches.revision + 1;
         watches.next_id += 1;
         watches.index.insert(&range, id);
         let queue = Queue {
@@ -228,7 +229,9 @@ mod tests {
 
     #[test]
     fn a_deletion_that_empties_the_history_concerns_only_the_watches_of_its_keys() {
-        let (feed, mut store, signal) = (Arc::<Feed>::default(), KvStore::new(), Arc::<Signal>::default());
+        let feed = Arc::<Feed>::default();
+        let mut store = KvStore::new();
+        let signal = Arc::<Signal>::default();
         let value = Bytes::from(vec![0; 1 << 20]);
         for number in 0..20 {
             store.execute(KvCommand::put(format!("old/{number}"), value.clone()));
@@ -241,14 +244,16 @@ mod tests {
         execute(&feed, &mut store, KvCommand::DeleteRange { range });
         assert_eq!((store.oldest_revision(), signal.take()), (22, [0, 2].into()));
         assert_eq!(old.take(21), Taken::Behind(22));
-        let (events, next) = (Vec::new(), 23);
+        let events = Vec::new();
+        let next = 23;
         assert_eq!(quiet.take(21), Taken::Changes { events, next });
         assert!(matches!(busy.take(21), Taken::Changes { events, next: 23 } if events.len() == 1));
     }
 
     #[test]
     fn readers_that_take_nothing_cost_bounded_memory() {
-        let (feed, mut store) = (Arc::<Feed>::default(), KvStore::new());
+        let feed = Arc::<Feed>::default();
+        let mut store = KvStore::new();
         let subscribe = |tag| feed.subscribe(&store, KeyRange::all(), Arc::default(), tag);
         let watches: Vec<_> = (0..100).map(subscribe).collect();
         for _ in 0..100 {
@@ -266,12 +271,16 @@ mod tests {
             steps in vec((vec((0_u8..4, any::<bool>()), 1..4), any::<bool>()), 1..25),
             from in 1_u64..6,
         ) {
-            let (feed, mut store, signal) = (Arc::<Feed>::default(), KvStore::new(), Arc::<Signal>::default());
+            let feed = Arc::<Feed>::default();
+            let mut store = KvStore::new();
+            let signal = Arc::<Signal>::default();
             store.execute(KvCommand::put("k1", "before"));
             let range = KeyRange::from_to("k1", "k3");
             let watch = feed.subscribe(&store, range.clone(), Arc::clone(&signal), 0);
             signal.raise(0);
-            let (large, mut position, mut seen) = (Bytes::from(vec![0; 70_000]), from, Vec::new());
+            let large = Bytes::from(vec![0; 70_000]);
+            let mut position = from;
+            let mut seen = Vec::new();
             for (puts, reads) in steps {
                 let put = |(key, is_large)| KvOp::put(format!("k{key}"), large.slice(..if is_large { 70_000 } else { 1 }));
                 execute(&feed, &mut store, KvCommand::Txn(puts.into_iter().map(put).fold(KvTxn::new(), KvTxn::then)));

@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_revision_is_kept_until_it_is_unused_too_expensive_or_compacted() {
-        let (value, now) = (Bytes::from(vec![0; 1 << 20]), Instant::now());
+        let value = Bytes::from(vec![0; 1 << 20]);
+        let now = Instant::now();
         let query = KvQuery::Range {
             range: KeyRange::all(),
             limit: 1,
@@ -122,7 +123,8 @@ mod tests {
             (130, false, Duration::ZERO, false),
             (100, true, Duration::ZERO, false),
         ] {
-            let (listings, mut store) = (Listings::default(), KvStore::new());
+            let listings = Listings::default();
+            let mut store = KvStore::new();
             store.execute(KvCommand::put("a", "v"));
             listings.observe(&store);
             assert!(listings.source(&store, &query, now).is_none());

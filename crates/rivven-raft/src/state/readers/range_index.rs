@@ -28,7 +28,8 @@ impl RangeIndex {
     }
 
     pub(super) fn remove(&mut self, range: &KeyRange, id: u64) -> Option<()> {
-        let (stem, bounds) = (stem(range), bounds(range));
+        let stem = stem(range);
+        let bounds = bounds(range);
         let stems = self.stems.get_mut(&stem.len())?;
         let ranges = stems.get_mut(&stem)?;
         let ids = ranges.get_mut(&bounds)?;

@@ -91,7 +91,8 @@ impl Sessions {
             return Err(over_quota(client, most));
         }
         let usage = known.and_then(Weak::upgrade).unwrap_or_else(|| {
-            let (client, watches) = (client.to_owned(), Arc::default());
+            let client = client.to_owned();
+            let watches = Arc::default();
             Arc::new(Usage { client, watches })
         });
         table.clients.insert(client.to_owned(), Arc::downgrade(&usage));
@@ -204,7 +205,9 @@ impl Session {
     /// client in order. The signal is raised again if work is left. Commands must not be applied to `store` meanwhile.
     pub(crate) fn collect(&self, number: u64, store: &KvStore) -> (WatchResults, usize) {
         let mut watches = lock(&self.watches);
-        let (mut answer, mut bytes, mut reads) = (WatchResults::default(), 0, 0);
+        let mut answer = WatchResults::default();
+        let mut bytes = 0;
+        let mut reads = 0;
         answer.session = self.id;
         if *self.turn.borrow() != number {
             return (answer, 0);
@@ -248,7 +251,8 @@ impl Watch {
         if from.skip == 0 {
             match self.subscription.take(from.revision) {
                 Taken::Changes { events, next } => {
-                    let (next, more) = (ChangePosition::at(next), false);
+                    let next = ChangePosition::at(next);
+                    let more = false;
                     return KvAnswer::Changes { events, next, more };
                 }
                 Taken::Behind(revision) => from.revision = revision,

@@ -128,7 +128,8 @@ fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 }
 
 fn zero_last_page(bytes: &mut Vec<u8>) {
-    let (len, last) = (bytes.len(), bytes.iter().rposition(|byte| *byte != 0).unwrap());
+    let len = bytes.len();
+    let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes.truncate(last / PAGE * PAGE);
     bytes.resize(len, 0);
 }
@@ -350,7 +351,8 @@ fn damage_any(dir: &Path, mut below: impl FnMut(usize) -> usize) {
         .iter()
         .filter(|file| file.ends_with("log.redb") || file.ends_with("log.journal"));
     let weighted: Vec<_> = log.cycle().take(8).chain(&files).collect();
-    let (file, kind) = (weighted[below(weighted.len())], below(4));
+    let file = weighted[below(weighted.len())];
+    let kind = below(4);
     if kind == 0 {
         return rivven_disk::remove(file).unwrap();
     }
@@ -416,7 +418,8 @@ async fn damage_one(seed: u64) -> bool {
 #[tokio::test(start_paused = true)]
 async fn no_damage_of_one_file_loses_an_acknowledged_write() {
     let first = std::env::var("RIVVEN_TEST_SEED").map_or(0, |seed| seed.parse().unwrap());
-    let (count, mut refills) = (rounds(24, 10_000), 0);
+    let count = rounds(24, 10_000);
+    let mut refills = 0;
     for seed in first..first + count {
         println!("RIVVEN_TEST_SEED={seed}");
         refills += u64::from(Box::pin(damage_one(seed)).await);

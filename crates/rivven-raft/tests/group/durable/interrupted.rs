@@ -80,14 +80,16 @@ async fn more(behind: &Node, root: &Path, most: u64) -> Option<u64> {
 }
 
 async fn interrupt(cut: Cut) {
-    let (root, fabric) = (TempDir::new().unwrap(), Fabric::new());
+    let root = TempDir::new().unwrap();
+    let fabric = Fabric::new();
     let (mut nodes, leader, away) = group_with_one_behind(&fabric, root.path()).await;
     let others: Vec<NodeId> = (1..=3).filter(|id| *id != away).collect();
     let at = nodes
         .iter()
         .position(|node| node.status().node_id == away)
         .unwrap();
-    let (mut cuts, mut most) = (0, 0);
+    let mut cuts = 0;
+    let mut most = 0;
     fabric.network().heal();
     while let Some(now) = timeout(Duration::from_secs(60), more(&nodes[at], root.path(), most))
         .await
@@ -125,7 +127,8 @@ async fn interrupt(cut: Cut) {
         })
         .await;
     assert_eq!(read.unwrap().value as u64, VALUES);
-    let (whole, other) = (nodes[at].digest().await, node(&nodes, leader).digest().await);
+    let whole = nodes[at].digest().await;
+    let other = node(&nodes, leader).digest().await;
     assert_eq!(whole, other, "the same state, entry by entry");
 }
 

@@ -32,7 +32,8 @@ async fn expect_freed_disk(root: &Path) {
 
 #[tokio::test(start_paused = true)]
 async fn the_disk_is_freed_after_a_restart_between_the_two_snapshots() {
-    let (root, fabric) = (TempDir::new().unwrap(), Fabric::new());
+    let root = TempDir::new().unwrap();
+    let fabric = Fabric::new();
     let node = after_a_large_delete(&fabric, root.path()).await;
     tokio::time::sleep(Duration::from_secs(15)).await;
     node.shutdown().await;
@@ -44,7 +45,8 @@ async fn the_disk_is_freed_after_a_restart_between_the_two_snapshots() {
 
 #[tokio::test(start_paused = true)]
 async fn the_disk_is_freed_after_a_delete_that_no_write_follows() {
-    let (root, fabric) = (TempDir::new().unwrap(), Fabric::new());
+    let root = TempDir::new().unwrap();
+    let fabric = Fabric::new();
     let node = after_a_large_delete(&fabric, root.path()).await;
     expect_freed_disk(root.path()).await;
 

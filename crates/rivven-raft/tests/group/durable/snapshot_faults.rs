@@ -104,7 +104,8 @@ impl StateMachine for Counter {
             let mut bytes = [0; 8];
             input.read_exact(&mut bytes).map(|()| u64::from_le_bytes(bytes))
         };
-        let (count, controls) = (number()?, Controls::of(number()?));
+        let count = number()?;
+        let controls = Controls::of(number()?);
         controls.reading.wait();
         let one_less = |left: u64| left.checked_sub(1);
         let left = &controls.unreadable;
@@ -148,7 +149,8 @@ async fn start_counter(
 
 /// Starts two nodes with a long log, and a third one that was down and needs a snapshot.
 async fn with_a_laggard(root: &Path, unreadable: u64) -> (Vec<RaftNode<Counter>>, RaftNode<Counter>) {
-    let (fabric, controls) = (Fabric::new(), Controls::new());
+    let fabric = Fabric::new();
+    let controls = Controls::new();
     let mut nodes = Vec::new();
     for node_id in 1..=3 {
         nodes.push(start_counter(&fabric, root, node_id, 3, &controls).await);
@@ -235,7 +237,8 @@ async fn count(node: &RaftNode<Counter>) -> u64 {
 /// `unreadable` failed attempts. In the end it takes over the new state.
 async fn serves_the_old_state(unreadable: u64) {
     let root = TempDir::new().unwrap();
-    let (fabric, controls) = (Fabric::new(), Controls::new());
+    let fabric = Fabric::new();
+    let controls = Controls::new();
     let mut nodes = Vec::new();
     for node_id in 1..=3 {
         nodes.push(start_counter(&fabric, root.path(), node_id, 3, &controls).await);

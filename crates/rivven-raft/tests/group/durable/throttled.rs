@@ -60,7 +60,8 @@ async fn a_snapshot_takes_the_time_that_the_rate_gives_it_while_writes_go_on() {
     let (nodes, behind) = with_one_behind(&fabric, root.path()).await;
     let begun = Instant::now();
     fabric.network().heal();
-    let (mut written, mut took) = (VALUES + 5, None);
+    let mut written = VALUES + 5;
+    let mut took = None;
     while took.is_none() && begun.elapsed() < least() * 2 {
         // Too few writes to trigger a newer snapshot.
         tokio::time::sleep(Duration::from_millis(300)).await;
@@ -123,7 +124,8 @@ async fn a_node_that_fetches_a_snapshot_for_its_damaged_ones_is_given_it_at_the_
     let begun = Instant::now();
     let repaired = start_durable(&fabric, root.path(), 3, 3).await;
     // The peer may send either of its two snapshots.
-    let (took, least) = (begun.elapsed(), least_for(VALUES / 2 - 10));
+    let took = begun.elapsed();
+    let least = least_for(VALUES / 2 - 10);
     assert!(took >= least, "{took:?} for what takes {least:?} at least");
     assert!(stale(&repaired, KvStore::len).await >= VALUES / 2 - 10);
 }

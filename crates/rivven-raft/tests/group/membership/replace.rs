@@ -83,7 +83,8 @@ async fn a_wiped_disk_waits_for_an_operator_while_another_voter_is_missing() {
     let group = Group::replacing(5).await;
     let leader = group.leader().await;
     let others = group.others(leader);
-    let (lost, missing) = (others[0], others[1]);
+    let lost = others[0];
+    let missing = others[1];
     group.kill(missing).await;
     group.kill(lost).await;
     group.wipe(lost);

@@ -214,7 +214,8 @@ impl Group {
 
     /// Starts a client that writes through all nodes in turn.
     pub(crate) fn load(&self) -> Load {
-        let (nodes, stop) = (Arc::clone(&self.nodes), Arc::new(AtomicBool::new(false)));
+        let nodes = Arc::clone(&self.nodes);
+        let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let writer = TaskGroup::current().spawn(async move {
             let mut acknowledged = Vec::new();

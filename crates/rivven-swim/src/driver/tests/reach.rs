@@ -107,7 +107,8 @@ async fn messages_and_metadata_reach_all_and_changes_come_in_batches() {
         }
     }
 
-    let (mut at_one, mut at_three) = (one.messages(), three.messages());
+    let mut at_one = one.messages();
+    let mut at_three = three.messages();
     two.broadcast(b"hello").unwrap();
     for messages in [&mut at_one, &mut at_three] {
         let message = tokio::time::timeout(TIMEOUT, messages.next())
@@ -147,7 +148,8 @@ async fn messages_and_metadata_reach_all_and_changes_come_in_batches() {
 /// path must support (RFC 9000, section 14).
 fn narrow_path(tasks: &TaskGroup, ends: [(Arc<UdpSocket>, SocketAddr); 2]) {
     for here in [0, 1] {
-        let (from, to) = (ends[here].clone(), ends[1 - here].clone());
+        let from = ends[here].clone();
+        let to = ends[1 - here].clone();
         tasks.spawn(async move {
             let mut datagram = [0; 2_048];
             loop {

@@ -35,7 +35,8 @@ fn blocked_members_have_no_healthy_one_declared_dead() {
             let mut cluster = Cluster::converged(24, 60 + u64::from(count));
             cluster.strict = false;
             let sick: Vec<Host> = (1..=count).collect();
-            let (stop, go) = (Duration::from_millis(stop_ms), Duration::from_millis(go_ms));
+            let stop = Duration::from_millis(stop_ms);
+            let go = Duration::from_millis(go_ms);
             block_in_turns(&mut cluster, &sick, stop, go);
             assert_eq!(
                 healthy_deaths(&cluster, &sick),

@@ -44,13 +44,11 @@ fn another_data_directory_under_a_known_id_is_ignored_and_reported_once() {
 fn a_number_whose_disk_was_given_up_is_free_for_another_one() {
     let mut swim = machine(addr(ME));
     tell_updates(&mut swim, &[(2, incarnation(50, 3), Suspect)]);
-    let (lost, newcomer) = (
-        identity(2, 0).instance,
-        Identity {
-            instance: InstanceId::from_bytes([99; 16]),
-            ..identity(2, 1)
-        },
-    );
+    let lost = identity(2, 0).instance;
+    let newcomer = Identity {
+        instance: InstanceId::from_bytes([99; 16]),
+        ..identity(2, 1)
+    };
     events(&mut swim);
     swim.command(Time::ZERO, Command::Forget(2, newcomer.instance));
     assert!(swim.member(2).is_some(), "another disk was meant");
@@ -96,7 +94,8 @@ fn a_second_node_of_this_id_and_a_later_start_are_reported() {
 #[test]
 fn an_ignored_data_directory_is_neither_a_member_nor_a_source() {
     let mut swim = machine(addr(ME));
-    let (stranger, itself) = (identity(50, 1), (50, incarnation(1, 0), Alive));
+    let stranger = identity(50, 1);
+    let itself = (50, incarnation(1, 0), Alive);
     tell_updates(&mut swim, &[itself]);
     swim.command(Time::ZERO, Command::Ignore(50, stranger.instance));
     tell_updates(&mut swim, &[itself]);

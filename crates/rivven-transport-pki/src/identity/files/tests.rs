@@ -15,7 +15,8 @@ use crate::identity::{credentials::TlsCredentials as _, watch::ReloadFiles as _}
 #[cfg(unix)]
 fn mount(secret: &Path, version: &str, from: &Path) {
     use std::os::unix::fs::{PermissionsExt as _, symlink};
-    let (data, next) = (secret.join(version), secret.join("..data_tmp"));
+    let data = secret.join(version);
+    let next = secret.join("..data_tmp");
     fs::create_dir_all(&data).unwrap();
     for (own, name) in [(CA_FILE, "ca.crt"), (CERT_FILE, "tls.crt"), (KEY_FILE, "tls.key")] {
         fs::copy(from.join(own), data.join(name)).unwrap();
@@ -34,7 +35,8 @@ fn mount(secret: &Path, version: &str, from: &Path) {
 fn a_mounted_kubernetes_secret_is_reloaded_when_it_changes() {
     let dir = tempfile::tempdir().unwrap();
     write_cluster(dir.path(), &[1]).unwrap();
-    let (node, secret) = (dir.path().join("node-1"), dir.path().join("secret"));
+    let node = dir.path().join("node-1");
+    let secret = dir.path().join("secret");
     mount(&secret, "..1", &node);
     let watch = IdentityWatch::load(&secret).unwrap();
     watch.reload_if_changed();
@@ -71,7 +73,8 @@ fn a_renewal_keeps_the_key_in_the_certificate_file() {
     let dir = tempfile::tempdir().unwrap();
     write_cluster(dir.path(), &[1]).unwrap();
     let node = dir.path().join("node-1");
-    let (certificate, key) = (node.join(CERT_FILE), node.join(KEY_FILE));
+    let certificate = node.join(CERT_FILE);
+    let key = node.join(KEY_FILE);
     let read = |path: &Path| fs::read_to_string(path).unwrap();
     let both = [read(&key), read(&certificate)].concat();
     // Overwrites the key file, to keep the mode of a secret.

@@ -43,10 +43,8 @@ fn copy(from: &Path, to: &Path) {
 #[test]
 fn keys_names_and_permissions_survive_a_change_of_the_authority() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, template) = (
-        dir.path(),
-        "spiffe://{cluster}/{role}/{id}".parse::<SanTemplate>().unwrap(),
-    );
+    let dir = dir.path();
+    let template = "spiffe://{cluster}/{role}/{id}".parse::<SanTemplate>().unwrap();
     authority(dir, &template);
     let before = HOLDERS.map(|holder| load(dir, holder, &template));
     let keys = HOLDERS.map(|holder| fs::read(dir.join(holder).join(KEY_FILE)).unwrap());
@@ -70,7 +68,8 @@ fn keys_names_and_permissions_survive_a_change_of_the_authority() {
     assert_eq!(open().stage(), RotationStage::Issued);
     let name = open().new_authority().unwrap().name().to_owned();
     for (at, holder) in HOLDERS.iter().enumerate() {
-        let (identity, before) = (load(dir, holder, &template), &before[at]);
+        let identity = load(dir, holder, &template);
+        let before = &before[at];
         assert_eq!(identity.name(), before.name());
         assert_eq!(fs::read(dir.join(holder).join(KEY_FILE)).unwrap(), keys[at]);
         let life = |identity: &NodeIdentity| identity.validity().not_after - identity.validity().not_before;
@@ -105,7 +104,8 @@ fn keys_names_and_permissions_survive_a_change_of_the_authority() {
 #[test]
 fn a_change_continues_after_an_interruption_between_any_two_files() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, template) = (dir.path(), SanTemplate::default());
+    let dir = dir.path();
+    let template = SanTemplate::default();
     authority(&dir.join("a"), &template);
     let a = &dir.join("a");
     let open = || Rotation::open(a).unwrap();
@@ -142,8 +142,10 @@ fn a_change_continues_after_an_interruption_between_any_two_files() {
 #[test]
 fn a_peer_that_knows_only_the_earlier_authority_accepts_new_certificates_of_members() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, template) = (dir.path(), SanTemplate::default());
-    let (ca, member) = (dir.join("ca"), dir.join("member"));
+    let dir = dir.path();
+    let template = SanTemplate::default();
+    let ca = dir.join("ca");
+    let member = dir.join("member");
     authority(&ca, &template);
     copy(&ca.join("node-1"), &member);
     let watch = IdentityWatch::load(&member).unwrap();
@@ -193,7 +195,8 @@ fn trusts(identity: &NodeIdentity, authority: &CertificateAuthority) -> bool {
 #[test]
 fn a_change_that_the_cluster_missed_is_opened_again() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, template) = (dir.path(), SanTemplate::default());
+    let dir = dir.path();
+    let template = SanTemplate::default();
     authority(dir, &template);
     let earlier = load(dir, "node-1", &template);
     let mut rotation = Rotation::open(dir).unwrap();
@@ -207,7 +210,8 @@ fn a_change_that_the_cluster_missed_is_opened_again() {
     let mut rotation = Rotation::open(dir).unwrap();
     let operator = load(dir, "operator-ann", &template);
     let bridge = rotation.bridge(&operator).unwrap().unwrap();
-    let (old, new) = (rotation.old.as_ref().unwrap(), rotation.new.as_ref().unwrap());
+    let old = rotation.old.as_ref().unwrap();
+    let new = rotation.new.as_ref().unwrap();
     assert!(trusts(&bridge, old) && trusts(&bridge, new) && !trusts(&operator, old));
     for authority in [old, new] {
         bridge.with_authorities(authority.cert_pem()).unwrap();
@@ -240,7 +244,8 @@ fn a_change_that_the_cluster_missed_is_opened_again() {
 fn the_authority_of_the_present_key_stays_if_the_other_key_was_deleted() {
     for (deleted, is_issued) in [(NEW_CA_KEY_FILE, false), (OLD_CA_KEY_FILE, true)] {
         let dir = tempfile::tempdir().unwrap();
-        let (dir, template) = (dir.path(), SanTemplate::default());
+        let dir = dir.path();
+        let template = SanTemplate::default();
         authority(dir, &template);
         let mut rotation = Rotation::open(dir).unwrap();
         rotation.begin().unwrap();

@@ -158,7 +158,8 @@ mod tests {
     /// Runs words such as `a a b 1s c`: a letter requests a permit for that source, `!n` makes permit `n` busy, `-n`
     /// releases it, and `1s` lets a second pass. Returns the last answer.
     fn last(words: &str) -> String {
-        let (mut table, mut now) = (PermitTable::new(SHARE), Instant::now());
+        let mut table = PermitTable::new(SHARE);
+        let mut now = Instant::now();
         let mut answer = String::new();
         for word in words.split(' ') {
             if let Some(id) = word.strip_prefix('!') {
@@ -226,7 +227,8 @@ mod tests {
     proptest! {
         #[test]
         fn limits_hold_and_no_source_excludes_another(steps in prop::collection::vec(step(), 1..120)) {
-            let (mut table, mut now) = (PermitTable::new(SHARE), Instant::now());
+            let mut table = PermitTable::new(SHARE);
+            let mut now = Instant::now();
             for step in steps {
                 match step {
                     Step::Release(id) => {

@@ -25,8 +25,10 @@ impl Path {
         let mut window = Window::new(0);
         let chunk = MAX_CHUNK_BYTES as u64;
         let mut answers: VecDeque<(Instant, u64)> = VecDeque::new();
-        let (mut now, mut free) = (start, start);
-        let (mut used, mut queued) = (0.0, Duration::ZERO);
+        let mut now = start;
+        let mut free = start;
+        let mut used = 0.0;
+        let mut queued = Duration::ZERO;
         let half = span / 2;
         while now < start + span {
             while window.room() >= chunk {

@@ -75,7 +75,11 @@ fn parse(text: &str) -> Option<KeyRing> {
     let mut lines = text.lines().peekable();
     let mut numbers = lines.next()?.strip_prefix(HEADER)?.split_ascii_whitespace();
     let mut number = || numbers.next()?.parse::<u64>().ok();
-    let (term, step, since_ms, removals, urgent) = (number()?, number()?, number()?, number()?, number()?);
+    let term = number()?;
+    let step = number()?;
+    let since_ms = number()?;
+    let removals = number()?;
+    let urgent = number()?;
     let mut key = |name: &str| {
         let fields = lines.peek()?.strip_prefix(name)?.strip_prefix(' ')?;
         let (epoch, digits) = fields.split_once(' ')?;

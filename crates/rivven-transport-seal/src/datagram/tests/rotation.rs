@@ -41,7 +41,8 @@ fn talk(one: &mut Member, other: &mut Member) {
 #[test]
 fn two_members_one_step_apart_always_understand_each_other() {
     let mut ring = KeyRing::bootstrap(made(1));
-    let (mut one, mut two) = (Member::new(1, &ring), Member::new(2, &ring));
+    let mut one = Member::new(1, &ring);
+    let mut two = Member::new(2, &ring);
     talk(&mut one, &mut two);
     for round in 0..3 {
         let staged = ring.stage(made(round + 2), 1, 0, 0, false);
@@ -62,7 +63,8 @@ fn two_members_one_step_apart_always_understand_each_other() {
 fn a_datagram_under_a_missed_key_is_reported_as_unknown_key() {
     let old = KeyRing::bootstrap(made(1));
     let new = old.stage(made(2), 1, 0, 0, false).activate(1, 0).retire(1, 0);
-    let (mut behind, mut ahead) = (Member::new(1, &old), Member::new(2, &new));
+    let mut behind = Member::new(1, &old);
+    let mut ahead = Member::new(2, &new);
     let from_ahead = seal(&mut ahead.sealer, "x");
     check(&mut behind.opener, &from_ahead, Err(OpenError::UnknownKey(1)));
     let from_behind = seal(&mut behind.sealer, "x");
@@ -75,7 +77,8 @@ fn a_datagram_under_a_missed_key_is_reported_as_unknown_key() {
 #[test]
 fn retired_keys_open_no_datagrams_and_use_no_memory() {
     let ring = KeyRing::bootstrap(made(1));
-    let (mut one, mut two) = (Member::new(1, &ring), Member::new(2, &ring));
+    let mut one = Member::new(1, &ring);
+    let mut two = Member::new(2, &ring);
     let early = seal(&mut one.sealer, "early");
     let late = seal(&mut one.sealer, "late");
     check(&mut two.opener, &early, Ok("early"));
@@ -94,10 +97,8 @@ fn retired_keys_open_no_datagrams_and_use_no_memory() {
 /// Two nodes created different keys for the same epoch, and one of them adopts the other's.
 #[test]
 fn another_key_in_the_same_epoch_replaces_the_derived_keys() {
-    let (mut one, mut two) = (
-        Member::new(1, &KeyRing::bootstrap(made(1))),
-        Member::new(2, &KeyRing::bootstrap(made(1))),
-    );
+    let mut one = Member::new(1, &KeyRing::bootstrap(made(1)));
+    let mut two = Member::new(2, &KeyRing::bootstrap(made(1)));
     talk(&mut one, &mut two);
     two.follow(&KeyRing::bootstrap(made(2)));
     let from_one = seal(&mut one.sealer, "x");
@@ -111,7 +112,8 @@ fn another_key_in_the_same_epoch_replaces_the_derived_keys() {
 #[test]
 fn counters_forged_with_a_leaked_key_do_not_affect_the_next_key() {
     let ring = KeyRing::bootstrap(made(1));
-    let (mut member, mut other) = (Member::new(1, &ring), Member::new(2, &ring));
+    let mut member = Member::new(1, &ring);
+    let mut other = Member::new(2, &ring);
     let thief = GossipKeys::fixed(made(1));
     let mut thief = DatagramSealer::starting_at(&thief, &local(1, 1), u64::MAX - 1);
     check(&mut other.opener, &seal(&mut thief, "forged"), Ok("forged"));
@@ -164,7 +166,8 @@ fn starts_without_a_durable_boot_epoch_have_different_keys() {
     });
     let [mut one, mut two] = starts;
     let mut opener = DatagramOpener::new(key(), CLUSTER);
-    let (first, second) = (seal(&mut one, "same"), seal(&mut two, "same"));
+    let first = seal(&mut one, "same");
+    let second = seal(&mut two, "same");
     let body = |datagram: &[u8]| datagram[SEAL_OVERHEAD - 16..].to_vec();
     assert_ne!(body(&first), body(&second), "the same counter and plaintext");
     check(&mut opener, &first, Ok("same"));
@@ -183,7 +186,8 @@ fn a_sender_takes_a_new_key_with_every_block_of_counters() {
     let last = (7 << BLOCK_BITS) - 1;
     let mut sealer = DatagramSealer::starting_at(key(), &local(3, 5), last);
     let mut opener = DatagramOpener::new(key(), CLUSTER);
-    let (before, after) = (seal(&mut sealer, "before"), seal(&mut sealer, "after"));
+    let before = seal(&mut sealer, "before");
+    let after = seal(&mut sealer, "after");
     check(&mut opener, &after, Ok("after"));
     check(&mut opener, &before, Ok("before"));
     check(&mut opener, &before, Err(OpenError::Replayed));

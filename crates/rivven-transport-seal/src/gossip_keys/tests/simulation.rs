@@ -105,7 +105,9 @@ impl Run {
 
     /// Injects a random fault, or ends all of them. The node `absent` stays disconnected.
     async fn disturb(&mut self, absent: NodeId) {
-        let (kind, mut one, other) = (self.random.bits() % 8, self.pick(), self.pick());
+        let kind = self.random.bits() % 8;
+        let mut one = self.pick();
+        let other = self.pick();
         if kind < 2 {
             // A member that is out of reach for the controller, but not for other nodes, delays the rotation.
             one = self.leader.unwrap_or(one);
@@ -181,7 +183,8 @@ async fn live(run: &mut Run) -> Result<(), String> {
         run.season(absent).await?;
         // No controller was active since the absent node returned, so it has caught up by itself.
         let epochs = EVERYBODY.map(|node| run.cluster.epoch(node));
-        let (oldest, newest) = (epochs.clone().min(), epochs.max());
+        let oldest = epochs.clone().min();
+        let newest = epochs.max();
         if newest > oldest.map(|oldest| oldest + 1) {
             return Err(format!(
                 "keys from {oldest:?} to {newest:?} after everything was mended"

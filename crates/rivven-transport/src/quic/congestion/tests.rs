@@ -57,7 +57,10 @@ fn run(path: Path) -> Outcome {
     let mut senders: Vec<_> = (0..path.senders).map(sender).collect();
     let mut chance = SplitMix64::of_link(1, 1, 2);
     let per_packet = Duration::from_secs_f64(PACKET * 8.0 / (path.mbit * 1e6));
-    let (mut now, mut busy, mut packets, mut outcome) = (start, start, 0_u32, Outcome::default());
+    let mut now = start;
+    let mut busy = start;
+    let mut packets = 0_u32;
+    let mut outcome = Outcome::default();
     // Sender, sending time and fate of each packet, by the time at which its sender learns of it.
     let mut flight = BTreeMap::new();
     while now < start + RUN {

@@ -26,10 +26,8 @@ struct Marked {
 
 impl Marked {
     fn start(identity: NodeIdentity, boot_epoch: u64) -> Self {
-        let (node, executed) = (
-            Node::start_at(identity, boot_epoch),
-            Arc::<Mutex<Vec<_>>>::default(),
-        );
+        let node = Node::start_at(identity, boot_epoch);
+        let executed = Arc::<Mutex<Vec<_>>>::default();
         let marks = Arc::clone(&executed);
         let mark = move |caller: Caller, number: u64| {
             lock(&marks).push((caller.peer.node, number));
@@ -137,7 +135,8 @@ async fn a_shutdown_under_load_leaves_no_call_with_an_unknown_outcome() {
 
 #[tokio::test]
 async fn a_replaced_connection_answers_the_calls_in_flight_while_new_calls_use_another() {
-    let (ca, events) = (authority(), Events::default());
+    let ca = authority();
+    let events = Events::default();
     let one = Node::start(identity(&ca, 1));
     let two = quic_at(identity(&ca, 2), 1, &events).start().unwrap();
     introduce(&one, &two);

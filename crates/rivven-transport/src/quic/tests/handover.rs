@@ -67,8 +67,10 @@ async fn a_transfer_resumes_on_another_connection_after_its_own_was_closed() {
     const CHUNKS: u64 = 40;
     let ca = authority();
     let [one, two] = nodes(&ca);
-    let (kept, begun) = (Arc::<Mutex<Vec<u8>>>::default(), Arc::<AtomicU64>::default());
-    let (keeping, beginning) = (Arc::clone(&kept), Arc::clone(&begun));
+    let kept = Arc::<Mutex<Vec<u8>>>::default();
+    let begun = Arc::<AtomicU64>::default();
+    let keeping = Arc::clone(&kept);
+    let beginning = Arc::clone(&begun);
     two.router.register_transfer::<Keep, _, _>(move |_, (), offered| {
         let kept = Arc::clone(&keeping);
         beginning.fetch_add(1, Ordering::SeqCst);

@@ -11,7 +11,8 @@ use crate::{identity::Validity, tests::warnings::Warnings};
 async fn check_refused(host: NodeIdentity, other: NodeIdentity, code: &str, reasons: &[&str]) {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
-    let (host, other) = (start(host), start(other));
+    let host = start(host);
+    let other = start(other);
     introduce(&other, &host);
     let error = echo(&other, 1, ctx(1_500)).await.unwrap_err();
     assert_eq!(error.code(), code, "{error}");
@@ -43,7 +44,8 @@ fn valid() -> Validity {
 
 #[tokio::test]
 async fn a_node_of_another_authority_or_cluster_is_refused_with_its_reason() {
-    let (ca, impostor) = (authority(), authority());
+    let ca = authority();
+    let impostor = authority();
     let foreign = CertificateAuthority::generate(ClusterId::from_bytes([9; 16])).unwrap();
     for (other, code, reasons) in [
         (
@@ -76,7 +78,8 @@ async fn nodes_without_a_common_version_refuse_each_other_and_name_both_ranges()
     let later = later.start().unwrap();
     introduce(&one, &later);
     introduce(&later, &one);
-    let (ours, theirs) = (hello::VERSIONS, (3, 7));
+    let ours = hello::VERSIONS;
+    let theirs = (3, 7);
     // In either direction, the answering node refuses, and its text reaches the other side in the close
     // frame.
     for (from, to, ours, theirs) in [(&one, 2, theirs, ours), (&later, 1, ours, theirs)] {
@@ -138,7 +141,8 @@ async fn a_certificate_that_is_not_valid_now_is_refused_with_its_reason() {
 async fn a_certificate_that_names_another_node_is_refused() {
     let ca = authority();
     // Another node than the expected one answers.
-    let (one, three) = (start(identity(&ca, 1)), start(identity(&ca, 3)));
+    let one = start(identity(&ca, 1));
+    let three = start(identity(&ca, 3));
     one.set_address(2, three.local_addr().unwrap().into());
     let error = echo(&one, 2, ctx(1_500)).await.unwrap_err();
     assert!(
@@ -187,7 +191,8 @@ async fn a_second_process_of_the_same_node_is_refused() {
 #[tokio::test]
 async fn discovery_returns_the_identity_of_the_answering_node() {
     let ca = authority();
-    let (one, two) = (start(identity(&ca, 1)), start(identity(&ca, 2)));
+    let one = start(identity(&ca, 1));
+    let two = start(identity(&ca, 2));
     let of = |transport: &Transport| transport.local().as_peer();
     let addr = |transport: &Transport| transport.local_addr().unwrap().into();
     assert_eq!(one.discover(addr(&two), ctx(5000)).await.unwrap(), of(&two));

@@ -116,7 +116,8 @@ async fn call_by(
     panic: bool,
 ) -> Result<Vec<u8>, JoinCallError> {
     let until = Instant::now() + CALL_TIMEOUT;
-    let (pin, spec) = (ca.fingerprint(), MethodSpec::of::<Uncertified>());
+    let pin = ca.fingerprint();
+    let spec = MethodSpec::of::<Uncertified>();
     let body = postcard::to_allocvec(&panic).unwrap();
     let answer = call_issuer((addr, lookups), &pin, spec, &body, until).await;
     answer.map(|bytes| bytes.to_vec())
@@ -138,12 +139,12 @@ async fn join_calls_try_every_address_of_a_name_and_do_not_wait_for_a_blocked_re
     let one = open(&ca);
     let addr = named("issuer.example", &one);
     // The first address has no listener, like an address family that the issuer does not use.
-    let (absent_first, absent_last) = (addresses(&["::1", "127.0.0.1"]), addresses(&["127.0.0.1", "::1"]));
-    let (found, silent) = (
-        addresses(&["127.0.0.1"]),
-        Lookups::by(|_| std::future::pending().boxed()),
-    );
-    let (other, began) = (authority(), Instant::now());
+    let absent_first = addresses(&["::1", "127.0.0.1"]);
+    let absent_last = addresses(&["127.0.0.1", "::1"]);
+    let found = addresses(&["127.0.0.1"]);
+    let silent = Lookups::by(|_| std::future::pending().boxed());
+    let other = authority();
+    let began = Instant::now();
     let (answered, untrusted_and_absent, untrusted, unresolved) = tokio::join!(
         call_by(&absent_first, &addr, &ca, false),
         // An untrusted server at one address does not prevent the attempt at the next one.

@@ -71,7 +71,8 @@ async fn requests_of_a_peer_that_reads_no_answers_are_not_read_and_others_are_no
     let three = start(identity(&ca, 3));
     introduce(&three, &two);
     echo(&three, 2, ctx(5000)).await.unwrap();
-    let (one, address) = (identity(&ca, 1), two.local_addr().unwrap());
+    let one = identity(&ca, 1);
+    let address = two.local_addr().unwrap();
     let (blocked, unblocked) = std::sync::mpsc::channel::<()>();
     let (ready, is_ready) = tokio::sync::oneshot::channel();
     let greedy = std::thread::Builder::new().name("greedy".into()).spawn(move || {
@@ -125,7 +126,8 @@ async fn heartbeats_are_answered_during_transfers_and_calls() {
     let (one, two) = pair();
     let chunk = bytes::Bytes::from(vec![7; CHUNK]);
     let send = |from: &Transport, to| {
-        let (from, chunk) = (from.clone(), chunk.clone());
+        let from = from.clone();
+        let chunk = chunk.clone();
         async move {
             let source = move |offset: u64| {
                 let left = offset < CHUNKS * CHUNK as u64;
@@ -166,8 +168,10 @@ async fn heartbeats_are_answered_during_transfers_and_calls() {
 #[tokio::test]
 async fn the_first_client_learns_that_many_have_come_and_a_member_does_not() {
     let ca = authority();
-    let (one, two) = (start(identity(&ca, 1)), start(identity(&ca, 2)));
-    let (addr, mut clients) = (one.local_addr().unwrap(), Vec::new());
+    let one = start(identity(&ca, 1));
+    let two = start(identity(&ca, 2));
+    let addr = one.local_addr().unwrap();
+    let mut clients = Vec::new();
     introduce(&two, &one);
     echo(&two, 1, ctx(30_000)).await.unwrap();
     for _ in 0..40 {

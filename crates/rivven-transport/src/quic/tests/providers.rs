@@ -25,7 +25,8 @@ fn providers() -> Vec<Provider> {
 /// Covers more than refusals only with the features `crypto-ring` and `crypto-aws-lc-rs`.
 #[tokio::test]
 async fn the_provider_of_an_identity_determines_which_authorities_it_can_verify() {
-    let (one_dir, two_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let one_dir = tempfile::tempdir().unwrap();
+    let two_dir = tempfile::tempdir().unwrap();
     write_p384(one_dir.path(), 1);
     write_p384(two_dir.path(), 2);
     for one_by in providers() {
@@ -54,7 +55,8 @@ async fn the_provider_of_an_identity_determines_which_authorities_it_can_verify(
 async fn nodes_with_p256_keys_call_each_other() {
     let cluster = ClusterId::from_bytes([1; 16]);
     let ca = CertificateAuthority::generate_of(cluster, KeyKind::P256).unwrap();
-    let (one, two) = (start(identity(&ca, 1)), start(identity(&ca, 2)));
+    let one = start(identity(&ca, 1));
+    let two = start(identity(&ca, 2));
     introduce(&one, &two);
     assert_eq!(echo(&one, 2, ctx(10_000)).await.unwrap(), (1, "hi".into()));
 }

@@ -105,7 +105,8 @@ impl Relay {
         let to = Arc::new(Mutex::new(None));
         let target = Arc::clone(&to);
         tasks.spawn(async move {
-            let (mut there, mut back) = (vec![0; 65_536], vec![0; 65_536]);
+            let mut there = vec![0; 65_536];
+            let mut back = vec![0; 65_536];
             let mut client = None;
             loop {
                 tokio::select! {
@@ -187,7 +188,8 @@ async fn a_peer_that_dies_without_a_close_frame_is_detected_by_missed_pings() {
     let ca = authority();
     let tasks = TaskGroup::current();
     let relay = Relay::start(&tasks).await;
-    let (one, two) = (start(identity(&ca, 1)), start(identity(&ca, 2)));
+    let one = start(identity(&ca, 1));
+    let two = start(identity(&ca, 2));
     one.set_address(2, relay.addr.into());
     *lock(&relay.to) = two.local_addr();
     echo(&one, 2, ctx(5000)).await.unwrap();
@@ -205,7 +207,9 @@ async fn a_peer_that_dies_without_a_close_frame_is_detected_by_missed_pings() {
 
 #[tokio::test]
 async fn a_peer_that_dies_during_its_shutdown_is_detected_by_missed_pings() {
-    let (ca, tasks, events) = (authority(), TaskGroup::current(), Events::default());
+    let ca = authority();
+    let tasks = TaskGroup::current();
+    let events = Events::default();
     let relay = Relay::start(&tasks).await;
     let one = quic_at(identity(&ca, 1), 1, &events).start().unwrap();
     one.set_address(2, relay.addr.into());
@@ -318,7 +322,8 @@ async fn a_transport_still_answers_handshakes_after_the_callers_runtime_has_ende
 #[tokio::test]
 async fn a_later_start_supersedes_and_an_earlier_one_is_refused() {
     let ca = authority();
-    let (one, events) = (start(identity(&ca, 1)), Events::default());
+    let one = start(identity(&ca, 1));
+    let events = Events::default();
     let two = identity(&ca, 2);
     let start_two = |boot_epoch| {
         let started = quic_at(two.clone(), boot_epoch, &events).start().unwrap();
@@ -421,7 +426,8 @@ async fn a_peer_that_was_down_for_long_is_called_again_immediately() {
     let two = Restarting::new(&ca);
     one.set_address(2, two.addr.into());
     let tasks = TaskGroup::current();
-    let (caller, (answered, mut answers)) = (one.clone(), tokio::sync::mpsc::channel(1));
+    let caller = one.clone();
+    let (answered, mut answers) = tokio::sync::mpsc::channel(1);
     tasks.spawn(async move {
         while echo(&caller, 2, ctx(60_000)).await.is_err() {}
         answered.send(()).await.unwrap();

@@ -107,12 +107,11 @@ const SHORT: u64 = 6;
 async fn certificates_and_authority_rotate_under_load_without_a_failed_call() {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
-    let (old, new) = (authority(), authority());
+    let old = authority();
+    let new = authority();
     let expiry = WallClock::now().as_secs() + SHORT + 1;
-    let (one, two) = (
-        OnDisk::start_for(SHORT, &old, 1),
-        OnDisk::start_for(SHORT, &old, 2),
-    );
+    let one = OnDisk::start_for(SHORT, &old, 1);
+    let two = OnDisk::start_for(SHORT, &old, 2);
     introduce(&one.transport, &two.transport);
     introduce(&two.transport, &one.transport);
     let load = Load::default();
@@ -172,8 +171,10 @@ async fn certificates_and_authority_rotate_under_load_without_a_failed_call() {
 
 #[tokio::test]
 async fn removing_an_authority_from_the_bundle_ends_the_connections_that_it_certified() {
-    let (old, new) = (authority(), authority());
-    let (one, two) = (OnDisk::start(&old, 1), OnDisk::start(&old, 2));
+    let old = authority();
+    let new = authority();
+    let one = OnDisk::start(&old, 1);
+    let two = OnDisk::start(&old, 2);
     introduce(&one.transport, &two.transport);
     echo(&one.transport, 2, ctx(5_000)).await.unwrap();
     two.rewrite(&[&new], &new);
@@ -339,7 +340,8 @@ async fn a_connection_ends_when_the_certificate_of_a_peer_expires() {
     validity.not_before = Duration::from_secs(WallClock::now().as_secs() - 10);
     let short = ca.issue_as(name, validity).unwrap();
     let watch = IdentityWatch::from(from_issued(&ca, &short));
-    let (one, two) = (start(identity(&ca, 1)), start(watch.clone()));
+    let one = start(identity(&ca, 1));
+    let two = start(watch.clone());
     introduce(&one, &two);
     introduce(&two, &one);
     // In both directions: the checks are the same for the connecting and the accepting side.

@@ -9,7 +9,8 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn calls_take_the_time_of_delay_and_bandwidth() {
     let network = MemoryNetwork::new();
-    let (one, _two) = (join(&network, 1), join(&network, 2));
+    let one = join(&network, 1);
+    let _two = join(&network, 2);
     let delay = LinkProfile {
         delay: ms(20),
         ..LinkProfile::default()
@@ -47,11 +48,13 @@ async fn calls_take_the_time_of_delay_and_bandwidth() {
 async fn frames_keep_their_order_unless_the_link_reorders() {
     let orders = |profile: LinkProfile| async move {
         let network = MemoryNetwork::seeded(3);
-        let (one, _two) = (join(&network, 1), join(&network, 2));
+        let one = join(&network, 1);
+        let _two = join(&network, 2);
         network.link(1, 2, profile);
         let done = Mutex::new(Vec::new());
         let calls = (0..50).map(|call| {
-            let (one, done) = (one.clone(), &done);
+            let one = one.clone();
+            let done = &done;
             async move {
                 echo(&one, 2, 5_000).await.unwrap();
                 done.lock().unwrap().push(call);
@@ -79,7 +82,8 @@ async fn frames_keep_their_order_unless_the_link_reorders() {
 async fn lost_frames_leave_the_outcome_unknown_and_duplicates_are_executed_twice() {
     let network = MemoryNetwork::seeded(1);
     let events = Events::default();
-    let (one, _two) = (join(&network, 1), join_with(&network, 2, &events));
+    let one = join(&network, 1);
+    let _two = join_with(&network, 2, &events);
     network.link(
         2,
         1,
@@ -145,7 +149,9 @@ async fn rough_day(seed: u64) -> (Vec<(u64, String)>, MemoryStats) {
 
 #[tokio::test(start_paused = true)]
 async fn the_same_seed_gives_the_same_trace_and_another_one_does_not() {
-    let (first, again, other) = (rough_day(5).await, rough_day(5).await, rough_day(6).await);
+    let first = rough_day(5).await;
+    let again = rough_day(5).await;
+    let other = rough_day(6).await;
     assert_eq!(first, again);
     assert_ne!(first.1.trace, other.1.trace);
     let stats = first.1;

@@ -48,13 +48,15 @@ impl Sessions {
     /// Connects the clients of `shape`, over at most `shared` connections if they share them. Each has been used once.
     pub(super) async fn open(servers: &Servers, shape: Shape, shared: usize) -> Result<Self> {
         let limit = if shape.is_shared { shared } else { usize::MAX };
-        let (tasks, leader) = (TaskGroup::current(), servers.leader().await?);
+        let tasks = TaskGroup::current();
+        let leader = servers.leader().await?;
         let opened = stream::iter((0..shape.clients).take(limit)).map(async |number| {
             let session = Session::open(servers, (shape.requests, number), leader, &tasks).await?;
             session.put(&key(0)).await.map(|()| session)
         });
         let all: Vec<_> = opened.buffered(BUSY_CLIENTS).try_collect().await?;
-        let (all, counter) = (all.into(), Counter::default());
+        let all = all.into();
+        let counter = Counter::default();
         Ok(Self { all, counter, tasks })
     }
 
@@ -70,9 +72,11 @@ impl Sessions {
         kind: Requests,
         client: Option<u32>,
     ) -> impl Fn() -> BoxFuture<'static, Result<()>> + Clone + Send + use<> {
-        let (all, counter) = (Arc::clone(&self.all), self.counter.clone());
+        let all = Arc::clone(&self.all);
+        let counter = self.counter.clone();
         move || {
-            let (all, n) = (Arc::clone(&all), counter.next());
+            let all = Arc::clone(&all);
+            let n = counter.next();
             async move {
                 let session = all
                     .get(usize::try_from(client.map_or(n, u64::from))? % all.len())

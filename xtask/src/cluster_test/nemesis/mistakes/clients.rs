@@ -89,7 +89,8 @@ impl Clients {
         let tokens = self.history().lock_tokens.len();
         until("every client makes progress", PROGRESS_LIMIT, || async {
             sleep(PAUSE / 4).await;
-            let (history, mut seen) = (self.history(), BTreeMap::<_, usize>::new());
+            let history = self.history();
+            let mut seen = BTreeMap::<_, usize>::new();
             for (_, write) in history.acknowledged.range(from..) {
                 let partition = match write {
                     Write::Record((partition, _)) => *partition,

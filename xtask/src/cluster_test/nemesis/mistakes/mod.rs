@@ -32,7 +32,8 @@ pub(in crate::cluster_test) async fn some(context: &mut Context<'_>) -> Result<(
     };
     let mut chosen = Vec::new();
     for pattern in patterns {
-        let (all, before) = (Mistake::kinds().into_iter().flatten(), chosen.len());
+        let all = Mistake::kinds().into_iter().flatten();
+        let before = chosen.len();
         chosen.extend(all.filter(|mistake| mistake.to_string().contains(&pattern)));
         ensure!(
             chosen.len() > before,
@@ -59,14 +60,18 @@ async fn run(context: &mut Context<'_>, mistakes: &[Mistake]) -> Result<()> {
     say(
         "| Mistake | Refused or set aside | Acknowledged data lost | First line of `status` |\n|---|---|---|---|",
     );
-    let (binary, seed, keep) = (&context.binary.clone(), context.seed, context.keeps_files);
+    let binary = &context.binary.clone();
+    let seed = context.seed;
+    let keep = context.keeps_files;
     let trials = stream::iter(mistakes).map(|mistake| async move {
         let mut trial = Trial::new(Site::new(binary, keep)?, *mistake, seed);
         let outcome = Box::pin(trial.run()).await;
         anyhow::Ok((mistake, trial, outcome))
     });
     let mut trials = trials.buffer_unordered(std::thread::available_parallelism()?.get().min(MAX_CLUSTERS));
-    let (mut failed, mut acknowledged, mut remedies) = (Vec::new(), 0, 0);
+    let mut failed = Vec::new();
+    let mut acknowledged = 0;
+    let mut remedies = 0;
     while let Some(ended) = trials.next().await {
         let (mistake, trial, outcome) = ended?;
         let Trial { site, operator, .. } = trial;

@@ -63,8 +63,10 @@ pub(super) struct Operator {
 impl Operator {
     /// Follows advice until every node says HEALTHY.
     pub(super) async fn repair(&mut self, site: &mut Site) -> Result<()> {
-        let (mut since, mut deadline) = (BTreeMap::new(), Instant::now() + STEP_LIMIT);
-        let (most, mut shown) = (self.remedies + MAX_REMEDIES, BTreeSet::new());
+        let mut since = BTreeMap::new();
+        let mut deadline = Instant::now() + STEP_LIMIT;
+        let most = self.remedies + MAX_REMEDIES;
+        let mut shown = BTreeSet::new();
         loop {
             let (answers, advice) = self.look(site).await?;
             for health in &answers {
@@ -149,7 +151,8 @@ impl Operator {
         site.new_authority().await?;
         self.give_up(site, &NODES)?;
         for node in nodes {
-            let (file, authority) = (file.display(), authority.display());
+            let file = file.display();
+            let authority = authority.display();
             let config = site.harness.node(*node)?.spec().config.display();
             site.must(
                 None,

@@ -193,7 +193,8 @@ impl Site {
 
     /// Adds a line to the transcript.
     pub(super) fn note(&self, text: &str) {
-        let (seconds, next) = (self.began.elapsed().as_secs_f64(), self.clients.history().next);
+        let seconds = self.began.elapsed().as_secs_f64();
+        let next = self.clients.history().next;
         self.transcript
             .borrow_mut()
             .push_str(&format!("{seconds:>5.1} s, write {next}: {text}\n"));
@@ -216,7 +217,8 @@ impl Site {
         let arguments = line
             .strip_prefix("rivven-node ")
             .context("not a command of rivven-node")?;
-        let (mut command, output) = (Command::new(&self.binary), NamedTempFile::new()?);
+        let mut command = Command::new(&self.binary);
+        let output = NamedTempFile::new()?;
         // Without the environment, no saved context of the user can name another cluster.
         command
             .args(arguments.split_whitespace())
@@ -231,7 +233,8 @@ impl Site {
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)
             .stderr(file.try_clone()?);
-        let (mut child, deadline) = (host.spawn(&mut command)?, Instant::now() + COMMAND_LIMIT);
+        let mut child = host.spawn(&mut command)?;
+        let deadline = Instant::now() + COMMAND_LIMIT;
         while child.try_wait()?.is_none() && Instant::now() < deadline {
             sleep(EXIT_POLL).await;
         }

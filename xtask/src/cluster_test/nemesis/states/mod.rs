@@ -30,7 +30,8 @@ pub(super) enum Accounts {
 
 impl Accounts {
     pub(super) fn both(client: &Client, limit: Duration) -> Result<[Self; 2], StateError> {
-        let (bank, ledger) = (client.state("bank")?, client.state("ledger")?);
+        let bank = client.state("bank")?;
+        let ledger = client.state("ledger")?;
         Ok([
             Self::Bank(bank.with_timeout(limit)),
             Self::Ledger(ledger.with_timeout(limit)),
@@ -45,14 +46,12 @@ impl Accounts {
         is_minted: bool,
         cents: Value,
     ) -> Option<(Operation, bool)> {
-        let (from, account) = (
-            if is_minted {
-                MINT.to_owned()
-            } else {
-                name(pair, 1 - to)
-            },
-            name(pair, to),
-        );
+        let from = if is_minted {
+            MINT.to_owned()
+        } else {
+            name(pair, 1 - to)
+        };
+        let account = name(pair, to);
         let receipt = match self {
             Self::Bank(bank) => bank.propose((from, account, cents)).await,
             Self::Ledger(ledger) => ledger.propose(transfer(&from, &account, cents)).await,
@@ -100,10 +99,8 @@ pub(super) fn install(context: &mut Context<'_>) -> Result<()> {
 /// Upgrades all nodes but one, goes back with one of them, and then upgrades all.
 pub(super) async fn upgrade(context: &mut Context<'_>) -> Result<()> {
     let first = Release::First.program(context.harness.dir());
-    let (second, ids) = (
-        Release::Second.install(context.harness.dir())?,
-        context.harness.ids(),
-    );
+    let second = Release::Second.install(context.harness.dir())?;
+    let ids = context.harness.ids();
     for node in ids.iter().skip(1) {
         deploy(context, *node, &second).await?;
     }
@@ -128,10 +125,8 @@ pub(super) async fn upgrade(context: &mut Context<'_>) -> Result<()> {
 
 /// Checks the command of the second release.
 pub(super) async fn charge_fees(client: &Client) -> Result<()> {
-    let (bank, ledger) = (
-        client.state::<WithFee>("bank")?,
-        client.state::<LedgerWithFee>("ledger")?,
-    );
+    let bank = client.state::<WithFee>("bank")?;
+    let ledger = client.state::<LedgerWithFee>("ledger")?;
     bank.propose((MINT.into(), "ann".into(), 100, 7)).await?;
     ledger.propose((transfer(MINT, "ann", 100), 7)).await?;
     let fees = tokio::try_join!(

@@ -45,10 +45,8 @@ impl Release {
     }
 
     pub(crate) async fn start(self, config: ClusterConfig) -> Result<Cluster, StartError> {
-        let (builder, bank) = (
-            Cluster::builder(config),
-            Bank([(MINT.into(), u64::MAX / 2)].into()),
-        );
+        let builder = Cluster::builder(config);
+        let bank = Bank([(MINT.into(), u64::MAX / 2)].into());
         let builder = match self {
             Self::First => builder.state("bank", bank).disk_state("ledger", Ledger::open),
             Self::Second => builder
@@ -115,7 +113,8 @@ impl DiskState for LedgerWithFee {
     }
 
     fn apply(&mut self, commands: Vec<Self::Command>, mark: &[u8]) -> Result<Vec<bool>, BoxError> {
-        let (mut transfers, mut places) = (Vec::new(), Vec::new());
+        let mut transfers = Vec::new();
+        let mut places = Vec::new();
         for (payment, fee) in commands {
             places.push(transfers.len());
             transfers.push(payment);

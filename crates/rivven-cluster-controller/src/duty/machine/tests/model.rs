@@ -296,7 +296,8 @@ impl World {
         };
         process.released_epoch.insert(key, epoch);
         if process.connected {
-            let (leader, released) = (process.start, vec![(key.0, key.1, epoch)]);
+            let leader = process.start;
+            let released = vec![(key.0, key.1, epoch)];
             let generation = self.state.generation() + 1;
             let _ = self
                 .state
@@ -346,7 +347,8 @@ fn run(seed: u64, rules: Rules) -> (Option<usize>, usize, usize) {
 
 #[test]
 fn never_do_two_processes_lead_one_partition() {
-    let (mut led, mut waits) = (0, 0);
+    let mut led = 0;
+    let mut waits = 0;
     for seed in 0..100 {
         let (overlap, leads, waited) = run(seed, ALL);
         assert_eq!(overlap, None, "seed {seed}: replay with `run({seed}, ALL)`");

@@ -17,7 +17,8 @@ pub(super) fn check(rotation: &Rotation, members: &[MemberAuthoritiesBody]) -> R
     let Some(member) = members.iter().find(is_strange) else {
         return Ok(());
     };
-    let (node, dir) = (member.node, rotation.dir().display());
+    let node = member.node;
+    let dir = rotation.dir().display();
     if !rotation.names_cluster(&member.certificate) {
         let message = format!(
             "{dir} holds the authority of another cluster than that of node {node}; name the directory with this cluster's \

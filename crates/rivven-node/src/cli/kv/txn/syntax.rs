@@ -199,7 +199,8 @@ fn is_typographic(text: &str) -> bool {
 /// Content of the quotes with which `text` begins, and the text after them. Only double quotes have escapes.
 fn unquote(text: &str) -> Result<(String, &str), Wrong> {
     let mut chars = text.chars();
-    let (quote, mut content) = (chars.next(), String::new());
+    let quote = chars.next();
+    let mut content = String::new();
     loop {
         content.push(match chars.next().ok_or(BAD_QUOTES)? {
             char if Some(char) == quote => return Ok((content, chars.as_str())),

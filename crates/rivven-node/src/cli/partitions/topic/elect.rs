@@ -71,7 +71,10 @@ struct Elections<'a> {
 }
 
 pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
-    let (mut elections, mut found, mut lacks_stores, mut failed) = (Vec::new(), 0, false, None);
+    let mut elections = Vec::new();
+    let mut found = 0;
+    let mut lacks_stores = false;
+    let mut failed = None;
     let result = args.change.ask(async |client| {
         let nodes = client.nodes().await?.nodes.into_iter();
         let running = nodes.filter(|node| ["active", "draining"].contains(&node.status.as_str()));
@@ -94,7 +97,8 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
             let unheard = one.replicas.iter().copied().filter(is_unheard).collect();
             let PartitionBody { topic, partition, .. } = one;
             if let (Some(node), Some(reason), false) = (node, &args.reason, args.plan) {
-                let (topic, reason) = (percent_encoded(&topic), percent_encoded(reason));
+                let topic = percent_encoded(&topic);
+                let reason = percent_encoded(reason);
                 let query = format!("topic={topic}&partition={partition}&node={node}&reason={reason}");
                 let elected = client.call(endpoints::ELECT_UNCLEAN.query(query)).await;
                 // The answer has only the text of the rule.
@@ -228,7 +232,8 @@ fn show(elections: &[Election], is_plan: bool, out: &mut Output) {
     }
     let verb = if is_plan { "would lead" } else { "leads" };
     for election in elections {
-        let (topic, partition) = (&election.topic, election.partition);
+        let topic = &election.topic;
+        let partition = election.partition;
         let told = election.positions.iter();
         let told = told.map(|of| {
             format!(

@@ -67,7 +67,8 @@ pub(crate) fn become_owner(data_dir: &Path) -> Result<Option<RootFiles>, Failure
     let Some(owner) = owner.and_then(|owner| owner.if_root(data_dir)) else {
         return Ok(None);
     };
-    let (group, own_group) = (Gid::from_raw(owner.group), getegid());
+    let group = Gid::from_raw(owner.group);
+    let own_group = getegid();
     let change = || {
         #[cfg(not(target_vendor = "apple"))]
         nix::unistd::setgroups(&[group])?;

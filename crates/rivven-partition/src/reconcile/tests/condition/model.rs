@@ -33,7 +33,9 @@ struct Model {
 impl Model {
     fn new(records_crashes: bool) -> Self {
         let process = |node| {
-            let (life, boot, log) = (Life::Registered, 1, Vec::new());
+            let life = Life::Registered;
+            let boot = 1;
+            let log = Vec::new();
             (node, Process { life, boot, log })
         };
         Self {
@@ -138,7 +140,8 @@ impl Model {
 
 /// Runs one seed, and then lets all nodes return. Returns the number of acknowledged records, or `None` if one is lost.
 fn run(seed: u64, records_crashes: bool) -> Option<usize> {
-    let (mut model, mut random) = (Model::new(records_crashes), SplitMix64(seed));
+    let mut model = Model::new(records_crashes);
+    let mut random = SplitMix64(seed);
     for record in 0..500 {
         model.step(random.below(24), 1 + random.below(3), record);
         let has_all = |leader| model.processes[&leader].log.starts_with(&model.acknowledged);

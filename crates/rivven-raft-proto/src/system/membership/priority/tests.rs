@@ -109,10 +109,8 @@ fn flapping(up: Duration, down: Duration, hours: u32) -> u32 {
     let mut now = Instant::now();
     let end = now + MEMORY * hours;
     let mut preference = Preference::default();
-    let (there, gone) = (
-        prefers(group(&[1, 2, 3], &[]), 3, 200),
-        prefers(group(&[1, 2, 3], &[]), 3, 200).with(3, Life::Dead),
-    );
+    let there = prefers(group(&[1, 2, 3], &[]), 3, 200);
+    let gone = prefers(group(&[1, 2, 3], &[]), 3, 200).with(3, Life::Dead);
     let mut handed = 0;
     while now < end {
         let dies = now + up;

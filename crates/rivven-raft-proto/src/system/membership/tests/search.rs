@@ -20,7 +20,8 @@ fn majorities_meet(one: &BTreeSet<NodeId>, other: &BTreeSet<NodeId>) -> bool {
 /// Checks the invariants of one step and returns the view after it.
 fn checked(view: &View, step: MemberStep) -> View {
     let after = view.clone().after(step, &POLICY);
-    let (before_voters, after_voters) = (view.voters(), after.voters());
+    let before_voters = view.voters();
+    let after_voters = after.voters();
     let before = view.quorum(&before_voters, &POLICY);
     let survives = after.quorum(&after_voters, &POLICY);
     assert!(before.is_live(), "{step:?} without a quorum: {view:?}");
@@ -99,7 +100,9 @@ fn build(lives: &Lives, voters: &BTreeSet<NodeId>, leader: NodeId) -> View {
 #[test]
 fn small_groups_come_to_rest_with_their_quorum_whatever_is_asked() {
     let lives = [Life::Well, Life::Behind, Life::Silent, Life::Dead];
-    let (mut groups, mut asked, mut refused) = (0, 0, 0);
+    let mut groups = 0;
+    let mut asked = 0;
+    let mut refused = 0;
     for size in 1..=4_u32 {
         for states in 0..4_usize.pow(size) {
             let nodes: Lives = (1..=size)

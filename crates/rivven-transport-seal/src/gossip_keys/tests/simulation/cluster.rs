@@ -177,8 +177,11 @@ impl Cluster {
     /// controllers.
     pub(super) fn run_controller(&self, node: NodeId, term: u64, seed: u64) {
         let Some(at) = self.nodes.get(&node) else { return };
-        let (keyring, transport) = (Arc::clone(&at.keyring), at.transport.clone());
-        let (world, start, fault) = (Arc::clone(&self.world), self.start, self.fault);
+        let keyring = Arc::clone(&at.keyring);
+        let transport = at.transport.clone();
+        let world = Arc::clone(&self.world);
+        let start = self.start;
+        let fault = self.fault;
         at.tasks.spawn(async move {
             let mut rotation = KeyRotation::new();
             let random = Mutex::new(SplitMix64::new(seed, term));

@@ -21,7 +21,8 @@ impl Trial {
     pub(super) async fn wrong_files(&mut self, files: WrongFiles) -> Result<()> {
         let mut nodes: Vec<_> = self.order.into_iter().take(files.nodes).collect();
         self.prepare(files, &nodes).await.context("before the mistake")?;
-        let (replicated, is_crash) = (self.replicated().await?, self.random.happens(0.5));
+        let replicated = self.replicated().await?;
+        let is_crash = self.random.happens(0.5);
         if files.is_running {
             // Suspended, so that no node creates files in a directory while it is deleted.
             nodes
@@ -122,7 +123,8 @@ impl Trial {
 
     /// Makes the mistake in one directory. `choice` selects among its files.
     fn spoil(&mut self, files: WrongFiles, node: NodeId, volume: Volume, choice: u64) -> Result<()> {
-        let (site, knowledge) = (&self.site, &mut self.operator.knowledge);
+        let site = &self.site;
+        let knowledge = &mut self.operator.knowledge;
         if volume == Volume::Data {
             knowledge.lost.insert(node);
             knowledge
@@ -165,7 +167,8 @@ impl Trial {
 
     /// Restarts one node with its original directories, whose records must then be kept.
     async fn return_late(&mut self, volumes: &[Volume]) -> Result<()> {
-        let ([node, ..], site) = (self.order, &mut self.site);
+        let [node, ..] = self.order;
+        let site = &mut self.site;
         site.stop(&[node], false).await?;
         site.note(&format!("the original files of node {node} return"));
         self.operator.knowledge.lost.clear();

@@ -92,7 +92,8 @@ fn processes() -> Vec<Process> {
 fn own_children() -> Vec<Process> {
     let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let lists = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
-    let (parent, list) = (getpid(), lists.collect::<Vec<_>>().join(" "));
+    let parent = getpid();
+    let list = lists.collect::<Vec<_>>().join(" ");
     let pids = list.split_whitespace().filter_map(|pid| pid.parse().ok());
     // The group is unknown, and decides nothing for a child.
     let child = |pid| Process {

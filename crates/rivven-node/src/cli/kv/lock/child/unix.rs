@@ -68,7 +68,9 @@ impl Child {
         if !shares_terminal {
             command.process_group(0);
         }
-        let (tree, signals, notices) = (Tree::watch(), signals::catch()?, print_notices()?);
+        let tree = Tree::watch();
+        let signals = signals::catch()?;
+        let notices = print_notices()?;
         Ok(Self {
             pid: Pid::from_raw(command.spawn()?.id().cast_signed()),
             exit_code: None,
