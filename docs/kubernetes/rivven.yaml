@@ -78,7 +78,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: rivven
-          image: rivven-node:0.1.3
+          image: rivven-node:0.1.4
           args: [run, --config, /etc/rivven/rivven.yaml]
           envFrom:
             - configMapRef: { name: rivven-founded, optional: true } # create it once the cluster exists
