@@ -131,6 +131,9 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// Answers a query of an external client; the application defines the encoding of queries and answers. Must be
     /// fast, because no command is applied meanwhile.
     ///
+    /// Decode a query of a recursive type with a limit of depth, such as that of `rivven_transport::decode`: a stack
+    /// overflow aborts the process.
+    ///
     /// # Errors
     /// Reason of the refusal. The default refuses every query.
     fn query(&self, _role: Role, _query: &[u8]) -> Result<Vec<u8>, Refusal> {

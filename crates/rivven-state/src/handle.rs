@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use self::{batcher::Batcher, route::Route};
 use crate::{
     error::StateError,
-    state::{Messages, decode, decode_command, encode},
+    state::{Messages, Origin, decode, decode_command, encode},
     wire::{Freshness, MAX_REQUEST_BYTES, Query, check_name},
 };
 
@@ -121,7 +121,8 @@ impl<M: Messages> Replicated<M> {
         let timeout = self.timeout;
         let version = M::version_of(&command);
         // A command that its own type cannot read must not fail the others of its batch.
-        let bytes = encode(&command).and_then(|bytes| decode_command::<M>(version, &bytes).map(|_| bytes));
+        let bytes = encode(&command)
+            .and_then(|bytes| decode_command::<M>(version, &bytes, Origin::Caller).map(|_| bytes));
         async move {
             let name = &batcher.route.name;
             let bytes = checked(name, "the command", bytes)?;

@@ -171,6 +171,7 @@ pub trait DiskState: Messages + Send + Sync {
 pub struct Encoded<'a> {
     pub(crate) version: u32,
     pub(crate) bytes: &'a [u8],
+    pub(crate) origin: Origin,
 }
 
 impl Encoded<'_> {
@@ -185,7 +186,26 @@ impl Encoded<'_> {
     /// # Errors
     /// The bytes are no `T`, or more than one.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, BoxError> {
-        decode(self.bytes)
+        self.origin.decode(self.bytes)
+    }
+}
+
+/// Source of encoded bytes, which decides whether their depth is limited.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin {
+    /// A command or query that no replica has accepted yet.
+    Caller,
+    /// The log or an image. An earlier release may have accepted any depth, and its data must open.
+    Stored,
+}
+
+impl Origin {
+    /// Decodes all of `bytes`.
+    pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, BoxError> {
+        match self {
+            Self::Caller => Ok(rivven_cluster::transport::decode::exact(bytes)?),
+            Self::Stored => decode(bytes),
+        }
     }
 }
 
@@ -202,10 +222,18 @@ pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, BoxError> {
 }
 
 /// Decodes a command of `version`.
-pub(crate) fn decode_command<M: Messages>(version: u32, bytes: &[u8]) -> Result<M::Command, BoxError> {
+pub(crate) fn decode_command<M: Messages>(
+    version: u32,
+    bytes: &[u8],
+    origin: Origin,
+) -> Result<M::Command, BoxError> {
     match version.cmp(&M::VERSION) {
-        std::cmp::Ordering::Less => M::upgrade_command(Encoded { version, bytes }),
-        std::cmp::Ordering::Equal => decode(bytes),
+        std::cmp::Ordering::Less => M::upgrade_command(Encoded {
+            version,
+            bytes,
+            origin,
+        }),
+        std::cmp::Ordering::Equal => origin.decode(bytes),
         std::cmp::Ordering::Greater => {
             Err(format!("it has version {version}, and this program has {}", M::VERSION).into())
         }

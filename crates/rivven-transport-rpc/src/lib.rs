@@ -4,6 +4,7 @@
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
 mod call;
+pub mod decode;
 mod fault;
 pub mod identity;
 pub mod internal;

@@ -25,6 +25,7 @@ use crate::{
     CallError, Caller, Class, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection, Transfer,
     TransferPipe,
     call::{check::CallerCheck, encode_answer, failures},
+    decode,
     identity::{Role, Roles},
     method::is_taken,
     metrics::{CallInProgress, CallMetrics, CallSide},
@@ -105,7 +106,7 @@ impl Router {
         let erased: Handler = Arc::new(move |caller, body| {
             let handler = Arc::clone(&handler);
             Box::pin(async move {
-                let request = postcard::from_bytes(&body).map_err(|error| {
+                let request = decode::prefix(&body).map_err(|error| {
                     Rejection::new("malformed-request", format!("{}: {error}", spec.name))
                 })?;
                 // Freed early: the body may share memory with a larger received buffer.

@@ -12,6 +12,7 @@ use rivven_raft_proto::{
     },
     system::{Needs, Reply, SessionTag, SystemCommand, SystemResponse},
 };
+use rivven_transport_rpc::decode::{self, DecodeError};
 use serde::de::DeserializeOwned;
 
 /// Id of a proposal in a session. [`Session`](crate::Session) assigns the numbers; a client can also assign its
@@ -92,8 +93,17 @@ impl Proposal {
             });
         }
         // A committed command that cannot be decoded would stop every node, and again at each start.
-        decode_exact::<S::Command>(body.get(tag_len..).unwrap_or_default())
-            .map_err(|error| not_encodable(&error))?;
+        match decode::exact::<S::Command>(body.get(tag_len..).unwrap_or_default()) {
+            Ok(_) => {}
+            Err(error @ DecodeError::TooDeep) => {
+                let message = format!("the command is refused: {error}");
+                return Err(ProposeError::Refused(Refusal::new(
+                    "command-not-encodable",
+                    message,
+                )));
+            }
+            Err(error) => return Err(not_encodable(&error)),
+        }
         Ok(Self {
             namespace,
             body: body.into(),

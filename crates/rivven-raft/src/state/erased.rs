@@ -12,11 +12,14 @@ use bytes::Bytes;
 use rivven_kv::{KvStore, Refusal};
 use rivven_raft_proto::{
     ApplyCtx, ClientLimits, RIVVEN_FEATURE, RefoundingCause, StateMachine,
-    command::{OWN_LEASES_LEVEL, decode_exact},
+    command::OWN_LEASES_LEVEL,
     machine::not_allowed,
     system::{Features, Needs, Reply},
 };
-use rivven_transport_rpc::identity::{KeyGrants, Role};
+use rivven_transport_rpc::{
+    decode::{self, DecodeError},
+    identity::{KeyGrants, Role},
+};
 
 /// Target of the log lines, also of those in `decoded`.
 const LOG_TARGET: &str = "rivven_raft::state::erased";
@@ -227,9 +230,13 @@ fn check<S: StateMachine>(
     keys: Option<&KeyGrants>,
     command: &[u8],
 ) -> Result<Needs, Refusal> {
-    let command: S::Command = decode_exact(command).map_err(|error| {
-        let message =
-            format!("the command cannot be decoded ({error}); run the release that wrote it on all nodes");
+    let command: S::Command = decode::exact(command).map_err(|error| {
+        let message = match error {
+            DecodeError::TooDeep => format!("the command cannot be decoded: {error}"),
+            _ => {
+                format!("the command cannot be decoded ({error}); run the release that wrote it on all nodes")
+            }
+        };
         Refusal::new("malformed-request", message)
     })?;
     if !role.is_some_and(|role| role == Role::Node || S::open_to(role, &command)) {
@@ -272,7 +279,8 @@ impl Answer {
     }
 }
 
-/// Decodes the command of the log entry at `index`.
+/// Decodes the command of the log entry at `index`. It has no limit of depth, since an earlier release may have
+/// committed a deeper command than [`check`] accepts.
 fn decode_committed<S: StateMachine>(index: u64, body: &[u8]) -> Result<S::Command, String> {
     match postcard::take_from_bytes(body).map_err(|error| not_decoded(index, &error))? {
         (command, rest) if rest.is_empty() || S::IGNORES_TRAILING_BYTES => Ok(command),

@@ -6,7 +6,7 @@ use super::interface::{Answer, Content, Failure, Machine, Open, Opener, check_ve
 use crate::{
     image::{ImageReader, Mark},
     queue::Command,
-    state::{BoxError, DiskState, decode, encode},
+    state::{BoxError, DiskState, Origin, encode},
 };
 
 /// Opener with the program's function that opens a directory.
@@ -24,7 +24,7 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
     }
 
     fn check(&self, version: u32, bytes: &[u8]) -> Result<(), Failure> {
-        command::<S>(version, bytes).map(drop)
+        command::<S>(version, bytes, Origin::Caller).map(drop)
     }
 
     fn open(&self, dir: &Path) -> Result<Option<Open>, Failure> {
@@ -70,7 +70,7 @@ impl<S: DiskState> Machine for Replica<S> {
     fn apply(&mut self, commands: &[Command], mark: Mark) -> Result<Vec<Answer>, Failure> {
         let decoded = commands
             .iter()
-            .map(|next| command::<S>(next.version, &next.bytes));
+            .map(|next| command::<S>(next.version, &next.bytes, Origin::Stored));
         let decoded = decoded.collect::<Result<_, _>>()?;
         run("apply", || {
             let answers = self.0.apply(decoded, &mark.to_bytes())?;
@@ -87,7 +87,7 @@ impl<S: DiskState> Machine for Replica<S> {
     }
 
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, Failure> {
-        let query = run("Query::deserialize", || decode(query))?;
+        let query = run("Query::deserialize", || Origin::Caller.decode(query))?;
         run("query", || encode(&self.0.query(query)?))
     }
 

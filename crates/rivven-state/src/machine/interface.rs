@@ -14,7 +14,7 @@ use super::hash;
 use crate::{
     image::{ImageReader, Mark},
     queue::Command,
-    state::{BoxError, Messages, decode_command, encode},
+    state::{BoxError, Messages, Origin, decode_command, encode},
 };
 
 /// Maximum length in characters of the program's text in a [`Failure`].
@@ -140,13 +140,17 @@ pub(super) fn run<T>(method: &str, work: impl FnOnce() -> Result<T, BoxError>) -
     }
 }
 
-pub(super) fn command<M: Messages>(version: u32, bytes: &[u8]) -> Result<M::Command, Failure> {
+pub(super) fn command<M: Messages>(
+    version: u32,
+    bytes: &[u8],
+    origin: Origin,
+) -> Result<M::Command, Failure> {
     let method = if version < M::VERSION {
         "upgrade_command"
     } else {
         "Command::deserialize"
     };
-    run(method, || decode_command::<M>(version, bytes))
+    run(method, || decode_command::<M>(version, bytes, origin))
 }
 
 /// Refuses an image that a later version has written.

@@ -13,7 +13,7 @@ use super::interface::{Answer, Content, Failure, Machine, Open, Opener, check_ve
 use crate::{
     image::{ImageReader, ImageWriter, Mark},
     queue::Command,
-    state::{Encoded, State, decode, encode},
+    state::{Encoded, Origin, State, decode, encode},
 };
 
 const FILE: &str = "image";
@@ -38,7 +38,7 @@ impl<S: State> Opener for InMemory<S> {
     }
 
     fn check(&self, version: u32, bytes: &[u8]) -> Result<(), Failure> {
-        command::<S>(version, bytes).map(drop)
+        command::<S>(version, bytes, Origin::Caller).map(drop)
     }
 
     fn open(&self, dir: &Path) -> Result<Option<Open>, Failure> {
@@ -77,7 +77,13 @@ impl<S: State> Opener for InMemory<S> {
 impl<S: State> Replica<S> {
     fn decode(file: PathBuf, version: u32, bytes: &[u8]) -> Result<Self, Failure> {
         let state = match version < S::VERSION {
-            true => run("upgrade", || S::upgrade(Encoded { version, bytes }))?,
+            true => run("upgrade", || {
+                S::upgrade(Encoded {
+                    version,
+                    bytes,
+                    origin: Origin::Stored,
+                })
+            })?,
             false => run("deserialize", || decode(bytes))?,
         };
         let bytes = AtomicU64::new(bytes.len() as u64);
@@ -95,14 +101,14 @@ impl<S: State> Replica<S> {
 impl<S: State> Machine for Replica<S> {
     fn apply(&mut self, commands: &[Command], _mark: Mark) -> Result<Vec<Answer>, Failure> {
         let apply = |next: &Command| {
-            let command = command::<S>(next.version, &next.bytes)?;
+            let command = command::<S>(next.version, &next.bytes, Origin::Stored)?;
             run("apply", || Ok(Answer::of(&self.state.apply(command))))
         };
         commands.iter().map(apply).collect()
     }
 
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, Failure> {
-        let query = run("Query::deserialize", || decode(query))?;
+        let query = run("Query::deserialize", || Origin::Caller.decode(query))?;
         run("query", || encode(&self.state.query(query)))
     }
 

@@ -49,7 +49,7 @@ impl Handlers {
         let erased: Handler = Arc::new(move |caller, header, pipe| {
             let handler = Arc::clone(&handler);
             Box::pin(async move {
-                let header = postcard::from_bytes(&header).map_err(|error| {
+                let header = crate::decode::prefix(&header).map_err(|error| {
                     Rejection::new("malformed-request", format!("{}: {error}", spec.name))
                 })?;
                 let receipt = handler(caller, header, Offered(pipe)).await?;

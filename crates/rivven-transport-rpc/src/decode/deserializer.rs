@@ -1,0 +1,300 @@
+//! [`Limited`]: a deserializer of postcard that counts the levels which it enters.
+//!
+//! postcard reads all plain values. Only the containers are read here, by section "Serde Data Model Types" of its
+//! specification. Wrapping postcard's own deserializer instead would need a wrapper of every visitor, and so double
+//! the generic code of each type.
+
+use postcard::{Error, de_flavors::Slice};
+use serde::{
+    Deserialize,
+    de::{self, DeserializeSeed, IntoDeserializer, Visitor},
+};
+
+use super::{DecodeError, MAX_DEPTH};
+
+/// Most stack that decoding may use: a quarter of a thread's default. Unoptimised code needs many KiB for one level
+/// of an enum with many variants, so a count of levels alone is no guarantee.
+const MAX_STACK_BYTES: usize = 512 << 10;
+
+/// Number of elements without bytes, such as `()`, that the lists of a value may have in all.
+const MAX_EMPTY_ELEMENTS: usize = 1 << 16;
+
+/// Input that is being decoded.
+pub(super) struct Limited<'de> {
+    rest: &'de [u8],
+    depth: usize,
+    /// Address on the stack at which decoding began.
+    stack_start: usize,
+    /// Number of elements that further lists and maps may have. An element takes at least one byte, unless it is
+    /// empty, so a claimed length cannot cost more time or memory than the bytes that were sent.
+    elements_left: usize,
+    /// Set once a limit of depth was reached, for which postcard's error has no variant.
+    is_too_deep: bool,
+}
+
+impl<'de> Limited<'de> {
+    pub(super) fn new(bytes: &'de [u8]) -> Self {
+        Self {
+            rest: bytes,
+            depth: 0,
+            stack_start: stack_position(),
+            elements_left: bytes.len().saturating_add(MAX_EMPTY_ELEMENTS),
+            is_too_deep: false,
+        }
+    }
+
+    pub(super) const fn remaining(&self) -> usize {
+        self.rest.len()
+    }
+
+    /// Cause of `error`, which decoding this input has returned.
+    pub(super) fn explain(&self, error: &Error) -> DecodeError {
+        match self.is_too_deep {
+            true => DecodeError::TooDeep,
+            false => DecodeError::Malformed(error.to_string()),
+        }
+    }
+
+    /// Lets postcard read a value that contains no other.
+    fn plain<T>(
+        &mut self,
+        read: impl FnOnce(&mut postcard::Deserializer<'de, Slice<'de>>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut postcard = postcard::Deserializer::from_bytes(self.rest);
+        let value = read(&mut postcard)?;
+        self.rest = postcard.finalize()?;
+        Ok(value)
+    }
+
+    /// Reads the length of a list or map.
+    fn length(&mut self) -> Result<usize, Error> {
+        let length = self.plain(|input| usize::deserialize(input))?;
+        let left = self.elements_left.checked_sub(length);
+        self.elements_left = left.ok_or(Error::DeserializeUnexpectedEnd)?;
+        Ok(length)
+    }
+
+    fn variant_index(&mut self) -> Result<u32, Error> {
+        self.plain(|input| u32::deserialize(input))
+    }
+
+    fn is_some(&mut self) -> Result<bool, Error> {
+        match self.plain(|input| u8::deserialize(input))? {
+            0 => Ok(false),
+            1 => Ok(true),
+            _ => Err(Error::DeserializeBadOption),
+        }
+    }
+
+    fn enter(&mut self) -> Result<(), Error> {
+        let stack_bytes = self.stack_start.abs_diff(stack_position());
+        if self.depth == MAX_DEPTH || stack_bytes > MAX_STACK_BYTES {
+            self.is_too_deep = true;
+            return Err(Error::SerdeDeCustom);
+        }
+        self.depth += 1;
+        Ok(())
+    }
+
+    /// Leaves the level that [`Self::enter`] began, with its `value`.
+    const fn leave<T>(&mut self, value: T) -> T {
+        self.depth -= 1;
+        value
+    }
+
+    const fn elements<'a>(&'a mut self, count: usize) -> Elements<'a, 'de> {
+        Elements {
+            input: self,
+            left: count,
+        }
+    }
+}
+
+/// Address near the top of this thread's stack.
+fn stack_position() -> usize {
+    let marker = 0_u8;
+    std::ptr::from_ref(std::hint::black_box(&marker)).addr()
+}
+
+macro_rules! plain_values {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            self.plain(|input| input.$method(visitor))
+        }
+    )*};
+}
+
+impl<'de> de::Deserializer<'de> for &mut Limited<'de> {
+    type Error = Error;
+
+    plain_values! {
+        deserialize_any deserialize_ignored_any deserialize_identifier deserialize_unit deserialize_bool
+        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
+        deserialize_f32 deserialize_f64
+        deserialize_char deserialize_str deserialize_string deserialize_bytes deserialize_byte_buf
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if !self.is_some()? {
+            return visitor.visit_none();
+        }
+        self.enter()?;
+        let value = visitor.visit_some(&mut *self);
+        self.leave(value)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.enter()?;
+        let value = visitor.visit_newtype_struct(&mut *self);
+        self.leave(value)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let length = self.length()?;
+        self.deserialize_tuple(length, visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        self.enter()?;
+        let value = visitor.visit_seq(self.elements(length));
+        self.leave(value)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.deserialize_tuple(length, visitor)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.deserialize_tuple(fields.len(), visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let length = self.length()?;
+        self.enter()?;
+        let value = visitor.visit_map(self.elements(length));
+        self.leave(value)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.enter()?;
+        let value = visitor.visit_enum(&mut *self);
+        self.leave(value)
+    }
+}
+
+impl<'de> de::EnumAccess<'de> for &mut Limited<'de> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Error> {
+        let index = self.variant_index()?;
+        let variant = seed.deserialize(index.into_deserializer())?;
+        Ok((variant, self))
+    }
+}
+
+/// The fields of a variant are on the level of their enum.
+impl<'de> de::VariantAccess<'de> for &mut Limited<'de> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn newtype_variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<V::Value, Error> {
+        seed.deserialize(self)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(self.elements(length))
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_seq(self.elements(fields.len()))
+    }
+}
+
+/// Elements of a list, fields of a struct, or entries of a map.
+struct Elements<'a, 'de> {
+    input: &'a mut Limited<'de>,
+    left: usize,
+}
+
+impl<'de> Elements<'_, 'de> {
+    fn next<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<Option<V::Value>, Error> {
+        if self.left == 0 {
+            return Ok(None);
+        }
+        self.left -= 1;
+        seed.deserialize(&mut *self.input).map(Some)
+    }
+
+    /// Number of elements to allocate for. A length that the bytes cannot hold allocates nothing.
+    fn plausible_count(&self) -> Option<usize> {
+        (self.left <= self.input.remaining()).then_some(self.left)
+    }
+}
+
+impl<'de> de::SeqAccess<'de> for Elements<'_, 'de> {
+    type Error = Error;
+
+    fn next_element_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<Option<V::Value>, Error> {
+        self.next(seed)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.plausible_count()
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Elements<'_, 'de> {
+    type Error = Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
+        self.next(seed)
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
+        seed.deserialize(&mut *self.input)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.plausible_count()
+    }
+}
