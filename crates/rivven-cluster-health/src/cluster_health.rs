@@ -8,7 +8,6 @@ mod group;
 mod judge;
 mod partitions;
 mod report;
-mod state_changes;
 mod streams;
 mod survey;
 #[cfg(test)]
@@ -17,7 +16,6 @@ mod types;
 mod users;
 
 pub use self::debug_info::{DebugInfo, NodeDebugInfo, debug_info, serve_config};
-pub use self::state_changes::{check_removal, delete_state, skip_command};
 pub use self::types::{
     ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
 };

@@ -9,5 +9,4 @@ mod health;
 mod members;
 mod singleton;
 pub(crate) mod start;
-mod states;
 mod streams;

@@ -58,6 +58,7 @@ mod cluster;
 mod data_plane;
 mod node;
 pub mod offline;
+mod released;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulation;

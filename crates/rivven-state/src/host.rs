@@ -17,7 +17,7 @@ use rivven_cluster::{
     raft::internal::{Attachment, GroupControl as _},
     transport::{Caller, Method, Rejection, Router, identity::Principal},
 };
-use rivven_cluster_runtime::{bootstrap::HostParts, context::StateHost};
+use rivven_cluster_runtime::{bootstrap::HostParts, context::StateHost, status::Stage};
 use tokio::time::timeout;
 
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
     local::Local,
     machine::Opener,
     replica::{Pace, Replica},
-    wire::{AskReport, Image, Locate, MayJoin, Propose, Query, SendImage, check_name},
+    wire::{AskAcknowledged, AskReport, Image, Locate, MayJoin, Propose, Query, SendImage, check_name},
 };
 
 /// Time limit for the program to sync a state at shutdown, and to let go of it.
@@ -118,6 +118,10 @@ fn register(router: &Router, host: &Weak<Host>) {
         }
         Some(replica.report().await)
     });
+    serve::<AskAcknowledged, _>(router, host, |host, _, (name, generation)| async move {
+        let acknowledged = &host.replicas.get(&name)?.local.acknowledged;
+        Some(acknowledged.highest(generation).unwrap_or(u64::MAX))
+    });
     serve::<MayJoin, _>(router, host, |host, caller, (name, generation)| async move {
         host.replicas
             .get(&name)?
@@ -196,6 +200,10 @@ impl StateHost for Host {
     fn close(&self) -> BoxFuture<'_, ()> {
         let closed = self.replicas.values().cloned().map(|replica| async move {
             replica.group.stop().await;
+            // A node that is killed must leave its files as a crash does.
+            if replica.local.node.context.stage() == Stage::Stopping {
+                drop(timeout(CLOSE_TIMEOUT, replica.store_acknowledged()).await);
+            }
             // The node warns of a method that does not return.
             drop(timeout(CLOSE_TIMEOUT, replica.close()).await);
         });

@@ -1,5 +1,7 @@
 //! [`Local`]: what the Raft group and the replica of one state share on a node.
 
+mod acknowledged;
+
 use std::{
     collections::BTreeMap,
     future::pending,
@@ -13,8 +15,9 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{NodeId, disk, raft::internal::GroupControl as _, transport::CallCtx};
 use rivven_cluster_runtime::bootstrap::HostParts;
 use rivven_cluster_state::states::StateRecord;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
+use self::acknowledged::Acknowledged;
 use crate::{
     queue::Queue,
     wire::{AskReport, Report},
@@ -27,7 +30,7 @@ pub(crate) const MAX_DELAY: Duration = Duration::from_secs(3);
 pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time limit for the report of another node.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports of the nodes that have answered and run the state.
 pub(crate) type Reports = BTreeMap<NodeId, Report>;
@@ -70,12 +73,18 @@ pub(crate) struct Local {
     pub(crate) progress: watch::Sender<Progress>,
     /// Generation that this process has claimed, and so begins; 0 if none.
     pub(crate) claimed: watch::Sender<u64>,
+    pub(crate) acknowledged: Acknowledged,
+    /// Time at which the node has started.
+    pub(crate) started: Instant,
 }
 
 impl Local {
     pub(crate) fn new(name: String, version: u32, node: &Arc<HostParts>) -> Self {
+        let dir = node.context.config.data_dir.join("states").join(&name);
         Self {
-            dir: node.context.config.data_dir.join("states").join(&name),
+            acknowledged: Acknowledged::new(dir.clone(), node.context.local.clone()),
+            started: Instant::now(),
+            dir,
             name,
             version,
             node: Arc::clone(node),

@@ -5,6 +5,7 @@ mod apply;
 mod compare;
 mod data;
 mod files;
+mod history;
 mod mend;
 mod pace;
 mod readers;

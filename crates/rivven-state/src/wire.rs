@@ -39,6 +39,8 @@ methods! {
     pub(crate) MayJoin = 0x0704, "state.may-join", Control, 128 => 16, (String, u64) => Option<u64>;
     /// Has the node begin a transfer of [`Image`] to the caller.
     pub(crate) SendImage = 0x0705, "state.send-image", Client, 256 => 4 << 10, ImageRequest => Result<(), String>;
+    /// Highest command of a generation that the node may have acknowledged; `None` if it does not run the state.
+    pub(crate) AskAcknowledged = 0x0706, "state.acknowledged", Control, 128 => 16, (String, u64) => Option<u64>;
 }
 
 /// Transfer of an image. Its header is the request.
@@ -59,7 +61,8 @@ impl Transfer for Image {
 pub enum Freshness {
     /// All that were acknowledged before the query began. Costs a round trip to a quorum.
     Linearizable,
-    /// Those that the asked replica has applied, which may be fewer than an earlier query saw. Needs no quorum.
+    /// Those that the asked replica has applied, which may be fewer than an earlier query saw. Needs no quorum. After a
+    /// crash, the replica first replays its log.
     Local,
     /// All up to the index of this [`Receipt`](crate::Receipt), so that you read your own writes. Needs no quorum.
     AtLeast(u64),

@@ -11,6 +11,7 @@ mod bugs;
 mod faults;
 mod old_copies;
 mod operations;
+mod replays;
 mod rig;
 mod states;
 mod upgrades;

@@ -144,6 +144,18 @@ impl Rig {
         self.host(node).boot().await;
     }
 
+    /// Ends all nodes at once, and starts them with `program`.
+    pub(crate) async fn crash_into(&self, program: Program) {
+        let hosts = self.world.hosts::<Cluster>();
+        for host in &hosts {
+            host.kill().await;
+        }
+        for host in &hosts {
+            self.plans.lock().unwrap().get_mut(&host.id()).unwrap().0 = program;
+            host.boot().await;
+        }
+    }
+
     /// Restarts the three nodes with `program`, each once the one before is ready.
     pub(crate) async fn roll(&self, program: Program) {
         for node in 1..=3 {

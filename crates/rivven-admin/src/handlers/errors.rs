@@ -19,7 +19,8 @@ const WAIT: &str = "wait until /readyz passes and repeat, or ask another node";
 const SEE_STATUS: &str = "look at /v1/status and repeat";
 
 /// Refusals of a write that depend on the current state, in contrast to invalid requests.
-const CONFLICTS: [&str; 13] = [
+const CONFLICTS: [&str; 14] = [
+    "command-acknowledged",
     "command-not-failed",
     "state-in-use",
     "session-quota",

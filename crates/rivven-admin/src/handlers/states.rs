@@ -6,8 +6,13 @@ use crate::api::ChangedStateBody;
 pub(crate) fn skip(params: &mut Params<'_>) -> Prepared<ChangedStateBody> {
     let name = params.name()?;
     let index = params.query.require_number("skip")?;
+    let may_lose = params.query.take_flag("lose_acknowledged")?;
     answer(async move |api| {
-        api.cluster.skip_command(&name, index).await?;
+        if may_lose {
+            api.cluster.skip_acknowledged_command(&name, index).await?;
+        } else {
+            api.cluster.skip_command(&name, index).await?;
+        }
         Ok(ChangedStateBody { name })
     })
 }

@@ -63,6 +63,9 @@ pub struct StateStatus {
     pub waiting: u64,
     /// Index of the command that it fails to apply.
     pub failed_index: Option<u64>,
+    /// Highest command that this node may have acknowledged. It exceeds `index` while the replica replays its log. `None`
+    /// if it may be any: the node has reached no leader since a crash, lacks the state, or runs release 0.1.3.
+    pub may_have_acknowledged: Option<u64>,
     /// Leader of the state's Raft group, if this node knows one.
     pub leader: Option<NodeId>,
     /// Voters of that group; empty while this node takes no part in it.

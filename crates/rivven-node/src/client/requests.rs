@@ -73,6 +73,17 @@ impl AdminClient {
         self.call(endpoint.query(format!("skip={index}"))).await
     }
 
+    /// Like [`Self::skip_command`], also if the command may have been acknowledged.
+    pub async fn skip_acknowledged_command(
+        &mut self,
+        name: &str,
+        index: u64,
+    ) -> Result<ChangedStateBody, ClientError> {
+        let endpoint = endpoints::SKIP_COMMAND.at(percent_encoded(name));
+        self.call(endpoint.query(format!("skip={index}&lose_acknowledged=true")))
+            .await
+    }
+
     /// Forgets the state `name`, which no node runs any more.
     pub async fn delete_state(&mut self, name: &str) -> Result<ChangedStateBody, ClientError> {
         self.call(endpoints::DELETE_STATE.at(percent_encoded(name))).await

@@ -254,7 +254,11 @@ async fn a_promised_write_that_is_missing_or_altered_is_counted_as_lost() {
 #[tokio::test]
 async fn a_state_that_the_cluster_lacks_cannot_be_changed() {
     let harness = cluster(1).await;
-    for command in ["state skip bank 7", "state delete bank"] {
+    for command in [
+        "state skip bank 7",
+        "state skip bank 7 --lose-acknowledged",
+        "state delete bank",
+    ] {
         check(
             &harness,
             command,

@@ -143,6 +143,9 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
         if let Some((end, known)) = end {
             view.lost = (end < known).then_some((end, known));
             view.start_index = view.start_index.or(Some(end)).filter(|_| view.lost.is_none());
+            if let Some(start) = view.start_index {
+                local.acknowledged.limit_earlier(view.generation, start);
+            }
         }
         before != (view.leader, view.start_index)
     });

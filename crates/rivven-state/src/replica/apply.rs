@@ -87,6 +87,10 @@ pub(super) async fn run(replica: Arc<Replica>, compare: mpsc::Sender<Comparison>
             generation,
             ..Progress::default()
         });
+        let reader = Arc::clone(local);
+        local
+            .blocking(move || reader.acknowledged.read_file(generation))
+            .await;
         let mut applier = Applier {
             replica: Arc::clone(&replica),
             record,
@@ -178,6 +182,7 @@ impl Applier {
         let mut outvoted = replica.outvoted.subscribe();
         let mut records = replica.local.node.published.subscribe_states();
         records.mark_changed();
+        self.allow_acknowledging(index).await?;
         queue.set_mode(Mode::Applying);
         // The data may be ahead of the log.
         replica.group.doubt();
@@ -292,10 +297,29 @@ impl Applier {
             Ok(hash)
         });
         match applied.await {
-            Ok(hash) => self.applied(last, bytes as u64, hash),
+            Ok(hash) => {
+                self.allow_acknowledging(last).await?;
+                self.applied(last, bytes as u64, hash);
+            }
             Err(failure) => self.has_failed(last, (count == 1).then_some(failure)),
         }
         Ok(())
+    }
+
+    /// Raises the bound of the acknowledged commands to `index`. Must precede the progress that lets callers see it.
+    async fn allow_acknowledging(&mut self, index: u64) -> Result<(), Trouble> {
+        let local = &self.replica.local;
+        if !local.acknowledged.raise(self.record.generation, index) {
+            return Ok(());
+        }
+        let remover = Arc::clone(local);
+        let Err(error) = local.blocking(move || remover.acknowledged.remove_file()).await else {
+            return Ok(());
+        };
+        let failure = Failure::of_file(&local.dir, error);
+        self.index = None;
+        self.replica.close().await;
+        Err(Trouble::Failed(failure, None))
     }
 
     fn applied(&mut self, last: u64, bytes: u64, hash: u64) {

@@ -11,6 +11,7 @@ use super::{
     answers::Answers,
     apply::{Applier, Trouble},
     files,
+    history::Risk,
     transfer::NotRefilled,
 };
 use crate::{
@@ -69,7 +70,12 @@ impl Applier {
             if self.may_go_on(&trouble, retry_at) {
                 return;
             }
+            // A restart must not make the command look acknowledged.
+            if matches!(trouble, Trouble::Failed(_, Some(_))) {
+                replica.store_acknowledged().await;
+            }
             let reports = local.ask_all().await;
+            self.note_applied(&trouble, &reports);
             let sources = self.sources(&trouble, &reports);
             let is_due = Instant::now() >= refill_at && (own_failure.is_none() || self.is_lasting(&trouble));
             let source = sources.get(attempt % sources.len().max(1)).copied();
@@ -100,11 +106,22 @@ impl Applier {
                     .iter()
                     .all(|(node, report)| *node == local.me() || report.is_stopped || report.index.is_none());
             match &own_failure {
-                Some(cause) if is_decided => self.stop(&trouble, cause, &reports, &sources),
+                Some(cause) if is_decided => self.stop(&trouble, cause, &reports, &sources).await,
                 Some(_) => {}
                 None => self.wait(&trouble, &reports),
             }
             sleep(pauses.advance()).await;
+        }
+    }
+
+    /// Remembers that another replica has applied the failed command, in case that its node is lost.
+    fn note_applied(&self, trouble: &Trouble, reports: &Reports) {
+        let generation = self.record.generation;
+        let current = reports.values().filter(|report| report.generation == generation);
+        let highest = current.filter_map(|report| report.index).max();
+        if let (Trouble::Failed(_, Some(_)), Some(highest)) = (trouble, highest) {
+            // The next round writes the file again.
+            self.replica.local.acknowledged.raise(generation, highest);
         }
     }
 
@@ -172,7 +189,7 @@ impl Applier {
         self.set_phase(Phase::Refilling(format!("{}, and {obstacle}", reason(trouble))));
     }
 
-    fn stop(&self, trouble: &Trouble, cause: &str, reports: &Reports, sources: &[NodeId]) {
+    async fn stop(&self, trouble: &Trouble, cause: &str, reports: &Reports, sources: &[NodeId]) {
         let local = &self.replica.local;
         let index = if let Trouble::Failed(_, index) = trouble {
             *index
@@ -185,10 +202,10 @@ impl Applier {
             .any(|(node, report)| *node != local.me() && is_ahead(report));
         let remedy = match (trouble, index.filter(|_| !is_alone)) {
             (Trouble::TooOld(_), _) => "deploy the newer program".to_owned(),
-            (_, Some(index)) => format!(
-                "deploy a program that applies it, or run `rivven-node state skip {} {index}`",
-                local.name
-            ),
+            (_, Some(index)) => {
+                let risk = self.replica.risk(self.record.generation, index).await;
+                remedy_for_command(&local.name, index, risk)
+            }
             (_, None) => "mend the cause; the replica then goes on or is refilled by itself".to_owned(),
         };
         let at = index
@@ -316,6 +333,20 @@ impl Applier {
             drop(self.replica.local.blocking(move || files::remove(&old)).await);
         }
         self.replica.note_set_aside().await;
+    }
+}
+
+/// Advice for the command `index`, at which all replicas have stopped.
+fn remedy_for_command(name: &str, index: u64, risk: Option<Risk>) -> String {
+    let deploy = "deploy a program that applies it";
+    let skip = format!("rivven-node state skip {name} {index}");
+    match risk {
+        None => format!("{deploy}, or run `{skip}`"),
+        Some(risk @ Risk::Silent(_)) => format!("{risk}, so start that node, or {deploy}"),
+        Some(risk @ Risk::Applied(_)) => format!(
+            "{risk}, so {deploy}, such as the one that ran before. Only if there is none, give the command up with \
+             `{skip} --lose-acknowledged`"
+        ),
     }
 }
 

@@ -61,18 +61,27 @@ impl Replica {
 
     /// Image for a backup.
     pub(crate) async fn attachment(self: &Arc<Self>, is_stale: bool) -> Result<Attachment, StateError> {
-        // If all replicas have stopped at a command, none has acknowledged that one or a later one.
-        let is_stopped = matches!(
-            self.local.progress.borrow().phase,
-            Phase::Stopped { is_alone: false, .. }
-        );
-        let freshness = if is_stale || is_stopped {
-            Freshness::Local
-        } else {
-            Freshness::Linearizable
+        let deadline = Instant::now() + BACKUP_TIMEOUT;
+        let progress = self.local.progress.borrow().clone();
+        let freshness = match progress.phase {
+            Phase::Stopped {
+                index: Some(index),
+                is_alone: false,
+                ..
+            } => {
+                if !is_stale && let Some(risk) = self.risk(progress.generation, index).await {
+                    let cause = format!(
+                        "its data ends before command {index}, and {risk}; follow `rivven-node status`, or save what \
+                         there is with `--stale`"
+                    );
+                    return Err(StateError::new("state-stopped", &self.local.name, cause));
+                }
+                Freshness::AtLeast(progress.index)
+            }
+            _ if is_stale => Freshness::Local,
+            _ => Freshness::Linearizable,
         };
-        self.await_fresh(freshness, Instant::now() + BACKUP_TIMEOUT)
-            .await?;
+        self.await_fresh(freshness, deadline).await?;
         let content = self.image().await.map_err(|failure| self.unavailable(failure))?;
         let write = move |out: &mut dyn std::io::Write| {
             content(out).map_err(|failure| std::io::Error::other(failure.to_string()))
@@ -218,7 +227,7 @@ impl Replica {
     /// Waits until the data is as fresh as required. Returns the index that it must have.
     async fn await_fresh(&self, freshness: Freshness, deadline: Instant) -> Result<u64, StateError> {
         let needed = match freshness {
-            Freshness::Local => 0,
+            Freshness::Local => self.replay_end(deadline).await,
             Freshness::AtLeast(index) => index,
             Freshness::Linearizable => {
                 let raft = self.current_raft()?;

@@ -84,6 +84,7 @@ impl Replica {
         if let Phase::Stopped { index, .. } = progress.phase {
             status.failed_index = index;
         }
+        status.may_have_acknowledged = local.acknowledged.highest(progress.generation);
         (status.name, status.index, status.waiting) = (
             local.name.clone(),
             progress.index,

@@ -12,6 +12,10 @@ pub(crate) enum StateCommand {
         name: String,
         /// Index of the command, as `status` names it.
         index: u64,
+        /// Skip it even if it may have been acknowledged. Later commands may then have other effects than their callers
+        /// were told.
+        #[arg(long)]
+        lose_acknowledged: bool,
         #[command(flatten)]
         change: ChangeArgs,
     },
@@ -26,8 +30,19 @@ pub(crate) enum StateCommand {
 
 pub(crate) fn run(command: StateCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
-        StateCommand::Skip { name, index, change } => {
-            let done = change.ask(async |client| client.skip_command(&name, index).await)?;
+        StateCommand::Skip {
+            name,
+            index,
+            lose_acknowledged,
+            change,
+        } => {
+            let done = change.ask(async |client| {
+                if lose_acknowledged {
+                    client.skip_acknowledged_command(&name, index).await
+                } else {
+                    client.skip_command(&name, index).await
+                }
+            })?;
             out.done(
                 &done,
                 format!("the replicas of state {name} leave out command {index}"),

@@ -176,6 +176,7 @@ pub(super) fn lasting(health: &HealthBody) -> HealthBody {
         node.store.iter_mut().for_each(|store| store.free_bytes = None);
         for state in &mut node.states {
             (state.index, state.waiting) = (0, 0);
+            state.may_have_acknowledged = None;
         }
         // Renewed problems differ only in their numbers.
         for problem in &mut node.problems {

@@ -1,0 +1,165 @@
+//! [`Acknowledged`]: the highest command that this node may have acknowledged.
+//!
+//! After a crash, a replica replays the commands since its last sync, so its index says nothing about what it has
+//! acknowledged. The node therefore keeps an upper *bound*, which needs no write for a command:
+//!
+//! - For this process, the bound is the highest index that it has applied.
+//! - For earlier processes, it is the end of the group's log when this process first reaches a leader: an acknowledged
+//!   command is committed. Until then the bound is unknown.
+//! - A replica that stops, at a command or by a shutdown, writes its bound to a file. The next start uses that lower
+//!   figure, so that a restart alone does not make a failed command look acknowledged.
+//!
+//! The file is removed before the replica goes beyond it. It counts only for the start that directly follows its writer,
+//! because an earlier release may run in between, and would not remove it.
+
+use std::{io, path::PathBuf, sync::Mutex};
+
+use rivven_cluster::{disk, transport::LocalIdentity};
+use rivven_transport_rpc::internal::lock;
+
+const FILE: &str = "acknowledged";
+
+/// Maximum size of the file in bytes.
+const MAX_FILE_BYTES: u64 = 256;
+
+#[derive(Default)]
+struct Bound {
+    generation: u64,
+    /// Bound of the earlier processes, once it is known.
+    earlier: Option<u64>,
+    /// Highest index that this process has applied, or has seen applied on another node.
+    applied: u64,
+    /// Bound that this process may have in the file.
+    stored: Option<u64>,
+}
+
+impl Bound {
+    fn highest(&self) -> Option<u64> {
+        self.earlier.map(|earlier| earlier.max(self.applied))
+    }
+}
+
+pub(crate) struct Acknowledged {
+    /// Directory of the state.
+    dir: PathBuf,
+    node: LocalIdentity,
+    bound: Mutex<Bound>,
+}
+
+impl Acknowledged {
+    pub(super) fn new(dir: PathBuf, node: LocalIdentity) -> Self {
+        Self {
+            dir,
+            node,
+            bound: Mutex::default(),
+        }
+    }
+
+    /// Highest command of `generation` that this node may have acknowledged; `None` if that may be any.
+    pub(crate) fn highest(&self, generation: u64) -> Option<u64> {
+        let bound = lock(&self.bound);
+        bound.highest().filter(|_| bound.generation == generation)
+    }
+
+    /// Notes that no earlier process has acknowledged a command beyond `index`.
+    pub(crate) fn limit_earlier(&self, generation: u64, index: u64) {
+        self.change(generation, |bound| {
+            bound.earlier = Some(bound.earlier.map_or(index, |earlier| earlier.min(index)));
+        });
+    }
+
+    /// Notes that the command `index` was applied. Returns `true` if [`Self::remove_file`] must precede its
+    /// acknowledgement.
+    pub(crate) fn raise(&self, generation: u64, index: u64) -> bool {
+        let is_outdated = self.change(generation, |bound| {
+            bound.applied = bound.applied.max(index);
+            bound.stored.is_some_and(|stored| stored < index)
+        });
+        is_outdated.unwrap_or(false)
+    }
+
+    /// Takes the bound of the previous start, if it has left one. Blocks.
+    pub(crate) fn read_file(&self, generation: u64) {
+        let bytes = disk::read(&self.dir.join(FILE), MAX_FILE_BYTES).unwrap_or_default();
+        let previous_start = self.node.boot_epoch.0.saturating_sub(1);
+        if let Some(index) = decode(&bytes, &self.header(generation, previous_start)) {
+            self.limit_earlier(generation, index);
+        }
+    }
+
+    /// Leaves the bound for the next start. After a failure, that start assumes a higher one. Blocks.
+    pub(crate) fn write_file(&self) {
+        let mut bound = lock(&self.bound);
+        let Some(index) = bound.highest().filter(|index| bound.stored != Some(*index)) else {
+            return;
+        };
+        // A write that fails may leave the file all the same.
+        bound.stored = Some(index);
+        let header = self.header(bound.generation, self.node.boot_epoch.0);
+        drop(bound);
+        if disk::replace(&self.dir.join(FILE), &encode(&header, index), 0o600).is_err() {
+            // The file may still have an earlier bound, so any further command must remove it.
+            lock(&self.bound).stored = Some(0);
+        }
+    }
+
+    /// Blocks.
+    pub(crate) fn remove_file(&self) -> io::Result<()> {
+        if disk::exists(&self.dir)? {
+            disk::remove(&self.dir.join(FILE))?;
+            disk::sync_dir(&self.dir)?;
+        }
+        lock(&self.bound).stored = None;
+        Ok(())
+    }
+
+    fn header(&self, generation: u64, boot_epoch: u64) -> String {
+        format!("1 {} {boot_epoch} {generation} ", self.node.instance)
+    }
+
+    /// Changes the bound of `generation`, unless a later group has replaced that.
+    fn change<T>(&self, generation: u64, change: impl FnOnce(&mut Bound) -> T) -> Option<T> {
+        let mut bound = lock(&self.bound);
+        if bound.generation < generation {
+            *bound = Bound {
+                generation,
+                ..Bound::default()
+            };
+        }
+        (bound.generation == generation).then(|| change(&mut bound))
+    }
+}
+
+fn encode(header: &str, index: u64) -> Vec<u8> {
+    let text = format!("{header}{index}");
+    format!("{text} {:08x}", crc32c::crc32c(text.as_bytes())).into_bytes()
+}
+
+/// Index in an intact file that begins with `header`.
+fn decode(bytes: &[u8], header: &str) -> Option<u64> {
+    let (index, _checksum) = str::from_utf8(bytes)
+        .ok()?
+        .strip_prefix(header)?
+        .split_once(' ')?;
+    let index = index.parse().ok()?;
+    (encode(header, index) == bytes).then_some(index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_intact_file_of_the_expected_start_counts() {
+        let bytes = encode("1 ab 3 1 ", 57);
+        assert!(bytes.starts_with(b"1 ab 3 1 57 "));
+        assert_eq!(decode(&bytes, "1 ab 3 1 "), Some(57));
+        assert_eq!(decode(&bytes, "1 ab 4 1 "), None);
+        for at in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 1;
+            assert_eq!(decode(&damaged, "1 ab 3 1 "), None);
+            assert_eq!(decode(&bytes[..at], "1 ab 3 1 "), None);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Checks whether the data of a replica is the whole acknowledged history of its state, or only a replay of its start.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use rivven_cluster::{NodeId, raft::internal::GroupControl as _, transport::CallCtx};
+use tokio::time::{Instant, timeout_at};
+
+use super::data::Replica;
+use crate::{local::REPORT_TIMEOUT, wire::AskAcknowledged};
+
+/// Time after the start of a node in which local reads wait for a leader, which tells how far the replay must go.
+const START_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reason why a command at which the replicas have stopped may have been acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Risk {
+    /// This node may have applied the command: before a crash, or with another program.
+    Applied(NodeId),
+    Silent(NodeId),
+}
+
+impl fmt::Display for Risk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Applied(node) => write!(f, "node {node} may have acknowledged it and later commands"),
+            Self::Silent(node) => write!(f, "node {node} does not answer, and may have acknowledged it"),
+        }
+    }
+}
+
+impl Replica {
+    /// Leaves the bound of the acknowledged commands for the next start.
+    pub(crate) async fn store_acknowledged(&self) {
+        let local = Arc::clone(&self.local);
+        self.local.blocking(move || local.acknowledged.write_file()).await;
+    }
+
+    /// Asks all members about the command `index`. Returns `None` if none can have acknowledged it, or a later one.
+    pub(super) async fn risk(&self, generation: u64, index: u64) -> Option<Risk> {
+        let Some(cluster) = self.local.node.raft.get() else {
+            return Some(Risk::Silent(self.local.me()));
+        };
+        let mut members = Vec::from_iter(cluster.members().nodes.into_keys());
+        members.retain(|node| *node != self.local.me());
+        let own = self.local.acknowledged.highest(generation);
+        if own.is_none_or(|own| own >= index) {
+            return Some(Risk::Applied(self.local.me()));
+        }
+        let asked = members
+            .into_iter()
+            .map(|node| self.risk_at(node, generation, index));
+        join_all(asked).await.into_iter().flatten().min()
+    }
+
+    async fn risk_at(&self, node: NodeId, generation: u64, index: u64) -> Option<Risk> {
+        let local = &self.local;
+        if local.is_down(node) {
+            return Some(Risk::Silent(node));
+        }
+        let context = &local.node.context;
+        let request = (local.name.clone(), generation);
+        let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
+        let may_have_applied = match context
+            .transport
+            .call::<AskAcknowledged>(node, &request, ctx)
+            .await
+        {
+            Ok(Some(highest)) => highest >= index,
+            Err(error) if error.code() != "unknown-method" => return Some(Risk::Silent(node)),
+            // The node runs an earlier release, or a program without the state. As a voter it has run the state before.
+            Ok(None) | Err(_) => {
+                let group = self.group.raft();
+                group.is_none_or(|raft| raft.status().voters.contains(&node))
+            }
+        };
+        may_have_applied.then_some(Risk::Applied(node))
+    }
+
+    /// Index from which on the data is no replay: it has all that this node may have acknowledged, as far as its own log
+    /// shows that. Needs no quorum.
+    pub(super) async fn replay_end(&self, deadline: Instant) -> u64 {
+        let local = &self.local;
+        let highest = || local.acknowledged.highest(local.progress.borrow().generation);
+        if highest().is_none() {
+            let mut view = self.group.view.subscribe();
+            let limit = deadline.min(local.started + START_TIMEOUT);
+            drop(timeout_at(limit, view.wait_for(|view| view.start_index.is_some())).await);
+        }
+        highest().unwrap_or(u64::MAX).min(local.queue.end())
+    }
+}
