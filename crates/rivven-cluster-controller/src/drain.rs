@@ -184,7 +184,7 @@ impl<'a> Drainer<'a> {
             blockers.push(DrainBlocker::Singletons { jobs });
         }
         if status == NodeStatus::Draining {
-            let states = self.context.state_statuses(self.published).into_iter();
+            let states = self.context.services.reports().built_in.states.into_iter();
             let led = states.filter(|state| state.leader == Some(node) && state.voters.len() > 1);
             blockers.extend(led.map(|state| DrainBlocker::StateLeader { name: state.name }));
         }

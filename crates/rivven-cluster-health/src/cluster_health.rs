@@ -1,5 +1,6 @@
 //! `Cluster::health`: asks every member for a report, and judges the health of the whole cluster by the answers.
 
+mod built_in;
 mod credentials;
 mod debug_info;
 mod finding;
@@ -8,7 +9,7 @@ mod group;
 mod judge;
 mod partitions;
 mod report;
-mod streams;
+mod services;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -41,7 +42,8 @@ pub use self::report::Reporter;
 
 /// Health of the whole cluster.
 pub async fn health(monitor: &Monitor, reporter: &Reporter) -> ClusterHealth {
-    let survey = survey::ask(monitor, reporter).boxed().await;
+    let mut survey = survey::ask(monitor, reporter).boxed().await;
+    survey.of_services = services::judge(monitor, &survey).boxed().await;
     judge::judge(&survey, unix_ms() / 1_000)
 }
 

@@ -141,7 +141,7 @@ impl Monitor {
             self.phase(),
             problems,
             self.raft_status().map(|raft| (raft, is_fenced)),
-            facts.states,
+            facts.services,
         );
         status.founding_id = founding.map(|founding| founding.id.to_string());
         status.generation = self.published.read(PartitionState::generation);
@@ -222,7 +222,7 @@ impl Monitor {
             data_dir: context.config.data_dir.clone(),
             hung_disk: self.peers.hung_disk(),
             lapsed_lease: self.peers.lapsed_lease(),
-            states: context.state_statuses(&self.published),
+            services: context.services.reports(),
         }
     }
 

@@ -92,20 +92,10 @@ pub fn readiness(facts: &Facts) -> Vec<Check> {
             ),
         },
     ];
-    checks.into_iter().chain(states(facts)).collect()
-}
-
-/// Check of the replicas of `rivven-state`, if the cluster or this node has any.
-fn states(facts: &Facts) -> Option<Check> {
-    let unready = facts.states.iter().find(|state| !state.is_ready);
-    let failure = unready.map(|state| {
-        format!(
-            "state {}: {}",
-            state.name,
-            state.cause.as_deref().unwrap_or_default()
-        )
-    });
-    (!facts.states.is_empty()).then(|| absent("states", failure, "nothing to wait for"))
+    checks
+        .into_iter()
+        .chain(facts.services.checks.iter().cloned())
+        .collect()
 }
 
 /// Check that passes with `detail` if there is no `failure`.

@@ -2,8 +2,8 @@
 
 mod own_address;
 mod scan;
-mod state_host;
-mod states;
+pub(crate) mod service;
+mod services;
 mod streams;
 
 use std::{
@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-pub use self::state_host::StateHost;
+pub use self::services::{Reports, Services, WithParts};
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_partition::Start;
 use rivven_raft::RaftStatus;
@@ -25,7 +25,7 @@ use rivven_transport_rpc::internal::{TransportParts as _, lock};
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Sleep};
 
-use crate::{ClusterStatus, Phase, ProblemKind, StateStatus, catalogue::root_causes, machine::Machine};
+use crate::{ClusterStatus, Phase, catalogue::root_causes, machine::Machine};
 
 pub(crate) use self::own_address::OBSERVE_INTERVAL;
 use crate::{
@@ -67,9 +67,9 @@ pub struct Context {
     pub joins: Mutex<Option<String>>,
     /// Simulated machine that this node runs on.
     pub machine: Option<Machine>,
-    /// States of `rivven-state`.
-    pub states: state_host::States,
-    /// Records and consumer groups.
+    /// Protocols that run on this node.
+    pub services: Services,
+    /// Rates at which clients append.
     pub streams: streams::Streams,
 }
 
@@ -86,20 +86,26 @@ impl Context {
         phase: Phase,
         problems: Vec<Problem>,
         raft: Option<(RaftStatus, bool)>,
-        states: Vec<StateStatus>,
+        services: Reports,
     ) -> ClusterStatus {
         let mut status = ClusterStatus::new(&self.local, phase, problems);
-        // A node without a leader has another problem, which explains those of its replicas.
         let is_led = raft.as_ref().is_some_and(|(raft, _)| raft.leader.is_some());
-        let of_states = crate::status::states::problems(&states).into_iter();
-        let is_own = |problem: &Problem| is_led || problem.kind() != Some(ProblemKind::StateBehind);
-        status.problems.extend(of_states.filter(is_own));
-        status.states = states;
+        let findings = services
+            .findings
+            .iter()
+            .filter(|finding| is_led || !finding.needs_leader);
+        status.problems.extend(findings.map(|finding| finding.problem()));
+        status.states = services.built_in.states;
         if let Some((raft, is_fenced)) = raft {
             status = status.with_raft(raft, is_fenced);
         }
         status.problems = root_causes(status.problems);
         status
+    }
+
+    /// Whether this node has caught up since its start, and so knows that its data directory is no old copy.
+    pub fn has_caught_up(&self) -> bool {
+        self.starts.is_recorded()
     }
 
     /// Pause of a periodic check: about `time`, so that it ends together with those of this node's other checks.

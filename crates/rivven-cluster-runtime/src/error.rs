@@ -104,6 +104,12 @@ pub enum StartError {
     /// Gossip could not be started, usually because its port is in use.
     #[error(transparent)]
     Gossip(#[from] rivven_swim::StartError),
+    /// A [`Service`](crate::Service) cannot be added. Correct the program.
+    #[error("{message}")]
+    InvalidService {
+        /// Cause and remedy.
+        message: String,
+    },
 }
 
 impl StartError {
@@ -133,6 +139,7 @@ impl StartError {
             Self::ForeignFounding { .. } => "foreign-founding",
             Self::ForeignStore { .. } => "foreign-store",
             Self::InvalidState { .. } => "state-invalid",
+            Self::InvalidService { .. } => "service-invalid",
             Self::Transport(error) => error.code(),
             Self::Raft(error) => error.code(),
             Self::Gossip(error) => error.code(),
@@ -144,7 +151,10 @@ impl StartError {
     pub const fn is_config(&self) -> bool {
         matches!(
             self,
-            Self::Config(_) | Self::NodeIdMismatch { .. } | Self::InvalidState { .. }
+            Self::Config(_)
+                | Self::NodeIdMismatch { .. }
+                | Self::InvalidState { .. }
+                | Self::InvalidService { .. }
         )
     }
 }

@@ -22,12 +22,15 @@ pub mod status;
 
 pub use audit::{AuditEntry, AuditLog, AuditOutcome};
 pub use catalogue::{HealthState, ProblemKind, problem::Problem};
+pub use context::service::{BackupPart, Service, ServiceBudget, ServiceFuture};
 pub use error::{RotateError, StartError, TransferError};
 pub use members::{Member, Members, changes::MembershipError};
 pub use quotas::{Resources, TotalUse, client_use::ClientUse};
 pub use status::{
     Check, ClusterStatus, Phase,
     backup::{BackupStatus, SavedBackup},
+    built_in::BuiltInRows,
+    services::{ServiceFinding, ServiceReport, ServiceStatus, ServiceSurvey},
     states::{StateCondition, StateStatus},
     streams::{GroupStatus, StoreStatus, TopicStatus},
 };

@@ -1,6 +1,8 @@
 //! Status of a node: phase, problems, Raft state, health checks.
 
 pub(super) mod backup;
+pub(super) mod built_in;
+pub(super) mod services;
 pub(super) mod states;
 pub(super) mod streams;
 
@@ -9,6 +11,7 @@ use rivven_transport::LocalIdentity;
 use rivven_types::NodeId;
 use serde::Serialize;
 
+pub use self::services::shorten;
 use crate::{BackupStatus, Problem, ProblemKind, StateStatus};
 
 /// Phase in the life of a node.

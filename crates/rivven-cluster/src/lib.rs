@@ -14,6 +14,7 @@
 //! | Create topics, find and watch leaders | [`PartitionManager`], [`TopicSpec`], [settings](PartitionManager#settings) | [`topics`] | `embed` |
 //! | Store data in partitions, with a leader for each | [`DataPlane`], [`Lead`], [`Follow`], [`Fence`] | [`duties`] | `broker` |
 //! | Call other nodes, and send them bulk data | [`Cluster::router`], [`Cluster::call`], [`Cluster::send_stream`] | [`transport`] | `calls` |
+//! | Give your own protocol rows in the status, a part of backups, and a hand-over | [`Cluster::add_service`] | [`services`] | |
 //! | Judge the health of the whole cluster | [`Cluster::health`], [`ClusterHealth`] | [`monitoring`] | |
 //! | Follow members, add and remove them | [`Members`], [`Cluster::membership`] | [`membership`] | |
 //! | Admit nodes and clients | [`Cluster::join_token`] | [`access`], [`identity`] | |
@@ -166,6 +167,14 @@ pub mod lifecycle {
     pub use rivven_cluster_controller::{DrainBlocker, DrainStatus, ShutdownReport};
     pub use rivven_cluster_runtime::{BackupStatus, Phase, SavedBackup};
     pub use rivven_raft::{Fabric, FeatureLevels, FeatureView, FinalizeError};
+}
+
+/// Protocols of your own in the status, the backups and the shutdown of a node, through [`Cluster::add_service`].
+pub mod services {
+    pub use rivven_cluster_runtime::{
+        BackupPart, BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceFuture, ServiceReport,
+        ServiceStatus, ServiceSurvey,
+    };
 }
 
 /// Findings of [`Cluster::health`], checks, measurements and traces.

@@ -32,11 +32,11 @@ use rivven_cluster_health::{
 };
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
-    StartError, backup,
+    BuiltInRows, StartError, backup,
     bootstrap::{self, HostParts},
     catalogue::Problems,
     certificates,
-    context::{Context, StateHost},
+    context::{Context, Services},
     error::discard_damaged,
     founding::{Founders, Resolver, Starts},
     machine::{self, Machine},
@@ -58,8 +58,8 @@ use rivven_transport::{
 use rivven_transport_rpc::internal::lock;
 use tokio::{sync::watch, time::timeout};
 
-/// Function that starts the replicas of `rivven-state`.
-pub(crate) type StartHost = Box<dyn FnOnce(HostParts) -> Arc<dyn StateHost> + Send>;
+/// Function that adds the first services to a node, before Raft starts.
+pub(crate) type AddServices = Box<dyn FnOnce(&LocalNode) -> Result<(), StartError> + Send>;
 
 /// Timeout for the gossip goodbye to spread.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -94,8 +94,8 @@ pub(crate) struct LocalNode {
     starter: Arc<bootstrap::RaftStarter>,
     /// Data plane, until the node has stopped: it may hold a handle of this node.
     plane: Mutex<Option<Arc<PlaneHost>>>,
-    /// Replicas of `rivven-state`, if the program has any.
-    states: Option<Arc<dyn StateHost>>,
+    /// Rows that the deprecated methods have got last.
+    pub(crate) forwarded: Arc<Mutex<BuiltInRows>>,
     /// Result of the first shutdown.
     report: tokio::sync::Mutex<Option<ShutdownReport>>,
 }
@@ -106,12 +106,15 @@ impl LocalNode {
         config: ClusterConfig,
         kind: DataPlaneKind,
         plane: Option<Arc<dyn AnyPlane>>,
-        states: Option<StartHost>,
+        add_services: AddServices,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         async move {
-            let (mut node, check) = Self::open(config, plane).await?;
-            node.host_states(states);
-            if let Err(error) = node.launch(kind, check).await {
+            let (node, check) = Self::open(config, plane).await?;
+            let launched = match add_services(&node) {
+                Ok(()) => node.launch(kind, check).await,
+                refused => refused,
+            };
+            if let Err(error) = launched {
                 node.kill().await;
                 return Err(error);
             }
@@ -153,6 +156,7 @@ impl LocalNode {
             resolver: Resolver::new(transport.clone(), config.peers.clone()),
             problems: Problems::new(local.node),
             bound: transport.local_addr().unwrap_or(config.bind_address),
+            services: Services::new(local.clone(), config.data_dir.clone(), machine.is_some()),
             config,
             local,
             identity,
@@ -162,7 +166,6 @@ impl LocalNode {
             starts,
             stage: stage.subscribe(),
             joins: Mutex::default(),
-            states: Default::default(),
             streams: Default::default(),
             machine,
         });
@@ -192,23 +195,21 @@ impl LocalNode {
             keys,
             starter: Arc::new(starter),
             plane: Mutex::new(plane),
-            states: None,
+            forwarded: Arc::default(),
             report: tokio::sync::Mutex::default(),
         };
         Ok((node, check))
     }
 
-    /// Starts the replicas of `rivven-state`, which wait for Raft.
-    fn host_states(&mut self, start: Option<StartHost>) {
-        let Some(start) = start else { return };
-        let host = start(HostParts {
+    /// Inner parts of this node, for a service that needs them.
+    pub(crate) fn host_parts(&self) -> HostParts {
+        HostParts {
             raft: Arc::clone(&self.raft),
             context: Arc::clone(&self.context),
             published: Arc::clone(&self.published),
             router: self.router.clone(),
             tasks: self.tasks.clone(),
-        });
-        self.context.set_state_host(self.states.insert(host));
+        }
     }
 
     /// Starts the background tasks, and Raft at once if this disk holds an accepted founding; otherwise
@@ -244,8 +245,13 @@ impl LocalNode {
         tasks.spawn(self.take_part(plane));
         if let Some(config) = context.config.backup.clone() {
             let status = self.monitor.backups.clone();
-            let node = (Arc::clone(context), Arc::clone(&self.published));
-            tasks.spawn(backup::run(Arc::clone(raft), node, config, status, tasks.clone()));
+            tasks.spawn(backup::run(
+                Arc::clone(raft),
+                Arc::clone(context),
+                config,
+                status,
+                tasks.clone(),
+            ));
         }
         Ok(())
     }
@@ -297,9 +303,7 @@ impl LocalNode {
             self.monitor.say_farewell().await;
             let plane = self.plane();
             let mut report = hand_over(self.drainer(), &self.jobs, &self.guards, plane.as_deref()).await;
-            if let Some(states) = &self.states {
-                report.warnings.extend(states.hand_over().await);
-            }
+            report.warnings.extend(context.services.hand_over().await);
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();
             // An unheard goodbye is harmless: the other nodes then detect a crash.
@@ -350,9 +354,7 @@ impl LocalNode {
         if let Some(raft) = self.raft.get() {
             raft.shutdown().await;
         }
-        if let Some(states) = &self.states {
-            states.close().await;
-        }
+        report.warnings.extend(self.context.services.close().await);
         self.context.swim.shutdown().await;
         self.context.transport.shutdown(TRANSPORT_GRACE).await;
         self.router.clear();
@@ -371,6 +373,7 @@ impl LocalNode {
 impl Drop for LocalNode {
     fn drop(&mut self) {
         self.duties.end_lease();
+        self.context.services.clear();
         if *self.stage.borrow() == Stage::Stopped {
             return;
         }

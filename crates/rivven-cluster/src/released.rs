@@ -2,4 +2,19 @@
 //!
 //! The cluster's log lists the states, so every node reports and changes them, also one whose program has none.
 
+mod forwards;
 mod state_changes;
+mod state_list;
+
+use std::sync::Arc;
+
+use self::{forwards::Forwards, state_list::StateList};
+use crate::{StartError, node::LocalNode};
+
+/// Adds the services that every node has. `hosted` names the states that its program runs.
+pub(crate) fn add_services(node: &LocalNode, hosted: Vec<String>) -> Result<(), StartError> {
+    let services = &node.context.services;
+    let published = Arc::clone(&node.published);
+    services.add(Arc::new(StateList { published, hosted }), true)?;
+    services.add(Arc::new(Forwards(Arc::clone(&node.forwarded))), false)
+}

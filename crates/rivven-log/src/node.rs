@@ -20,6 +20,7 @@ mod retention;
 mod rounds;
 mod scrub;
 mod serve;
+mod service;
 mod state;
 mod supervisor;
 mod upkeep;

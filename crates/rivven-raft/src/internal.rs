@@ -14,7 +14,7 @@ use crate::RaftNode;
 pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_log};
 pub use crate::service::lost_entries::KEEPS_ENTRIES;
 pub use crate::{
-    backup::attachments::{Attachment, WithAttachments, restored_path},
+    backup::attachments::{Attachment, WithAttachments, restored_path, service_attachment},
     state::applied::Consumer,
 };
 pub use crate::{core::network::heartbeat::skipped_heartbeats, node::membership::contacts::ask_in_turn};

@@ -78,7 +78,11 @@ impl<D: DataPlane> StateBuilder<D> {
     pub async fn start(self) -> Result<Cluster, StartError> {
         let Self { cluster, states } = self;
         check(&states).map_err(|message| StartError::InvalidState { message })?;
-        cluster.hosting(|node| Host::start(node, states)).start().await
+        let names = states.iter().map(|(name, _)| name.clone()).collect();
+        cluster
+            .hosting(names, |node| Host::start(node, states))
+            .start()
+            .await
     }
 }
 

@@ -1,5 +1,7 @@
 //! [`Host`]: all replicas of a node, and the handlers of their calls.
 
+mod report;
+
 use std::{
     collections::BTreeMap,
     fmt,
@@ -13,11 +15,11 @@ use futures_util::{
 };
 use rivven_cluster::{
     NodeId,
-    monitoring::StateStatus,
-    raft::internal::{Attachment, GroupControl as _},
+    raft::internal::GroupControl as _,
+    services::{BackupPart, Service, ServiceBudget, ServiceReport},
     transport::{Caller, Method, Rejection, Router, identity::Principal},
 };
-use rivven_cluster_runtime::{bootstrap::HostParts, context::StateHost, status::Stage};
+use rivven_cluster_runtime::{bootstrap::HostParts, status::Stage};
 use tokio::time::timeout;
 
 use crate::{
@@ -31,6 +33,9 @@ use crate::{
 /// Time limit for the program to sync a state at shutdown, and to let go of it.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time limit of the node for the hand-over of all states, and for closing them.
+const STOP_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) struct Host {
     me: NodeId,
@@ -160,21 +165,33 @@ fn stopped() -> Rejection {
     Rejection::new("not-running", "the states of this node have stopped")
 }
 
-impl StateHost for Host {
-    fn statuses(&self) -> Vec<StateStatus> {
-        self.replicas.values().map(|replica| replica.status()).collect()
+impl Service for Host {
+    fn name(&self) -> &str {
+        "rivven-state"
     }
 
-    fn image<'a>(&'a self, name: &'a str, is_stale: bool) -> BoxFuture<'a, Result<Attachment, String>> {
+    fn budget(&self) -> ServiceBudget {
+        let mut budget = ServiceBudget::default();
+        budget.stop_time = STOP_TIME;
+        // The program's code runs only on blocking threads.
+        budget.never_blocks = true;
+        budget
+    }
+
+    fn report(&self) -> ServiceReport {
+        report::of(self.replicas.values().map(|replica| replica.status()).collect())
+    }
+
+    fn backup(&self, is_stale: bool) -> BoxFuture<'_, Result<Vec<BackupPart>, String>> {
         async move {
-            let replica = self
-                .replicas
-                .get(name)
-                .ok_or_else(|| format!("the program of this node does not run state {name}"))?;
-            replica
-                .attachment(is_stale)
-                .await
-                .map_err(|error| error.to_string())
+            let mut parts = Vec::new();
+            for replica in self.replicas.values() {
+                if replica.local.record().is_some_and(|record| record.has_data) {
+                    let part = replica.backup_part(is_stale).await;
+                    parts.push(part.map_err(|error| error.to_string())?);
+                }
+            }
+            Ok(parts)
         }
         .boxed()
     }

@@ -13,6 +13,7 @@ mod old_copies;
 mod operations;
 mod replays;
 mod rig;
+mod scheduled;
 mod states;
 mod upgrades;
 

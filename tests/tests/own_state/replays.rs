@@ -47,7 +47,7 @@ async fn assert_nothing_takes_the_replay(rig: &Rig, node: NodeId) {
 #[test]
 fn a_command_that_fails_in_a_replay_is_neither_skipped_nor_left_out_of_reads_and_backups() {
     for nodes in [&[1][..], &[1, 2, 3]] {
-        rivven_sim::run(seeds(0), |world| async move {
+        rivven_sim::run(seeds(0), move |world| async move {
             let rig = stopped_in_replay(&world, nodes).await;
             for node in nodes {
                 assert_nothing_takes_the_replay(&rig, *node).await;

@@ -1,6 +1,6 @@
 //! Parts that all findings share: how they are made from the catalogue and folded, and names of nodes.
 
-use rivven_cluster_runtime::{HealthState, ProblemKind, catalogue::Command};
+use rivven_cluster_runtime::{HealthState, ProblemKind, ServiceFinding, catalogue::Command};
 use rivven_types::NodeId;
 
 use super::{report::PathReport, survey::Survey, types::HealthFinding};
@@ -34,6 +34,22 @@ impl HealthFinding {
             ..Self::new(kind.code(), kind.state(), nodes, kind.title().to_owned())
         };
         finding.remedy_of(kind, nodes.first().copied().unwrap_or_default())
+    }
+
+    /// Finding of a service, with the defaults for its title and its command.
+    pub(super) fn of_service(found: &ServiceFinding) -> Self {
+        let mut finding = match ProblemKind::from_code(found.code) {
+            Some(kind) => Self::of(kind, &found.nodes),
+            None => {
+                let cause = found.message.split("; ").next().unwrap_or_default();
+                let command = found.command.as_deref().unwrap_or("rivven-node status");
+                Self::new(found.code, found.state, &found.nodes, cause.to_owned()).command(command)
+            }
+        };
+        if let Some(title) = &found.title {
+            finding.title.clone_from(title);
+        }
+        finding.message(&found.message)
     }
 
     /// Takes the command that resolves the problem `kind` of `node`.

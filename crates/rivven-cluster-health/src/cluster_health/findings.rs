@@ -18,8 +18,8 @@ mod recovery;
 mod releases;
 mod replication;
 mod reported;
+mod services;
 mod speed;
-mod states;
 
 pub(crate) use self::certificates::finding as certificate_finding;
 pub(super) use self::recovery::put_first as put_recovery_first;
@@ -69,7 +69,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     let mut findings: Vec<HealthFinding> = quorum::of(survey, group, &causes).into_iter().collect();
     findings.extend(causes);
     findings.extend(partitions::of(survey, group));
-    findings.extend(states::of(survey, group));
+    findings.extend(services::of(survey, group));
     findings.extend(drained(survey));
     findings.extend(releases::of(survey));
     findings.extend(lone_founders(survey, group));

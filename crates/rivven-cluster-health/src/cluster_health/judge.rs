@@ -5,11 +5,11 @@ use rivven_types::NodeId;
 
 use super::{
     ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
+    built_in,
     finding::{counted, fold},
     findings,
     group::Group,
     report::NodeReport,
-    streams,
     survey::{Answer, NoReport, Survey},
 };
 
@@ -50,8 +50,8 @@ pub(super) fn judge(survey: &Survey, now_s: u64) -> ClusterHealth {
         partitions,
         findings,
         nodes: rows(survey, group.as_ref()),
-        topics: streams::topics(survey),
-        groups: streams::groups(survey),
+        topics: built_in::topics(survey),
+        groups: built_in::groups(survey),
     }
 }
 
@@ -196,8 +196,9 @@ fn with_report(row: NodeHealth, report: &NodeReport, group: Option<&Group>) -> N
         certificate_expires_s: Some(report.certificate.until_s),
         backup_taken_s: report.backup_s,
         problems: report.problems.clone(),
-        states: report.states.clone(),
-        store: report.store.clone(),
+        states: report.built_in.states.clone(),
+        store: report.built_in.store.clone(),
+        services: report.services.clone(),
         ..row
     }
 }

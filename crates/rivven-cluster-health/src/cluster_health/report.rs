@@ -13,7 +13,7 @@ use rivven_cluster_config::{
 };
 use rivven_cluster_peers::{condition::Condition, report::PeerSummary};
 use rivven_cluster_runtime::{
-    GroupStatus, StateStatus, StoreStatus, TopicStatus, context::Context, founding::Sides,
+    BuiltInRows, ProblemKind, ServiceStatus, context::Context, founding::Sides, status::shorten,
 };
 use rivven_partition::PartitionState;
 use rivven_raft::{Outcomes, RaftNode, RaftStatus};
@@ -27,7 +27,7 @@ use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::timeout};
 
-use super::{HealthProblem, partitions::PartitionReport};
+use super::{HealthFinding, HealthProblem, partitions::PartitionReport};
 use crate::{
     monitor::{Monitor, stalls::StallReport},
     node_health::absolute,
@@ -36,8 +36,13 @@ use crate::{
 methods! {
     /// Call that returns a [`NodeReport`] as JSON. The request is a JSON object without fields: later releases may add
     /// fields to both.
-    pub(super) AskReport = 0x0209, "cluster.health", Control, 4 << 10 => 256 << 10, String => String;
+    pub(super) AskReport = 0x0209, "cluster.health", Control, 4 << 10 => MAX_REPORT_BYTES, String => String;
 }
+
+const MAX_REPORT_BYTES: usize = 256 << 10;
+
+/// Size in bytes of a message in a report that is otherwise too large.
+const SHORT_MESSAGE_BYTES: usize = 200;
 
 /// Request without conditions.
 pub(super) const REQUEST: &str = "{}";
@@ -98,10 +103,37 @@ pub(super) struct NodeReport {
     pub(super) features: BTreeMap<String, u32>,
     /// Finalised level of each feature.
     pub(super) finalized: BTreeMap<String, u32>,
-    pub(super) states: Vec<StateStatus>,
-    pub(super) store: Option<StoreStatus>,
-    pub(super) topics: Vec<TopicStatus>,
-    pub(super) groups: Vec<GroupStatus>,
+    pub(super) services: Vec<ServiceStatus>,
+    /// State, title and command of those `problems` that services report with codes of their own.
+    pub(super) service_findings: Vec<HealthFinding>,
+    #[serde(flatten)]
+    pub(super) built_in: BuiltInRows,
+}
+
+impl NodeReport {
+    /// JSON that fits into a message. Other nodes would take one without a report for failed, so the services give way.
+    fn encode(mut self) -> serde_json::Result<String> {
+        let text = serde_json::to_string(&self)?;
+        // The message also has the length of the text.
+        if text.len() + 16 <= MAX_REPORT_BYTES {
+            return Ok(text);
+        }
+        self.services.clear();
+        self.service_findings.clear();
+        self.built_in.topics.clear();
+        self.built_in.groups.clear();
+        for problem in &mut self.problems {
+            shorten(&mut problem.message, SHORT_MESSAGE_BYTES);
+        }
+        self.problems.push(HealthProblem {
+            code: ProblemKind::ServiceFailed.code().to_owned(),
+            message: format!(
+                "the reports of its services exceed the fixed limit of {MAX_REPORT_BYTES} bytes, so their rows are left \
+                 out; ask this node itself"
+            ),
+        });
+        serde_json::to_string(&self)
+    }
 }
 
 /// Paths of a node that commands of the catalogue name, besides its data directory.
@@ -220,7 +252,7 @@ impl Reporter {
                 let stopped = || Rejection::new("stopped", "this node has stopped; ask another one");
                 let reporter = reporter.ok_or_else(stopped)?;
                 let monitor = reporter.monitor.upgrade().ok_or_else(stopped)?;
-                let report = serde_json::to_string(&reporter.report_in_time(&monitor).await);
+                let report = reporter.report_in_time(&monitor).await.encode();
                 report.map_err(|error| Rejection::new("report-not-encodable", error.to_string()))
             }
         });
@@ -250,6 +282,7 @@ impl Reporter {
             Some(raft) => timeout(STATE_TIMEOUT, raft.finalized_features()).await.ok(),
             None => None,
         };
+        Box::pin(context.services.renew_reports()).await;
         let status = monitor.status();
         let mut raft_status = raft.map(RaftNode::status);
         if let Some(raft) = raft_status.as_mut().filter(|_| context.starts.is_old_copy()) {
@@ -258,7 +291,11 @@ impl Reporter {
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);
         let members = context.members().list().into_iter();
         let mut condition = monitor.peers.condition();
-        let (store, topics) = context.streams.store();
+        let services = context.services.reports();
+        let unlisted = services
+            .findings
+            .iter()
+            .filter(|found| ProblemKind::from_code(found.code).is_none());
         let slow_disk = monitor.peers.slow_disk();
         condition.sync = slow_disk.unwrap_or(condition.sync);
         NodeReport {
@@ -302,10 +339,9 @@ impl Reporter {
             authorities: context.identity.current().authority_records(),
             features: raft.map(RaftNode::supported_features).unwrap_or_default(),
             finalized: finalized.unwrap_or_default(),
-            states: status.states,
-            store,
-            topics,
-            groups: context.streams.groups(),
+            service_findings: unlisted.map(HealthFinding::of_service).collect(),
+            services: services.tables,
+            built_in: services.built_in,
         }
     }
 
@@ -335,5 +371,23 @@ impl Reporter {
             last.clone()
         };
         monitor.context.scan(published, summarise).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rows_of_release_0_1_3_keep_their_place_in_a_report() {
+        let old = r#"{"age_s":3,"gossip":{"2":"alive"},"states":[{"name":"bank","index":7,"voters":[1]}],
+            "store":{"bytes":9},"topics":[{"name":"orders"}],"groups":[{"name":"billing"}]}"#;
+        let report: NodeReport = serde_json::from_str(old).unwrap();
+        assert_eq!(report.built_in.states[0].may_have_acknowledged, None);
+        let new: serde_json::Value = serde_json::from_str(&report.encode().unwrap()).unwrap();
+        assert_eq!(new["states"][0]["index"], 7);
+        assert_eq!(new["store"]["bytes"], 9);
+        assert_eq!(new["topics"][0]["name"], "orders");
+        assert_eq!(new["groups"][0]["name"], "billing");
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster_peers::contacts::{Clock, call_repeatedly, learner_pause};
-use rivven_cluster_runtime::ProblemKind;
+use rivven_cluster_runtime::{ProblemKind, ServiceFinding};
 use rivven_partition::NodeStatus;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallError, Transport};
@@ -54,6 +54,8 @@ pub(super) struct Survey {
     pub(super) users: Users,
     /// Reasons for which nodes have stopped by themselves.
     pub(super) farewells: BTreeMap<NodeId, String>,
+    /// Findings that the services of the asked node draw from these answers.
+    pub(super) of_services: Vec<ServiceFinding>,
 }
 
 /// Answer of one node.
@@ -153,6 +155,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
             .collect(),
         drained,
         other_directories,
+        of_services: Vec::new(),
     }
     .with_cut_links()
     .without_strangers()

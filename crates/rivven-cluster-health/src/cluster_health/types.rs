@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rivven_cluster_runtime::{
-    GroupStatus, HealthState, Problem, ProblemKind, StateStatus, StoreStatus, TopicStatus,
+    GroupStatus, HealthState, Problem, ProblemKind, ServiceStatus, StateStatus, StoreStatus, TopicStatus,
 };
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -180,4 +180,6 @@ pub struct NodeHealth {
     pub states: Vec<StateStatus>,
     /// Its store of records, if it has one.
     pub store: Option<StoreStatus>,
+    /// Tables of its other services.
+    pub services: Vec<ServiceStatus>,
 }

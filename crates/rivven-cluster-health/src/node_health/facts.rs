@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use rivven_cluster_peers::report::GOSSIP_GRACE;
-use rivven_cluster_runtime::{StateStatus, status::Stage};
+use rivven_cluster_runtime::{context::Reports, status::Stage};
 use rivven_raft::RaftStatus;
 use rivven_types::{NodeId, PeerAddr};
 
@@ -43,7 +43,7 @@ pub struct Facts {
     pub(crate) hung_disk: Option<String>,
     /// Message about the lease, if the node cannot renew it despite a quorum.
     pub(crate) lapsed_lease: Option<String>,
-    pub(crate) states: Vec<StateStatus>,
+    pub(crate) services: Reports,
 }
 
 /// Parts of the Raft status that affect health.
@@ -121,7 +121,7 @@ impl Facts {
             data_dir: "/data/1".into(),
             hung_disk: None,
             lapsed_lease: None,
-            states: Vec::new(),
+            services: Reports::default(),
         }
     }
 }

@@ -8,7 +8,6 @@ use std::{
 };
 
 use rivven_cluster_config::validate::BackupConfig;
-use rivven_cluster_state::published::Published;
 use rivven_disk::{File, remove, rename};
 use rivven_raft::{Backup, verify_backup};
 use rivven_transport::{TaskGroup, identity::IdentityWatch};
@@ -39,7 +38,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Makes the backups of this node. Never returns.
 pub async fn run(
     raft: Arc<RaftHandle>,
-    (context, applied): (Arc<Context>, Arc<Published>),
+    context: Arc<Context>,
     config: BackupConfig,
     published: watch::Sender<Option<BackupStatus>>,
     tasks: TaskGroup,
@@ -75,6 +74,7 @@ pub async fn run(
     {
         next = Next::after(None, interval);
     }
+    let mut incomplete = None;
     loop {
         published.send_replace(Some(status.clone()));
         while !is_serving() || !next.is_due(interval) {
@@ -85,11 +85,12 @@ pub async fn run(
                 .backup(SNAPSHOT_TIME)
                 .await
                 .map_err(|error| error.to_string())?;
-            let backup = context.add_states(backup, &applied, false, SNAPSHOT_TIME).await?;
-            directory.save(backup).await
+            let added = context.services.add_parts(backup, false, SNAPSHOT_TIME).await?;
+            let (name, saved) = directory.save(added.backup).await?;
+            Ok::<_, String>((name, saved, added.failures))
         };
         status.failure = match save.await {
-            Ok((name, saved)) => {
+            Ok((name, saved, failures)) => {
                 tracing::info!(
                     target: LOG_TARGET,
                     node_id = local.node,
@@ -101,8 +102,17 @@ pub async fn run(
                 let audited = AuditEntry::new("backup.save", file, AuditOutcome::Done);
                 context.audit.record(audited);
                 next = Next::after(Some(&saved), interval);
-                status.last = Some(saved);
-                directory.delete_surplus(name).await.err()
+                if failures.is_empty() {
+                    status.last = Some(saved);
+                    incomplete = None;
+                    directory.delete_surplus(name).await.err()
+                } else {
+                    Some(
+                        directory
+                            .keep_incomplete(saved.file, &failures, &mut incomplete)
+                            .await,
+                    )
+                }
             }
             Err(cause) => {
                 next = Next::retry();
@@ -270,6 +280,28 @@ impl Directory {
         deleted
             .await
             .map_err(|cause| format!("the new backup is good, but old ones cannot be deleted: {cause}"))
+    }
+
+    /// Lets `file`, which lacks the parts of services, replace only the `previous` such backup: older ones may have the
+    /// last copy of these parts. Returns the message for the status.
+    async fn keep_incomplete(
+        &self,
+        file: PathBuf,
+        failures: &[String],
+        previous: &mut Option<PathBuf>,
+    ) -> String {
+        if let Some(replaced) = previous
+            .replace(file.clone())
+            .filter(|previous| *previous != file)
+        {
+            // After a failure, the next complete backup counts it among the old ones.
+            drop(self.blocking(move || remove(&replaced)).await);
+        }
+        let failures = failures.join(". Also ");
+        format!(
+            "{} has the keys, but not the data of all services: {failures}",
+            file.display()
+        )
     }
 
     /// Runs disk operations, and describes their error.

@@ -1,16 +1,13 @@
-//! Start of the replicas of `rivven-state` on a node.
+//! Start of a service whose data the cluster's own log lists, and which uses the inner parts of the node.
 
 use std::sync::Arc;
 
 use rivven_cluster_state::published::Published;
 use rivven_transport::{Router, TaskGroup};
 
-use crate::{
-    context::{Context, StateHost},
-    raft_handle::RaftHandle,
-};
+use crate::{Service, context::Context, raft_handle::RaftHandle};
 
-/// Parts of a node that its replicas use.
+/// Parts of a node that such a service uses.
 #[derive(Debug)]
 pub struct HostParts {
     /// Raft node of the cluster.
@@ -27,7 +24,11 @@ pub struct HostParts {
 
 /// Setting of the builder of a node.
 pub trait Hosting {
-    /// Makes the node run the replicas that `start` starts.
+    /// Makes the node run the service that `start` starts, which has the entries `names` of that list.
     #[must_use]
-    fn hosting(self, start: impl FnOnce(HostParts) -> Arc<dyn StateHost> + Send + 'static) -> Self;
+    fn hosting(
+        self,
+        names: Vec<String>,
+        start: impl FnOnce(HostParts) -> Arc<dyn Service> + Send + 'static,
+    ) -> Self;
 }

@@ -562,4 +562,12 @@ catalogue! {
         remedy: "continue the upgrade, or go back; the log of a state in memory grows until then",
         command: Anywhere(WATCH),
     }
+
+    // Services
+
+    /// A method of a service has panicked, failed or not returned. The node goes on without its rows, its findings or its part of a backup.
+    ServiceFailed("service-failed", Degraded, "a service has failed") {
+        remedy: "correct the method that the message names; the problem ends when a call of it succeeds",
+        command: OnNode("rivven-node status --node"),
+    }
 }

@@ -1,11 +1,9 @@
-//! [`StateStatus`]: one node's replica of a state of `rivven-state`, and the problems that follow from it.
+//! [`StateStatus`]: one node's replica of a state of `rivven-state`.
 
 use std::collections::BTreeSet;
 
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
-
-use crate::{Problem, ProblemKind};
 
 /// Condition of a replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,39 +78,4 @@ pub struct StateStatus {
     pub image_failure: Option<String>,
     /// Directory with data that a refill has replaced.
     pub set_aside: Option<String>,
-}
-
-/// Problems of the replicas of one node; one of each kind.
-pub(crate) fn problems(states: &[StateStatus]) -> Vec<Problem> {
-    use ProblemKind::{
-        StateBehind, StateDiffers, StateImageFailed, StateMissing, StateRefilled, StateStopped,
-    };
-    let mut problems: Vec<Problem> = Vec::new();
-    for state in states {
-        let kind = match state.condition {
-            StateCondition::Serving => None,
-            StateCondition::Founding | StateCondition::Refilling | StateCondition::Behind => {
-                Some(StateBehind)
-            }
-            StateCondition::Stopped => Some(StateStopped),
-            StateCondition::Missing => Some(StateMissing),
-        };
-        let set_aside = state.set_aside.as_ref().map(|dir| {
-            format!("its data was replaced, for a reason that the log of the node names, and is kept in {dir}; delete that once you are sure that the state lacks nothing of it")
-        });
-        let found = [
-            kind.zip(state.cause.clone()),
-            state.difference.clone().map(|text| (StateDiffers, text)),
-            state.image_failure.clone().map(|text| (StateImageFailed, text)),
-            set_aside.map(|text| (StateRefilled, text)),
-        ];
-        for (kind, text) in found.into_iter().flatten() {
-            let text = format!("state {}: {text}", state.name);
-            match problems.iter_mut().find(|known| known.code == kind.code()) {
-                Some(known) => known.message = format!("{}. Also {text}", known.message),
-                None => problems.push(Problem::new(kind, text)),
-            }
-        }
-    }
-    problems
 }

@@ -48,8 +48,9 @@ impl Cluster {
     /// [`offline::restore`](crate::offline::restore) creates a new cluster from it. The backup contains no keys and no
     /// certificates; values of the map are not encrypted. It is signed with the certificate of this node.
     ///
-    /// The states of `rivven-state` are added afterwards, within the same time again. Such a backup takes its size in the
-    /// data directory until it is dropped, and a second one waits for that.
+    /// The parts of the [services](crate::services) are added afterwards, within the same time again. Such a backup takes
+    /// its size in the data directory until it is dropped, and a second one waits for that. If a service of your program
+    /// fails, the backup lacks its parts: the node reports `service-failed`, and `verify_backup` names the service.
     ///
     /// Cancel safety: a dropped future leaves at most a newer snapshot on disk.
     ///
@@ -75,19 +76,15 @@ impl Cluster {
             .await
     }
 
-    /// Adds the states and the signature.
+    /// Adds the parts of the services and the signature.
     async fn complete(
         &self,
         backup: Backup,
         is_stale: bool,
         within: Duration,
     ) -> Result<Backup, BackupError> {
-        let added = Box::pin(
-            self.0
-                .context
-                .add_states(backup, &self.0.published, is_stale, within),
-        );
-        let backup = added.await.map_err(|cause| BackupError::States { cause })?;
+        let added = Box::pin(self.0.context.services.add_parts(backup, is_stale, within));
+        let backup = added.await.map_err(|cause| BackupError::States { cause })?.backup;
         let unread = |error: std::io::Error| BackupError::NotReady {
             cause: format!("its snapshot cannot be read: {error}; ask another node"),
         };

@@ -52,15 +52,6 @@ impl WeakCluster {
         }
     }
 
-    /// Reports that the data plane keeps data which its leader lacks, as the problem `data-set-aside`; `None` ends
-    /// that. `message` should name the data, and how to bring it back or drop it.
-    pub fn set_data_set_aside(&self, message: Option<&str>) {
-        if let Some(cluster) = self.upgrade() {
-            let problems = &cluster.0.context.problems;
-            problems.note(ProblemKind::DataSetAside, message.map(str::to_owned));
-        }
-    }
-
     /// Time by the median of the members' clocks, in milliseconds since 1970, for decisions that one wrong clock must
     /// not make. Stamp data with the end of the range, and let it expire by the start: the two differ if an even number
     /// of clocks was read.

@@ -8,16 +8,11 @@ use rivven_cluster_controller::{
     registration::DataPlaneKind,
 };
 use rivven_cluster_runtime::{
-    StartError,
+    Service, StartError,
     bootstrap::{HostParts, Hosting},
-    context::StateHost,
 };
 
-use crate::{
-    Cluster, DataPlane, MetadataOnly,
-    data_plane::Erased,
-    node::{LocalNode, StartHost},
-};
+use crate::{Cluster, DataPlane, MetadataOnly, data_plane::Erased, node::LocalNode, released};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::start";
@@ -27,7 +22,31 @@ const LOG_TARGET: &str = "rivven_cluster::start";
 pub struct ClusterBuilder<D = MetadataOnly> {
     config: ClusterConfig,
     plane: D,
-    states: Option<StartHost>,
+    services: Declared,
+}
+
+/// Function that starts a service which needs the inner parts of its node.
+type StartHost = Box<dyn FnOnce(HostParts) -> Arc<dyn Service> + Send>;
+
+/// Services with which a node starts.
+struct Declared {
+    host: Option<StartHost>,
+    /// Entries of the cluster's list that `host` runs.
+    hosted: Vec<String>,
+    others: Vec<Arc<dyn Service>>,
+}
+
+impl Declared {
+    fn add_to(self, node: &LocalNode) -> Result<(), StartError> {
+        let services = &node.context.services;
+        released::add_services(node, self.hosted)?;
+        if let Some(start) = self.host {
+            services.add(start(node.host_parts()), true)?;
+        }
+        self.others
+            .into_iter()
+            .try_for_each(|service| services.add(service, false))
+    }
 }
 
 impl<D> fmt::Debug for ClusterBuilder<D> {
@@ -39,9 +58,14 @@ impl<D> fmt::Debug for ClusterBuilder<D> {
 }
 
 impl<D> Hosting for ClusterBuilder<D> {
-    fn hosting(self, start: impl FnOnce(HostParts) -> Arc<dyn StateHost> + Send + 'static) -> Self {
-        let states: Option<StartHost> = Some(Box::new(start));
-        Self { states, ..self }
+    fn hosting(
+        mut self,
+        names: Vec<String>,
+        start: impl FnOnce(HostParts) -> Arc<dyn Service> + Send + 'static,
+    ) -> Self {
+        self.services.host = Some(Box::new(start));
+        self.services.hosted = names;
+        self
     }
 }
 
@@ -51,8 +75,21 @@ impl Cluster {
         ClusterBuilder {
             config,
             plane: MetadataOnly,
-            states: None,
+            services: Declared {
+                host: None,
+                hosted: Vec::new(),
+                others: Vec::new(),
+            },
         }
+    }
+
+    /// Adds `service` to this node's status, backups and shutdown. A scheduled backup that is due may run before this
+    /// call, so add a service with data through [`ClusterBuilder::service`].
+    ///
+    /// # Errors
+    /// [`StartError::InvalidService`]: its name is not valid or in use, the node has 16 services, or it has stopped.
+    pub fn add_service(&self, service: Arc<dyn Service>) -> Result<(), StartError> {
+        self.0.context.services.add(service, false)
     }
 
     /// Starts a node.
@@ -79,12 +116,18 @@ impl Cluster {
 impl<D: DataPlane> ClusterBuilder<D> {
     /// Lets `plane` manage the data of the partition replicas, as [`Cluster::start_with`] does.
     pub fn data_plane<P: DataPlane>(self, plane: P) -> ClusterBuilder<P> {
-        let Self { config, states, .. } = self;
+        let Self { config, services, .. } = self;
         ClusterBuilder {
             config,
             plane,
-            states,
+            services,
         }
+    }
+
+    /// Starts the node with `service`, which is then in each of its backups. See [`Cluster::add_service`].
+    pub fn service(mut self, service: Arc<dyn Service>) -> Self {
+        self.services.others.push(service);
+        self
     }
 
     /// Starts the node, like [`Cluster::start`].
@@ -95,7 +138,7 @@ impl<D: DataPlane> ClusterBuilder<D> {
         let Self {
             config,
             plane,
-            states,
+            services,
         } = self;
         let plane_kind = DataPlaneKind {
             holds_data: D::HOLDS_DATA,
@@ -104,7 +147,8 @@ impl<D: DataPlane> ClusterBuilder<D> {
         };
         let plane = Arc::new(plane);
         let erased = D::HOLDS_DATA.then(|| Arc::new(Erased(Arc::clone(&plane))) as Arc<dyn AnyPlane>);
-        let node = LocalNode::start(config, plane_kind, erased, states).await?;
+        let add_services = Box::new(|node: &LocalNode| services.add_to(node));
+        let node = LocalNode::start(config, plane_kind, erased, add_services).await?;
         let cluster = Cluster(Arc::new(node));
         let node = &cluster.0;
         let node_id = cluster.node_id();

@@ -1,16 +1,12 @@
 //! Methods of [`Cluster`] with which an operator changes a state of `rivven-state`. The replicas must justify a change.
 
-use std::collections::BTreeMap;
-
 use rivven_cluster_state::states::StateChange;
 
+use super::state_list::Replicas;
 use crate::{
     Cluster, ClusterHealth, MemberChange, MembershipError, NodeId, Refusal, StateCondition, StateStatus,
     WriteError,
 };
-
-/// Replicas of one state, by node.
-type Replicas<'a> = BTreeMap<NodeId, &'a StateStatus>;
 
 impl Cluster {
     /// Makes all replicas of the state `name` leave out the command at which they have stopped, and go on. Works on any

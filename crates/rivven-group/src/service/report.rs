@@ -1,9 +1,16 @@
 //! Figures of the groups for the status and the metrics. Each node counts the lag of the partitions that it leads, from
 //! its own copy of the keys, so no call is needed.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use rivven_cluster::{Consistency, GroupStatus, PartitionManager, TopicId};
+use rivven_cluster::{
+    Consistency, GroupStatus, PartitionManager, ProblemKind, TopicId,
+    services::{self, ServiceBudget, ServiceFinding, ServiceReport},
+};
 use tokio::time::{Instant, sleep};
 
 use super::state::{LAG, Service};
@@ -51,8 +58,37 @@ impl Waiting {
     }
 }
 
+/// The groups as a service of the cluster, with their last report. Their data is keys, and their coordinator is a
+/// singleton, so backups and shutdowns need nothing further.
+#[derive(Default)]
+struct Figures(Mutex<ServiceReport>);
+
+impl services::Service for Figures {
+    fn name(&self) -> &str {
+        "rivven-group"
+    }
+
+    fn budget(&self) -> ServiceBudget {
+        let mut budget = ServiceBudget::default();
+        budget.never_blocks = true;
+        budget
+    }
+
+    fn report(&self) -> ServiceReport {
+        lock(&self.0).clone()
+    }
+}
+
 /// Runs until the node stops.
 pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
+    let figures = Arc::new(Figures::default());
+    let added = service
+        .cluster
+        .upgrade()
+        .map(|cluster| cluster.add_service(figures.clone()));
+    if let Some(Err(error)) = added {
+        tracing::warn!(%error, "the status will lack the groups");
+    }
     let mut waiting = Waiting::default();
     let mut gauges = Vec::new();
     let mut pause = PAUSE;
@@ -82,9 +118,13 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
             group.name = name;
             group
         });
-        if let Some(cluster) = service.cluster.upgrade() {
-            cluster.report_groups(named.collect(), stalled);
-        }
+        let mut report = ServiceReport::default();
+        report.built_in.groups = named.collect();
+        report.built_in.limit();
+        report
+            .findings
+            .extend(stalled.map(|message| ServiceFinding::of(ProblemKind::GroupStalled, message)));
+        *lock(&figures.0) = report;
     }
 }
 

@@ -4,7 +4,7 @@
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use rivven_cluster::{
-    LeaderEpoch, NodeId, Partition, PartitionMap,
+    LeaderEpoch, NodeId, Partition, PartitionMap, ProblemKind,
     transport::{CallCtx, Router},
 };
 use tokio::time::Instant;
@@ -273,8 +273,8 @@ impl Node {
                  {bytes} bytes). Append them again with `rivven-node store replay {path}`, or drop them with `rm {path}`"
             )
         });
-        self.cluster
-            .set_data_set_aside(message.or_else(|| self.unknown_partitions()).as_deref());
+        let message = message.or_else(|| self.unknown_partitions());
+        self.service.note(ProblemKind::DataSetAside, message);
     }
 
     /// Message about the stored records of partitions that the cluster does not have. Blocks.

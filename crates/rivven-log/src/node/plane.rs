@@ -177,6 +177,12 @@ impl DataPlane for Log {
             return;
         };
         let node = self.node.get_or_init(|| Arc::new(node));
+        let added = cluster
+            .upgrade()
+            .map(|cluster| cluster.add_service(node.service.clone()));
+        if let Some(Err(error)) = added {
+            tracing::warn!(%error, "the status will lack the records");
+        }
         adoption::serve(&cluster.router(), node);
         holes::serve(&cluster.router(), node);
         overruled::serve(&cluster.router(), node);

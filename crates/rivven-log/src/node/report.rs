@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivven_cluster::{StoreStatus, TopicStatus, disk::Space};
+use rivven_cluster::{ProblemKind, StoreStatus, TopicStatus, disk::Space};
 
 use super::{
     metrics::{DISK_FREE_BYTES, DISK_SIZE_BYTES, LAG_RECORDS, STORED_BYTES},
@@ -42,10 +42,25 @@ impl Report {
         let mut store = StoreStatus::default();
         store.bytes = topics.values().map(|topic| topic.bytes).sum();
         (store.free_bytes, store.disk_bytes) = space.map(|space| (space.free, space.size)).unzip();
-        if let Some(cluster) = node.cluster.upgrade() {
-            cluster.report_store(store, topics.into_values().collect(), ignored);
-        }
+        let service = &node.service;
+        service.note(
+            ProblemKind::StoreNearlyFull,
+            space.and_then(|space| nearly_full(space, store.bytes)),
+        );
+        service.note(ProblemKind::RetentionIgnored, ignored);
+        service.set_rows(store, topics.into_values().collect());
     }
+}
+
+/// Message about a disk with less than a tenth and less than 1 GiB left, of which the records take `used` bytes.
+fn nearly_full(space: Space, used: u64) -> Option<String> {
+    (space.free < (space.size / 10).min(1 << 30)).then(|| {
+        let [free, size, used] = [space.free, space.size, used].map(|bytes| bytes >> 20);
+        format!(
+            "the disk of its records has {free} of {size} MiB left, and they take {used} MiB; free some space, or lower \
+             `retention-time` or `retention-size` of the topics"
+        )
+    })
 }
 
 /// Figures by topic, and the message about the first limit of retention that is ignored.

@@ -20,7 +20,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::pace::Pace;
+use super::{pace::Pace, service::Records};
 use crate::{
     Batch, LogStore,
     protocol::{Accepted, Answer, Leader, Order, Piece, Proposal, Storage, Summary, Watermark},
@@ -113,6 +113,8 @@ pub(super) struct Node {
     pub(super) replicas: Arc<Replicas>,
     pub(super) options: LogOptions,
     pub(super) cluster: WeakCluster,
+    /// Rows and findings for the status.
+    pub(super) service: Arc<Records>,
     pub(super) partitions: PartitionManager,
     pub(super) kv: Kv,
     /// Whether [`LEVEL`] is known to be finalised.
@@ -210,6 +212,7 @@ impl Node {
             has_level: AtomicBool::new(false),
             tasks: cluster.tasks(),
             cluster: cluster.clone(),
+            service: Arc::default(),
             uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES)),
             stuck: watch::Sender::default(),
             threads: Arc::new(Semaphore::new(MAX_THREADS)),

@@ -296,6 +296,8 @@ struct BackupBody<'a> {
     sessions: usize,
     /// Size in bytes of each state of `rivven-state`.
     states: &'a BTreeMap<String, u64>,
+    /// Size in bytes of the parts of each further service; `null` if the backup lacks them.
+    services: &'a BTreeMap<String, Option<u64>>,
     signature: Option<SignatureBody<'a>>,
 }
 
@@ -336,6 +338,7 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
         levels: &report.levels,
         sessions: report.sessions,
         states: &report.states,
+        services: &report.services,
         signature: report.signature.as_ref().map(|signature| SignatureBody {
             signer: &signature.signer,
             at_s: signature.at_s,
@@ -374,6 +377,14 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
     }
     for (name, bytes) in &report.states {
         out.line(format_args!("state     {name}, {bytes} bytes"));
+    }
+    for (name, bytes) in &report.services {
+        match bytes {
+            Some(bytes) => out.line(format_args!("service   {name}, {bytes} bytes")),
+            None => out.line(format_args!(
+                "service   {name} is MISSING: it failed during the backup"
+            )),
+        }
     }
     out.line(format_args!("sessions  {}", report.sessions));
     for done in &report.refoundings {

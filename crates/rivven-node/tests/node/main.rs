@@ -32,6 +32,7 @@ mod records;
 mod remote;
 mod rotation;
 mod security;
+mod services;
 mod sick_servers;
 mod signals;
 mod streams;

@@ -1,4 +1,4 @@
-//! Attachments of a backup: the images of attached groups, which a restore writes to files.
+//! Attachments of a backup: the images of attached groups and the parts of services, which a restore writes to files.
 //!
 //! They precede the state, so a release that does not know them refuses the backup. `docs/formats/raft.md` has the bytes.
 
@@ -27,10 +27,38 @@ const PIECE_BYTES: usize = 256 << 10;
 /// Name of an attachment, and the function that writes it.
 pub type Attachment = (String, Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>);
 
+/// Name of the attachment with a `part` of `service`. Without a part, it marks that the backup lacks those of the service.
+///
+/// The name of a state never begins with `-`, and that of a service has no `_`.
+#[must_use]
+pub fn service_attachment(service: &str, part: Option<&str>) -> String {
+    match part {
+        Some(part) => format!("-{service}_{part}"),
+        None => format!("-{service}"),
+    }
+}
+
+/// Service and part in the name of an attachment; `None` for that of a state.
+pub(crate) fn service_part(name: &str) -> Option<(&str, Option<&str>)> {
+    let name = name.strip_prefix('-')?;
+    Some(match name.split_once('_') {
+        Some((service, part)) => (service, Some(part)),
+        None => (name, None),
+    })
+}
+
 /// File in which a restore leaves the attachment `name`.
 #[must_use]
 pub fn restored_path(data_dir: &Path, name: &str) -> PathBuf {
-    data_dir.join("states").join(name).join("restored")
+    match service_part(name) {
+        None => data_dir.join("states").join(name).join("restored"),
+        Some((service, Some(part))) => data_dir
+            .join("services")
+            .join(service)
+            .join("restored")
+            .join(part),
+        Some((service, None)) => data_dir.join("services").join(service).join("not-restored"),
+    }
 }
 
 /// Adds attachments to a [`Backup`].

@@ -99,6 +99,9 @@ pub struct BackupReport {
     pub signature: Option<BackupSignature>,
     /// States of `rivven-state` in the backup, with the sizes of their images in bytes.
     pub states: BTreeMap<String, u64>,
+    /// Other services with parts in the backup, and the size of these in bytes. `None` for a service that had failed, so
+    /// that the backup lacks its parts.
+    pub services: BTreeMap<String, Option<u64>>,
 }
 
 /// Verifies all checksums of a backup. Changes nothing, needs no running node, and uses a few hundred kilobytes of
@@ -129,7 +132,7 @@ pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<Ope
     };
     let decoded = attachments::split(file.content(), None)
         .and_then(|(states, mut state)| Ok((states, System::decode(Features::accepting_any(), &mut state)?)));
-    let (states, system) = decoded.map_err(|error| OfflineError::BackupNotUnderstood {
+    let (mut states, system) = decoded.map_err(|error| OfflineError::BackupNotUnderstood {
         path: path.to_path_buf(),
         cause: error.to_string(),
     })?;
@@ -150,6 +153,7 @@ pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<Ope
     let last = last.ok_or_else(|| damaged("it contains no log entry"))?;
     let mut refoundings: Vec<Refounding> = system.refoundings.iter().cloned().collect();
     refoundings.reverse();
+    let services = take_services(&mut states);
     let report = BackupReport {
         bytes: file.transfer_len(),
         crc32c: file.transfer().checksum,
@@ -163,12 +167,27 @@ pub(super) fn open(path: &Path, authorities: Option<&Authorities>) -> Result<Ope
         refoundings,
         signature,
         states,
+        services,
     };
     Ok(OpenBackup {
         file,
         report,
         state_len: trailer.map(|trailer| trailer.content),
     })
+}
+
+/// Takes the parts of services out of the sizes of all attachments, and sums them up.
+fn take_services(sizes: &mut BTreeMap<String, u64>) -> BTreeMap<String, Option<u64>> {
+    let mut services = BTreeMap::<String, Option<u64>>::new();
+    sizes.retain(|name, bytes| {
+        let Some((service, part)) = attachments::service_part(name) else {
+            return true;
+        };
+        let sum = services.entry(service.to_owned()).or_default();
+        *sum = part.map(|_| sum.unwrap_or(0) + *bytes);
+        false
+    });
+    services
 }
 
 /// Error of a snapshot file, converted to that of a backup.

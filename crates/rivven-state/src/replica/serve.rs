@@ -5,7 +5,8 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use rivven_cluster::{
     Consistency, Outcome, RaftNode, Role,
-    raft::{ProposeOptions, internal::Attachment},
+    raft::ProposeOptions,
+    services::BackupPart,
     transport::{CallCtx, Method},
 };
 use rivven_transport_rpc::internal::lock;
@@ -60,7 +61,7 @@ impl Replica {
     }
 
     /// Image for a backup.
-    pub(crate) async fn attachment(self: &Arc<Self>, is_stale: bool) -> Result<Attachment, StateError> {
+    pub(crate) async fn backup_part(self: &Arc<Self>, is_stale: bool) -> Result<BackupPart, StateError> {
         let deadline = Instant::now() + BACKUP_TIMEOUT;
         let progress = self.local.progress.borrow().clone();
         let freshness = match progress.phase {
@@ -86,7 +87,7 @@ impl Replica {
         let write = move |out: &mut dyn std::io::Write| {
             content(out).map_err(|failure| std::io::Error::other(failure.to_string()))
         };
-        Ok((self.local.name.clone(), Box::new(write)))
+        Ok(BackupPart::new(&self.local.name, write))
     }
 
     /// Asks the leader, which serves if any replica does, after this node has failed with `error`.

@@ -59,6 +59,13 @@ pub(super) fn of(survey: &Survey) -> Vec<HealthFinding> {
 
 fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFinding {
     let show_node = |finding: HealthFinding| finding.command(SHOW_NODE).run_on(survey.machine(node));
+    // A service may report a code several times, and may have changed its message since the problem was taken.
+    let of_services = survey
+        .report(node)
+        .into_iter()
+        .flat_map(|report| &report.service_findings);
+    let of_services = of_services.filter(|found| found.code == problem.code);
+    let of_service = of_services.max_by_key(|found| found.message == problem.message);
     let finding = match problem.kind() {
         // A node that goes on may be the intact one, and must not be replaced.
         Some(kind @ ProblemKind::ReplicasDiffer) if survey.takes_part(node) => {
@@ -72,6 +79,10 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
             }
         }
         Some(kind) => survey.finding(kind, &[node]),
+        None if of_service.is_some() => HealthFinding {
+            nodes: vec![node],
+            ..of_service.cloned().unwrap_or_default()
+        },
         // An error, or a problem of a later release. Messages begin with the cause.
         None => {
             let cause = problem.message.split("; ").next().unwrap_or_default();

@@ -1,5 +1,7 @@
 //! Health of the cluster as text.
 
+use std::collections::BTreeMap;
+
 use comfy_table::Table;
 use rivven_admin::HealthBody;
 use rivven_cluster::{HealthFinding, HealthState, NodeHealth};
@@ -29,7 +31,10 @@ pub(super) fn text(health: &HealthBody, out: &Output) -> String {
     if health.nodes.iter().any(|node| !node.states.is_empty()) {
         text = format!("{text}\n\n{}", out.fitted(states(health)));
     }
-    for table in streams::tables(health, out.is_wide()) {
+    for table in streams::tables(health, out.is_wide())
+        .into_iter()
+        .chain(services(health))
+    {
         text = format!("{text}\n\n{}", out.fitted(table));
     }
     let backups = health
@@ -153,6 +158,37 @@ fn states(health: &HealthBody) -> Table {
     table
 }
 
+/// A table for each further service. Releases of a service that have other columns get tables of their own.
+fn services(health: &HealthBody) -> Vec<Table> {
+    let mut tables = BTreeMap::new();
+    for node in &health.nodes {
+        for service in &node.services {
+            let table = tables
+                .entry((&service.name, &service.columns))
+                .or_insert_with(|| {
+                    let mut table = table([]);
+                    let columns = service.columns.iter().map(|column| column.to_uppercase());
+                    table.set_header(
+                        ["SERVICE".to_owned(), "NODE".to_owned()]
+                            .into_iter()
+                            .chain(columns),
+                    );
+                    table
+                });
+            let omitted =
+                (service.omitted_rows > 0).then(|| vec![format!("and {} more", service.omitted_rows)]);
+            for row in service.rows.iter().cloned().chain(omitted) {
+                table.add_row(
+                    [service.name.clone(), joined(node.node_id, "")]
+                        .into_iter()
+                        .chain(row),
+                );
+            }
+        }
+    }
+    tables.into_values().collect()
+}
+
 fn wide_columns(node: &NodeHealth) -> [String; 3] {
     let levels = node.feature_levels.iter();
     let levels = joined(levels.map(|(name, level)| format!("{name} {level}")), ", ");
@@ -178,6 +214,8 @@ pub(super) fn lasting(health: &HealthBody) -> HealthBody {
             (state.index, state.waiting) = (0, 0);
             state.may_have_acknowledged = None;
         }
+        // The rows of a service may have any counter.
+        node.services.clear();
         // Renewed problems differ only in their numbers.
         for problem in &mut node.problems {
             problem.message.clear();

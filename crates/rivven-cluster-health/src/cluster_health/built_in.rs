@@ -8,7 +8,7 @@ use super::survey::Survey;
 
 pub(super) fn topics(survey: &Survey) -> Vec<TopicStatus> {
     let mut sums = BTreeMap::<&str, TopicStatus>::new();
-    for part in survey.reports().flat_map(|(_, report)| &report.topics) {
+    for part in survey.reports().flat_map(|(_, report)| &report.built_in.topics) {
         let sum = sums.entry(&part.name).or_default();
         sum.name.clone_from(&part.name);
         sum.records = sum.records.saturating_add(part.records);
@@ -20,7 +20,7 @@ pub(super) fn topics(survey: &Survey) -> Vec<TopicStatus> {
 
 pub(super) fn groups(survey: &Survey) -> Vec<GroupStatus> {
     let mut sums = BTreeMap::<&str, GroupStatus>::new();
-    for part in survey.reports().flat_map(|(_, report)| &report.groups) {
+    for part in survey.reports().flat_map(|(_, report)| &report.built_in.groups) {
         let sum = sums.entry(&part.name).or_default();
         sum.name.clone_from(&part.name);
         sum.members = sum.members.max(part.members);

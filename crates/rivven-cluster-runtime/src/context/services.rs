@@ -1,0 +1,245 @@
+//! [`Services`]: all services of a node, as its other parts use them.
+
+mod backup;
+mod guard;
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use rivven_transport::LocalIdentity;
+use rivven_transport_rpc::internal::lock;
+use tokio::{runtime::Handle, sync::Semaphore};
+
+pub use self::backup::WithParts;
+use self::guard::{Guarded, MAX_CAUSE_BYTES, Method};
+use super::service::Service;
+use crate::{
+    BuiltInRows, Check, StartError,
+    status::services::{ServiceFinding, ServiceStatus, ServiceSurvey, is_name, shorten},
+};
+
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_cluster::problems";
+
+/// Maximum number of services on a node, with up to five of this project.
+const MAX_SERVICES: usize = 16;
+
+const MAX_NAME_BYTES: usize = 32;
+
+/// Maximum number of warnings of one service in the report of a shutdown.
+const MAX_WARNINGS: usize = 32;
+
+/// Time for which a health report waits for new reports of the services, before it takes their last ones.
+const REPORT_WAIT: Duration = Duration::from_millis(200);
+
+/// Time limit for `judge`.
+const JUDGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reports of all services of a node.
+#[derive(Clone, Debug, Default)]
+pub struct Reports {
+    /// Table of each service that has rows.
+    pub tables: Vec<ServiceStatus>,
+    /// Their problems.
+    pub findings: Vec<ServiceFinding>,
+    /// Their readiness checks.
+    pub checks: Vec<Check>,
+    /// Their rows with types of their own.
+    pub built_in: BuiltInRows,
+}
+
+#[derive(Default)]
+struct Registered {
+    services: Vec<Arc<Guarded>>,
+    is_closed: bool,
+}
+
+/// Services of this node. No method depends on one of them returning.
+pub struct Services {
+    local: LocalIdentity,
+    data_dir: PathBuf,
+    is_simulated: bool,
+    runtime: Handle,
+    registered: Mutex<Registered>,
+    /// Codes of the findings that the log has already named.
+    logged: Mutex<BTreeSet<&'static str>>,
+    /// Permit for the disk space of one backup.
+    backups: Arc<Semaphore>,
+}
+
+impl fmt::Debug for Services {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.list().iter().map(|guarded| &guarded.name))
+            .finish()
+    }
+}
+
+impl Services {
+    /// Creates the empty set of a node that starts on the current runtime.
+    pub fn new(local: LocalIdentity, data_dir: PathBuf, is_simulated: bool) -> Self {
+        // Left by a process that ended during a backup. The next backup removes it too.
+        let leftover = data_dir.join(backup::BACKUP_FILE);
+        if rivven_disk::exists(&leftover).unwrap_or(false) {
+            drop(rivven_disk::remove(&leftover));
+        }
+        Self {
+            local,
+            data_dir,
+            is_simulated,
+            runtime: Handle::current(),
+            registered: Mutex::default(),
+            logged: Mutex::default(),
+            backups: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// Adds a service. It `is_required` if the cluster's own log refers to its data: a backup then fails without its parts.
+    ///
+    /// # Errors
+    /// Its name is not valid or in use, the node has too many services, or it has stopped.
+    pub fn add(&self, service: Arc<dyn Service>, is_required: bool) -> Result<(), StartError> {
+        let guarded = Guarded::new(service, is_required, self.is_simulated, self.runtime.clone());
+        let name = &guarded.name;
+        let mut registered = lock(&self.registered);
+        let cause = if !is_name(name, MAX_NAME_BYTES, b"-") {
+            format!("a name has 1 to {MAX_NAME_BYTES} of the characters a-z, 0-9 and `-`; choose another")
+        } else if registered.services.iter().any(|other| other.name == *name) {
+            "it is added twice; give each service its own name".to_owned()
+        } else if registered.services.len() >= MAX_SERVICES {
+            format!("a node has at most {MAX_SERVICES} services; join some of them")
+        } else if registered.is_closed {
+            "the node has stopped; add it to one that runs".to_owned()
+        } else {
+            registered.services.push(Arc::new(guarded));
+            return Ok(());
+        };
+        let message = format!("service {name:?}: {cause}");
+        Err(StartError::InvalidService { message })
+    }
+
+    /// Latest reports. Does not wait.
+    pub fn reports(&self) -> Reports {
+        let mut reports = Reports::default();
+        let mut to_log = Vec::new();
+        for guarded in self.list() {
+            let limited = guarded.report();
+            let report = limited.report;
+            if !report.rows.is_empty() {
+                reports.tables.push(ServiceStatus {
+                    name: guarded.name.clone(),
+                    columns: report.columns,
+                    rows: report.rows,
+                    omitted_rows: limited.omitted_rows,
+                });
+            }
+            // A required service logs its failures itself, and has findings during each start.
+            if !guarded.is_required {
+                to_log.extend(report.findings.iter().cloned());
+            }
+            reports.findings.extend(report.findings);
+            reports.checks.extend(report.checks);
+            reports.built_in.merge(report.built_in, guarded.is_required);
+        }
+        self.log_new(&to_log);
+        reports
+    }
+
+    /// Has the reports renewed, and waits briefly for that.
+    pub async fn renew_reports(&self) {
+        join_all(
+            self.list()
+                .iter()
+                .map(|guarded| guarded.await_report(REPORT_WAIT)),
+        )
+        .await;
+    }
+
+    /// Findings of all services about the cluster. `survey` returns the reports of the service with a name.
+    pub async fn judge(&self, survey: impl Fn(&str) -> ServiceSurvey) -> Vec<ServiceFinding> {
+        let judged = self.list().into_iter().map(|guarded| {
+            let survey = survey(&guarded.name);
+            let service = Arc::clone(&guarded.service);
+            async move {
+                let call = async move { service.judge(&survey) };
+                let findings = guarded.call(Method::Judge, JUDGE_TIMEOUT, call).await;
+                guarded.note(Method::Judge, findings.as_ref().err());
+                let mut findings = findings.unwrap_or_default();
+                // A required service has a finding for each of its many parts.
+                if !guarded.is_required {
+                    ServiceFinding::limit_all(&mut findings);
+                }
+                findings
+            }
+        });
+        join_all(Vec::from_iter(judged)).await.concat()
+    }
+
+    /// Has all services pass their work on, at the same time. Returns warnings.
+    pub async fn hand_over(&self) -> Vec<String> {
+        let handed_over = self.list().into_iter().map(|guarded| async move {
+            let service = Arc::clone(&guarded.service);
+            let call = async move { service.hand_over().await };
+            let warnings = guarded
+                .call(Method::HandOver, guarded.budget.stop_time, call)
+                .await;
+            let mut warnings = warnings.unwrap_or_else(|failure| vec![failure]);
+            warnings.truncate(MAX_WARNINGS);
+            for warning in &mut warnings {
+                shorten(warning, 2 * MAX_CAUSE_BYTES);
+            }
+            warnings
+        });
+        join_all(Vec::from_iter(handed_over)).await.concat()
+    }
+
+    /// Closes all services, at the same time. Returns warnings.
+    pub async fn close(&self) -> Vec<String> {
+        lock(&self.registered).is_closed = true;
+        let closed = self.list().into_iter().map(|guarded| async move {
+            let service = Arc::clone(&guarded.service);
+            let call = async move { service.close().await };
+            guarded
+                .call(Method::Close, guarded.budget.stop_time, call)
+                .await
+                .err()
+        });
+        let failures = join_all(Vec::from_iter(closed)).await;
+        // The others may hold a handle of the node. They are dropped outside the lock.
+        let _closed = self.list();
+        lock(&self.registered)
+            .services
+            .retain(|guarded| guarded.is_required);
+        failures.into_iter().flatten().collect()
+    }
+
+    /// Drops all services, which may own the parts of the node that own this set.
+    pub fn clear(&self) {
+        let services = std::mem::take(&mut lock(&self.registered).services);
+        drop(services);
+    }
+
+    fn list(&self) -> Vec<Arc<Guarded>> {
+        lock(&self.registered).services.clone()
+    }
+
+    fn log_new(&self, findings: &[ServiceFinding]) {
+        let codes = findings.iter().map(|finding| finding.code).collect();
+        let logged = std::mem::replace(&mut *lock(&self.logged), codes);
+        for finding in findings.iter().filter(|finding| !logged.contains(finding.code)) {
+            tracing::error!(
+                target: LOG_TARGET,
+                node_id = self.local.node,
+                code = finding.code,
+                problem = finding.message,
+                "a problem needs an operator"
+            );
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Parts of the services in a backup.
+//!
+//! The parts of a service are first written to a file of their own, on its thread. So one that fails, hangs or writes
+//! without end costs only its own parts. A required service writes directly into the backup, which fails with it.
+
+use std::{
+    collections::BTreeSet,
+    io::{self, BufWriter, Write},
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::future::{join, join_all};
+use rivven_disk::File;
+use rivven_raft::{
+    Backup,
+    internal::{Attachment, WithAttachments as _, service_attachment},
+};
+use tokio::time::{Instant, timeout};
+
+use super::{
+    Services,
+    guard::{Guarded, Method},
+};
+use crate::{context::service::BackupPart, status::services::is_name};
+
+/// Name of the file in the data directory in which a backup with parts is put together.
+pub(super) const BACKUP_FILE: &str = "backup.partial";
+
+const MAX_PARTS: usize = 64;
+const MAX_PART_NAME_BYTES: usize = 64;
+
+/// Size in bytes of the pieces in which a part is written and copied.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Backup with the parts of the services.
+#[derive(Debug)]
+pub struct WithParts {
+    /// The backup.
+    pub backup: Backup,
+    /// Failure of each service whose parts it lacks.
+    pub failures: Vec<String>,
+}
+
+impl Services {
+    /// Adds the parts of all services to `backup`.
+    ///
+    /// # Errors
+    /// A required service has failed, or the disk has no room for the backup.
+    pub async fn add_parts(
+        &self,
+        backup: Backup,
+        is_stale: bool,
+        within: Duration,
+    ) -> Result<WithParts, String> {
+        let add = async {
+            let permit = Arc::clone(&self.backups).acquire_owned().await;
+            let permit = permit.map_err(|closed| closed.to_string())?;
+            let (required, optional): (Vec<_>, Vec<_>) =
+                self.list().into_iter().partition(|guarded| guarded.is_required);
+            let of_required = required.iter().map(|guarded| parts(guarded, is_stale, within));
+            let of_optional = optional
+                .iter()
+                .map(|guarded| self.stored_parts(guarded, is_stale, within / 2));
+            let (of_required, of_optional) = join(join_all(of_required), join_all(of_optional)).await;
+            let mut attachments: Vec<Attachment> = Vec::new();
+            for parts in of_required {
+                attachments.extend(parts??.into_iter().map(|part| (part.name, part.write)));
+            }
+            let mut failures = Vec::new();
+            for (guarded, stored) in optional.iter().zip(of_optional) {
+                guarded.note(Method::Backup, stored.as_ref().err());
+                match stored {
+                    Ok(stored) => attachments.extend(stored),
+                    Err(failure) => {
+                        failures.push(failure);
+                        attachments.push((service_attachment(&guarded.name, None), Box::new(|_| Ok(()))));
+                    }
+                }
+            }
+            if attachments.is_empty() {
+                return Ok(WithParts { backup, failures });
+            }
+            let file = self.scratch_file(BACKUP_FILE);
+            let written = backup.with_attachments(self.local.cluster, attachments, file.clone(), permit);
+            let backup = written
+                .await
+                .map_err(|error| format!("{}: {error}", file.display()))?;
+            Ok(WithParts { backup, failures })
+        };
+        let late = |_| Err(format!("they were not written within {within:?}"));
+        timeout(within, Box::pin(add)).await.unwrap_or_else(late)
+    }
+
+    /// Parts of a service that is not required, which no longer depend on its code.
+    async fn stored_parts(
+        &self,
+        guarded: &Arc<Guarded>,
+        is_stale: bool,
+        within: Duration,
+    ) -> Result<Vec<Attachment>, String> {
+        let limit = guarded.budget.backup_time.min(within);
+        let deadline = Instant::now() + limit;
+        let parts = parts(guarded, is_stale, limit).await?;
+        let parts = parts.map_err(|cause| guarded.failed(Method::Backup, cause))?;
+        if parts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let name = guarded.name.clone();
+        let path = self.scratch_file(&format!("backup-{name}.partial"));
+        let max_bytes = guarded.budget.backup_bytes;
+        let store = move || store(&name, parts, &path, max_bytes, deadline);
+        let left = deadline.saturating_duration_since(Instant::now());
+        let stored = guarded.on_thread(Method::Backup, left, store).await?;
+        stored.map_err(|error| guarded.failed(Method::Backup, error))
+    }
+
+    fn scratch_file(&self, name: &str) -> PathBuf {
+        // A backup is the rescue of a node whose directory was deleted.
+        match rivven_disk::is_dir(&self.data_dir) {
+            true => self.data_dir.join(name),
+            false => std::env::temp_dir().join(format!("rivven-{}-{name}", self.local.instance)),
+        }
+    }
+}
+
+/// Result of the service's `backup`, unless that has not returned.
+async fn parts(
+    guarded: &Guarded,
+    is_stale: bool,
+    limit: Duration,
+) -> Result<Result<Vec<BackupPart>, String>, String> {
+    let service = Arc::clone(&guarded.service);
+    guarded
+        .call(
+            Method::Backup,
+            limit,
+            async move { service.backup(is_stale).await },
+        )
+        .await
+}
+
+/// Writes the `parts` of `service` to a file at `path`, which loses its name at once. Blocks.
+fn store(
+    service: &str,
+    parts: Vec<BackupPart>,
+    path: &Path,
+    max_bytes: u64,
+    deadline: Instant,
+) -> io::Result<Vec<Attachment>> {
+    let names = BTreeSet::from_iter(parts.iter().map(|part| &part.name));
+    let are_names_valid = names.iter().all(|name| is_name(name, MAX_PART_NAME_BYTES, b"-_"));
+    if parts.len() > MAX_PARTS || names.len() < parts.len() || !are_names_valid {
+        return Err(io::Error::other(format!(
+            "it may have {MAX_PARTS} parts, with different names of 1 to {MAX_PART_NAME_BYTES} of the characters a-z, 0-9, \
+             `_` and `-`"
+        )));
+    }
+    rivven_disk::remove(path)?;
+    let file = Arc::new(File::create_new(path, 0o600)?);
+    rivven_disk::remove(path)?;
+    let mut out = Budgeted {
+        file: &file,
+        dir: path.parent().unwrap_or(path),
+        written: 0,
+        max_bytes,
+        deadline,
+    };
+    let mut attachments: Vec<Attachment> = Vec::new();
+    for part in parts {
+        let start = out.written;
+        let mut buffered = BufWriter::with_capacity(PIECE_BYTES, &mut out);
+        (part.write)(&mut buffered)?;
+        buffered.flush()?;
+        drop(buffered);
+        let range = start..out.written;
+        let file = Arc::clone(&file);
+        let name = service_attachment(service, Some(&part.name));
+        attachments.push((name, Box::new(move |out| copy(&file, range, out))));
+    }
+    Ok(attachments)
+}
+
+fn copy(file: &File, range: Range<u64>, out: &mut dyn Write) -> io::Result<()> {
+    let mut piece = Vec::new();
+    for offset in range.clone().step_by(PIECE_BYTES) {
+        let left = usize::try_from(range.end - offset).unwrap_or(usize::MAX);
+        piece.resize(left.min(PIECE_BYTES), 0);
+        file.read_exact_at(&mut piece, offset)?;
+        out.write_all(&piece)?;
+    }
+    Ok(())
+}
+
+/// Writer that keeps a service within its budget, and leaves room on the disk.
+struct Budgeted<'a> {
+    file: &'a File,
+    dir: &'a Path,
+    written: u64,
+    max_bytes: u64,
+    deadline: Instant,
+}
+
+impl Write for Budgeted<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let size = self.written.saturating_add(bytes.len() as u64);
+        if size > self.max_bytes {
+            let max_bytes = self.max_bytes;
+            return Err(io::Error::other(format!(
+                "its parts exceed its `backup_bytes` of {max_bytes}"
+            )));
+        }
+        if Instant::now() > self.deadline {
+            return Err(io::Error::other("its `backup_time` is over"));
+        }
+        // The backup copies the parts, and as much again stays free for the log.
+        if rivven_disk::space(self.dir).is_ok_and(|space| space.free.saturating_add(self.written) / 3 < size)
+        {
+            let dir = self.dir.display();
+            return Err(io::Error::other(format!(
+                "its parts exceed a third of the free space in {dir}"
+            )));
+        }
+        self.file.write_all_at(bytes, self.written)?;
+        self.written = size;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,54 @@
+//! [`BuiltInRows`]: the rows of services that have released types and fields of their own.
+
+use std::cmp::Reverse;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    states::StateStatus,
+    streams::{GroupStatus, StoreStatus, TopicStatus},
+};
+
+/// Most rows of each kind in the report of a node.
+const MAX_ROWS: usize = 200;
+
+/// Rows of `rivven-state`, `rivven-log` and `rivven-group` on one node, or of services like them. A node keeps the 200
+/// topics and groups with the most lag.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BuiltInRows {
+    /// Replicas of states. Only `rivven-state` can report them.
+    pub states: Vec<StateStatus>,
+    /// Store of records.
+    pub store: Option<StoreStatus>,
+    /// Records by topic.
+    pub topics: Vec<TopicStatus>,
+    /// Consumer groups.
+    pub groups: Vec<GroupStatus>,
+}
+
+impl BuiltInRows {
+    /// Adds the rows of another service. Changes of states rely on their rows, so these count only from an `is_required`
+    /// service.
+    pub(crate) fn merge(&mut self, other: Self, is_required: bool) {
+        if is_required {
+            self.states.extend(other.states);
+            self.states.sort_by(|one, other| one.name.cmp(&other.name));
+        }
+        self.store = self.store.take().or(other.store);
+        self.topics.extend(other.topics);
+        self.groups.extend(other.groups);
+        self.limit();
+    }
+
+    /// Drops the rows that a node would not keep. A service with many calls it once, instead of copying all for each report.
+    pub fn limit(&mut self) {
+        self.states.truncate(MAX_ROWS);
+        self.topics.sort_by_key(|topic| Reverse((topic.lag, topic.bytes)));
+        self.topics.truncate(MAX_ROWS);
+        self.groups
+            .sort_by_key(|group| Reverse((group.lag, group.members)));
+        self.groups.truncate(MAX_ROWS);
+    }
+}

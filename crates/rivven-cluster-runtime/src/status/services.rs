@@ -1,0 +1,195 @@
+//! Reports of a [`Service`](crate::Service): its rows, its findings and its readiness.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::{Check, built_in::BuiltInRows};
+use crate::{HealthState, Problem, ProblemKind};
+
+/// Limits of the report of one service. The reports of all must fit into one message.
+const MAX_COLUMNS: usize = 16;
+const MAX_CELL_BYTES: usize = 200;
+const MAX_ROWS_BYTES: usize = 8 << 10;
+const MAX_FINDINGS: usize = 8;
+const MAX_CHECKS: usize = 8;
+const MAX_MESSAGE_BYTES: usize = 4 << 10;
+const MAX_CODE_BYTES: usize = 64;
+
+/// Bytes that a cell or a row takes besides its text.
+const CELL_OVERHEAD: usize = 3;
+
+/// Condition of a service on one node.
+///
+/// The node keeps 16 columns, 200 bytes of a cell, the first 8 KiB of the rows, 8 findings, 8 checks, and 4 KiB of a
+/// message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServiceReport {
+    /// Headings of the service's table in `rivven-node status`.
+    pub columns: Vec<String>,
+    /// Rows of this node, the most important first, with a cell for each column.
+    pub rows: Vec<Vec<String>>,
+    /// Problems of this node.
+    pub findings: Vec<ServiceFinding>,
+    /// Readiness checks. The node is ready only if all pass.
+    pub checks: Vec<Check>,
+    /// Rows that have types and fields of their own in the health of a cluster.
+    pub built_in: BuiltInRows,
+}
+
+impl ServiceReport {
+    /// Report with a table that has these headings.
+    pub fn with_columns(columns: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self {
+            columns: columns.into_iter().map(Into::into).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Applies the limits. Returns the number of rows that it has dropped.
+    pub(crate) fn limit(&mut self) -> u64 {
+        self.columns.truncate(MAX_COLUMNS);
+        self.columns.iter_mut().for_each(limit_cell);
+        let count = self.rows.len();
+        let mut bytes = 0;
+        let mut kept = Vec::new();
+        for mut row in std::mem::take(&mut self.rows) {
+            row.resize(self.columns.len(), String::new());
+            row.iter_mut().for_each(limit_cell);
+            bytes += CELL_OVERHEAD + row.iter().map(|cell| cell.len() + CELL_OVERHEAD).sum::<usize>();
+            if bytes > MAX_ROWS_BYTES {
+                break;
+            }
+            kept.push(row);
+        }
+        self.rows = kept;
+        ServiceFinding::limit_all(&mut self.findings);
+        // The checks that fail decide.
+        if self.checks.len() > MAX_CHECKS {
+            self.checks.sort_by_key(|check| check.ok);
+            self.checks.truncate(MAX_CHECKS);
+        }
+        for check in &mut self.checks {
+            shorten(&mut check.detail, MAX_MESSAGE_BYTES);
+        }
+        (count - self.rows.len()) as u64
+    }
+}
+
+/// Problem that a service has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServiceFinding {
+    /// Stable code in kebab case. For a code of the [catalogue](ProblemKind), the catalogue decides the state and the
+    /// command.
+    pub code: &'static str,
+    /// State that the problem gives the cluster; `Healthy` for a note.
+    pub state: HealthState,
+    /// Cause and remedy, with `; ` between them.
+    pub message: String,
+    /// The problem in a few words. Default: the cause in the message, or the title in the catalogue.
+    pub title: Option<String>,
+    /// Command that resolves it. Default: one that shows the status.
+    pub command: Option<String>,
+    /// Nodes that it concerns. Only for [`Service::judge`](crate::Service::judge); a report concerns its own node.
+    pub nodes: Vec<NodeId>,
+    /// Whether to leave it out while the cluster has no leader, which is then the cause. Default `false`.
+    pub needs_leader: bool,
+}
+
+impl ServiceFinding {
+    /// Finding with a code of the service.
+    pub fn new(code: &'static str, state: HealthState, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            state,
+            message: message.into(),
+            title: None,
+            command: None,
+            nodes: Vec::new(),
+            needs_leader: false,
+        }
+    }
+
+    /// Finding that the catalogue lists.
+    pub fn of(kind: ProblemKind, message: impl Into<String>) -> Self {
+        Self::new(kind.code(), kind.state(), message)
+    }
+
+    pub(crate) fn problem(&self) -> Problem {
+        Problem::of_error(self.code, self.message.clone())
+    }
+
+    /// Keeps the worst findings, and shortens their texts.
+    pub(crate) fn limit_all(findings: &mut Vec<Self>) {
+        if findings.len() > MAX_FINDINGS {
+            findings.sort_by_key(|finding| std::cmp::Reverse(finding.state));
+            findings.truncate(MAX_FINDINGS);
+        }
+        for finding in findings {
+            // A code becomes a label of a metric.
+            if !is_name(finding.code, MAX_CODE_BYTES, b"-") {
+                finding.code = ProblemKind::ServiceFailed.code();
+            }
+            shorten(&mut finding.message, MAX_MESSAGE_BYTES);
+            finding.title.iter_mut().for_each(limit_cell);
+            // A part of a command could do harm.
+            finding
+                .command
+                .take_if(|command| command.len() > MAX_MESSAGE_BYTES);
+        }
+    }
+}
+
+/// Reports of one service on all members.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ServiceSurvey {
+    /// Rows of each member that has answered, without findings and checks. A member that lacks the service has no rows.
+    pub reports: BTreeMap<NodeId, ServiceReport>,
+    /// Members that answer other nodes, but not this one.
+    pub cut_off: BTreeSet<NodeId>,
+}
+
+/// Table of a service on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ServiceStatus {
+    /// Name of the service.
+    pub name: String,
+    /// Headings of the table.
+    pub columns: Vec<String>,
+    /// Rows, with a cell for each column.
+    pub rows: Vec<Vec<String>>,
+    /// Number of further rows, for which the report had no room.
+    pub omitted_rows: u64,
+}
+
+/// Whether `name` has 1 to `most` lower-case letters, digits and `signs`.
+pub(crate) fn is_name(name: &str, most: usize, signs: &[u8]) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || signs.contains(&byte);
+    (1..=most).contains(&name.len()) && name.bytes().all(is_plain)
+}
+
+/// Cuts `text` to `most` bytes, the last of which then say that.
+pub fn shorten(text: &mut String, most: usize) {
+    const MARK: &str = "...";
+    if text.len() > most {
+        let fits = |at: &usize| text.is_char_boundary(*at);
+        let end = (0..=most.saturating_sub(MARK.len())).rev().find(fits);
+        text.truncate(end.unwrap_or_default());
+        text.push_str(MARK);
+        text.shrink_to_fit();
+    }
+}
+
+/// Makes `cell` one short line that a terminal does not interpret.
+fn limit_cell(cell: &mut String) {
+    shorten(cell, MAX_CELL_BYTES);
+    if cell.contains(char::is_control) {
+        *cell = cell.replace(char::is_control, " ");
+    }
+}

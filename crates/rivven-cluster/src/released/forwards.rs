@@ -1,0 +1,81 @@
+//! [`Forwards`]: a service for the released methods with which records and groups were reported.
+
+use std::sync::{Arc, Mutex};
+
+use rivven_transport_rpc::internal::lock;
+
+use crate::{
+    Cluster, GroupStatus, ProblemKind, StoreStatus, TopicStatus, WeakCluster,
+    services::{BuiltInRows, Service, ServiceBudget, ServiceReport},
+};
+
+/// Free space from which a disk is never nearly full. A smaller disk is so with a tenth of its size.
+const AMPLE_BYTES: u64 = 1 << 30;
+
+/// Rows that these methods have got last.
+pub(super) struct Forwards(pub(super) Arc<Mutex<BuiltInRows>>);
+
+impl Service for Forwards {
+    fn name(&self) -> &str {
+        "rivven-forwards"
+    }
+
+    fn budget(&self) -> ServiceBudget {
+        let mut budget = ServiceBudget::default();
+        budget.never_blocks = true;
+        budget
+    }
+
+    fn report(&self) -> ServiceReport {
+        let mut report = ServiceReport::default();
+        report.built_in = lock(&self.0).clone();
+        report
+    }
+}
+
+impl Cluster {
+    /// Reports the size of this node's records for [`Self::health`], which raises `store-nearly-full` in time. The 200
+    /// topics with the most lag and bytes are kept.
+    ///
+    /// `ignored` describes a limit of retention that has no effect, for the problem `retention-ignored`.
+    #[deprecated(since = "0.1.4", note = "return the rows and findings from `Service::report`")]
+    pub fn report_store(&self, store: StoreStatus, topics: Vec<TopicStatus>, ignored: Option<String>) {
+        let space = store.free_bytes.zip(store.disk_bytes);
+        let low = space.filter(|(free, size)| *free < AMPLE_BYTES.min(size / 10));
+        let message = |(free, size): (u64, u64)| {
+            let [free, size, used] = [free, size, store.bytes].map(|bytes| bytes >> 20);
+            format!(
+                "the disk of its records has {free} of {size} MiB left, and they take {used} MiB; free some space, or \
+                 lower `retention-time` or `retention-size` of the topics"
+            )
+        };
+        let problems = &self.0.context.problems;
+        problems.note(ProblemKind::StoreNearlyFull, low.map(message));
+        problems.note(ProblemKind::RetentionIgnored, ignored);
+        let mut rows = lock(&self.0.forwarded);
+        rows.store = Some(store);
+        rows.topics = topics;
+    }
+
+    /// Reports this node's part of the figures of consumer groups for [`Self::health`]. The 200 with the most lag are
+    /// kept.
+    ///
+    /// `stalled` describes a group that makes no progress, for the problem `group-stalled`.
+    #[deprecated(since = "0.1.4", note = "return the rows and findings from `Service::report`")]
+    pub fn report_groups(&self, groups: Vec<GroupStatus>, stalled: Option<String>) {
+        lock(&self.0.forwarded).groups = groups;
+        self.0.context.problems.note(ProblemKind::GroupStalled, stalled);
+    }
+}
+
+impl WeakCluster {
+    /// Reports that the data plane keeps data which its leader lacks, as the problem `data-set-aside`; `None` ends
+    /// that. `message` should name the data, and how to bring it back or drop it.
+    #[deprecated(since = "0.1.4", note = "return the finding from `Service::report`")]
+    pub fn set_data_set_aside(&self, message: Option<&str>) {
+        if let Some(cluster) = self.upgrade() {
+            let problems = &cluster.0.context.problems;
+            problems.note(ProblemKind::DataSetAside, message.map(str::to_owned));
+        }
+    }
+}
