@@ -60,6 +60,7 @@ fn the_programs_shown_are_the_compiled_ones() {
             &[
                 "crates/rivven-admin/tests/embedded/serve.rs",
                 "crates/rivven-admin/tests/embedded/calls.rs",
+                "crates/rivven-admin/tests/embedded/pictures.rs",
                 "crates/rivven-node/tests/node/services/outbox.rs",
                 "tests/promises/raft.rs",
                 "tests/promises/swim.rs",

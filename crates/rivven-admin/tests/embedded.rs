@@ -18,7 +18,8 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, Share
 use rivven_admin::{AdminToken, HealthService, TOKEN_BYTES};
 use rivven_cluster::{
     AuditTarget, Cluster, ClusterConfig,
-    transport::{CallCtx, methods},
+    identity::{Access, AccessRole, KeyGrant, Principal, Role},
+    transport::{self, CallCtx, methods},
 };
 use tokio::{
     task::JoinSet,
@@ -28,6 +29,8 @@ use tower_service::Service as _;
 
 #[path = "embedded/calls.rs"]
 mod calls;
+#[path = "embedded/pictures.rs"]
+mod pictures;
 #[path = "embedded/serve.rs"]
 mod serve;
 
@@ -196,4 +199,36 @@ async fn own_calls_work_at_every_step_of_a_rolling_upgrade() {
     assert_eq!(calls::ask(&one, 2, "tea", "EUR").await.unwrap(), 10);
     one.kill().await;
     two.kill().await;
+}
+
+#[tokio::test]
+async fn a_declared_method_serves_a_client_only_what_its_grant_covers() {
+    let router = transport::Router::new();
+    router.register::<pictures::Picture, _, _>(async |_, name| Ok(name.into_bytes()));
+    let grant = KeyGrant {
+        prefix: "pictures/cat/".to_owned(),
+        may_write: false,
+    };
+    let client = Arc::new(Principal {
+        name: "client/app".to_owned(),
+        address: None,
+        access: Access::new(AccessRole::Client, vec![grant]).unwrap(),
+    });
+    let ask = async |name: &str| {
+        let caller = transport::Caller {
+            peer: transport::PeerIdentity {
+                node: 1,
+                instance: transport::InstanceId::from_bytes([1; 16]),
+                boot_epoch: transport::BootEpoch(1),
+            },
+            role: Some(Role::Client),
+            deadline: CallCtx::timeout(Duration::from_secs(5)).deadline,
+            trace: None,
+        };
+        let body = postcard::to_allocvec(name).unwrap().into();
+        let answer = router.dispatch(caller, <pictures::Picture as transport::Method>::ID, body);
+        Arc::clone(&client).scope(answer).await
+    };
+    assert!(ask("cat").await.unwrap().ends_with(b"cat"));
+    assert_eq!(ask("dog").await.unwrap_err().code, "not-granted");
 }

@@ -4,7 +4,6 @@ mod own_address;
 mod scan;
 pub(crate) mod service;
 mod services;
-mod streams;
 
 use std::{
     collections::BTreeSet,
@@ -69,8 +68,6 @@ pub struct Context {
     pub machine: Option<Machine>,
     /// Protocols that run on this node.
     pub services: Services,
-    /// Rates at which clients append.
-    pub streams: streams::Streams,
 }
 
 impl Context {

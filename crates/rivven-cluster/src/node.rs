@@ -166,13 +166,13 @@ impl LocalNode {
             starts,
             stage: stage.subscribe(),
             joins: Mutex::default(),
-            streams: Default::default(),
             machine,
         });
         let raft = Arc::new(RaftHandle::new(&context));
         let published = Arc::new(Published::new());
         let starter = bootstrap::RaftStarter::new(&raft, &context, &published, &router, dir);
         check.describe(&raft, &context, &published);
+        rivven_cluster_runtime::quotas::limit_calls(router.admission(), &context, &published);
         client::serve(&router, Arc::clone(&published));
         let peers = Arc::new(Peers::new(&raft, &context, &published));
         let monitor = Arc::new(Monitor::new(&raft, &context, &published, &peers, &keys.keyring));
@@ -262,6 +262,7 @@ impl LocalNode {
         let peers = Arc::clone(&self.peers);
         let keys = Arc::clone(&self.keys);
         let token_uses = Arc::clone(&self.token_uses);
+        let admission = self.router.admission().clone();
         let raft = Arc::clone(&self.raft);
         let context = Arc::clone(&self.context);
         let published = Arc::clone(&self.published);
@@ -279,7 +280,7 @@ impl LocalNode {
                 monitor.watch(&node).boxed(),
                 registration::run(raft, context, published, &peers, plane).boxed(),
                 members::run(raft, context, published).boxed(),
-                monitor.memory.run(raft, context, published).boxed(),
+                monitor.memory.run(raft, context, published, &admission).boxed(),
                 revocation::run(raft, context, published).boxed(),
                 api_tokens::run(raft, &token_uses).boxed(),
                 compare_foundings(raft, context, published).boxed(),

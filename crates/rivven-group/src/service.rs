@@ -19,9 +19,8 @@ use tokio::time::Instant;
 use self::state::Service;
 use crate::{
     coordinator::Room,
-    error::GroupError,
     lock,
-    record::{HEAD, Head, decode, group_prefix},
+    record::{HEAD, Head, decode},
     wire::{Heartbeat, NO_COORDINATOR, Reply, Request},
 };
 
@@ -59,7 +58,7 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
 
 impl Service {
     async fn handle(self: Arc<Self>, mut request: Request, deadline: Instant) -> Result<Reply, Rejection> {
-        let checked = request.check().and_then(|()| check_access(&request.group));
+        let checked = request.check();
         checked.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
         if let Some(caller) = Principal::current() {
             request.client = Some(caller.name.clone());
@@ -109,19 +108,5 @@ impl Service {
             CallError::Rejected(rejection) => rejection,
             error => Rejection::maybe_executed(error),
         })
-    }
-}
-
-/// Refuses a client that may not write the keys of `group`.
-fn check_access(group: &str) -> Result<(), GroupError> {
-    let prefix = group_prefix(group);
-    match Principal::current().filter(|caller| !caller.access.allows_keys(&prefix, true)) {
-        None => Ok(()),
-        Some(caller) => Err(GroupError::NotAllowed {
-            cause: format!(
-                "{} may not join the group {group}; issue it a certificate that may write the keys {prefix}",
-                caller.name
-            ),
-        }),
     }
 }

@@ -2,23 +2,49 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{NodeId, identity::Roles, transport::methods};
+use rivven_cluster::{
+    NodeId,
+    identity::{Principal, Roles},
+    transport::{
+        Rejection,
+        admission::{Cost, Declaration},
+        methods,
+    },
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     error::{GroupError, require},
-    record::appended,
+    record::{appended, group_prefix},
     types::{Assignment, MAX_SHARE, MemberId, PartitionId, Sources, Subscription, check_group_name},
 };
 
 methods! {
     /// Joins a group, stays in it, or leaves it. Any node passes it on to the coordinator. Idempotent.
     pub(crate) Heartbeat = 0x0600, "group.heartbeat", Client, 1 << 20 => 2 << 20, Request => Reply, Roles::ANY, {
+        // A worker whose heartbeat is slowed loses its partitions, so it counts as a call of the core.
+        const DECLARATION: Option<Declaration<Request, Reply>> =
+            Declaration::writes(|request| group_prefix(&request.group), not_granted, Cost::CORE_WRITE);
+
         // A worker whose heartbeat does not wait learns of changes with its next one.
         fn without_wait(request: &Request) -> Option<Request> {
             (!request.wait.is_zero()).then(|| request.prompt())
         }
     };
+}
+
+fn not_granted(request: &Request, sender: &Principal) -> Result<Reply, Rejection> {
+    let group = &request.group;
+    let error = check_group_name(group)
+        .err()
+        .unwrap_or_else(|| GroupError::NotAllowed {
+            cause: format!(
+                "{} may not join the group {group}; issue it a certificate that may write the keys {}",
+                sender.name,
+                group_prefix(group)
+            ),
+        });
+    Err(Rejection::new(error.code(), error.to_string()))
 }
 
 /// Code of the rejection by a node that neither is the coordinator nor reaches it.

@@ -3,7 +3,11 @@
 use bytes::Bytes;
 use rivven_cluster::{
     InstanceId, LeaderEpoch, PartitionEpoch, Position, Start, TopicId,
-    transport::{identity::Roles, methods},
+    transport::{
+        admission::{Cost, Declaration},
+        identity::{Principal, Roles},
+        methods,
+    },
 };
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -22,6 +26,12 @@ pub(crate) const MAX_READ_BYTES: usize = 960 << 10;
 /// Maximum number of partitions in one call of [`Replicate`], [`AppendMany`] or [`ReadMany`].
 pub(crate) const MAX_PIECES: usize = 1_024;
 
+/// Number of partitions that one call of [`ReadMany`] reads at a time.
+pub(crate) const READS_AT_ONCE: usize = 8;
+
+/// Prefix of the keys that say up to where the records of a partition are deleted.
+pub(crate) const DELETED_RECORDS: &str = "rivven/deleted-records/";
+
 /// Feature level from which on all nodes know attributes, journals, deleted records and streamed pieces.
 pub(crate) const LEVEL: u32 = 7;
 
@@ -31,10 +41,22 @@ pub(crate) const APPEND_QUOTA: &str = "append-quota";
 methods! {
     /// Appends one batch. Returns its offset once it is committed.
     pub(crate) Append = 0x0500, "log.append", Client, ONE_BATCH => 4 << 10,
-        AppendRequest => Result<u64, Refusal>, Roles::ANY;
+        AppendRequest => Result<u64, Refusal>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::writes(
+            |request| request.target.keys(),
+            |request, _| Ok(Err(request.target.not_granted(true))),
+            Cost::APPEND,
+        );
+    };
     /// Reads committed batches.
     pub(crate) Read = 0x0501, "log.read", Client, 1 << 10 => ONE_BATCH,
         ReadRequest => Result<ReadResponse, Refusal>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::reads(
+            |request| request.target.keys(),
+            |request, _| Ok(Err(request.target.not_granted(false))),
+            Cost::READ.building(ONE_BATCH),
+        );
+
         // Reads that do not wait count too, so that no number of readers takes the slots of `Replicate`.
         fn without_wait(request: &ReadRequest) -> Option<ReadRequest> {
             Some(ReadRequest { wait_ms: 0, ..request.clone() })
@@ -56,21 +78,42 @@ methods! {
         ((TopicId, u32), LeaderEpoch, Position, Vec<Batch>) => Option<Position>;
     /// Whether the cluster has ever had one of these data directories.
     pub(crate) KnowsDirectory = 0x0514, "log.knows-directory", Client, 1 << 10 => 1 << 10,
-        (Target, Vec<InstanceId>) => Result<bool, Refusal>, Roles::ANY;
+        (Target, Vec<InstanceId>) => Result<bool, Refusal>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::writes(
+            |(target, _)| target.keys(),
+            |(target, _), _| Ok(Err(target.not_granted(true))),
+            Cost::READ,
+        );
+    };
     /// Appends batches to several partitions of one leader.
     pub(crate) AppendMany = 0x0515, "log.append-many", Client, ONE_BATCH => 1 << 20,
-        Vec<AppendRequest> => Vec<Gathered>, Roles::ANY, { const HAS_FALLBACK: bool = true; };
+        Vec<AppendRequest> => Vec<Gathered>, Roles::ANY, {
+        const HAS_FALLBACK: bool = true;
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::APPEND);
+    };
     /// Reads from several partitions of one leader.
     pub(crate) ReadMany = 0x0516, "log.read-many", Client, 512 << 10 => 2 * ONE_BATCH,
         ReadManyRequest => ReadManyResponse, Roles::ANY, {
         const HAS_FALLBACK: bool = true;
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(
+            // Each partition has at least one batch.
+            Cost::READ.building(READS_AT_ONCE * ONE_BATCH),
+        );
+
         fn without_wait(request: &ReadManyRequest) -> Option<ReadManyRequest> {
             Some(ReadManyRequest { wait_ms: 0, ..request.clone() })
         }
     };
     /// Deletes the records below an offset. Returns the start of the log.
     pub(crate) DeleteBefore = 0x0517, "log.delete-before", Client, 1 << 10 => 1 << 10,
-        (Target, u64) => Result<u64, Refusal>, Roles::ANY, { const HAS_FALLBACK: bool = true; };
+        (Target, u64) => Result<u64, Refusal>, Roles::ANY, {
+        const HAS_FALLBACK: bool = true;
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::writes(
+            |(target, _)| format!("{DELETED_RECORDS}{}/", target.topic),
+            |(target, _), _| Ok(Err(Refusal::DeletionNotGranted { topic: target.topic.clone() })),
+            Cost::WRITE,
+        );
+    };
 }
 
 /// Answer to [`Verify`].
@@ -89,6 +132,28 @@ pub(crate) struct Target {
     pub(crate) topic: String,
     pub(crate) topic_id: TopicId,
     pub(crate) partition: u32,
+}
+
+impl Target {
+    /// Prefix of the keys whose grant a client needs for the records of this topic.
+    fn keys(&self) -> String {
+        format!("rivven/topics/{}/", self.topic)
+    }
+
+    fn not_granted(&self, is_write: bool) -> Refusal {
+        let topic = self.topic.clone();
+        Refusal::NotGranted { topic, is_write }
+    }
+
+    /// Checks the grant of the current caller for one item of a call with many.
+    pub(crate) fn check_grant(&self, is_write: bool) -> Result<(), Refusal> {
+        match Principal::current() {
+            Some(caller) if !caller.access.allows_keys(&self.keys(), is_write) => {
+                Err(self.not_granted(is_write))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Result of one append of [`AppendMany`]. Unless it is final, the client repeats that append alone.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rivven_kv::Refusal;
 use rivven_transport_rpc::{
+    admission::{Cost, Declaration},
     identity::{Role, Roles},
     methods,
 };
@@ -31,25 +32,38 @@ const OUTSIDERS: Roles = Roles::of(&[Role::Operator, Role::Client]);
 
 methods! {
     /// Proposals for the leader, in the order in which to append them to its log. Returns a response for each.
-    pub ProposeMany = 0x0115, "raft.propose-many", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, USERS;
+    pub ProposeMany = 0x0115, "raft.propose-many", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, USERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_WRITE);
+    };
     /// Reply that did not fit into the response to [`ProposeMany`].
-    pub HeldReply = 0x0116, "raft.held-reply", Client, 64 => MAX_COMMAND_MESSAGE_BYTES, u64 => Option<Bytes>, USERS;
+    pub HeldReply = 0x0116, "raft.held-reply", Client, 64 => MAX_COMMAND_MESSAGE_BYTES, u64 => Option<Bytes>, USERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_WRITE);
+    };
     /// Read of the application's state.
     pub Query = 0x0117, "raft.query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, USERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_READ);
         fn without_wait(query: &WireQuery) -> Option<WireQuery> {
             let wait = Some(WireWait { at_most_ms: 0, ..query.wait? });
             Some(WireQuery { wait, ..query.clone() })
         }
     };
     /// Members and leader of the group.
-    pub Members = 0x0118, "raft.members", Client, 64 => MAX_SMALL_BYTES, () => WireMembers, USERS;
+    pub Members = 0x0118, "raft.members", Client, 64 => MAX_SMALL_BYTES, () => WireMembers, USERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+    };
     /// Proof that a follower can relay: returns the leader, once that has confirmed a linearizable read of the
     /// follower.
-    pub CheckRelay = 0x011a, "raft.check-relay", Client, 64 => 64, () => NodeId, OUTSIDERS;
+    pub CheckRelay = 0x011a, "raft.check-relay", Client, 64 => 64, () => NodeId, OUTSIDERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+    };
     /// [`ProposeMany`] for a follower, which passes the proposals on to the leader.
-    pub RelayProposals = 0x011b, "raft.relay-proposals", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, OUTSIDERS;
+    pub RelayProposals = 0x011b, "raft.relay-proposals", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, OUTSIDERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_WRITE);
+    };
     /// [`Query`] that a follower answers at every consistency, with the read index of the leader.
-    pub RelayQuery = 0x011c, "raft.relay-query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, OUTSIDERS;
+    pub RelayQuery = 0x011c, "raft.relay-query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, OUTSIDERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_READ);
+    };
 }
 
 /// Query of a client to the state machine.

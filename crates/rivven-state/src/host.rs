@@ -17,7 +17,7 @@ use rivven_cluster::{
     NodeId,
     raft::internal::GroupControl as _,
     services::{BackupPart, Service, ServiceBudget, ServiceReport},
-    transport::{Caller, Method, Rejection, Router, identity::Principal},
+    transport::{Caller, Method, Rejection, Router},
 };
 use rivven_cluster_runtime::{bootstrap::HostParts, status::Stage};
 use tokio::time::timeout;
@@ -80,17 +80,9 @@ impl Host {
         })
     }
 
-    /// Replica for the request of a handle, if its sender may use the state.
-    fn permitted(&self, name: &str, is_write: bool) -> Result<Arc<Replica>, StateError> {
+    /// Replica for the request of a handle.
+    fn replica(&self, name: &str) -> Result<Arc<Replica>, StateError> {
         check_name(name).map_err(|rule| StateError::new("state-unknown", "?", rule))?;
-        let prefix = format!("rivven/states/{name}/");
-        if Principal::current().is_some_and(|caller| !caller.access.allows_keys(&prefix, is_write)) {
-            let right = if is_write { "write" } else { "read" };
-            let cause = format!(
-                "the certificate of this client lacks the right to {right} `{prefix}`; use one that has it"
-            );
-            return Err(StateError::new("state-not-granted", name, cause));
-        }
         let replica = self.replicas.get(name).cloned();
         replica.ok_or_else(|| {
             let me = self.me;
@@ -106,14 +98,12 @@ impl Host {
 
 fn register(router: &Router, host: &Weak<Host>) {
     serve::<Propose, _>(router, host, |host, caller, request| async move {
-        host.permitted(&request.name, true)?
+        host.replica(&request.name)?
             .propose(request, caller.deadline)
             .await
     });
     serve::<Query, _>(router, host, |host, caller, request| async move {
-        host.permitted(&request.name, false)?
-            .query(request, caller.deadline)
-            .await
+        host.replica(&request.name)?.query(request, caller.deadline).await
     });
     serve::<Locate, _>(router, host, |host, _, ()| async move { host.me });
     serve::<AskReport, _>(router, host, |host, _, (name, has_doubts)| async move {

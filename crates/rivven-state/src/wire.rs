@@ -3,7 +3,12 @@
 use bytes::Bytes;
 use rivven_cluster::{
     Consistency, NodeId,
-    transport::{Transfer, identity::Roles, methods},
+    transport::{
+        Transfer,
+        admission::{Cost, Declaration},
+        identity::Roles,
+        methods,
+    },
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,12 +32,20 @@ const REPLY: usize = MAX_REPLY_BYTES + (2 << 20);
 methods! {
     /// Applies a batch of commands once.
     pub(crate) Propose = 0x0700, "state.propose", Client, REQUEST => REPLY,
-        Request<Batch> => Result<Proposed, StateError>, Roles::ANY;
+        Request<Batch> => Result<Proposed, StateError>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
+            Declaration::writes(Request::keys, |request, _| Ok(Err(request.not_granted("write"))), Cost::WRITE);
+    };
     /// Answers a query.
     pub(crate) Query = 0x0701, "state.query", Client, REQUEST => REPLY,
-        Request<(Freshness, Bytes)> => Result<Bytes, StateError>, Roles::ANY;
+        Request<(Freshness, Bytes)> => Result<Bytes, StateError>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
+            Declaration::reads(Request::keys, |request, _| Ok(Err(request.not_granted("read"))), Cost::READ);
+    };
     /// Id of the node that answers.
-    pub(crate) Locate = 0x0702, "state.locate", Client, 16 => 16, () => NodeId, Roles::ANY;
+    pub(crate) Locate = 0x0702, "state.locate", Client, 16 => 16, () => NodeId, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+    };
     /// Report about a state; `None` if the node does not run it. The flag asks the node to check its leader.
     pub(crate) AskReport = 0x0703, "state.report", Control, 128 => 1 << 10, (String, bool) => Option<Report>;
     /// Asks the leader of a generation whether the caller may begin with an empty log. Returns its term if so.
@@ -41,6 +54,25 @@ methods! {
     pub(crate) SendImage = 0x0705, "state.send-image", Client, 256 => 4 << 10, ImageRequest => Result<(), String>;
     /// Highest command of a generation that the node may have acknowledged; `None` if it does not run the state.
     pub(crate) AskAcknowledged = 0x0706, "state.acknowledged", Control, 128 => 16, (String, u64) => Option<u64>;
+}
+
+impl<B> Request<B> {
+    /// Prefix of the keys whose grant a client needs for this state.
+    fn keys(&self) -> String {
+        format!("rivven/states/{}/", self.name)
+    }
+
+    /// Refusal of a client that lacks the `right` to read or write them.
+    fn not_granted(&self, right: &str) -> StateError {
+        if let Err(rule) = check_name(&self.name) {
+            return StateError::new("state-unknown", "?", rule);
+        }
+        let prefix = self.keys();
+        let cause = format!(
+            "the certificate of this client lacks the right to {right} `{prefix}`; use one that has it"
+        );
+        StateError::new("state-not-granted", &self.name, cause)
+    }
 }
 
 /// Transfer of an image. Its header is the request.

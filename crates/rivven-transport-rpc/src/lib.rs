@@ -4,7 +4,6 @@
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
 mod call;
-pub mod decode;
 mod fault;
 pub mod identity;
 pub mod internal;
@@ -28,14 +27,14 @@ pub use limits::{
     flow::{FlowControl, FlowPermit},
 };
 pub use memory::{LinkProfile, MemoryNetwork, MemoryNetworkError, MemorySocket, MemoryStats};
-pub use method::{Class, Method, MethodSpec, max_body};
+pub use method::{Class, Method, MethodSpec, decode, max_body};
 pub use metrics::METRICS;
 pub use network::{
     AddressAnswer, MAX_PRESENTED, Network, PeerStatus, Transport,
     tls::{ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer},
 };
 pub use peer::{LinkEstimate, LocalIdentity, PathStats, PeerIdentity};
-pub use router::{Router, claim::Claim, refused::Refused};
+pub use router::{Router, admission, claim::Claim, refused::Refused};
 pub use stream::{
     Incoming, Interruption, MAX_CHUNK_BYTES, MAX_TRANSFERS, MAX_WINDOW_BYTES, Offered, Transfer, TransferCtx,
     TransferError, TransferPipe, TransferSpec,

@@ -1,7 +1,11 @@
 //! Typed methods: id, traffic class, size limits, request and response.
 
+pub(crate) mod declaration;
+pub mod decode;
+
 use serde::{Serialize, de::DeserializeOwned};
 
+use self::declaration::Declaration;
 use crate::identity::Roles;
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -73,6 +77,12 @@ pub trait Method: Send + Sync + 'static {
     /// Whether callers have a fallback for nodes of a release without the method. `call_leader` then fails with
     /// `unknown-method` at once. By default it takes such a node for one that is starting, and repeats the call.
     const HAS_FALLBACK: bool = false;
+    /// Keys that a call of a client may touch, and its cost. The [`Router`](crate::Router) enforces both, so the handler
+    /// needs no guard of its own.
+    ///
+    /// Without a declaration, a method of this project is not served to clients. A method of a program is open to all
+    /// its [roles](Self::ROLES), and costs [`Cost::UNMETERED`](crate::admission::Cost::UNMETERED).
+    const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = None;
     /// Request body.
     type Request: Serialize + DeserializeOwned + Send + Sync + 'static;
     /// Response body.

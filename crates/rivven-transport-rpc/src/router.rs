@@ -1,5 +1,6 @@
 //! Table of method handlers.
 
+pub mod admission;
 pub(crate) mod claim;
 pub(crate) mod refused;
 
@@ -20,13 +21,17 @@ use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time::timeout_at;
 use tracing::error;
 
-use self::{claim::Claims, refused::RefusalObserver};
+use self::{
+    admission::{Admission, Cost, MemoryPermit},
+    claim::Claims,
+    refused::RefusalObserver,
+};
 use crate::{
     CallError, Caller, Class, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection, Transfer,
     TransferPipe,
     call::{check::CallerCheck, encode_answer, failures},
     decode,
-    identity::{Role, Roles},
+    identity::{Principal, Role, Roles},
     method::is_taken,
     metrics::{CallInProgress, CallMetrics, CallSide},
     stream::{Handlers, TransferCheck},
@@ -38,7 +43,21 @@ const LOG_TARGET: &str = "rivven_transport::router";
 /// Rejection code: the role in the caller's certificate does not allow the method.
 pub const NOT_ALLOWED: &str = "role-not-allowed";
 
-type Handler = Arc<dyn Fn(Caller, Bytes) -> BoxFuture<'static, Result<Bytes, Rejection>> + Send + Sync>;
+/// Lowest id that no method of this project has.
+const FIRST_FREE_ID: u16 = 0x0800;
+
+type Answer = BoxFuture<'static, Result<Bytes, Rejection>>;
+
+type Handler = Arc<dyn Fn(Caller, Bytes) -> Answer + Send + Sync>;
+
+/// Method that is served.
+#[derive(Clone)]
+struct Entry {
+    spec: MethodSpec,
+    /// Cost of a call of a client. `None` if clients may not call the method.
+    cost: Option<Cost>,
+    handler: Handler,
+}
 
 /// Handlers for the methods and transfers of a node. Cheap to clone; clones share the table.
 ///
@@ -46,7 +65,8 @@ type Handler = Arc<dyn Fn(Caller, Bytes) -> BoxFuture<'static, Result<Bytes, Rej
 /// `unknown-method`, and callers may retry.
 #[derive(Clone)]
 pub struct Router {
-    table: Arc<ArcSwap<BTreeMap<u16, (MethodSpec, Handler)>>>,
+    table: Arc<ArcSwap<BTreeMap<u16, Entry>>>,
+    admission: Admission,
     served: Arc<CallMetrics>,
     transfers: Handlers,
     refusals: RefusalObserver,
@@ -60,6 +80,7 @@ impl Default for Router {
     fn default() -> Self {
         Self {
             table: Arc::default(),
+            admission: Admission::default(),
             served: Arc::new(CallMetrics::new(CallSide::Handler)),
             transfers: Handlers::default(),
             refusals: RefusalObserver::default(),
@@ -73,7 +94,7 @@ impl Default for Router {
 impl fmt::Debug for Router {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list()
-            .entries(self.table.load().values().map(|(spec, _)| spec.name))
+            .entries(self.table.load().values().map(|entry| entry.spec.name))
             .finish()
     }
 }
@@ -102,6 +123,8 @@ impl Router {
         if is_taken(spec.id, spec.name, self.spec(spec.id).map(|known| known.name)) {
             return;
         }
+        let declared = M::DECLARATION.map(|declaration| declaration.cost);
+        let cost = cost_for_clients(&mut spec, declared);
         let handler = Arc::new(handler);
         let erased: Handler = Arc::new(move |caller, body| {
             let handler = Arc::clone(&handler);
@@ -111,13 +134,25 @@ impl Router {
                 })?;
                 // Freed early: the body may share memory with a larger received buffer.
                 drop(body);
-                let response = handler(caller, request).await?;
+                let refusal = M::DECLARATION.and_then(|declaration| declaration.refusal(&request));
+                let response = match refusal {
+                    Some(refusal) => refusal?,
+                    None => handler(caller, request).await?,
+                };
                 encode_answer(spec.name, "", &response, spec.max_response)
             })
         });
+        self.insert(&Entry {
+            spec,
+            cost,
+            handler: erased,
+        });
+    }
+
+    fn insert(&self, entry: &Entry) {
         self.table.rcu(|table| {
             let mut table = BTreeMap::clone(table);
-            table.insert(spec.id, (spec, Arc::clone(&erased)));
+            table.insert(entry.spec.id, entry.clone());
             table
         });
     }
@@ -190,10 +225,16 @@ impl Router {
         }
     }
 
+    /// Memory budget and quotas that guard the calls of clients.
+    #[must_use]
+    pub const fn admission(&self) -> &Admission {
+        &self.admission
+    }
+
     /// Constants of method `id`, if it is registered.
     #[must_use]
     pub fn spec(&self, id: u16) -> Option<MethodSpec> {
-        self.table.load().get(&id).map(|(spec, _)| *spec)
+        self.table.load().get(&id).map(|entry| entry.spec)
     }
 
     /// Runs the handler of method `id`. Cancel safety: that of the handler.
@@ -203,6 +244,54 @@ impl Router {
     pub async fn dispatch(&self, caller: Caller, id: u16, body: Bytes) -> Result<Bytes, Rejection> {
         self.begin(caller, id, body).await
     }
+
+    /// Answer of the handler of `entry`, within the guards of its cost if a client waits for it.
+    fn admitted(&self, entry: &Entry, caller: Caller, body: Bytes) -> Answer {
+        let Some(cost) = entry.cost else {
+            return (entry.handler)(caller, body);
+        };
+        let admission = self.admission.clone();
+        let handler = Arc::clone(&entry.handler);
+        Box::pin(async move {
+            // The sender is known only once the answer is polled.
+            if Principal::current().is_none() && !admission::is_nested() {
+                return handler(caller, body).await;
+            }
+            let len = body.len();
+            let mut body = body;
+            let attempt = || {
+                // Only a read is attempted twice. Other requests are freed once they are decoded.
+                let body = match cost.is_read {
+                    true => body.clone(),
+                    false => std::mem::take(&mut body),
+                };
+                handler(caller.clone(), body).map(|answer| Ok::<_, Rejection>(((), answer?)))
+            };
+            let ((), answer) = admission.serve(cost, len, caller.deadline, attempt).await?;
+            Ok(answer)
+        })
+    }
+}
+
+/// Cost of a client's call of the method `spec`. Closes a method of this project to clients if it declares none.
+fn cost_for_clients(spec: &mut MethodSpec, declared: Option<Cost>) -> Option<Cost> {
+    let is_outsider = |role: &Role| matches!(role, Role::Client | Role::Operator);
+    let roles = Role::ALL.into_iter().filter(|role| spec.roles.contains(*role));
+    let (outsiders, members): (Vec<_>, Vec<_>) = roles.partition(is_outsider);
+    if outsiders.is_empty() {
+        return None;
+    }
+    if declared.is_some() || spec.id >= FIRST_FREE_ID {
+        return declared.or(Some(Cost::UNMETERED));
+    }
+    error!(
+        target: LOG_TARGET,
+        method = spec.name,
+        "a method with an id of this project declares no grant and cost, so clients cannot call it; give it a \
+         `DECLARATION`, or an id from 0x8000 on"
+    );
+    spec.roles = Roles::of(&members);
+    None
 }
 
 /// Side of a [`Router`] that a network uses: it checks what arrives, and runs the handlers.
@@ -216,6 +305,18 @@ pub trait Dispatch {
     /// Reason to refuse a call of method `id` with `len` bytes before its body is read. `caller` is the caller's
     /// role, and whether its certificate had expired when it connected.
     fn refuse(&self, id: u16, class: Class, caller: (Role, bool), len: usize) -> Option<Rejection>;
+
+    /// Takes the memory for a request of `client` that has `len` bytes, before its body is read. The network keeps the
+    /// permit until the handler has ended.
+    ///
+    /// # Errors
+    /// `overloaded`: the client has its share of the memory.
+    fn take_request(
+        &self,
+        id: u16,
+        client: &Principal,
+        len: usize,
+    ) -> Result<Option<MemoryPermit>, Rejection>;
 
     /// Reports a refusal, with the fields of [`Refused`], to the function of [`Router::observe_refusals`].
     fn report_refusal(&self, who: Option<&str>, from: Option<SocketAddr>, method: Option<&str>, code: &str);
@@ -243,11 +344,11 @@ pub trait Dispatch {
 
 impl Dispatch for Router {
     fn answers_expired(&self) -> bool {
-        self.table.load().values().any(|(spec, _)| spec.after_expiry)
+        self.table.load().values().any(|entry| entry.spec.after_expiry)
     }
 
     fn answers_uncertified(&self) -> bool {
-        self.table.load().values().any(|(spec, _)| spec.strangers)
+        self.table.load().values().any(|entry| entry.spec.strangers)
     }
 
     fn refuse(&self, id: u16, class: Class, (role, expired): (Role, bool), len: usize) -> Option<Rejection> {
@@ -269,6 +370,18 @@ impl Dispatch for Router {
         failures::refuse_len(&spec, len)
     }
 
+    fn take_request(
+        &self,
+        id: u16,
+        client: &Principal,
+        len: usize,
+    ) -> Result<Option<MemoryPermit>, Rejection> {
+        match self.table.load().get(&id).and_then(|entry| entry.cost) {
+            Some(cost) => self.admission.try_take_request(&client.name, cost, len),
+            None => Ok(None),
+        }
+    }
+
     fn report_refusal(&self, who: Option<&str>, from: Option<SocketAddr>, method: Option<&str>, code: &str) {
         self.refusals.report(Refused {
             who,
@@ -281,10 +394,13 @@ impl Dispatch for Router {
     fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling {
         let len = body.len();
         match self.table.load().get(&id) {
-            Some((spec, handler)) => {
+            Some(entry) => {
+                let spec = &entry.spec;
                 let node = caller.peer.node;
                 let trace = caller.trace;
-                let handler = self.check.then(caller, spec.name, |caller| handler(caller, body));
+                let handler = self
+                    .check
+                    .then(caller, spec.name, |caller| self.admitted(entry, caller, body));
                 Handling {
                     begun: Some(self.served.begin(node, spec.class, len)),
                     handler: match trace {
@@ -327,7 +443,7 @@ impl Dispatch for Router {
 /// Execution of a handler, with its metrics.
 pub struct Handling {
     begun: Option<CallInProgress>,
-    handler: BoxFuture<'static, Result<Bytes, Rejection>>,
+    handler: Answer,
 }
 
 impl fmt::Debug for Handling {

@@ -104,7 +104,7 @@ const CLUSTER_TESTS: &[Row] = &[
     ("test-problems", "test --workspace --test problems"),
     ("test-cluster", "test --workspace --test cluster"),
     ("test-streams", "test --workspace --test streams --test groups --test consumers --test states"),
-    ("test-admin", "test --workspace --test api --test embedded"),
+    ("test-admin", "test --workspace --test api --test embedded --test admission"),
     ("test-node", "test --workspace --test node"),
 ];
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Method, Request, header::HeaderMap};
 use rivven_cluster::transport::{
+    admission::{Cost, Declaration},
     identity::{Role, Roles},
     methods,
 };
@@ -25,10 +26,14 @@ const OUTSIDERS: Roles = Roles::of(&[Role::Operator, Role::Client]);
 
 methods! {
     /// Request of the admin API by the holder of a certificate of an operator or client.
-    pub AdminRequest = 0x0401, "admin.request", Client, MAX_REQUEST => MAX_ANSWER, RemoteRequest => RemoteAnswer, OUTSIDERS;
+    pub AdminRequest = 0x0401, "admin.request", Client, MAX_REQUEST => MAX_ANSWER, RemoteRequest => RemoteAnswer, OUTSIDERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_WRITE);
+    };
     /// Requests the next part of an answer, by the number in [`AnswerPart::next`]. An unknown number is rejected with
     /// `unknown-answer`.
-    pub ContinueAnswer = 0x0402, "admin.continue", Client, 16 => MAX_ANSWER, u64 => AnswerPart, OUTSIDERS;
+    pub ContinueAnswer = 0x0402, "admin.continue", Client, 16 => MAX_ANSWER, u64 => AnswerPart, OUTSIDERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_WRITE);
+    };
 }
 
 /// HTTP request of the admin API.

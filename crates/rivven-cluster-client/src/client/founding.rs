@@ -12,7 +12,9 @@ use futures_util::FutureExt as _;
 use rivven_raft_proto::error::OTHER_FOUNDING;
 use rivven_transport::{
     CallCtx, CallError, Method as _, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,
-    identity::Roles, methods,
+    admission::{Cost, Declaration},
+    identity::Roles,
+    methods,
 };
 use rivven_transport_rpc::internal::lock;
 use rivven_types::{InstanceId, NodeId};
@@ -21,7 +23,9 @@ use tokio::time::Instant;
 
 methods! {
     /// Founding of a node, if it has one. Nodes of earlier releases do not know the call.
-    AskFounding = 0x0242, "cluster.founding", Client, 0 => 4 << 10, () => Option<FoundingAnswer>, Roles::ANY;
+    AskFounding = 0x0242, "cluster.founding", Client, 0 => 4 << 10, () => Option<FoundingAnswer>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+    };
 }
 
 /// Founding of a node.

@@ -12,7 +12,7 @@ use rivven_cluster_state::{
     published::Published,
 };
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode, RaftStatus};
-use rivven_transport_rpc::internal::lock;
+use rivven_transport_rpc::{admission::Admission, internal::lock};
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
@@ -37,15 +37,19 @@ const PROCESS_PERCENT: u64 = 90;
 pub struct MemoryWatch(Mutex<Option<Memory>>);
 
 impl MemoryWatch {
-    /// Records the limit whenever the replicated one differs, and raises `memory-nearly-full`. Never returns.
-    pub async fn run(&self, raft: &RaftHandle, context: &Context, published: &Published) {
+    /// Keeps the memory budget of `admission` and the replicated limit up to date, and raises `memory-nearly-full`.
+    /// Never returns.
+    pub async fn run(
+        &self,
+        raft: &RaftHandle,
+        context: &Context,
+        published: &Published,
+        admission: &Admission,
+    ) {
         let node = &raft.started().await;
         let mut retry = FIRST_RETRY;
         loop {
-            let memory = match &context.machine {
-                Some(machine) => machine.memory.map(|bytes| Memory::new(bytes, Source::Machine)),
-                None => probe::read(Path::new("/")),
-            };
+            let memory = set_budget(context, published, admission);
             *lock(&self.0) = memory;
             self.review(context, published);
             if record(raft, published, node, memory.map(Memory::limit)).await {
@@ -59,10 +63,25 @@ impl MemoryWatch {
 
     /// Raises or clears `memory-nearly-full` for the current state. Reads no file.
     pub fn review(&self, context: &Context, published: &Published) {
-        let state = published.read(|state| needed(&published.kv_use(), state.map()));
+        let state = state_bytes(published);
         let problem = lock(&self.0).and_then(|memory| problem(context.local.node, &memory, state));
         context.problems.note(ProblemKind::MemoryNearlyFull, problem);
     }
+}
+
+/// Reads the memory limit, and gives `admission` the part of it that the core leaves.
+pub(super) fn set_budget(context: &Context, published: &Published, admission: &Admission) -> Option<Memory> {
+    let memory = match &context.machine {
+        Some(machine) => Memory::new(machine.memory?, Source::Machine),
+        None => probe::read(Path::new("/"))?,
+    };
+    let budget = memory.budget(state_bytes(published));
+    admission.set_memory_limit(usize::try_from(budget).unwrap_or(usize::MAX));
+    Some(memory)
+}
+
+fn state_bytes(published: &Published) -> u64 {
+    published.read(|state| needed(&published.kv_use(), state.map()))
 }
 
 /// Proposes the changes that this node is responsible for. Returns `false` if some may be left.

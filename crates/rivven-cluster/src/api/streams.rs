@@ -14,11 +14,8 @@ impl Cluster {
     /// Counts an append of `client` against the setting `client-appends-per-second`. Returns `false`, and counts
     /// nothing, while the client is more than a second ahead of that rate.
     #[must_use]
+    #[deprecated(note = "declare the call with `Cost::APPEND`, or use `Admission::count_append`")]
     pub fn admit_append(&self, client: &str, bytes: usize) -> bool {
-        let published = &self.0.published;
-        match published.read(|state| state.map().settings().quantity("client-appends-per-second")) {
-            None | Some(u64::MAX) => true,
-            Some(rate) => self.0.context.streams.admit(client, bytes as u64, rate),
-        }
+        self.0.router.admission().count_append(client, bytes).is_ok()
     }
 }

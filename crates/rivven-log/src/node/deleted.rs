@@ -10,7 +10,7 @@ use rivven_cluster::{
 use super::state::{Key, Node, Replica, lock};
 
 /// Prefix of the keys. The name of the topic, its id and the partition follow.
-pub(super) const PREFIX: &str = "rivven/deleted-records/";
+const PREFIX: &str = crate::wire::DELETED_RECORDS;
 
 /// Time limit of a read of these keys, which this node answers by itself.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

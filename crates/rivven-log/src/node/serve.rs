@@ -9,13 +9,11 @@ use std::sync::Arc;
 
 use rivven_cluster::{
     Lapsed,
-    identity::Principal,
     transport::{Rejection, Router},
 };
 
 use self::led::{Led, Stop, respond};
 use super::{
-    deleted,
     state::{Node, lock},
     waiting_reads::WaitingReads,
 };
@@ -57,7 +55,7 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
         let mut known = map
             .nodes()
             .flat_map(|of| of.former.iter().chain([&of.registration.instance]));
-        respond(Led::find(&node, &target, true).map(|_| known.any(|known| directories.contains(known))))
+        respond(Led::find(&node, &target).map(|_| known.any(|known| directories.contains(known))))
     });
     router.serve(Replicate, node, async |node, pieces| {
         Ok(pieces::replicate(&node, pieces).await)
@@ -70,11 +68,7 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
 /// Deletes the committed records below `offset`, and returns the start of the log.
 async fn delete_before(node: &Arc<Node>, target: Target, offset: u64) -> Result<u64, Stop> {
     let topic = target.topic.clone();
-    let keys = format!("{}{}/", deleted::PREFIX, target.topic);
-    if Principal::current().is_some_and(|caller| !caller.access.allows_keys(&keys, true)) {
-        return Err(Refusal::DeletionNotGranted { topic }.into());
-    }
-    let led = Led::find(node, &target, false)?;
+    let led = Led::find(node, &target)?;
     if !Box::pin(node.confirm_level()).await? {
         return Err(Refusal::LevelNotFinalized.into());
     }

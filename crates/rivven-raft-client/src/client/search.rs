@@ -243,7 +243,7 @@ impl Search {
 
     /// Records a failed call, unless its cause may be the caller's haste or load.
     pub(super) fn call_failed(&self, node: NodeId, error: &CallError) {
-        if !matches!(error, CallError::Deadline | CallError::Overloaded { .. }) {
+        if !matches!(error, CallError::Deadline) && error.code() != "overloaded" {
             self.failed(node, cause_at(node, error));
         }
     }

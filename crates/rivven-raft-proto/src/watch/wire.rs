@@ -7,7 +7,10 @@
 use std::time::Duration;
 
 use rivven_kv::{ChangePosition, KeyRange, KvAnswer, MAX_KEY_BYTES, Refusal};
-use rivven_transport_rpc::methods;
+use rivven_transport_rpc::{
+    admission::{Cost, Declaration},
+    methods,
+};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +18,9 @@ use crate::wire::USERS;
 
 methods! {
     /// Changes of the watches of a session.
-    pub PollWatches = 0x011d, "raft.poll-watches", Client, 4 << 20 => 6 << 20, WatchPoll => WatchAnswer, USERS;
+    pub PollWatches = 0x011d, "raft.poll-watches", Client, 4 << 20 => 6 << 20, WatchPoll => WatchAnswer, USERS, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_WRITE);
+    };
 }
 
 /// Request of [`PollWatches`].

@@ -14,6 +14,7 @@ use futures_util::{FutureExt, future::Either};
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use rivven_transport_rpc::{
     Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
+    admission::MemoryPermit,
     internal::{Dispatch as _, NOT_ALLOWED, failures, lock, max_frame, refused},
 };
 use tokio::{
@@ -58,6 +59,8 @@ struct Begun {
     deadline: Instant,
     trace: Option<TraceContext>,
     permit: ServedPermit,
+    /// Memory of a client's request, which is kept until its handler has ended.
+    memory: Option<MemoryPermit>,
 }
 
 impl ServedStream {
@@ -158,18 +161,22 @@ impl ServedStream {
                     Kind::Request { deadline_ms, trace } => {
                         let permit = self.acquire(head.len, outbox).await;
                         let remaining = Duration::from_millis(deadline_ms.into()).min(MAX_CALL_TIME);
-                        if let Some(rejection) = self.refuse(head.method, head.len) {
-                            decoder.skip();
-                            refused(self.class.name(), &rejection);
-                            self.report_refusal(head.method, &rejection);
-                            let outcome = Ok(Err(rejection));
-                            answer(outbox, head, outcome, permit);
-                            continue;
-                        }
+                        let memory = match self.admit(head.method, head.len) {
+                            Ok(memory) => memory,
+                            Err(rejection) => {
+                                decoder.skip();
+                                refused(self.class.name(), &rejection);
+                                self.report_refusal(head.method, &rejection);
+                                let outcome = Ok(Err(rejection));
+                                answer(outbox, head, outcome, permit);
+                                continue;
+                            }
+                        };
                         *begun = Some(Begun {
                             deadline: now + remaining,
                             trace,
                             permit,
+                            memory,
                         });
                     }
                     Kind::Cancel => {
@@ -200,7 +207,18 @@ impl ServedStream {
         self.limits.acquire(len, token).await
     }
 
-    /// Checks a request before its body is read. Returns the reason if it must be rejected.
+    /// Checks a request before its body is read, and takes the memory for that of a client.
+    fn admit(&self, method: u16, len: usize) -> Result<Option<MemoryPermit>, Rejection> {
+        if let Some(rejection) = self.refuse(method, len) {
+            return Err(rejection);
+        }
+        match &self.principal {
+            Some(client) => self.shared.router.take_request(method, client, len),
+            None => Ok(None),
+        }
+    }
+
+    /// Reason why a request must be rejected, whatever the load.
     fn refuse(&self, method: u16, len: usize) -> Option<Rejection> {
         if self.shared.is_closing() {
             return Some(failures::shutting_down());
@@ -236,6 +254,7 @@ impl ServedStream {
             deadline,
             trace,
             permit,
+            memory,
         } = begun;
         // The request may have waited for its permit until its deadline.
         if deadline <= Instant::now() {
@@ -261,6 +280,7 @@ impl ServedStream {
                 let outbox = Arc::clone(outbox);
                 let work = async move {
                     let outcome = timeout_at(deadline, handler).await;
+                    drop(memory);
                     running.remove(head.call);
                     if let Ok(outcome) = outcome {
                         answer(&outbox, head, outcome, permit);

@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use rivven_partition::TopicId;
-use rivven_transport::{identity::Roles, methods};
+use rivven_transport::{
+    admission::{Cost, Declaration},
+    identity::Roles,
+    methods,
+};
 use serde::{Deserialize, Serialize};
 
 use super::leaders::{Endpoints, Leadership, TopicLeaders};
@@ -22,9 +26,13 @@ pub(super) const SEPARATOR: char = ' ';
 
 methods! {
     /// Leaders of a topic's partitions, once they have changed since a generation.
-    pub(super) AskLeaders = 0x0208, "cluster.leaders", Client, 512 => 4 << 20, (String, Option<u64>) => TopicLeaders, Roles::ANY;
+    pub(super) AskLeaders = 0x0208, "cluster.leaders", Client, 512 => 4 << 20, (String, Option<u64>) => TopicLeaders, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+    };
     /// Changes of the leaders of many topics, once there are some. `None`: the node lags behind the client.
-    pub(super) FollowLeaders = 0x0230, "cluster.follow-leaders", Client, 3 << 20 => 4 << 20, Request => Option<Delta>, Roles::ANY;
+    pub(super) FollowLeaders = 0x0230, "cluster.follow-leaders", Client, 3 << 20 => 4 << 20, Request => Option<Delta>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+    };
 }
 
 /// Topics of a client, each of which it knows at a generation from `oldest` to `newest`.

@@ -11,6 +11,9 @@ use rivven_cluster_state::memory::MemoryLimit;
 /// of the limit is added for fragmentation.
 const RESERVED_BYTES: u64 = 128 << 20;
 
+/// Part of [`RESERVED_BYTES`] that is not for the calls of clients.
+const CORE_BYTES: u64 = 96 << 20;
+
 /// Origin of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
@@ -22,7 +25,7 @@ pub(super) enum Source {
 
 /// Limit of the process and its use, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Memory {
+pub(in crate::quotas) struct Memory {
     bytes: u64,
     source: Source,
     pub(super) used: u64,
@@ -69,13 +72,28 @@ impl Memory {
         }
     }
 
-    /// Largest state that fits twice, since a received snapshot is decoded beside the current state.
-    fn capacity(self) -> u64 {
-        let usable = match self.source {
+    /// Memory for requests, answers and services, beside a state of `state` bytes.
+    ///
+    /// The state comes first, and counts twice as in [`Self::capacity`]. Only half of the rest is given out, because
+    /// buffers are copied on their way, and the allocator keeps freed ones.
+    pub(super) fn budget(self, state: u64) -> u64 {
+        let usable = self.usable();
+        let of_core = usable / 8 + CORE_BYTES + state.saturating_mul(2);
+        // Calls must go on beside the largest state, or nobody could read or delete it.
+        (usable.saturating_sub(of_core) / 2).max(usable / 16)
+    }
+
+    const fn usable(self) -> u64 {
+        match self.source {
             // These count addresses, also those that threads reserve and those whose pages the allocator has returned.
             Source::AddressSpace | Source::Data => self.bytes / 2,
             Source::Cgroup | Source::Machine => self.bytes,
-        };
+        }
+    }
+
+    /// Largest state that fits twice, since a received snapshot is decoded beside the current state.
+    fn capacity(self) -> u64 {
+        let usable = self.usable();
         // A small state needs little of the reserve, so a small node can hold some.
         ((usable - usable / 8).saturating_sub(RESERVED_BYTES) / 2).max(usable / 16)
     }
@@ -162,6 +180,23 @@ fn own_cgroup<'a>(cgroups: &str, mount: &'a str) -> Option<(&'a str, PathBuf)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The table of `docs/operating/quotas.md`.
+    #[test]
+    fn the_budget_shrinks_as_the_state_grows() {
+        for (mebibytes, expected) in [
+            (256, [64, 16]),
+            (512, [176, 32]),
+            (1_024, [400, 64]),
+            (4_096, [1_744, 256]),
+        ] {
+            let memory = Memory::new(mebibytes << 20, Source::Cgroup);
+            assert_eq!(
+                [0, memory.capacity()].map(|state| memory.budget(state) >> 20),
+                expected
+            );
+        }
+    }
 
     const V1: &str = "40 36 0:36 /docker/a /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n";
     const V2: &str = "30 25 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";

@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{
     Lapsed, Outcome,
-    identity::Principal,
     transport::{CallError, Rejection},
 };
 use tokio::{
@@ -23,7 +22,7 @@ use crate::{
     },
     protocol::{Accepted, Proposal},
     record::{count_records, has_attributes},
-    wire::{APPEND_QUOTA, AppendRequest, Gathered, MAX_PIECES},
+    wire::{AppendRequest, Gathered, MAX_PIECES},
 };
 
 /// Time in which a replica resigns only once because of a full disk. If all disks are full, they would take turns.
@@ -49,7 +48,7 @@ pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) 
     let began = Instant::now();
     let mut results = vec![Gathered::Unknown; requests.len().min(MAX_PIECES)];
     let appends = results.iter_mut().zip(requests).map(|(slot, request)| {
-        paced_append(node, request).map(|result| {
+        granted_append(node, request).map(|result| {
             *slot = match result {
                 Ok(offset) => Gathered::Final(Ok(offset)),
                 Err(Stop::Refused(refusal)) => Gathered::Final(Err(refusal)),
@@ -66,25 +65,20 @@ pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) 
     results
 }
 
+async fn granted_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
+    request.target.check_grant(true)?;
+    paced_append(node, request).await
+}
+
 /// Slows large appends to the pace at which the node commits them, so that none needs so long that a healthy follower
 /// leaves the in-sync set.
 pub(super) async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
     let bytes = request.body.len();
     let lag_limit = node.options.lag_limit;
-    if let Some((client, cluster)) =
-        Principal::current().and_then(|client| Some((client, node.cluster.upgrade()?)))
-        && !cluster.admit_append(&client.name, bytes)
-    {
-        let message = format!(
-            "{} appends faster than `client-appends-per-second` allows; append less, or ask an operator to raise it",
-            client.name
-        );
-        return Err(Stop::Rejected(Rejection::new(APPEND_QUOTA, message)));
-    }
     if bytes < LARGE_APPEND_BYTES {
         return append(node, request).await;
     }
-    Led::find(node, &request.target, true)?;
+    Led::find(node, &request.target)?;
     let mut stuck = node.stuck.subscribe();
     let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < lag_limit);
     let permit = tokio::select! {
@@ -111,7 +105,7 @@ async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
         sequence,
         body,
     } = request;
-    let mut led = Led::find(node, &target, true)?;
+    let mut led = Led::find(node, &target)?;
     let is_valid = sequence.producer != 0 && body.len() <= MAX_BODY_BYTES;
     let count = count_records(&body)
         .filter(|_| is_valid)

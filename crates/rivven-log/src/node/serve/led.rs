@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster::{Lapsed, Lead, identity::Principal, transport::Rejection};
+use rivven_cluster::{Lapsed, Lead, transport::Rejection};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
@@ -51,20 +51,9 @@ pub(super) struct Led {
 }
 
 impl Led {
-    /// Finds the partition of a call, if the caller may use it.
-    pub(super) fn find(node: &Node, target: &Target, is_write: bool) -> Result<Self, Stop> {
+    /// Finds the partition of a call.
+    pub(super) fn find(node: &Node, target: &Target) -> Result<Self, Stop> {
         let topic = || target.topic.clone();
-        if let Some(caller) = Principal::current()
-            && !caller
-                .access
-                .allows_keys(&format!("rivven/topics/{}/", target.topic), is_write)
-        {
-            return Err(Refusal::NotGranted {
-                topic: topic(),
-                is_write,
-            }
-            .into());
-        }
         let led = node
             .replicas
             .get((target.topic_id, target.partition))

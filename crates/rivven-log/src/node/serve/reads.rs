@@ -6,7 +6,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, FuturesUnordered},
 };
-use rivven_cluster::Lapsed;
+use rivven_cluster::{Lapsed, transport::admission::idle};
 use tokio::time::timeout;
 
 use super::led::{Led, NEW_LEADER_PATIENCE, Stop};
@@ -14,11 +14,11 @@ use crate::{
     Batch,
     error::Refusal,
     node::state::{Node, lock},
-    wire::{MAX_PIECES, MAX_READ_BYTES, ReadManyRequest, ReadManyResponse, ReadRequest, ReadResponse},
+    wire::{
+        MAX_PIECES, MAX_READ_BYTES, READS_AT_ONCE, ReadManyRequest, ReadManyResponse, ReadRequest,
+        ReadResponse, Target,
+    },
 };
-
-/// Number of partitions that one call reads at a time.
-const READS_AT_ONCE: usize = 8;
 
 /// Smallest share of a partition in the answer to such a call.
 const MIN_SHARE_BYTES: usize = 32 << 10;
@@ -29,8 +29,13 @@ const READ_PATIENCE: Duration = Duration::from_secs(1);
 /// Waits until any of the partitions has news, and reads those that have.
 pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> ReadManyResponse {
     let parts = request.parts.into_iter().take(MAX_PIECES);
+    // A partition that the caller may not read is left to a call of its own, which names the refusal.
+    let find = |target: &Target| {
+        target.check_grant(false).ok()?;
+        Led::find(node, target).ok()
+    };
     let mut parts: Vec<_> = parts
-        .map(|(target, offset)| (Led::find(node, &target, false).ok(), target, offset))
+        .map(|(target, offset)| (find(&target), target, offset))
         .collect();
     if parts
         .iter()
@@ -40,7 +45,8 @@ pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> Rea
             .iter_mut()
             .filter_map(|(led, _, offset)| Some((led.as_mut()?, *offset)));
         let mut changes: FuturesUnordered<_> = changes.map(|(led, offset)| beyond(led, offset)).collect();
-        let _ = timeout(Duration::from_millis(request.wait_ms.into()), changes.next()).await;
+        let wait = Duration::from_millis(request.wait_ms.into());
+        let _ = idle(timeout(wait, changes.next())).await;
     }
     let news = (0..)
         .zip(parts)
@@ -99,7 +105,7 @@ async fn read_part(node: Arc<Node>, index: u32, request: Option<ReadRequest>) ->
 }
 
 pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadResponse, Stop> {
-    let mut led = Led::find(node, &request.target, false)?;
+    let mut led = Led::find(node, &request.target)?;
     let offset = request.offset.unwrap_or(u64::MAX);
     let mut watermark = led.status.borrow().watermark;
     // Committed records never change, so only an answer about the end needs a confirmed leader.
@@ -113,13 +119,15 @@ pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadR
     }
     if offset == watermark.offset {
         let wait = Duration::from_millis(request.wait_ms.into());
-        let more = timeout(
-            wait,
-            led.status.wait_for(|status| offset < status.watermark.offset),
-        )
-        .await;
-        if let Ok(status) = more {
-            watermark = status.map_err(|_| Lapsed::Superseded)?.watermark;
+        let more = async {
+            let status = led
+                .status
+                .wait_for(|status| offset < status.watermark.offset)
+                .await;
+            status.map(|status| status.watermark)
+        };
+        if let Ok(more) = idle(timeout(wait, more)).await {
+            watermark = more.map_err(|_| Lapsed::Superseded)?;
         }
     }
     let max_bytes = MAX_READ_BYTES.min(request.max_bytes as usize);

@@ -1,0 +1,341 @@
+//! [`Budget`]: memory that many holders share, and that none of them can use up for the others.
+//!
+//! A *holder* is a client in one tier and for one purpose. A holder that has memory gets more only while it then has no
+//! more than is left free (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches").
+//! So one greedy holder ends at a half, two at a third each, and a newcomer always finds room.
+//!
+//! A holder without memory gets any amount while anything is free. So the largest call works on the smallest node, and
+//! the budget is exceeded by at most one such amount.
+//!
+//! Services see only three quarters of the limit, which leaves the rest to the core.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex},
+};
+
+use tokio::sync::oneshot;
+
+use crate::{method::declaration::Tier, mutex::lock};
+
+/// Use of memory. Each has its own share, or requests that wait for the memory of their answers could hold all of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    Requests,
+    Answers,
+    /// Memory that a service keeps between calls.
+    Kept,
+}
+
+/// Owner of one share of the budget.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Holder {
+    tier: Tier,
+    purpose: Purpose,
+    name: Arc<str>,
+}
+
+impl Holder {
+    pub(super) fn new(name: &str, tier: Tier, purpose: Purpose) -> Self {
+        Self {
+            tier,
+            purpose,
+            name: name.into(),
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) const fn tier(&self) -> Tier {
+        self.tier
+    }
+}
+
+/// Memory of one node for requests, answers and services. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct Budget(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    ledger: Ledger,
+    /// Waiters of each holder that has any, by their numbers, which are in the order of arrival.
+    queues: BTreeMap<Holder, BTreeMap<u64, Waiter>>,
+    last_number: u64,
+}
+
+/// Bytes that are taken.
+struct Ledger {
+    limit: usize,
+    /// Sum of `held`.
+    used: usize,
+    /// Bytes of each holder that has any.
+    held: BTreeMap<Holder, usize>,
+}
+
+struct Waiter {
+    bytes: usize,
+    granted: oneshot::Sender<()>,
+}
+
+impl Budget {
+    pub(super) fn set_limit(&self, bytes: usize) {
+        let mut state = lock(&self.0);
+        state.ledger.limit = bytes;
+        state.grant();
+    }
+
+    pub(super) fn limit(&self) -> usize {
+        lock(&self.0).ledger.limit
+    }
+
+    pub(super) fn used(&self) -> usize {
+        lock(&self.0).ledger.used
+    }
+
+    pub(super) fn empty_permit(&self, holder: Holder) -> MemoryPermit {
+        MemoryPermit {
+            budget: self.clone(),
+            holder,
+            bytes: 0,
+            waiter: None,
+        }
+    }
+
+    /// Waits for `bytes`, behind the earlier waiters of the same holder. Cancel safe.
+    pub(super) async fn take(&self, holder: Holder, bytes: usize) -> MemoryPermit {
+        let mut permit = self.empty_permit(holder);
+        if permit.try_grow_to(bytes) {
+            return permit;
+        }
+        let (granted, is_granted) = oneshot::channel();
+        {
+            let mut state = lock(&self.0);
+            state.last_number += 1;
+            let number = state.last_number;
+            let queue = state.queues.entry(permit.holder.clone()).or_default();
+            queue.insert(number, Waiter { bytes, granted });
+            permit.bytes = bytes;
+            permit.waiter = Some(number);
+            // Memory may have been released since the first try.
+            state.grant();
+        }
+        // The sender is dropped unused only with the permit.
+        let _ = is_granted.await;
+        permit.waiter = None;
+        permit
+    }
+}
+
+impl State {
+    /// Gives memory to the first waiters of each holder, as far as it reaches.
+    fn grant(&mut self) {
+        let ledger = &mut self.ledger;
+        self.queues.retain(|holder, queue| {
+            while let Some(first) = queue.first_entry()
+                && ledger.try_add(holder, first.get().bytes)
+            {
+                // A waiter that has just been dropped releases the bytes with its permit.
+                let _ = first.remove().granted.send(());
+            }
+            !queue.is_empty()
+        });
+    }
+}
+
+impl Default for Ledger {
+    fn default() -> Self {
+        Self {
+            limit: usize::MAX,
+            used: 0,
+            held: BTreeMap::new(),
+        }
+    }
+}
+
+impl Ledger {
+    /// Adds `bytes` to those of `holder`, if the rules of this module allow it.
+    fn try_add(&mut self, holder: &Holder, bytes: usize) -> bool {
+        let ceiling = match holder.tier {
+            Tier::Core => self.limit,
+            Tier::Service => self.limit / 4 * 3,
+        };
+        let free = ceiling.saturating_sub(self.used);
+        let is_allowed = match self.held.get(holder) {
+            None => free > 0,
+            Some(held) => free.checked_sub(bytes).is_some_and(|left| held + bytes <= left),
+        };
+        if is_allowed {
+            self.add(holder, bytes);
+        }
+        is_allowed
+    }
+
+    fn add(&mut self, holder: &Holder, bytes: usize) {
+        if bytes > 0 {
+            self.used += bytes;
+            *self.held.entry(holder.clone()).or_default() += bytes;
+        }
+    }
+
+    fn release(&mut self, holder: &Holder, bytes: usize) {
+        self.used -= bytes;
+        if let Some(held) = self.held.get_mut(holder) {
+            *held -= bytes;
+            if *held == 0 {
+                self.held.remove(holder);
+            }
+        }
+    }
+}
+
+/// Part of a node's memory budget. Dropping it releases that part.
+pub struct MemoryPermit {
+    budget: Budget,
+    holder: Holder,
+    bytes: usize,
+    /// Number in the queue of the holder. The bytes are taken once the queue has no such number.
+    waiter: Option<u64>,
+}
+
+impl MemoryPermit {
+    /// Sets the size, also beyond the limit: the memory is in use already.
+    pub fn set(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        let mut state = lock(&self.budget.0);
+        if bytes >= before {
+            state.ledger.add(&self.holder, bytes - before);
+        } else {
+            state.ledger.release(&self.holder, before - bytes);
+            state.grant();
+        }
+    }
+
+    /// Raises the size to at least `bytes`, if that is allowed at once and passes no waiter.
+    pub(super) fn try_grow_to(&mut self, bytes: usize) -> bool {
+        if bytes <= self.bytes {
+            return true;
+        }
+        let mut state = lock(&self.budget.0);
+        let has_grown = !state.queues.contains_key(&self.holder)
+            && state.ledger.try_add(&self.holder, bytes - self.bytes);
+        if has_grown {
+            self.bytes = bytes;
+        }
+        has_grown
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) const fn holder(&self) -> &Holder {
+        &self.holder
+    }
+}
+
+impl Drop for MemoryPermit {
+    fn drop(&mut self) {
+        if self.bytes == 0 && self.waiter.is_none() {
+            return;
+        }
+        let mut state = lock(&self.budget.0);
+        let queued = self
+            .waiter
+            .and_then(|number| state.queues.get_mut(&self.holder)?.remove(&number));
+        if queued.is_none() {
+            state.ledger.release(&self.holder, self.bytes);
+        }
+        state.grant();
+    }
+}
+
+impl fmt::Debug for MemoryPermit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MemoryPermit")
+            .field("bytes", &self.bytes)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt as _, poll};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn budget(limit: usize) -> Budget {
+        let budget = Budget::default();
+        budget.set_limit(limit);
+        budget
+    }
+
+    fn service(name: &str) -> Holder {
+        Holder::new(name, Tier::Service, Purpose::Answers)
+    }
+
+    /// Takes permits of `bytes` until one would have to wait.
+    fn greedy(budget: &Budget, holder: &Holder, bytes: usize) -> Vec<MemoryPermit> {
+        std::iter::from_fn(|| budget.take(holder.clone(), bytes).now_or_never()).collect()
+    }
+
+    #[test]
+    fn greedy_holders_leave_room_for_newcomers_and_services_for_the_core() {
+        let budget = budget(400);
+        let held = ["a", "b", "c"].map(|name| greedy(&budget, &service(name), 1));
+        assert_eq!(held.each_ref().map(Vec::len), [150, 75, 37]);
+        let crowd: Vec<_> = (0..500)
+            .map(|name| greedy(&budget, &service(&name.to_string()), 1))
+            .collect();
+        assert_eq!(budget.used(), 300);
+        let keys = Holder::new("a", Tier::Core, Purpose::Answers);
+        assert_eq!(greedy(&budget, &keys, 1).len(), 50);
+        drop((held, crowd));
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn an_amount_beyond_the_limit_is_served_alone() {
+        let budget = budget(400);
+        let large = greedy(&budget, &service("a"), 1_000);
+        assert_eq!(large.len(), 1);
+        assert!(greedy(&budget, &service("b"), 1).is_empty());
+    }
+
+    #[tokio::test]
+    async fn waiters_of_a_holder_are_served_in_order_and_a_dropped_one_lets_the_next_pass() {
+        let budget = budget(400);
+        let _held = budget.take(service("a"), 100).await;
+        let mut large = Box::pin(budget.take(service("a"), 100));
+        let mut small = Box::pin(budget.take(service("a"), 1));
+        assert!(poll!(&mut large).is_pending());
+        assert!(poll!(&mut small).is_pending());
+        drop(large);
+        assert!(poll!(&mut small).is_ready());
+    }
+
+    proptest! {
+        /// Each step begins to wait for an amount, or drops a waiter or permit, which may have been granted unseen.
+        #[test]
+        fn nothing_stays_taken_or_queued(steps in prop::collection::vec((0_u8..3, 0_usize..200, any::<bool>()), 0..60)) {
+            let budget = budget(400);
+            let mut takers = Vec::new();
+            for (name, bytes, drops) in steps {
+                if drops && !takers.is_empty() {
+                    drop(takers.swap_remove(bytes % takers.len()));
+                    continue;
+                }
+                let mut waiter = Box::pin(budget.take(service(&name.to_string()), bytes));
+                let permit = (&mut waiter).now_or_never();
+                takers.push((waiter, permit));
+                prop_assert!(budget.used() < 300 + 200);
+            }
+            drop(takers);
+            let state = lock(&budget.0);
+            prop_assert_eq!((state.ledger.used, state.ledger.held.len(), state.queues.len()), (0, 0, 0));
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! [`Rates`]: the use of one quota by each client, by the generic cell rate algorithm.
+
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+
+use tokio::time::Instant;
+
+use crate::mutex::lock;
+
+/// Time for which a client may be ahead of its rate.
+const BURST: Duration = Duration::from_secs(1);
+
+/// Longest time for which earlier calls make a client wait.
+const MAX_DEBT: Duration = Duration::from_secs(3_600);
+
+/// Number of clients from which those that owe nothing are forgotten.
+const MAX_IDLE_CLIENTS: usize = 1_024;
+
+/// Time until which each client has used up its rate.
+#[derive(Default)]
+pub(super) struct Rates(Mutex<BTreeMap<String, Instant>>);
+
+impl Rates {
+    /// Counts `amount`, and returns the time until it has its turn. Counts nothing and returns `None` if that is more
+    /// than `longest_wait`.
+    ///
+    /// The wait depends only on earlier amounts, so one that exceeds the rate of a whole second has a turn too.
+    pub(super) fn take_turn(
+        &self,
+        client: &str,
+        amount: usize,
+        per_second: u64,
+        longest_wait: Duration,
+    ) -> Option<Duration> {
+        let now = Instant::now();
+        let mut clients = lock(&self.0);
+        let used_until = clients.get(client).map_or(now, |until| now.max(*until));
+        if used_until >= now + BURST + longest_wait.min(MAX_DEBT) {
+            return None;
+        }
+        let nanos = (amount as u64).saturating_mul(1_000_000_000) / per_second.max(1);
+        let next = (used_until + Duration::from_nanos(nanos)).min(now + MAX_DEBT);
+        match clients.get_mut(client) {
+            Some(until) => *until = next,
+            None => {
+                if clients.len() >= MAX_IDLE_CLIENTS {
+                    clients.retain(|_, until| *until > now);
+                }
+                clients.insert(client.to_owned(), next);
+            }
+        }
+        Some(used_until.saturating_duration_since(now + BURST))
+    }
+
+    /// Counts `amount`, which the client has got already.
+    pub(super) fn charge(&self, client: &str, amount: usize, per_second: u64) {
+        self.take_turn(client, amount, per_second, MAX_DEBT);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_client_gets_its_rate_and_a_refusal_costs_nothing() {
+        let rates = Rates::default();
+        let admitted = |client| {
+            (0..100)
+                .filter_map(|_| rates.take_turn(client, 100, 1_000, Duration::ZERO))
+                .count()
+        };
+        assert_eq!([admitted("a"), admitted("a"), admitted("b")], [10, 0, 10]);
+        tokio::time::advance(Duration::from_millis(500)).await;
+        assert_eq!(admitted("a"), 5);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_that_owe_nothing_are_forgotten() {
+        let rates = Rates::default();
+        for client in 0..10 * MAX_IDLE_CLIENTS {
+            rates.charge(&client.to_string(), 1, 1_000);
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        assert!(lock(&rates.0).len() <= MAX_IDLE_CLIENTS);
+    }
+}
