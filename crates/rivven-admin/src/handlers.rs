@@ -21,6 +21,8 @@ mod paging;
 pub(crate) mod partitions;
 pub(crate) mod quotas;
 #[cfg(feature = "streams")]
+mod record_json;
+#[cfg(feature = "streams")]
 pub(crate) mod records;
 pub(crate) mod snapshot;
 pub(crate) mod states;
@@ -38,7 +40,14 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use hyper::{HeaderMap, StatusCode};
-use rivven_cluster::{Cluster, identity::Principal, transport::FairLimit};
+use rivven_cluster::{
+    Cluster,
+    identity::Principal,
+    transport::{
+        FairLimit,
+        admission::{Admission, Cost},
+    },
+};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::Semaphore;
 
@@ -55,6 +64,8 @@ use crate::{
 pub(crate) struct Api {
     pub(crate) cluster: Cluster,
     pub(crate) access: AccessCheck,
+    /// Memory budget and quotas, which the calls over QUIC share.
+    pub(crate) admission: Admission,
     pub(crate) host_names: Vec<String>,
     pub(crate) metrics: Option<MetricsRecorder>,
     /// Permits for concurrent watches, by caller.
@@ -121,6 +132,8 @@ impl Params<'_> {
 pub(crate) struct Rules {
     /// Permission that the request needs.
     pub(crate) needs: Permission,
+    /// Memory and quota that the request takes.
+    pub(crate) cost: Cost,
     /// Prefix of the keys that the request uses. Empty for all.
     pub(crate) keys: String,
     /// True if the request has a body.
@@ -156,9 +169,10 @@ impl Record {
 }
 
 impl Rules {
-    pub(crate) const fn needing(needs: Permission) -> Self {
+    pub(crate) const fn new(needs: Permission, cost: Cost) -> Self {
         Self {
             needs,
+            cost,
             keys: String::new(),
             takes_body: false,
             changes_key: false,

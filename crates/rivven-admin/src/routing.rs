@@ -1,5 +1,6 @@
 //! Endpoints of the admin API, and the choice of the one that serves a request.
 
+mod costs;
 pub(crate) mod endpoint;
 pub mod endpoints;
 pub(crate) mod openapi;
@@ -40,7 +41,7 @@ pub(crate) fn find(
         argument,
         query,
         headers,
-        rules: Rules::needing(route.permission),
+        rules: Rules::new(route.permission, route.cost),
     };
     let run = (route.prepare)(&mut params)?;
     params.query.finish()?;

@@ -1,5 +1,7 @@
 //! Admin API as a service over [`Cluster`].
 
+mod admitted;
+
 use std::{
     convert::Infallible,
     future::Future,
@@ -36,7 +38,7 @@ use crate::{
         site_check,
     },
     audit::Audited,
-    conditions::{self, Conditions, Revisions},
+    conditions::{self, Conditions},
     error::{Answer, ApiError, Body, EVENT_STREAM, JSON, has_type, without_body},
     handlers::{Api, Input, Rules, Run, listing, snapshot::MAX_BACKUPS, watch},
     health::HealthService,
@@ -84,6 +86,7 @@ impl AdminService {
         } = options;
         let max_watches = FileBudget::of_process().watches;
         Self(Arc::new(Api {
+            admission: cluster.router().admission().clone(),
             cluster,
             access: AccessCheck::new(token),
             host_names,
@@ -273,8 +276,9 @@ where
     // Contenders must not use up the connections with which a holder renews or releases its lock.
     let waiting = connection.as_ref().filter(|_| waits);
     let waiting = waiting.inspect(|connection| connection.watches(caller.clone()));
-    let is_charged =
-        sender.principal.is_some() && rules.needs.is_about_keys() && request.method() != Method::HEAD;
+    // Admission charges the answers of services, against a rate of their own.
+    let reads_keys = rules.needs.is_about_keys() && !rules.cost.is_service();
+    let is_charged = reads_keys && sender.principal.is_some() && request.method() != Method::HEAD;
     let varies = rules.varies;
     let needs = rules.needs;
     let answering = respond(api, request, (rules, run), audited);
@@ -368,50 +372,48 @@ where
     B: HttpBody,
     B::Error: Into<BoxError>,
 {
-    let conditions = Conditions::of(request.headers());
-    if matches!(*request.method(), Method::GET | Method::HEAD) {
-        // The version is read before the answer is made, so it is never newer than the answer.
-        let version = rules
-            .shows_partition_map
-            .then(|| api.cluster.partitions().assignments().generation());
-        let input = Input {
-            body: Bytes::new(),
-            revisions: Revisions::any(),
-        };
-        let mut response = run(Arc::clone(api), input).await?;
-        if let Some(version) = version {
-            conditions::tag(&mut response, version, true);
-        }
-        // For a read, an invalid condition is ignored: it only costs a transfer.
-        return Ok(conditions.unwrap_or_default().check(response));
+    let (head, body) = request.into_parts();
+    let is_read = matches!(head.method, Method::GET | Method::HEAD);
+    // A body of unknown length may have the largest one.
+    let announced = body.size_hint().upper().and_then(|len| usize::try_from(len).ok());
+    let body_len = match is_read {
+        true => 0,
+        false => announced.map_or(MAX_BODY_BYTES, |len| len.min(MAX_BODY_BYTES)),
+    };
+    let _memory = api
+        .admission
+        .take_request(rules.cost, body_len, admitted::deadline())
+        .await?;
+    if is_read {
+        return admitted::read(api, &head, &rules, run).await;
     }
     // The fragment would replace the whole value (RFC 9110, section 14.5).
-    if request.headers().contains_key(CONTENT_RANGE) {
+    if head.headers.contains_key(CONTENT_RANGE) {
         return Err(bad_parameter(
             "Content-Range is not supported, because a value is written whole",
         ));
     }
-    let revisions = conditions?.revisions();
+    let revisions = Conditions::of(&head.headers)?.revisions();
     if !rules.changes_key {
         conditions::refuse_unless_met(&revisions)?;
     }
-    let mut body = read_body(request).await?;
+    let mut body = read_body(body).await?;
     if !rules.takes_body {
         refuse_parameters_in(&std::mem::take(&mut body))?;
     }
     if let Some(audited) = audited {
         audited.take_body(&body, &api.cluster);
     }
-    run(Arc::clone(api), Input { body, revisions }).await
+    admitted::write(api, rules.cost, run, Input { body, revisions }).await
 }
 
 /// Reads the whole body, within the limits of size and time.
-async fn read_body<B>(request: Request<B>) -> Result<Bytes, ApiError>
+async fn read_body<B>(body: B) -> Result<Bytes, ApiError>
 where
     B: HttpBody,
     B::Error: Into<BoxError>,
 {
-    let body = Limited::new(request.into_body(), MAX_BODY_BYTES).collect();
+    let body = Limited::new(body, MAX_BODY_BYTES).collect();
     match tokio::time::timeout(BODY_TIMEOUT, body).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(ApiError::too_large(MAX_BODY_BYTES)),

@@ -128,7 +128,9 @@ impl AccessCheck {
             Err(invalid) => return Err(self.unauthorized(needed, &invalid)),
         };
         match &sender.principal {
-            Some(principal) if !needed.is_in(&principal.access, keys) => Err(forbidden(needed, principal)),
+            Some(principal) if !needed.is_in(&principal.access, keys) => {
+                Err(forbidden(needed, principal, keys))
+            }
             _ => Ok(sender),
         }
     }
@@ -266,13 +268,13 @@ pub(crate) fn check_keys(prefix: &str, is_write: bool) -> Result<(), ApiError> {
         Permission::ReadKeys
     };
     match Principal::current() {
-        Some(caller) if !needed.is_in(&caller.access, prefix) => Err(forbidden(needed, &caller)),
+        Some(caller) if !needed.is_in(&caller.access, prefix) => Err(forbidden(needed, &caller, prefix)),
         _ => Ok(()),
     }
 }
 
-/// Refusal of a request whose sender lacks a permission.
-fn forbidden(needed: Permission, sender: &Principal) -> ApiError {
+/// Refusal of a request whose sender lacks a permission. `keys` is the prefix of the keys that it uses.
+fn forbidden(needed: Permission, sender: &Principal, keys: &str) -> ApiError {
     let Principal { name, access, .. } = sender;
     let create = match name.strip_prefix(TOKEN) {
         Some(_) => "a token that `rivven-node token create NAME",
@@ -283,12 +285,17 @@ fn forbidden(needed: Permission, sender: &Principal) -> ApiError {
         Permission::ChangeKeys | Permission::Sessions => Some("write"),
         _ => None,
     };
+    let keys = match (needed, keys) {
+        (Permission::Sessions, _) => "any key".to_owned(),
+        (_, "") => "all keys".to_owned(),
+        (_, prefix) => format!("{prefix:?}"),
+    };
     let role = access.role();
     let needed = needed.role();
     let (code, message, remedy) = match flag {
         Some(flag) => (
             "key-not-granted",
-            format!("{name} ({access}) may not use these keys like this"),
+            format!("{name} ({access}) may not {flag} {keys}"),
             format!("use {create} --role {role} --{flag} PREFIX` creates"),
         ),
         None => (

@@ -61,6 +61,18 @@ pub struct HeaderBody {
     pub value_base64: Option<String>,
 }
 
+impl HeaderBody {
+    pub(crate) fn new((name, value): &(String, Bytes)) -> Self {
+        let name = name.clone();
+        let (value, value_base64) = encode(value);
+        Self {
+            name,
+            value,
+            value_base64,
+        }
+    }
+}
+
 impl RecordBody {
     /// Body of a record of `partition`.
     #[must_use]
@@ -71,15 +83,6 @@ impl RecordBody {
             encode(&record.value)
         } else {
             (None, None)
-        };
-        let header = |(name, value): &(String, Bytes)| {
-            let name = name.clone();
-            let (value, value_base64) = encode(value);
-            HeaderBody {
-                name,
-                value,
-                value_base64,
-            }
         };
         Self {
             topic: None,
@@ -92,7 +95,7 @@ impl RecordBody {
             key_base64,
             value,
             value_base64,
-            headers: record.headers.iter().map(header).collect(),
+            headers: record.headers.iter().map(HeaderBody::new).collect(),
             is_tombstone: record.is_tombstone,
         }
     }
@@ -212,6 +215,9 @@ pub struct GroupSummaryBody {
     pub topics: Vec<String>,
     /// Records that it has not committed; `None` for shards, if a leader does not answer, or an offset is beyond the end.
     pub lag: Option<u64>,
+    /// Reason why the keys of this group cannot be read, with the remedy. The other figures are then missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// Answer of `GET /v1/groups/{name}`.

@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use rivven_cluster::{
     BackupError, FeatureError, FinalizeError, JoinTokenError, KvReadError, MemberError, MemberRefusal,
     MembershipError, Outcome, PartitionError, ReadError, RingError, RotateError, TransferError, WriteError,
-    raft,
+    raft, transport::Rejection,
 };
 
 use crate::{
@@ -52,6 +52,18 @@ fn explained(status: StatusCode, code: &str, message: &str, transient: &str) -> 
         _ => transient,
     };
     ApiError::explained(status, code, message, remedy)
+}
+
+/// Refusal by admission.
+impl From<Rejection> for ApiError {
+    fn from(Rejection { code, message }: Rejection) -> Self {
+        let (status, code) = match code.as_str() {
+            code @ ("request-quota" | "append-quota") => (StatusCode::TOO_MANY_REQUESTS, code),
+            "maybe-executed" => (StatusCode::GATEWAY_TIMEOUT, "unknown-outcome"),
+            code => (StatusCode::SERVICE_UNAVAILABLE, code),
+        };
+        explained(status, code, &message, SEE_STATUS)
+    }
 }
 
 /// Error for a request body that is no `T`, with an example of one.

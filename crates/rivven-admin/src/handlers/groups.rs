@@ -12,10 +12,14 @@ use hyper::StatusCode;
 use rivven_cluster::TopicId;
 use rivven_group::{Group, GroupError, Groups, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog};
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
 
 use super::{Api, Params, Prepared, answer, records};
 use crate::{
+    access::check::check_keys,
     api::{
         DeletedGroupBody, GroupBody, GroupPartitionBody, GroupSummaryBody, GroupsBody, ResetBody,
         ResetPartitionBody,
@@ -30,8 +34,9 @@ const AT_ONCE: usize = 64;
 /// Time in which the leaders must tell their offsets. A partition without a leader leaves its lag unknown.
 const OFFSETS_TIME: Duration = Duration::from_secs(2);
 
-/// Runs `work` as this node. The route has checked the caller, who may lack the permission for the keys and topics.
-async fn as_node<T: Send + 'static>(
+/// Runs a read as this node, for a caller who may see the cluster, but not its keys and topics. Nothing that writes may
+/// run like this, since it would escape the quotas of the caller. The work ends if the caller goes away.
+async fn view_as_node<T: Send + 'static>(
     api: &Api,
     work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -43,17 +48,20 @@ async fn as_node<T: Send + 'static>(
             "ask another node",
         )
     };
-    api.cluster
-        .tasks()
-        .spawn(work)
-        .await
-        .ok()
-        .flatten()
-        .ok_or_else(stopped)?
+    let (mut result, received) = oneshot::channel();
+    api.cluster.tasks().spawn(async move {
+        tokio::select! {
+            biased;
+            () = result.closed() => {}
+            // The caller may have gone away just now.
+            done = work => drop(result.send(done)),
+        }
+    });
+    received.await.map_err(|_| stopped())?
 }
 
 pub(crate) fn list(_: &mut Params<'_>) -> Prepared<GroupsBody> {
-    answer(async |api| as_node(&api, summaries(Arc::clone(&api))).await)
+    answer(async |api| view_as_node(&api, summaries(Arc::clone(&api))).await)
 }
 
 async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
@@ -62,11 +70,19 @@ async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
     let reads = names
         .collect::<Result<Vec<_>, _>>()?
         .into_iter()
-        .map(|group| progress(Arc::clone(&api), group));
-    let mut all: Vec<_> = stream::iter(Vec::from_iter(reads))
+        .map(|group| listed(Arc::clone(&api), group));
+    let rows: Vec<_> = stream::iter(Vec::from_iter(reads))
         .buffered(AT_ONCE)
         .try_collect()
         .await?;
+    let mut all = Vec::new();
+    let mut unreadable = Vec::new();
+    for row in rows {
+        match row {
+            Listed::Read(group) => all.push(group),
+            Listed::Unreadable(summary) => unreadable.push(summary),
+        }
+    }
     add_lag(&api, &mut all).await;
     let summary = |group: GroupBody| {
         let topics: BTreeSet<_> = group
@@ -81,11 +97,32 @@ async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
             members,
             topics,
             lag: group.lag,
+            error: None,
         }
     };
-    Ok(GroupsBody {
-        groups: all.into_iter().map(summary).collect(),
-    })
+    let mut groups: Vec<_> = all.into_iter().map(summary).chain(unreadable).collect();
+    groups.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(GroupsBody { groups })
+}
+
+/// Group in a listing. A client may write the keys of its group, so one that is unreadable must not hide the others.
+enum Listed {
+    Read(GroupBody),
+    Unreadable(GroupSummaryBody),
+}
+
+async fn listed(api: Arc<Api>, group: Group) -> Result<Listed, GroupError> {
+    let name = group.name().to_owned();
+    match progress(api, group).await {
+        Err(error @ GroupError::Unreadable { .. }) => Ok(Listed::Unreadable(GroupSummaryBody {
+            name,
+            members: 0,
+            topics: Vec::new(),
+            lag: None,
+            error: Some(error.to_string()),
+        })),
+        read => read.map(Listed::Read),
+    }
 }
 
 pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
@@ -93,7 +130,7 @@ pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
     answer(async move |api| {
         let node = Arc::clone(&api);
         let group = Groups::from(&api.cluster).group(name)?;
-        as_node(&api, async move {
+        view_as_node(&api, async move {
             require_existing(&group).await?;
             let mut body = progress(Arc::clone(&node), group).await?;
             add_lag(&node, std::slice::from_mut(&mut body)).await;
@@ -104,7 +141,12 @@ pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
 }
 
 async fn require_existing(group: &Group) -> Result<(), ApiError> {
-    if group.offsets().await?.is_empty() && group.describe().await?.is_empty() {
+    let has_keys = async { Ok(!group.offsets().await?.is_empty() || !group.describe().await?.is_empty()) };
+    let exists = match has_keys.await {
+        Err(GroupError::Unreadable { .. }) => true,
+        has_keys => has_keys?,
+    };
+    if !exists {
         let message = format!("there is no group {}", group.name());
         return Err(ApiError::not_found(
             "unknown-group",
@@ -116,7 +158,7 @@ async fn require_existing(group: &Group) -> Result<(), ApiError> {
 }
 
 /// Members and offsets of a group, without those of deleted topics.
-async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, ApiError> {
+async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> {
     let members = group.describe().await?;
     let offsets = group.offsets().await?;
     let mut partitions = BTreeMap::<PartitionId, GroupPartitionBody>::new();
@@ -236,20 +278,16 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
                 "exactly one of `to`, `offset` and `time_ms` is needed",
             ));
         };
-        let node = Arc::clone(&api);
         let group = Groups::from(&api.cluster).group(name)?;
-        as_node(&api, async move {
-            let moves = plan(&node, &group, (topic, partition), target).await?;
-            if !is_plan {
-                let offsets: Vec<_> = moves.iter().map(|(id, change)| (*id, change.to.into())).collect();
-                group.reset(&offsets).await?;
-            }
-            Ok(ResetBody {
-                partitions: moves.into_iter().map(|(_, change)| change).collect(),
-                is_plan,
-            })
+        let moves = plan(&api, &group, (topic, partition), target).await?;
+        if !is_plan {
+            let offsets: Vec<_> = moves.iter().map(|(id, change)| (*id, change.to.into())).collect();
+            group.reset(&offsets).await?;
+        }
+        Ok(ResetBody {
+            partitions: moves.into_iter().map(|(_, change)| change).collect(),
+            is_plan,
         })
-        .await
     })
 }
 
@@ -275,6 +313,8 @@ async fn plan(
         )));
     }
     for topic in topics {
+        // The leaders on other nodes see only this node, and not the caller.
+        check_keys(&format!("rivven/topics/{topic}/"), false)?;
         let logs = match partition {
             Some(partition) => vec![client.partition(&topic, partition).await?],
             None => client.partitions(&topic).await?,

@@ -4,21 +4,23 @@ use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
 use futures_util::future::join_all;
 use hyper::StatusCode;
-use rivven_cluster::{LeaderEpoch, LeaderError, Outcome, Position, identity::Principal};
+use rivven_cluster::{LeaderEpoch, LeaderError, Outcome, Position, transport::admission::idle};
 use rivven_log::{LogClient, LogError, NewRecord, PartitionLog, Producer};
 
-use super::{Api, Params, Prepared, answer, answer_to, long_poll::Wait};
+use super::{
+    Api, Params, Prepared, answer,
+    long_poll::Wait,
+    record_json::{Addressed, Append, PAGE_BYTES, Page},
+    respond,
+};
 use crate::{
-    api::{AppendBody, AppendedBody, DeletedRecordsBody, PlaceBody, RecordBody, RecordsBody},
-    error::ApiError,
+    api::{AppendBody, AppendedBody, DeletedRecordsBody, PlaceBody, RecordsBody},
+    error::{ApiError, ok},
     query::bad_parameter,
 };
 
 /// Time for which a request is repeated while no leader serves it.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Default size of a read.
-const READ_BYTES: usize = 256 << 10;
 
 /// Default and highest number of records in a read, which bounds its JSON.
 const MAX_RECORDS: usize = 10_000;
@@ -39,30 +41,24 @@ fn topic(params: &mut Params<'_>, prefix: &str) -> Result<String, ApiError> {
 
 pub(crate) fn append(params: &mut Params<'_>) -> Prepared<AppendedBody, AppendBody> {
     let topic = topic(params, "rivven/topics/")?;
-    answer_to(async move |api, body: AppendBody| {
-        if body.records.is_empty() {
+    respond(async move |api, input| {
+        let records = input.json::<Append>()?.records;
+        drop(input);
+        let records = records
+            .map_err(|cause| ApiError::bad_request("bad-record", cause, "correct it; none is stored"))?;
+        if records.is_empty() {
             let code = LogError::InvalidAppend.code();
             let remedy = "send at least one record";
             return Err(ApiError::bad_request(code, "`records` is empty", remedy));
         }
         let producer = producer(&api, &topic).await?;
-        let mut places = vec![PlaceBody::default(); body.records.len()];
+        let mut places = vec![PlaceBody::default(); records.len()];
         let mut by_partition = BTreeMap::<u32, (PartitionLog, Vec<usize>, Vec<NewRecord>)>::new();
-        let mut bytes = 0;
-        for (index, record) in body.records.into_iter().enumerate() {
-            let partition = record.partition;
-            let record = record.into_record().map_err(|cause| {
-                ApiError::bad_request(
-                    "bad-record",
-                    format!("record {index}: {cause}"),
-                    "correct it; none is stored",
-                )
-            })?;
+        for (index, Addressed { partition, record }) in records.into_iter().enumerate() {
             let log = match partition {
                 Some(partition) => producer.partition(partition).await?,
                 None => producer.partition_for(&record).await?,
             };
-            bytes += size(&record);
             let (_, indexes, records) =
                 by_partition
                     .entry(log.partition())
@@ -70,7 +66,6 @@ pub(crate) fn append(params: &mut Params<'_>) -> Prepared<AppendedBody, AppendBo
             indexes.push(index);
             records.push(record);
         }
-        admit(&api, bytes)?;
         let appends = by_partition
             .into_values()
             .map(|(log, indexes, records)| append_to(log, indexes, records));
@@ -90,7 +85,7 @@ pub(crate) fn append(params: &mut Params<'_>) -> Prepared<AppendedBody, AppendBo
         for (index, place) in results.into_iter().flatten().flatten() {
             places.get_mut(index).into_iter().for_each(|slot| *slot = place);
         }
-        Ok(AppendedBody { records: places })
+        ok(&AppendedBody { records: places })
     })
 }
 
@@ -105,33 +100,6 @@ async fn append_to(
         .into_iter()
         .zip((first..).map(|offset| PlaceBody { partition, offset }))
         .collect())
-}
-
-fn size(record: &NewRecord) -> usize {
-    let headers = record
-        .headers
-        .iter()
-        .map(|(name, value)| name.len() + value.len());
-    size_of::<u32>()
-        + record.value.len()
-        + record.key.as_ref().map_or(0, |key| key.len())
-        + headers.sum::<usize>()
-}
-
-/// The leaders see only this node, so it counts the quota of the caller itself.
-fn admit(api: &Api, bytes: usize) -> Result<(), ApiError> {
-    match Principal::current().filter(|caller| !api.cluster.admit_append(&caller.name, bytes)) {
-        None => Ok(()),
-        Some(caller) => Err(ApiError::new(
-            StatusCode::TOO_MANY_REQUESTS,
-            "append-quota",
-            format!(
-                "{} appends faster than `client-appends-per-second` allows",
-                caller.name
-            ),
-            "wait a second and repeat, or ask an operator to raise it",
-        )),
-    }
 }
 
 async fn producer(api: &Api, topic: &str) -> Result<Producer, LogError> {
@@ -166,7 +134,7 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
         .take_number("limit")?
         .map_or(MAX_RECORDS, |limit: u32| MAX_RECORDS.min(limit as usize));
     let wait = Wait::of(params)?;
-    answer(async move |api| {
+    respond(async move |api, _| {
         let log = client(&api).partition(&topic, partition).await?;
         let from = match (offset, time_ms) {
             (Some(offset), None) => Position::new(epoch, offset),
@@ -174,24 +142,19 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
             (None, None) => Position::new(Position::EMPTY.epoch, log.offsets().await?.start),
             (Some(_), Some(_)) => return Err(bad_parameter("`offset` and `time_ms` exclude each other")),
         };
-        let mut fetched = log.read_after(from, READ_BYTES, Duration::ZERO).await?;
+        let mut fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
         if fetched.records.is_empty() && !wait.is_zero() {
-            let more = async { Ok(log.read_after(from, READ_BYTES, Duration::MAX).await) };
-            fetched = wait.until(&api, Box::pin(more)).await?.unwrap_or(Ok(fetched))?;
+            // Thousands of polls may wake at once, so each reads its records again when it has the memory for them.
+            let news = async { Ok(log.read_after(from, 0, Duration::MAX).await.map(drop)) };
+            if idle(wait.until(&api, Box::pin(news)))
+                .await?
+                .transpose()?
+                .is_some()
+            {
+                fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
+            }
         }
-        fetched.records.truncate(limit);
-        let next = fetched.records.last().map_or(from, |last| last.position_after());
-        Ok(RecordsBody {
-            records: fetched
-                .records
-                .iter()
-                .map(|record| RecordBody::new(partition, record))
-                .collect(),
-            start: fetched.start,
-            end: fetched.end,
-            next_offset: next.offset,
-            next_epoch: next.epoch.0,
-        })
+        ok(&Page::new(partition, from, fetched, limit))
     })
 }
 

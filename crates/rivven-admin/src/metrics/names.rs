@@ -45,6 +45,10 @@ define_metrics! {
         "Unix time at which the certificate of this node expires.";
     BACKUP_LAST_SUCCESS = "rivven_backup_last_success_timestamp_seconds", Gauge, &[],
         "Unix time of the last good scheduled backup; 0 if there is none. Missing on nodes without `backup.dir`.";
+    MEMORY_BUDGET = "rivven_memory_budget_bytes", Gauge, &[],
+        "Memory that requests, answers and services may take. Missing if the limit of the node is unknown.";
+    MEMORY_BUDGET_USED = "rivven_memory_budget_used_bytes", Gauge, &[],
+        "Part of that memory that is taken.";
     STATE_USED = "rivven_state_used", Gauge, &["resource"],
         "Sessions, leases, keys and bytes of the replicated state.";
     STATE_LIMIT = "rivven_state_limit", Gauge, &["resource"],

@@ -11,11 +11,11 @@ use rivven_cluster::{
 use super::{
     names::{
         AUDIT_LOST, AUDIT_OMITTED, BACKUP_LAST_SUCCESS, BUILD_INFO, CERTIFICATE_EXPIRY, DISK_FREE, DISK_SIZE,
-        LOG_SIZE, MEMBERS_ALIVE, NODE_PROBLEM, NODE_PROBLEMS, NODE_READY, OWN_STATE_INDEX, OWN_STATE_SERVING,
-        OWN_STATE_WAITING, PARTITIONS, PARTITIONS_LEADERLESS, PARTITIONS_UNDER_REPLICATED,
-        QUORUM_FAILURES_TOLERATED, QUORUM_VOTERS, QUORUM_VOTERS_LIVE, RAFT_APPLIED_INDEX, RAFT_COMMIT_INDEX,
-        RAFT_IS_LEADER, RAFT_NO_QUORUM, RAFT_REPLICAS_DIFFER, RAFT_TERM, SNAPSHOTS_SIZE, STATE_LIMIT,
-        STATE_USED,
+        LOG_SIZE, MEMBERS_ALIVE, MEMORY_BUDGET, MEMORY_BUDGET_USED, NODE_PROBLEM, NODE_PROBLEMS, NODE_READY,
+        OWN_STATE_INDEX, OWN_STATE_SERVING, OWN_STATE_WAITING, PARTITIONS, PARTITIONS_LEADERLESS,
+        PARTITIONS_UNDER_REPLICATED, QUORUM_FAILURES_TOLERATED, QUORUM_VOTERS, QUORUM_VOTERS_LIVE,
+        RAFT_APPLIED_INDEX, RAFT_COMMIT_INDEX, RAFT_IS_LEADER, RAFT_NO_QUORUM, RAFT_REPLICAS_DIFFER,
+        RAFT_TERM, SNAPSHOTS_SIZE, STATE_LIMIT, STATE_USED,
     },
     text::{Sample, samples_text},
 };
@@ -30,6 +30,12 @@ pub(super) fn samples(cluster: &Cluster) -> Vec<Sample> {
     let measured = cluster.measure();
     let mut samples = state(cluster, &measured);
     samples.extend(measured.disk.into_iter().flat_map(disk));
+    let router = cluster.router();
+    let admission = router.admission();
+    if admission.memory_limit() < usize::MAX {
+        samples.push((MEMORY_BUDGET, None, admission.memory_limit() as u64));
+    }
+    samples.push((MEMORY_BUDGET_USED, None, admission.memory_used() as u64));
     samples
 }
 

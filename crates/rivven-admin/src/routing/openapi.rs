@@ -88,6 +88,8 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Result<Value, Error> {
         "summary": route.summary.trim_end_matches('.'),
         "description": description,
         "security": security,
+        // Counts against the rates of services, and is refused first when memory is short.
+        "x-rivven-service": route.cost.is_service(),
         "parameters": parameter_list(route, &rules, &query),
         "responses": responses(route, has("start_after"), schemas)?,
     });
@@ -125,7 +127,7 @@ fn parameters(route: &Route) -> Result<(Rules, Vec<Parameter>), Error> {
             argument: "1",
             query: Query::recording(given),
             headers: &HeaderMap::new(),
-            rules: Rules::needing(route.permission),
+            rules: Rules::new(route.permission, route.cost),
         };
         let prepared = (route.prepare)(&mut params).map(|_| params.rules);
         (prepared, params.query.into_asked())

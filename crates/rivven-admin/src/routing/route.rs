@@ -1,5 +1,7 @@
 //! Endpoint as the server sees it, and the paths that match it.
 
+use rivven_cluster::transport::admission::Cost;
+
 use super::schema::Describe;
 use crate::{
     access::permission::Permission,
@@ -18,6 +20,7 @@ pub(crate) struct Route {
     /// may contain slashes, and any other `{name}` is one segment.
     pub(crate) path: &'static str,
     pub(crate) permission: Permission,
+    pub(crate) cost: Cost,
     /// Action in the audit log.
     pub(crate) action: Option<&'static str>,
     /// Body of the request.

@@ -7,6 +7,8 @@
     reason = "helpers of tests fail by panicking"
 )]
 
+#[cfg(target_os = "linux")]
+mod admission;
 mod audit;
 mod authority;
 mod backup;

@@ -129,6 +129,11 @@ fn list(body: &GroupsBody, out: &mut Output) {
         ]);
     }
     out.table(rows);
+    for group in &body.groups {
+        if let Some(error) = &group.error {
+            out.line(printable(&format!("group {}: {error}", group.name)));
+        }
+    }
 }
 
 fn describe(group: &GroupBody, out: &mut Output) {

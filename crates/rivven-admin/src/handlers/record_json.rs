@@ -1,0 +1,126 @@
+//! JSON of records, read and written one at a time.
+//!
+//! A body of 1 MiB can hold 350,000 records or 500,000 headers. As a list of [`RecordBody`] or [`HeaderBody`], these
+//! would take up to 90 times that.
+
+use std::fmt;
+
+use bytes::Bytes;
+use rivven_cluster::Position;
+use rivven_log::{Fetched, NewRecord, Record};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{IgnoredAny, SeqAccess, Visitor},
+};
+
+use crate::api::{HeaderBody, RecordBody};
+
+/// Bytes of keys, values and headers after which a page takes no further record.
+pub(super) const PAGE_BYTES: usize = 256 << 10;
+
+/// [`AppendBody`](crate::AppendBody) whose records are checked as they are parsed.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Append {
+    /// All records, or the fault of the first bad one.
+    #[serde(deserialize_with = "checked_records")]
+    pub(super) records: Result<Vec<Addressed>, String>,
+}
+
+/// Record to append.
+pub(super) struct Addressed {
+    /// `None` leaves the choice to the producer.
+    pub(super) partition: Option<u32>,
+    pub(super) record: NewRecord,
+}
+
+fn checked_records<'de, D: Deserializer<'de>>(input: D) -> Result<Result<Vec<Addressed>, String>, D::Error> {
+    input.deserialize_seq(CheckedRecords)
+}
+
+struct CheckedRecords;
+
+impl<'de> Visitor<'de> for CheckedRecords {
+    type Value = Result<Vec<Addressed>, String>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a sequence")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+        let mut records = Vec::new();
+        while let Some(body) = list.next_element::<RecordBody>()? {
+            let partition = body.partition;
+            match body.into_record() {
+                Ok(record) => records.push(Addressed { partition, record }),
+                Err(cause) => {
+                    // The parser expects the whole list to be read.
+                    while list.next_element::<IgnoredAny>()?.is_some() {}
+                    return Ok(Err(format!("record {}: {cause}", records.len())));
+                }
+            }
+        }
+        Ok(Ok(records))
+    }
+}
+
+/// [`RecordsBody`](crate::RecordsBody) whose headers are converted as they are written.
+#[derive(Serialize)]
+pub(super) struct Page {
+    records: Vec<PageRecord>,
+    start: u64,
+    end: Option<u64>,
+    next_offset: u64,
+    next_epoch: u64,
+}
+
+#[derive(Serialize)]
+struct PageRecord {
+    #[serde(flatten)]
+    without_headers: RecordBody,
+    #[serde(serialize_with = "headers", skip_serializing_if = "Vec::is_empty")]
+    headers: Vec<(String, Bytes)>,
+}
+
+fn headers<S: Serializer>(headers: &[(String, Bytes)], out: S) -> Result<S::Ok, S::Error> {
+    out.collect_seq(headers.iter().map(HeaderBody::new))
+}
+
+impl Page {
+    /// Page with the first records that were read `from` a position: at most `limit`, and at most [`PAGE_BYTES`]
+    /// unless it is a single one.
+    pub(super) fn new(partition: u32, from: Position, fetched: Fetched, limit: usize) -> Self {
+        let mut records = Vec::new();
+        let mut next = from;
+        let mut bytes = 0;
+        for mut record in fetched.records.into_iter().take(limit) {
+            bytes += size(&record);
+            if bytes > PAGE_BYTES && !records.is_empty() {
+                break;
+            }
+            next = record.position_after();
+            let headers = std::mem::take(&mut record.headers);
+            let without_headers = RecordBody::new(partition, &record);
+            records.push(PageRecord {
+                without_headers,
+                headers,
+            });
+        }
+        Self {
+            records,
+            start: fetched.start,
+            end: fetched.end,
+            next_offset: next.offset,
+            next_epoch: next.epoch.0,
+        }
+    }
+}
+
+fn size(record: &Record) -> usize {
+    // An empty header takes two bytes for its lengths.
+    let headers = record
+        .headers
+        .iter()
+        .map(|(name, value)| 2 + name.len() + value.len());
+    record.value.len() + record.key.as_ref().map_or(0, Bytes::len) + headers.sum::<usize>()
+}

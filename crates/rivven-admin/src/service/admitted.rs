@@ -1,0 +1,120 @@
+//! Handlers of HTTP requests within the guards of [admission](rivven_cluster::transport::admission), by the cost in
+//! the table of endpoints.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http_body_util::{BodyExt as _, Full};
+use hyper::{
+    Response, StatusCode,
+    body::Body as _,
+    http::{request, response},
+};
+use rivven_cluster::transport::admission::Cost;
+use tokio::time::Instant;
+
+use crate::{
+    conditions::{self, Conditions, Revisions},
+    error::{Answer, ApiError, Body},
+    handlers::{Api, Input, Rules, Run},
+    routing,
+};
+
+/// Longest wait for a quota or for memory. Shorter than the default time limit of `rivven-node`.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(8);
+
+pub(super) fn deadline() -> Instant {
+    Instant::now() + ADMISSION_TIMEOUT
+}
+
+/// Answers a GET or HEAD request.
+pub(super) fn read<'a>(
+    api: &'a Arc<Api>,
+    head: &'a request::Parts,
+    rules: &Rules,
+    run: Run,
+) -> BoxFuture<'a, Answer> {
+    let cost = rules.cost;
+    let shows_partition_map = rules.shows_partition_map;
+    let mut first = Some(run);
+    let attempt = move || {
+        let run = first.take();
+        async move {
+            let run = match run {
+                Some(run) => run,
+                None => routing::find(&head.method, head.uri.path(), head.uri.query(), &head.headers)?.1,
+            };
+            // The version is read before the answer is made, so it is never newer than the answer.
+            let version = shows_partition_map.then(|| api.cluster.partitions().assignments().generation());
+            let input = Input {
+                body: Bytes::new(),
+                revisions: Revisions::any(),
+            };
+            let mut response = run(Arc::clone(api), input).await?;
+            if let Some(version) = version {
+                conditions::tag(&mut response, version, true);
+            }
+            // For a read, an invalid condition is ignored: it only costs a transfer.
+            let conditions = Conditions::of(&head.headers).unwrap_or_default();
+            Ok::<_, ApiError>(Rest::split(conditions.check(response)).await)
+        }
+    };
+    api.admission
+        .serve(cost, 0, deadline(), attempt)
+        .map(Rest::join)
+        .boxed()
+}
+
+/// Answers a request that may change something.
+pub(super) fn write(api: &Arc<Api>, cost: Cost, run: Run, input: Input) -> BoxFuture<'_, Answer> {
+    let len = input.body.len();
+    let mut only = Some((run, input));
+    let attempt = move || {
+        let only = only.take();
+        async move {
+            let (run, input) = only.ok_or_else(declared_as_read)?;
+            Ok::<_, ApiError>(Rest::split(run(Arc::clone(api), input).await?).await)
+        }
+    };
+    api.admission
+        .serve(cost, len, deadline(), attempt)
+        .map(Rest::join)
+        .boxed()
+}
+
+fn declared_as_read() -> ApiError {
+    let cause = "this endpoint changes something, but declares the cost of a read";
+    ApiError::new(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        "internal",
+        cause,
+        "report this",
+    )
+}
+
+/// Part of a response that takes no memory of the budget.
+enum Rest {
+    /// Head of a response with a complete body.
+    Head(response::Parts),
+    /// Watch, long listing or backup. These are written in pieces, and have permits of their own.
+    Streamed(Response<Body>),
+}
+
+impl Rest {
+    async fn split(response: Response<Body>) -> (Self, Bytes) {
+        if response.body().size_hint().exact().is_none() {
+            return (Self::Streamed(response), Bytes::new());
+        }
+        let (head, body) = response.into_parts();
+        let Ok(body) = body.collect().await;
+        (Self::Head(head), body.to_bytes())
+    }
+
+    fn join(parts: Result<(Self, Bytes), ApiError>) -> Answer {
+        Ok(match parts? {
+            (Self::Head(head), body) => Response::from_parts(head, Full::new(body).boxed_unsync()),
+            (Self::Streamed(response), _) => response,
+        })
+    }
+}
