@@ -76,6 +76,15 @@ impl Context {
         AuditLog::of_node(config, router, machine.is_some())
     }
 
+    /// Creates the empty set of services of a node that starts on the current runtime.
+    pub fn open_services(
+        config: &CheckedConfig,
+        local: &LocalIdentity,
+        machine: Option<&Machine>,
+    ) -> Services {
+        Services::new(local, &config.data_dir, machine.is_some())
+    }
+
     /// Status of this node with the root causes of its `problems`. The flag beside the status of `raft` tells that the
     /// members refuse the data directory, and not the id.
     pub fn status(

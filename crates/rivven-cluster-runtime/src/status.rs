@@ -11,7 +11,6 @@ use rivven_transport::LocalIdentity;
 use rivven_types::NodeId;
 use serde::Serialize;
 
-pub use self::services::shorten;
 use crate::{BackupStatus, Problem, ProblemKind, StateStatus};
 
 /// Phase in the life of a node.

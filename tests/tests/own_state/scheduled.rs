@@ -7,6 +7,7 @@ use std::sync::{
 
 use rivven_cluster::{
     Cluster, ClusterConfig,
+    raft::{BackupReport, verify_backup},
     services::{BackupPart, Service, ServiceFuture, ServiceReport},
 };
 use rivven_sim::{Host, Node};
@@ -30,9 +31,22 @@ fn config(node: &Node) -> ClusterConfig {
 fn backups(host: &Host<Cluster>) -> Vec<String> {
     let mut names = rivven_disk::names(&host.config().data_dir.unwrap()).unwrap();
     let cluster_id = host.cluster().unwrap().status().cluster_id;
-    names.retain(|name| name.contains(&cluster_id));
+    names.retain(|name| name.contains(&cluster_id) && name.ends_with(".backup"));
     names.sort();
     names
+}
+
+/// Report about the backup that lacks a service, if there is one.
+fn incomplete(host: &Host<Cluster>) -> Option<BackupReport> {
+    let cluster_id = host.cluster().unwrap().status().cluster_id;
+    let file = host
+        .config()
+        .data_dir
+        .unwrap()
+        .join(format!("{cluster_id}-node-1-incomplete"));
+    rivven_disk::exists(&file)
+        .unwrap()
+        .then(|| verify_backup(&file).unwrap())
 }
 
 fn failure(host: &Host<Cluster>) -> String {
@@ -70,6 +84,8 @@ fn a_state_that_has_stopped_in_a_replay_replaces_no_backup() {
         host.boot().await;
         sleep(secs(130)).await;
         assert_eq!(backups(&host), good);
+        let keys = incomplete(&host).unwrap();
+        assert!(keys.states.is_empty() && keys.services["rivven-state"].is_none());
         assert!(
             failure(&host).contains("node 1 may have acknowledged"),
             "{}",
@@ -110,16 +126,16 @@ fn the_keys_are_backed_up_beside_the_last_backup_with_a_failed_service() {
         let complete = backups(&host);
         is_broken.store(true, Ordering::SeqCst);
         sleep(secs(60)).await;
-        let first = backups(&host);
-        sleep(secs(120)).await;
-        let later = backups(&host);
-        assert!(
-            later.len() == 2 && later != first && later.contains(&complete[0]),
-            "{later:?}"
-        );
+        let first = incomplete(&host).unwrap();
+        assert_eq!(first.services["breakable"], None);
+        host.cluster().unwrap().kv().put("a", "key").await.unwrap();
+        sleep(secs(70)).await;
+        assert!(incomplete(&host).unwrap().last.index > first.last.index);
+        assert_eq!((complete.len(), backups(&host)), (1, complete));
         assert!(failure(&host).contains("out of order"));
         is_broken.store(false, Ordering::SeqCst);
         sleep(secs(60)).await;
         assert_eq!((backups(&host).len(), failure(&host)), (1, String::new()));
+        assert_eq!(incomplete(&host), None);
     });
 }

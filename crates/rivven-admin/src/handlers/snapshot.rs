@@ -10,7 +10,7 @@ use hyper::{
     body::Frame,
     header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue},
 };
-use rivven_cluster::offline::Backup;
+use rivven_cluster::{Consistency, offline::Backup};
 use tokio::{
     sync::{
         OwnedSemaphorePermit,
@@ -43,10 +43,11 @@ const BUFFERED_CHUNKS: usize = 2;
 pub(crate) fn save(params: &mut Params<'_>) -> Prepared<Raw> {
     let levels = [("linearizable", false), ("stale", true)];
     let is_stale = params.query.take_choice("consistency", &levels)?.unwrap_or(false);
-    respond(async move |api, _| serve(&api, is_stale).await)
+    let is_without_states = params.query.take_flag("without_states")?;
+    respond(async move |api, _| serve(&api, is_stale, is_without_states).await)
 }
 
-async fn serve(api: &Api, is_stale: bool) -> Answer {
+async fn serve(api: &Api, is_stale: bool, is_without_states: bool) -> Answer {
     let permit = Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
         ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -55,7 +56,17 @@ async fn serve(api: &Api, is_stale: bool) -> Answer {
             "wait until a backup is done, or ask another node",
         )
     })?;
+    let consistency = if is_stale {
+        Consistency::Stale
+    } else {
+        Consistency::Linearizable
+    };
     let backup = match is_stale {
+        _ if is_without_states => {
+            api.cluster
+                .backup_without_states(consistency, SNAPSHOT_TIME)
+                .await?
+        }
         true => api.cluster.backup_stale(SNAPSHOT_TIME).await?,
         false => api.cluster.backup(SNAPSHOT_TIME).await?,
     };

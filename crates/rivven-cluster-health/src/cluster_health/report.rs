@@ -12,9 +12,7 @@ use rivven_cluster_config::{
     validate::CheckedConfig,
 };
 use rivven_cluster_peers::{condition::Condition, report::PeerSummary};
-use rivven_cluster_runtime::{
-    BuiltInRows, ProblemKind, ServiceStatus, context::Context, founding::Sides, status::shorten,
-};
+use rivven_cluster_runtime::{BuiltInRows, ProblemKind, ServiceStatus, context::Context, founding::Sides};
 use rivven_partition::PartitionState;
 use rivven_raft::{Outcomes, RaftNode, RaftStatus};
 use rivven_transport::{
@@ -41,8 +39,8 @@ methods! {
 
 const MAX_REPORT_BYTES: usize = 256 << 10;
 
-/// Size in bytes of a message in a report that is otherwise too large.
-const SHORT_MESSAGE_BYTES: usize = 200;
+/// Length of a message in a report that is otherwise too large.
+const SHORT_MESSAGE_CHARS: usize = 200;
 
 /// Request without conditions.
 pub(super) const REQUEST: &str = "{}";
@@ -123,7 +121,7 @@ impl NodeReport {
         self.built_in.topics.clear();
         self.built_in.groups.clear();
         for problem in &mut self.problems {
-            shorten(&mut problem.message, SHORT_MESSAGE_BYTES);
+            problem.message = problem.message.chars().take(SHORT_MESSAGE_CHARS).collect();
         }
         self.problems.push(HealthProblem {
             code: ProblemKind::ServiceFailed.code().to_owned(),

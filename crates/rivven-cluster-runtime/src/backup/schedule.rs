@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::TryFutureExt as _;
 use rivven_cluster_config::validate::BackupConfig;
 use rivven_disk::{File, remove, rename};
 use rivven_raft::{Backup, verify_backup};
@@ -74,23 +75,45 @@ pub async fn run(
     {
         next = Next::after(None, interval);
     }
-    let mut incomplete = None;
+    // An attempt is repeated every minute, but writes an incomplete backup only once in an interval.
+    let mut incomplete_at = None::<Instant>;
     loop {
         published.send_replace(Some(status.clone()));
         while !is_serving() || !next.is_due(interval) {
             sleep(CHECK_INTERVAL).await;
         }
         let save = async {
-            let backup = node
-                .backup(SNAPSHOT_TIME)
-                .await
-                .map_err(|error| error.to_string())?;
-            let added = context.services.add_parts(backup, false, SNAPSHOT_TIME).await?;
-            let (name, saved) = directory.save(added.backup).await?;
-            Ok::<_, String>((name, saved, added.failures))
+            let take = || node.backup(SNAPSHOT_TIME).map_err(|error| error.to_string());
+            let added = context
+                .services
+                .add_parts(take().await?, false, SNAPSHOT_TIME)
+                .await;
+            let (cause, incomplete) = match added {
+                Ok(added) if added.failures.is_empty() => return directory.save(added.backup).await,
+                Ok(added) => (added.failures.join(". Also "), Some(added.backup)),
+                Err(cause) => (cause, None),
+            };
+            if incomplete_at.is_none_or(|at| at.elapsed() >= interval) {
+                let backup = match incomplete {
+                    Some(backup) => backup,
+                    None => {
+                        context
+                            .services
+                            .add_optional_parts(take().await?, false, SNAPSHOT_TIME)
+                            .await?
+                            .backup
+                    }
+                };
+                directory.save_incomplete(backup).await?;
+                incomplete_at = Some(Instant::now());
+            }
+            Err(format!(
+                "{cause}; {} has the keys, without that service",
+                directory.incomplete().display()
+            ))
         };
-        status.failure = match save.await {
-            Ok((name, saved, failures)) => {
+        status.failure = match Box::pin(save).await {
+            Ok((name, saved)) => {
                 tracing::info!(
                     target: LOG_TARGET,
                     node_id = local.node,
@@ -102,17 +125,9 @@ pub async fn run(
                 let audited = AuditEntry::new("backup.save", file, AuditOutcome::Done);
                 context.audit.record(audited);
                 next = Next::after(Some(&saved), interval);
-                if failures.is_empty() {
-                    status.last = Some(saved);
-                    incomplete = None;
-                    directory.delete_surplus(name).await.err()
-                } else {
-                    Some(
-                        directory
-                            .keep_incomplete(saved.file, &failures, &mut incomplete)
-                            .await,
-                    )
-                }
+                status.last = Some(saved);
+                incomplete_at = None;
+                directory.delete_surplus(name).await.err()
             }
             Err(cause) => {
                 next = Next::retry();
@@ -207,11 +222,31 @@ impl Directory {
             .collect())
     }
 
-    /// Writes a backup, verifies it, and gives it its name. An interrupted one leaves a file that the next one
-    /// replaces.
+    /// Saves a complete backup under a name of its own.
     async fn save(&self, backup: Backup) -> Result<(BackupName, SavedBackup), String> {
+        self.save_as(backup, |name| self.path.join(name.file_name(&self.prefix)))
+            .await
+    }
+
+    /// Saves a backup that lacks a service. It replaces only the last such one, because the others may have the last copy
+    /// of that service's data.
+    async fn save_incomplete(&self, backup: Backup) -> Result<(), String> {
+        self.save_as(backup, |_| self.incomplete()).await.map(drop)
+    }
+
+    fn incomplete(&self) -> PathBuf {
+        self.path.join(format!("{}incomplete", self.prefix))
+    }
+
+    /// Writes a backup, verifies it, and gives it its `path`. An interrupted one leaves a file that the next one
+    /// replaces.
+    async fn save_as(
+        &self,
+        backup: Backup,
+        path: impl FnOnce(BackupName) -> PathBuf,
+    ) -> Result<(BackupName, SavedBackup), String> {
         let partial = self.path.join(format!("{}partial", self.prefix));
-        let result = self.write(backup, &partial).await;
+        let result = self.write(backup, &partial, path).await;
         if result.is_err() {
             // Frees the space. A later attempt removes the file too.
             let _ = self.blocking(move || remove(&partial)).await;
@@ -219,7 +254,12 @@ impl Directory {
         result
     }
 
-    async fn write(&self, backup: Backup, partial: &Path) -> Result<(BackupName, SavedBackup), String> {
+    async fn write(
+        &self,
+        backup: Backup,
+        partial: &Path,
+        final_path: impl FnOnce(BackupName) -> PathBuf,
+    ) -> Result<(BackupName, SavedBackup), String> {
         let mut backup = backup
             .signed_by(&self.signer.current())
             .await
@@ -241,7 +281,7 @@ impl Directory {
             taken_s: unix_ms() / 1_000,
         };
         let from = partial.to_path_buf();
-        let to = self.path.join(name.file_name(&self.prefix));
+        let to = final_path(name);
         let checksum = backup.checksum();
         let finished = self.blocking(move || {
             file.sync()?;
@@ -272,6 +312,9 @@ impl Directory {
                     "an earlier backup has writes that this cluster lacks; it is kept until you delete it"
                 );
             }
+            if rivven_disk::exists(&own.incomplete())? {
+                remove(&own.incomplete())?;
+            }
             for name in surplus(all, newest, own.keep) {
                 remove(&own.path.join(name.file_name(&own.prefix)))?;
             }
@@ -280,28 +323,6 @@ impl Directory {
         deleted
             .await
             .map_err(|cause| format!("the new backup is good, but old ones cannot be deleted: {cause}"))
-    }
-
-    /// Lets `file`, which lacks the parts of services, replace only the `previous` such backup: older ones may have the
-    /// last copy of these parts. Returns the message for the status.
-    async fn keep_incomplete(
-        &self,
-        file: PathBuf,
-        failures: &[String],
-        previous: &mut Option<PathBuf>,
-    ) -> String {
-        if let Some(replaced) = previous
-            .replace(file.clone())
-            .filter(|previous| *previous != file)
-        {
-            // After a failure, the next complete backup counts it among the old ones.
-            drop(self.blocking(move || remove(&replaced)).await);
-        }
-        let failures = failures.join(". Also ");
-        format!(
-            "{} has the keys, but not the data of all services: {failures}",
-            file.display()
-        )
     }
 
     /// Runs disk operations, and describes their error.

@@ -6,18 +6,23 @@ mod guard;
 use std::{
     collections::BTreeSet,
     fmt,
-    path::PathBuf,
+    path::Path,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use futures_util::future::join_all;
+use rivven_raft::Backup;
 use rivven_transport::LocalIdentity;
 use rivven_transport_rpc::internal::lock;
-use tokio::{runtime::Handle, sync::Semaphore};
+use rivven_types::NodeId;
+use tokio::runtime::Handle;
 
 pub use self::backup::WithParts;
-use self::guard::{Guarded, MAX_CAUSE_BYTES, Method};
+use self::{
+    backup::Assembler,
+    guard::{Guarded, MAX_CAUSE_BYTES, Method},
+};
 use super::service::Service;
 use crate::{
     BuiltInRows, Check, StartError,
@@ -31,6 +36,9 @@ const LOG_TARGET: &str = "rivven_cluster::problems";
 const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
+
+/// Name under which a backup lists the required services as missing.
+const REQUIRED: &str = "rivven-state";
 
 /// Maximum number of warnings of one service in the report of a shutdown.
 const MAX_WARNINGS: usize = 32;
@@ -62,15 +70,15 @@ struct Registered {
 
 /// Services of this node. No method depends on one of them returning.
 pub struct Services {
-    local: LocalIdentity,
-    data_dir: PathBuf,
+    node_id: NodeId,
     is_simulated: bool,
     runtime: Handle,
     registered: Mutex<Registered>,
     /// Codes of the findings that the log has already named.
     logged: Mutex<BTreeSet<&'static str>>,
-    /// Permit for the disk space of one backup.
-    backups: Arc<Semaphore>,
+    whole: Assembler,
+    /// For backups without the required services, one of which may hang in `whole`.
+    reduced: Assembler,
 }
 
 impl fmt::Debug for Services {
@@ -83,20 +91,15 @@ impl fmt::Debug for Services {
 
 impl Services {
     /// Creates the empty set of a node that starts on the current runtime.
-    pub fn new(local: LocalIdentity, data_dir: PathBuf, is_simulated: bool) -> Self {
-        // Left by a process that ended during a backup. The next backup removes it too.
-        let leftover = data_dir.join(backup::BACKUP_FILE);
-        if rivven_disk::exists(&leftover).unwrap_or(false) {
-            drop(rivven_disk::remove(&leftover));
-        }
+    pub(super) fn new(local: &LocalIdentity, data_dir: &Path, is_simulated: bool) -> Self {
         Self {
-            local,
-            data_dir,
+            node_id: local.node,
             is_simulated,
             runtime: Handle::current(),
             registered: Mutex::default(),
             logged: Mutex::default(),
-            backups: Arc::new(Semaphore::new(1)),
+            whole: Assembler::new(local.clone(), data_dir.to_owned(), "backup.partial"),
+            reduced: Assembler::new(local.clone(), data_dir.to_owned(), "backup-reduced.partial"),
         }
     }
 
@@ -181,6 +184,38 @@ impl Services {
         join_all(Vec::from_iter(judged)).await.concat()
     }
 
+    /// Adds the parts of all services to `backup`.
+    ///
+    /// # Errors
+    /// A required service has failed, or the disk has no room for the backup.
+    pub async fn add_parts(
+        &self,
+        backup: Backup,
+        is_stale: bool,
+        within: Duration,
+    ) -> Result<WithParts, String> {
+        self.whole
+            .add_parts(backup, self.list(), None, is_stale, within)
+            .await
+    }
+
+    /// Like [`Self::add_parts`], without the required services.
+    ///
+    /// # Errors
+    /// The disk has no room for the backup.
+    pub async fn add_optional_parts(
+        &self,
+        backup: Backup,
+        is_stale: bool,
+        within: Duration,
+    ) -> Result<WithParts, String> {
+        let mut services = self.list();
+        services.retain(|guarded| !guarded.is_required);
+        self.reduced
+            .add_parts(backup, services, Some(REQUIRED), is_stale, within)
+            .await
+    }
+
     /// Has all services pass their work on, at the same time. Returns warnings.
     pub async fn hand_over(&self) -> Vec<String> {
         let handed_over = self.list().into_iter().map(|guarded| async move {
@@ -235,7 +270,7 @@ impl Services {
         for finding in findings.iter().filter(|finding| !logged.contains(finding.code)) {
             tracing::error!(
                 target: LOG_TARGET,
-                node_id = self.local.node,
+                node_id = self.node_id,
                 code = finding.code,
                 problem = finding.message,
                 "a problem needs an operator"

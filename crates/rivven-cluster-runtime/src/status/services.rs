@@ -175,7 +175,7 @@ pub(crate) fn is_name(name: &str, most: usize, signs: &[u8]) -> bool {
 }
 
 /// Cuts `text` to `most` bytes, the last of which then say that.
-pub fn shorten(text: &mut String, most: usize) {
+pub(crate) fn shorten(text: &mut String, most: usize) {
     const MARK: &str = "...";
     if text.len() > most {
         let fits = |at: &usize| text.is_char_boundary(*at);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Backup, Refounding};
+use rivven_raft::{Backup, Consistency, Refounding};
 
 use crate::Cluster;
 
@@ -20,7 +20,9 @@ pub enum BackupError {
     #[error(transparent)]
     Raft(#[from] rivven_raft::BackupError),
     /// This node cannot add a state of `rivven-state`. Ask another node, or make room in the data directory.
-    #[error("the states cannot be backed up: {cause}; mend that, or ask another node")]
+    #[error(
+        "the states cannot be backed up: {cause}; mend that, ask another node, or save the rest with `--without-states`"
+    )]
     States {
         /// State and reason.
         cause: String,
@@ -76,6 +78,36 @@ impl Cluster {
             .await
     }
 
+    /// Like [`Self::backup`], or with [`Consistency::Stale`] like [`Self::backup_stale`], without the states of
+    /// `rivven-state`. It saves the keys while a state cannot be saved. After a restore, the states have no data, and take
+    /// no commands until they are [deleted](Self::delete_state) and begin again.
+    ///
+    /// # Errors
+    /// No backup was ready within `within`; [`BackupError`] names the cause.
+    pub async fn backup_without_states(
+        &self,
+        consistency: Consistency,
+        within: Duration,
+    ) -> Result<Backup, BackupError> {
+        let raft = self.raft().running();
+        let raft = raft.map_err(|cause| BackupError::NotReady { cause })?;
+        let is_stale = consistency == Consistency::Stale;
+        let backup = match is_stale {
+            true => raft.backup_stale(within).await?,
+            false => raft.backup(within).await?,
+        };
+        let added = Box::pin(
+            self.0
+                .context
+                .services
+                .add_optional_parts(backup, is_stale, within),
+        );
+        let not_written = |cause| BackupError::NotReady {
+            cause: format!("{cause}; make room, or ask another node"),
+        };
+        self.sign(added.await.map_err(not_written)?.backup).await
+    }
+
     /// Adds the parts of the services and the signature.
     async fn complete(
         &self,
@@ -85,6 +117,10 @@ impl Cluster {
     ) -> Result<Backup, BackupError> {
         let added = Box::pin(self.0.context.services.add_parts(backup, is_stale, within));
         let backup = added.await.map_err(|cause| BackupError::States { cause })?.backup;
+        self.sign(backup).await
+    }
+
+    async fn sign(&self, backup: Backup) -> Result<Backup, BackupError> {
         let unread = |error: std::io::Error| BackupError::NotReady {
             cause: format!("its snapshot cannot be read: {error}; ask another node"),
         };

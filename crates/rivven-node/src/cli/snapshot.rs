@@ -381,9 +381,7 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
     for (name, bytes) in &report.services {
         match bytes {
             Some(bytes) => out.line(format_args!("service   {name}, {bytes} bytes")),
-            None => out.line(format_args!(
-                "service   {name} is MISSING: it failed during the backup"
-            )),
+            None => out.line(format_args!("service   {name} is MISSING from this backup")),
         }
     }
     out.line(format_args!("sessions  {}", report.sessions));

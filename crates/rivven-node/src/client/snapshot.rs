@@ -46,6 +46,16 @@ impl AdminClient {
             .await
     }
 
+    /// Like [`Self::snapshot`] or [`Self::stale_snapshot`], without the states of `rivven-state`.
+    pub(crate) async fn snapshot_without_states(
+        &self,
+        is_stale: bool,
+    ) -> Result<SnapshotStream, ClientError> {
+        let consistency = if is_stale { "stale" } else { "linearizable" };
+        let query = format!("consistency={consistency}&without_states=true");
+        self.download(&endpoints::SNAPSHOT.query(query).target).await
+    }
+
     async fn download(&self, target: &str) -> Result<SnapshotStream, ClientError> {
         let (head, body) = self.open(Ask::get(target)).await?;
         let text = |name: &str| head.headers.get(name)?.to_str().ok();

@@ -149,6 +149,14 @@ async fn a_service_has_rows_findings_a_part_of_the_backup_a_hand_over_and_an_end
     let restored = config.data_dir.unwrap().join("services/outbox/restored/mails");
     assert_eq!(fs::read_to_string(restored).unwrap(), "a\nb\nc");
 
+    let reduced = dir.join("reduced");
+    let words = ["snapshot", "save", reduced.to_str().unwrap(), "--without-states"];
+    let text = ask(&nodes[1], dir, &words).await;
+    assert!(
+        text.contains("outbox, 5 bytes") && text.contains("rivven-state is MISSING"),
+        "{text}"
+    );
+
     let again = nodes[1].add_service(Arc::new(Outbox::default()));
     assert_eq!(again.unwrap_err().code(), "service-invalid");
     let warnings = nodes[1].shutdown().await.warnings;

@@ -99,8 +99,8 @@ pub struct BackupReport {
     pub signature: Option<BackupSignature>,
     /// States of `rivven-state` in the backup, with the sizes of their images in bytes.
     pub states: BTreeMap<String, u64>,
-    /// Other services with parts in the backup, and the size of these in bytes. `None` for a service that had failed, so
-    /// that the backup lacks its parts.
+    /// Other services with parts in the backup, and the size of these in bytes. `None` for a service whose parts the
+    /// backup lacks; `rivven-state` then stands for all states.
     pub services: BTreeMap<String, Option<u64>>,
 }
 

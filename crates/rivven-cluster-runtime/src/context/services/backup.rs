@@ -18,16 +18,14 @@ use rivven_raft::{
     Backup,
     internal::{Attachment, WithAttachments as _, service_attachment},
 };
-use tokio::time::{Instant, timeout};
-
-use super::{
-    Services,
-    guard::{Guarded, Method},
+use rivven_transport::LocalIdentity;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout},
 };
-use crate::{context::service::BackupPart, status::services::is_name};
 
-/// Name of the file in the data directory in which a backup with parts is put together.
-pub(super) const BACKUP_FILE: &str = "backup.partial";
+use super::guard::{Guarded, Method};
+use crate::{context::service::BackupPart, status::services::is_name};
 
 const MAX_PARTS: usize = 64;
 const MAX_PART_NAME_BYTES: usize = 64;
@@ -44,31 +42,50 @@ pub struct WithParts {
     pub failures: Vec<String>,
 }
 
-impl Services {
-    /// Adds the parts of all services to `backup`.
-    ///
-    /// # Errors
-    /// A required service has failed, or the disk has no room for the backup.
-    pub async fn add_parts(
+/// Puts backups together in a file of the data directory, one at a time.
+pub(super) struct Assembler {
+    local: LocalIdentity,
+    data_dir: PathBuf,
+    file_name: &'static str,
+    /// Permit for the disk space of one backup.
+    permit: Arc<Semaphore>,
+}
+
+impl Assembler {
+    pub(super) fn new(local: LocalIdentity, data_dir: PathBuf, file_name: &'static str) -> Self {
+        // Left by a process that ended during a backup. The next backup removes it too.
+        let leftover = data_dir.join(file_name);
+        if rivven_disk::exists(&leftover).unwrap_or(false) {
+            drop(rivven_disk::remove(&leftover));
+        }
+        Self {
+            local,
+            data_dir,
+            file_name,
+            permit: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// Adds the parts of `services` to `backup`, and marks the service `left_out` as missing.
+    pub(super) async fn add_parts(
         &self,
         backup: Backup,
+        services: Vec<Arc<Guarded>>,
+        left_out: Option<&str>,
         is_stale: bool,
         within: Duration,
     ) -> Result<WithParts, String> {
         let add = async {
-            let permit = Arc::clone(&self.backups).acquire_owned().await;
+            let permit = Arc::clone(&self.permit).acquire_owned().await;
             let permit = permit.map_err(|closed| closed.to_string())?;
             let (required, optional): (Vec<_>, Vec<_>) =
-                self.list().into_iter().partition(|guarded| guarded.is_required);
+                services.into_iter().partition(|guarded| guarded.is_required);
             let of_required = required.iter().map(|guarded| parts(guarded, is_stale, within));
             let of_optional = optional
                 .iter()
                 .map(|guarded| self.stored_parts(guarded, is_stale, within / 2));
             let (of_required, of_optional) = join(join_all(of_required), join_all(of_optional)).await;
-            let mut attachments: Vec<Attachment> = Vec::new();
-            for parts in of_required {
-                attachments.extend(parts??.into_iter().map(|part| (part.name, part.write)));
-            }
+            let mut attachments = Vec::from_iter(left_out.map(missing));
             let mut failures = Vec::new();
             for (guarded, stored) in optional.iter().zip(of_optional) {
                 guarded.note(Method::Backup, stored.as_ref().err());
@@ -76,14 +93,17 @@ impl Services {
                     Ok(stored) => attachments.extend(stored),
                     Err(failure) => {
                         failures.push(failure);
-                        attachments.push((service_attachment(&guarded.name, None), Box::new(|_| Ok(()))));
+                        attachments.push(missing(&guarded.name));
                     }
                 }
+            }
+            for parts in of_required {
+                attachments.extend(parts??.into_iter().map(|part| (part.name, part.write)));
             }
             if attachments.is_empty() {
                 return Ok(WithParts { backup, failures });
             }
-            let file = self.scratch_file(BACKUP_FILE);
+            let file = self.scratch_file(self.file_name);
             let written = backup.with_attachments(self.local.cluster, attachments, file.clone(), permit);
             let backup = written
                 .await
@@ -109,7 +129,7 @@ impl Services {
             return Ok(Vec::new());
         }
         let name = guarded.name.clone();
-        let path = self.scratch_file(&format!("backup-{name}.partial"));
+        let path = self.scratch_file(&format!("backup-of-{name}.partial"));
         let max_bytes = guarded.budget.backup_bytes;
         let store = move || store(&name, parts, &path, max_bytes, deadline);
         let left = deadline.saturating_duration_since(Instant::now());
@@ -124,6 +144,11 @@ impl Services {
             false => std::env::temp_dir().join(format!("rivven-{}-{name}", self.local.instance)),
         }
     }
+}
+
+/// Mark that a backup lacks the parts of `service`.
+fn missing(service: &str) -> Attachment {
+    (service_attachment(service, None), Box::new(|_| Ok(())))
 }
 
 /// Result of the service's `backup`, unless that has not returned.

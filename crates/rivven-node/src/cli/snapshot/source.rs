@@ -18,6 +18,9 @@ pub(crate) struct SourceArgs {
     /// Save what the asked node has, without a quorum. The backup may lack acknowledged writes.
     #[arg(long)]
     stale: bool,
+    /// Leave out the states of the program, to save the keys while a state cannot be saved.
+    #[arg(long)]
+    without_states: bool,
     #[command(flatten)]
     ask: ChangeArgs,
 }
@@ -27,6 +30,7 @@ impl SourceArgs {
     pub(super) async fn open(&self) -> Result<SnapshotStream, Failure> {
         let client = self.ask.client().await?.with_timeout(SNAPSHOT_TIME);
         Ok(match self.stale {
+            _ if self.without_states => client.snapshot_without_states(self.stale).await?,
             true => client.stale_snapshot().await?,
             false => client.snapshot().await?,
         })
