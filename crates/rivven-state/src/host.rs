@@ -52,8 +52,9 @@ impl Host {
     pub(crate) fn start(node: HostParts, states: Vec<(String, Box<dyn Opener>)>) -> Arc<Self> {
         let pace = Arc::new(Pace::new(node.context.config.max_snapshot_rate));
         let node = Arc::new(node);
+        let count = states.len();
         let replicas = states.into_iter().map(|(name, opener)| {
-            let local = Local::new(name.clone(), opener.version(), &node);
+            let local = Local::new(name.clone(), opener.version(), &node, count);
             (name, Replica::start(local, opener, &pace))
         });
         let host = Arc::new(Self {

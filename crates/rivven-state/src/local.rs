@@ -79,7 +79,8 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(crate) fn new(name: String, version: u32, node: &Arc<HostParts>) -> Self {
+    /// Creates the parts of one of the node's `states` states.
+    pub(crate) fn new(name: String, version: u32, node: &Arc<HostParts>, states: usize) -> Self {
         let dir = node.context.config.data_dir.join("states").join(&name);
         Self {
             acknowledged: Acknowledged::new(dir.clone(), node.context.local.clone()),
@@ -88,7 +89,7 @@ impl Local {
             name,
             version,
             node: Arc::clone(node),
-            queue: Arc::default(),
+            queue: Arc::new(Queue::new(node.router.admission().clone(), states)),
             progress: watch::Sender::default(),
             claimed: watch::Sender::default(),
         }

@@ -10,15 +10,20 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_cluster::raft::internal::Consumer;
+use rivven_cluster::{raft::internal::Consumer, transport::admission::Admission};
 use rivven_transport_rpc::internal::lock;
 use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
 };
 
-/// Size in bytes from which on the queue is full, and the size of the commands that are applied together.
+/// Size in bytes from which on the queue is full, on a node with enough memory.
 const MAX_BYTES: usize = 16 << 20;
+
+/// The queues of all states together take at most this fraction of the node's memory budget.
+const BUDGET_SHARES: usize = 4;
+
+/// Size in bytes of the commands that are applied together.
 const RUN_BYTES: usize = 4 << 20;
 
 /// Memory in bytes that a command or an item takes besides its content.
@@ -96,8 +101,10 @@ struct Items {
     has_dropped: bool,
 }
 
-#[derive(Default)]
 pub(crate) struct Queue {
+    admission: Admission,
+    /// Number of states on this node.
+    states: usize,
     items: Mutex<Items>,
     arrived: Notify,
     left: Notify,
@@ -197,6 +204,17 @@ impl Items {
 }
 
 impl Queue {
+    /// Creates the queue of one of `states` states, which share a part of the memory budget of `admission`.
+    pub(crate) fn new(admission: Admission, states: usize) -> Self {
+        Self {
+            admission,
+            states,
+            items: Mutex::default(),
+            arrived: Notify::new(),
+            left: Notify::new(),
+        }
+    }
+
     /// Empties the queue for a new start of the Raft node. Earlier feeds have no effect any more.
     pub(crate) fn feed(self: &Arc<Self>, generation: u64) -> Feed {
         let run = self.change(|items| {
@@ -286,6 +304,12 @@ impl Queue {
             .unwrap_or(mode == Mode::Discarding { may_forget: true })
     }
 
+    /// Size in bytes from which on the queue is full. An empty one never is.
+    fn max_bytes(&self) -> usize {
+        let share = self.admission.memory_limit() / BUDGET_SHARES / self.states.max(1);
+        share.clamp(1, MAX_BYTES)
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut Items) -> T) -> T {
         let result = change(&mut lock(&self.items));
         self.arrived.notify_one();
@@ -326,7 +350,8 @@ impl Consumer for Feed {
         async move {
             loop {
                 let left = pin!(self.queue.left.notified());
-                if lock(&self.queue.items).bytes < MAX_BYTES || !self.is_current() {
+                let max_bytes = self.queue.max_bytes();
+                if lock(&self.queue.items).bytes < max_bytes || !self.is_current() {
                     return;
                 }
                 left.await;
@@ -365,7 +390,7 @@ mod tests {
 
     #[test]
     fn a_replica_resumes_at_its_index_and_notices_a_gap() {
-        let queue = Arc::new(Queue::default());
+        let queue = Arc::new(Queue::new(Admission::default(), 1));
         let feed = queue.feed(1);
         for work in [
             commands(1, 2, 1),
@@ -391,9 +416,19 @@ mod tests {
         assert_eq!(next(&queue, 100, 9), "gap false");
     }
 
+    #[test]
+    fn the_queues_of_all_states_share_a_quarter_of_the_memory_budget() {
+        let admission = Admission::default();
+        let feed = Arc::new(Queue::new(admission.clone(), 8)).feed(1);
+        feed.push(commands(1, 1, 2 << 20));
+        assert!(feed.has_room().now_or_never().is_some());
+        admission.set_memory_limit(64 << 20);
+        assert!(feed.has_room().now_or_never().is_none());
+    }
+
     #[tokio::test]
     async fn a_full_queue_holds_the_log_back_and_the_log_keeps_what_the_replica_needs() {
-        let queue = Arc::new(Queue::default());
+        let queue = Arc::new(Queue::new(Admission::default(), 1));
         let feed = queue.feed(1);
         feed.push(commands(1, 1, MAX_BYTES));
         let mut room = feed.has_room();
