@@ -1,16 +1,14 @@
 //! Use of the cluster by clients, and their quotas.
 
+pub mod calls;
 pub(super) mod client_use;
 pub mod memory;
-
-use std::sync::Arc;
 
 use rivven_cluster_state::{machine::kv_quotas, memory::needed, published::Published};
 use rivven_partition::Quotas;
 use rivven_raft::{KvUse, MAX_SESSIONS, RESERVED_SESSIONS, RaftNode};
-use rivven_transport::admission::{Admission, Quota};
 
-use crate::{context::Context, raft_handle::RaftHandle};
+use crate::raft_handle::RaftHandle;
 
 pub use client_use::{client_use, limits_clients};
 
@@ -59,24 +57,6 @@ pub struct TotalUse {
     pub used: Resources,
     /// Limit for clients.
     pub limit: Resources,
-}
-
-/// Gives `admission` the rates of the cluster's settings, and a first memory budget.
-pub fn limit_calls(admission: &Admission, context: &Context, published: &Arc<Published>) {
-    memory::set_budget(context, published, admission);
-    let published = Arc::clone(published);
-    admission.set_quotas(move |quota| {
-        let rate = published.read(|state| match quota {
-            Quota::AppendBytes => state.map().settings().quantity("client-appends-per-second"),
-            _ => state
-                .map()
-                .effective()
-                .get("client-requests-per-second")?
-                .parse()
-                .ok(),
-        });
-        rate.filter(|rate| *rate != u64::MAX)
-    });
 }
 
 /// Quotas of clients, as this node has applied them.

@@ -172,7 +172,7 @@ impl LocalNode {
         let published = Arc::new(Published::new());
         let starter = bootstrap::RaftStarter::new(&raft, &context, &published, &router, dir);
         check.describe(&raft, &context, &published);
-        rivven_cluster_runtime::quotas::limit_calls(router.admission(), &context, &published);
+        rivven_cluster_runtime::quotas::calls::limit(router.admission(), &context, &published);
         client::serve(&router, Arc::clone(&published));
         let peers = Arc::new(Peers::new(&raft, &context, &published));
         let monitor = Arc::new(Monitor::new(&raft, &context, &published, &peers, &keys.keyring));

@@ -46,7 +46,7 @@ define_metrics! {
     BACKUP_LAST_SUCCESS = "rivven_backup_last_success_timestamp_seconds", Gauge, &[],
         "Unix time of the last good scheduled backup; 0 if there is none. Missing on nodes without `backup.dir`.";
     MEMORY_BUDGET = "rivven_memory_budget_bytes", Gauge, &[],
-        "Memory that requests, answers and services may take. Missing if the limit of the node is unknown.";
+        "Memory that the requests and answers of clients may take. Missing if the limit of the node is unknown.";
     MEMORY_BUDGET_USED = "rivven_memory_budget_used_bytes", Gauge, &[],
         "Part of that memory that is taken.";
     STATE_USED = "rivven_state_used", Gauge, &["resource"],

@@ -69,8 +69,13 @@ impl MemoryWatch {
     }
 }
 
+/// Sets the budget that applies until [`MemoryWatch::run`] begins.
+pub(super) fn set_first_budget(context: &Context, published: &Published, admission: &Admission) {
+    set_budget(context, published, admission);
+}
+
 /// Reads the memory limit, and gives `admission` the part of it that the core leaves.
-pub(super) fn set_budget(context: &Context, published: &Published, admission: &Admission) -> Option<Memory> {
+fn set_budget(context: &Context, published: &Published, admission: &Admission) -> Option<Memory> {
     let memory = match &context.machine {
         Some(machine) => Memory::new(machine.memory?, Source::Machine),
         None => probe::read(Path::new("/"))?,

@@ -96,8 +96,7 @@ impl fmt::Debug for Admission {
 }
 
 impl Admission {
-    /// Sets the memory that requests, answers and [services](Self::memory_of) may take together. Lowering it takes
-    /// nothing back.
+    /// Sets the memory that requests and answers may take together. Lowering it takes nothing back.
     pub fn set_memory_limit(&self, bytes: usize) {
         self.0.budget.set_limit(bytes);
     }
@@ -107,7 +106,8 @@ impl Admission {
         self.0.quotas.store(Some(Arc::new(Box::new(rate_of))));
     }
 
-    /// Limit of the memory in bytes; [`usize::MAX`] until one is set.
+    /// Limit of the memory in bytes; [`usize::MAX`] until one is set. A service bounds the memory that it keeps between
+    /// calls, such as a queue, by a fraction of this.
     #[must_use]
     pub fn memory_limit(&self) -> usize {
         self.0.budget.limit()
@@ -117,15 +117,6 @@ impl Admission {
     #[must_use]
     pub fn memory_used(&self) -> usize {
         self.0.budget.used()
-    }
-
-    /// Empty permit for the memory that `service` keeps between calls, such as a queue. The service bounds that
-    /// memory by a share of [`Self::memory_limit`], and reports it with [`MemoryPermit::set`].
-    #[must_use]
-    pub fn memory_of(&self, service: &str) -> MemoryPermit {
-        self.0
-            .budget
-            .empty_permit(Holder::new(service, Tier::Service, Purpose::Kept))
     }
 
     /// Counts an append of `client` against [`Quota::AppendBytes`].

@@ -25,7 +25,7 @@ pub(super) enum Source {
 
 /// Limit of the process and its use, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::quotas) struct Memory {
+pub(super) struct Memory {
     bytes: u64,
     source: Source,
     pub(super) used: u64,
@@ -72,10 +72,10 @@ impl Memory {
         }
     }
 
-    /// Memory for requests, answers and services, beside a state of `state` bytes.
+    /// Memory for requests and answers, beside a state of `state` bytes.
     ///
-    /// The state comes first, and counts twice as in [`Self::capacity`]. Only half of the rest is given out, because
-    /// buffers are copied on their way, and the allocator keeps freed ones.
+    /// The state comes first, and counts twice as in [`Self::capacity`]. Only half of the rest is given out. The other
+    /// half is for the journal of records and the queues of states, and for freed buffers that the allocator keeps.
     pub(super) fn budget(self, state: u64) -> u64 {
         let usable = self.usable();
         let of_core = usable / 8 + CORE_BYTES + state.saturating_mul(2);

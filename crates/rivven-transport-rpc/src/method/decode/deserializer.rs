@@ -10,7 +10,7 @@ use serde::{
     de::{self, DeserializeSeed, IntoDeserializer, Visitor},
 };
 
-use super::{DecodeError, MAX_DEPTH};
+use super::error::{DecodeError, MAX_DEPTH};
 
 /// Most stack that decoding may use: a quarter of a thread's default. Unoptimised code needs many KiB for one level
 /// of an enum with many variants, so a count of levels alone is no guarantee.

@@ -24,8 +24,6 @@ use crate::{method::declaration::Tier, mutex::lock};
 pub(super) enum Purpose {
     Requests,
     Answers,
-    /// Memory that a service keeps between calls.
-    Kept,
 }
 
 /// Owner of one share of the budget.
@@ -54,7 +52,7 @@ impl Holder {
     }
 }
 
-/// Memory of one node for requests, answers and services. Clones share it.
+/// Memory of one node for requests and answers. Clones share it.
 #[derive(Clone, Default)]
 pub(super) struct Budget(Arc<Mutex<State>>);
 
@@ -202,7 +200,7 @@ pub struct MemoryPermit {
 
 impl MemoryPermit {
     /// Sets the size, also beyond the limit: the memory is in use already.
-    pub fn set(&mut self, bytes: usize) {
+    pub(super) fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         let mut state = lock(&self.budget.0);
         if bytes >= before {

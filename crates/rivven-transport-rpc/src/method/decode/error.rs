@@ -1,0 +1,22 @@
+//! [`DecodeError`], and the limit that it names.
+
+/// Deepest nesting of a value from a caller. Each enum, struct, tuple, list, map and `Some` is one level.
+pub const MAX_DEPTH: usize = 512;
+
+/// Reason why bytes are not a value of the expected type. Sending the same bytes again does not help.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DecodeError {
+    /// The value has more than [`MAX_DEPTH`] levels, or its levels are so large that they need 512 KiB of stack.
+    #[error(
+        "it is nested deeper than the fixed limit of {MAX_DEPTH} levels or 512 KiB of stack; use a list instead of \
+         a chain"
+    )]
+    TooDeep,
+    /// This number of bytes follows the value. Another release may have appended a field.
+    #[error("{0} bytes follow its last known field")]
+    TrailingBytes(usize),
+    /// The bytes are cut short, or belong to another type. The text is that of postcard.
+    #[error("{0}")]
+    Malformed(String),
+}
