@@ -1,7 +1,8 @@
 //! The data directory and the store that a release has written open whole.
 //!
 //! Each file in `tests/golden` lists the files of one node: `file PATH SIZE`, then the rows of 64 bytes that are not
-//! zero, each after its position. Commit `1f99e114` wrote them in two starts, of which the second ended as the name says.
+//! zero, each after its position. The commit in its name wrote them in two starts, of which the second ended as the name
+//! says. Secret keys are left out.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -12,6 +13,7 @@ use rivven_cluster::{
 };
 use rivven_group::{Groups, Offset, PartitionId, Subscription};
 use rivven_log::{Log, LogClient, LogOptions, SegmentStore, Sequence};
+use rivven_state::prelude::*;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -50,7 +52,8 @@ fn config(dir: &Path) -> ClusterConfig {
     config
 }
 
-async fn check(node: &Cluster) {
+/// Checks the data that every release has written. `token` is the highest that it has given to a worker.
+async fn check(node: &Cluster, token: u64) {
     for round in 0..2 {
         let entry = node
             .kv()
@@ -77,7 +80,7 @@ async fn check(node: &Cluster) {
     assert_eq!(offset.unwrap(), Some(Offset::new(4, "note")));
     let mut worker = group("shards").join(Subscription::shards(1)).await.unwrap();
     let claim = worker.next().await.unwrap();
-    assert!(claim.token() > 8, "token {} was given out before", claim.token());
+    assert!(claim.token() > token, "token {} was given out before", claim.token());
     assert_eq!(claim.offset().await.unwrap().unwrap().position, 9);
     drop(claim);
     worker.leave().await.unwrap();
@@ -85,7 +88,7 @@ async fn check(node: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_records_and_groups_of_the_last_release_open_whole_and_its_store_is_adopted() {
+async fn keys_records_and_groups_of_release_0_1_2_open_whole_and_its_store_is_adopted() {
     for rows in [
         include_str!("../../golden/1f99e114-stopped.rows"),
         include_str!("../../golden/1f99e114-killed.rows"),
@@ -100,8 +103,63 @@ async fn keys_records_and_groups_of_the_last_release_open_whole_and_its_store_is
             let node = Cluster::start_with(config.clone(), log).await.unwrap();
             rivven_group::serve(&node).unwrap();
             node.wait_ready(LIMIT).await.unwrap();
-            check(&node).await;
+            check(&node, 8).await;
             assert!(store.join("owner.json").exists());
+            node.finalize_feature(RIVVEN_FEATURE, RIVVEN_LEVEL).await.unwrap();
+            node.kill().await;
+        }
+    }
+}
+
+/// State of release 0.1.3: the words of all commands.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Words(Vec<String>);
+
+impl State for Words {
+    type Command = String;
+    type Answer = ();
+    type Query = ();
+    type Reply = Vec<String>;
+
+    fn apply(&mut self, word: String) {
+        self.0.push(word);
+    }
+
+    fn query(&self, (): ()) -> Vec<String> {
+        self.0.clone()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_records_groups_and_states_of_release_0_1_3_open_whole() {
+    for rows in [
+        include_str!("../../golden/3f11df17-stopped.rows"),
+        include_str!("../../golden/3f11df17-killed.rows"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        unpack(rows, dir.path());
+        let config = config(dir.path());
+        // The second start follows a crash at the newest level.
+        for _ in 0..2 {
+            let store = SegmentStore::open(dir.path().join("records")).unwrap();
+            let log = Log::open(store, LogOptions::default()).unwrap();
+            let builder = Cluster::builder(config.clone()).data_plane(log);
+            let node = builder.state("words", Words::default()).start().await.unwrap();
+            rivven_group::serve(&node).unwrap();
+            node.wait_ready(LIMIT).await.unwrap();
+            let words = node.state::<Words>("words").unwrap().query(Linearizable, ()).await;
+            assert_eq!(words.unwrap(), ["word 0", "word 1"]);
+
+            // The first of these four records was deleted.
+            let events = LogClient::from(&node).partition("events", 0).await.unwrap();
+            assert_eq!(events.offsets().await.unwrap(), 1..4);
+            let event = events.follow(3).next().await.unwrap();
+            assert_eq!(event.value, "event 3");
+            assert_eq!(event.key.unwrap(), "ann");
+            assert_eq!(event.headers, [("trace".to_owned(), "4b".into())]);
+            assert_eq!(event.producer_time_ms, Some(5));
+
+            check(&node, 11).await;
             node.finalize_feature(RIVVEN_FEATURE, RIVVEN_LEVEL).await.unwrap();
             node.kill().await;
         }

@@ -95,7 +95,7 @@ pub(super) enum Scenario {
     Upgrade,
     /// the same with nodes of commit 210dbfa
     UpgradeFromWire1,
-    /// like `upgrade`, while clients of both releases produce and consume: no record is lost, doubled or held up
+    /// like `upgrade` from commit 1f99e114, while clients of both releases produce and consume: no record is lost, doubled or held up
     UpgradeRecords,
     /// all nodes of commit 44a43d7 stop and start with this release: no acknowledged write is lost
     UpgradeFromWire0,
@@ -151,7 +151,8 @@ impl Scenario {
     /// Commit of the release with which the scenario starts.
     pub(super) const fn earlier_release(self) -> Option<&'static str> {
         match self {
-            Self::Upgrade | Self::UpgradeRecords => Some(upgrade::PREVIOUS_RELEASE),
+            Self::Upgrade => Some(upgrade::PREVIOUS_RELEASE),
+            Self::UpgradeRecords => Some(upgrade::FIRST_WITH_RECORDS),
             Self::UpgradeFromWire1 => Some(upgrade::WIRE_VERSION_1),
             Self::UpgradeFromWire0 => Some(upgrade::WIRE_VERSION_0),
             _ => None,

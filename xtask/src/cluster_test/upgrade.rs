@@ -10,7 +10,10 @@ use super::{
 };
 
 /// Commit of the release before this one.
-pub(super) const PREVIOUS_RELEASE: &str = "1f99e114831cac050d1b90882f864ed9c47377dc";
+pub(super) const PREVIOUS_RELEASE: &str = "3f11df1708c8c1f4aecf00a2ff0698ab9e8eabba";
+
+/// First release with records, whose clients and nodes lack the later methods for them.
+pub(super) const FIRST_WITH_RECORDS: &str = "1f99e114831cac050d1b90882f864ed9c47377dc";
 
 /// First release that can be upgraded node by node.
 pub(super) const WIRE_VERSION_1: &str = "210dbfa058a364ae4944e527a56e7db9892891c1";

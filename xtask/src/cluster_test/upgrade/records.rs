@@ -1,6 +1,6 @@
 //! Rolling upgrade while clients of both releases produce and consume.
 //!
-//! `rivven-node` of the previous release stores no records, so its Kafka front stands in for it.
+//! `rivven-node` of release 0.1.2 stores no records, so its Kafka front stands in for it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,7 @@ use rivven_cluster::NodeId;
 use rivven_node::harness::{Machine as _, STOP_GRACE, until};
 use tokio::time::{Instant, sleep};
 
-use super::PREVIOUS_RELEASE;
+use super::FIRST_WITH_RECORDS;
 use crate::{
     cluster_test::{
         client::Shell,
@@ -75,11 +75,11 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> Result<()
 
 /// Builds the node and the client of the previous release.
 fn build_previous(root: &Path) -> Result<(PathBuf, PathBuf)> {
-    let programs = program::check_out(root, PREVIOUS_RELEASE)?.join("tests/kafka/src/bin");
+    let programs = program::check_out(root, FIRST_WITH_RECORDS)?.join("tests/kafka/src/bin");
     fs::create_dir_all(&programs)?;
     fs::copy(root.join(OLD_CLIENT), programs.join("stream-client.rs"))?;
     let (node, feature) = kafka::PROGRAM;
-    let build = |name| program::build_commit(root, PREVIOUS_RELEASE, name, &["--features", feature]);
+    let build = |name| program::build_commit(root, FIRST_WITH_RECORDS, name, &["--features", feature]);
     Ok((build(node)?, build("stream-client")?))
 }
 
