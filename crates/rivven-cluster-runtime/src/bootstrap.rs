@@ -314,7 +314,7 @@ async fn propose(founders: &Founders, transport: &Transport, founding: &Founding
     if !missing.is_empty() {
         let text = format!(
             "every founder has to accept the founding; waiting for {}. If one is gone for good, stop the founders and \
-             start them with empty data directories",
+             start them with empty data directories, and keep the former ones",
             names(&missing)
         );
         founders.wait_for(Some(text));

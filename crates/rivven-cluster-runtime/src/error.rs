@@ -55,7 +55,7 @@ pub enum StartError {
     #[error(transparent)]
     QuicKeys(#[from] rivven_transport::QuicKeysError),
     /// `founding.json` cannot be read or written, or is damaged.
-    #[error("cannot use {}: {cause}; restore it from a backup, or correct its permissions. If it is lost, move the data directory away and run `rivven-node member replace`", path.display())]
+    #[error("cannot use {}: {cause}; restore it from a backup, or correct its permissions. If it is lost, run `rivven-node reset`, which keeps the records, and `rivven-node member replace`", path.display())]
     File {
         /// Path of the file.
         path: PathBuf,

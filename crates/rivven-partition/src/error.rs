@@ -91,7 +91,9 @@ pub enum PartitionError {
         node: NodeId,
     },
     /// The node was removed from the cluster. Start it with an empty data directory to join again.
-    #[error("node {node} was removed from the cluster; start it with an empty data directory to join anew")]
+    #[error(
+        "node {node} was removed from the cluster; start it with an empty data directory to join anew, and keep the former one"
+    )]
     NodeRemoved {
         /// Node id.
         node: NodeId,
@@ -159,7 +161,7 @@ pub enum PartitionError {
     },
     /// The boot epoch of a node exceeds the recordable maximum; its data directory is damaged.
     #[error(
-        "boot epoch {offered} of node {node} is larger than {MAX_BOOT_EPOCH}; give it an empty directory"
+        "boot epoch {offered} of node {node} is larger than {MAX_BOOT_EPOCH}; run `rivven-node reset` on it"
     )]
     BootEpochTooLarge {
         /// Node id.

@@ -88,7 +88,7 @@ fn removed(survey: &Survey) -> Option<HealthFinding> {
             .title(format!("node {node} was removed from the cluster and still runs"))
             .message(
                 "The other members refuse this node, so it cannot judge the cluster: ask another one. Stop its process, \
-                 or readmit its id and start it with an empty data directory.",
+                 or readmit its id and start it with an empty data directory. Keep the former one, which may hold records.",
             );
         HealthFinding { state: HealthState::Unhealthy, ..finding }
     })

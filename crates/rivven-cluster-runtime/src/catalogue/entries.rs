@@ -60,7 +60,7 @@ const START: &str = "rivven-node run --config FILE";
 const CHECK_CONFIG: &str = "rivven-node config check FILE";
 const WATCH: &str = "rivven-node status --watch";
 const REPLACE: &str = "rivven-node member replace {node}";
-const MOVE_AWAY: &str = "mv {data_dir} {data_dir}.old";
+const RESET: &str = "rivven-node reset --data-dir {data_dir}";
 const PLAN_ROTATION: &str = "rivven-node cert rotate-ca --ca DIR --plan";
 const ISSUE: &str = "rivven-node cert issue --ca DIR --node {node}";
 
@@ -103,13 +103,13 @@ catalogue! {
     }
     /// Two nodes belong to different clusters under one certificate authority.
     OtherFounding("other-founding", Degraded, "two histories: it has met a node of another cluster with the same authority") {
-        remedy: "stop the nodes of the unwanted cluster, and move their data directories away",
+        remedy: "stop the nodes of the unwanted cluster, move their data directories away, and keep them",
         command: OnNode("rivven-node status --node"),
         explains: &[DuplicateNodeId, GossipBlocked, FollowerStalled, PartitionsLeaderless, PartitionsUnderReplicated],
     }
     /// The cluster was recovered from another node, which discarded the history in a data directory.
     ClusterRecovered("cluster-recovered", Degraded, "a data directory dates from before the recovery") {
-        remedy: "move that directory away, and start its node with an empty one",
+        remedy: "stop that node, run `rivven-node reset`, which keeps its records, and start it",
         command: OnNode("rivven-node status --node"),
         explains: &[InstanceFenced, MemberRemoved, DuplicateNodeId, FollowerStalled],
     }
@@ -130,8 +130,8 @@ catalogue! {
     }
     /// The node runs with a data directory that was replaced.
     InstanceFenced("instance-fenced", Degraded, "its data directory was replaced") {
-        remedy: "stop it, and start it with the directory that replaced this one, or with an empty one",
-        command: OnNode(MOVE_AWAY),
+        remedy: "stop it, and start it with the directory that replaced this one, or after `rivven-node reset`",
+        command: OnNode(RESET),
         impairs: Both,
         explains: &[DuplicateNodeId, Superseded, GossipBlocked, NotFounded],
     }
@@ -144,7 +144,7 @@ catalogue! {
     }
     /// The node was removed from the cluster, and still runs.
     MemberRemoved("member-removed", Degraded, "it was removed from the cluster") {
-        remedy: "stop it; or add its id again, and start it with an empty data directory",
+        remedy: "stop it; or add its id again, start it with an empty data directory, and keep the former one",
         command: Anywhere("rivven-node member add {node}"),
         impairs: Both,
         explains: &[DuplicateNodeId, PeerUnreachable, GossipBlocked, NotFounded],

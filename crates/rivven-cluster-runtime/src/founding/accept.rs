@@ -96,7 +96,8 @@ pub(super) fn differ(me: NodeId, mine: &Instances, peer: NodeId, theirs: &Instan
         let message = format!(
             "nodes {me} and {peer} see different data directories under node ids {changed:?}: if this persists, \
              two processes share a node id, or a founder lost its data before all had accepted; give \
-             each process its own id and certificate, or empty the data directories of all founders"
+             each process its own id and certificate, or start all founders with empty data directories, \
+             and keep the former ones"
         );
         return Problem::new(ProblemKind::DuplicateNodeId, message);
     }
@@ -150,7 +151,8 @@ pub(super) fn other_founding(me: NodeId, mine: &Founding, peer: NodeId, theirs: 
         ProblemKind::ClusterRecovered,
         format!(
             "the cluster was recovered without the data directory of node {old}, as founding {by}: node {old} is shut \
-             out and holds a history that was given up; move its data directory away and start it with an empty one"
+             out and holds a history that was given up; stop it, run `rivven-node reset`, which keeps its records, \
+             and start it"
         ),
     )
 }
@@ -163,7 +165,8 @@ fn two_clusters(me: NodeId, mine: &Founding, peer: NodeId, theirs: &Founding) ->
     {
         let message = format!(
             "nodes {me} and {peer} come from separate recoveries, and are two clusters; \
-             stop one of them, and start its nodes with empty data directories"
+             stop one of them, start its nodes with empty data directories, and keep the former ones, which may hold \
+             records"
         );
         return Problem::new(ProblemKind::OtherFounding, message);
     }
@@ -171,8 +174,8 @@ fn two_clusters(me: NodeId, mine: &Founding, peer: NodeId, theirs: &Founding) ->
         ProblemKind::OtherFounding,
         format!(
             "node {me} accepted founding {} of nodes {}, node {peer} speaks of founding {} of nodes {}; these \
-             are two clusters under one certificate authority: stop the nodes of the unwanted one, and move \
-             their data directories away",
+             are two clusters under one certificate authority: stop the nodes of the unwanted one, move \
+             their data directories away, and keep them",
             mine.id,
             names(mine.founders.keys()),
             theirs.id,

@@ -35,7 +35,8 @@ impl Sides {
         let recovered = format!("{noun} {}", names(&self.recovered));
         Some(format!(
             "has the old history of a cluster that was recovered on {recovered}; use {recovered}, and start the old \
-             nodes with empty data directories. To keep the old history instead, stop {recovered} and wait {} s",
+             nodes after `rivven-node reset`, which keeps their records. To keep the old history instead, \
+             stop {recovered} and wait {} s",
             STOPPED_AFTER.as_secs()
         ))
     }

@@ -205,7 +205,7 @@ fn refusal(node: NodeId, error: &CallError) -> Option<Problem> {
             ProblemKind::MemberRemoved,
             format!(
                 "node {node} was removed from the cluster; stop it, or let its id in again with `rivven-node \
-                 member add {node}` and start it with an empty data directory"
+                 member add {node}` and start it with an empty data directory; keep the former one"
             ),
         )),
         CallError::Unreachable { cause, .. } if Starts::is_refused_by_peer(cause) => Some(Problem::new(

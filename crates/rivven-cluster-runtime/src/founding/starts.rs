@@ -161,8 +161,7 @@ impl Starts {
     /// Remedy for an old copy of the data directory of `node`.
     pub fn remedy(node: NodeId) -> String {
         format!(
-            "start it with the newest copy, and restart the other nodes one by one if they refuse that; or stop it, move \
-             the directory away, start it with an empty one, and run \
+            "start it with the newest copy, and restart the other nodes one by one if they refuse that; or stop it, run `rivven-node reset`, which keeps its records, start it, and run \
              `rivven-node member replace {node}`"
         )
     }

@@ -24,7 +24,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Records", &["produce", "consume", "group"]),
     (
         "Back up and repair",
-        &["snapshot", "recover", "check", "store", "state", "idle"],
+        &["snapshot", "recover", "reset", "check", "store", "state", "idle"],
     ),
     ("Use this program", &["context", "completions", "help"]),
 ];
@@ -176,6 +176,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         "store replay",
         &["store replay records/set-aside/7-3-50-100-2.records"],
     ),
+    ("reset", &["reset --data-dir rivven-data/1"]),
     ("check", &["check --data-dir rivven-data/1"]),
     (
         "context set",

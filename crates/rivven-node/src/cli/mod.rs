@@ -55,6 +55,7 @@ use self::{
     snapshot::{
         SnapshotCommand, check, idle,
         recover::{self, RecoverArgs},
+        reset::{self, ResetArgs},
     },
     status::{
         StatusArgs,
@@ -165,6 +166,7 @@ enum Command {
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
     Recover(RecoverArgs),
+    Reset(ResetArgs),
     /// Verify all data of a stopped node. Changes nothing.
     Check {
         /// Data directory of the node.
@@ -267,6 +269,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Feature(command) => feature::run(command, out),
         Command::Snapshot(command) => snapshot::run(command, out),
         Command::Recover(args) => recover::run(args, out),
+        Command::Reset(args) => reset::run(&args, out),
         Command::Check { data_dir } => check::run(&data_dir, out),
         Command::Store(command) => store::run(command, out),
         Command::Idle => idle::run(out),

@@ -5,6 +5,7 @@ pub(crate) mod idle;
 pub(super) mod owner;
 mod pipe;
 pub(crate) mod recover;
+pub(crate) mod reset;
 mod source;
 
 use std::{
@@ -241,7 +242,7 @@ fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     ));
     out.line(format_args!(
         "start node {} with this configuration; others join it with empty data directories and certificates of the \
-         new authority",
+         new authority. Keep their former directories: a backup has no records",
         restored.node
     ));
     out.line("if your program stores partition data: once all nodes have joined, run `rivven-node topic elect --all --reason restore`");

@@ -401,7 +401,7 @@ async fn an_old_one_comes_back(harness: &mut Harness) {
     until("the old node is told that it was given up", async || {
         let status = harness.status(2).await?;
         let is_told = status.problems.iter().any(|problem| {
-            problem.code == "cluster-recovered" && problem.message.contains("with an empty one")
+            problem.code == "cluster-recovered" && problem.message.contains("rivven-node reset")
         });
         anyhow::ensure!(is_told, "{status:?}");
         Ok(())

@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, File},
+    path::Path,
     process::Command,
 };
 
@@ -124,6 +125,47 @@ async fn records_pass_through_pipes_and_groups_are_watched_and_reset() {
     assert_eq!(shell.app("consume orders -p 0 -e", b""), "pizza\npasta\nno key\n");
     shell.app(trim, b"");
     assert_eq!(shell.app("consume orders -p 0 -e", b""), "no key\n");
+    shell.0.stop_all().await.unwrap();
+}
+
+/// The two partitions have one replica each, so at least one has its only copy on a node that is reset.
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_are_reset_after_a_recovery_bring_their_records_back() {
+    let mut shell = Shell::start(3).await;
+    shell.app("produce orders -p 0", b"pizza\n");
+    shell.app("produce orders -p 1", b"pasta\n");
+    let offline = |shell: &Shell, words: &str, node| {
+        let mut command = shell.command(words);
+        command.arg("--data-dir");
+        command.arg(&shell.0.node(node).unwrap().spec().data_dir);
+        command
+    };
+    fails(&mut offline(&shell, "reset", 2), 1, "data-dir-locked");
+    shell.0.kill_all().unwrap();
+    let plan = prints(&mut offline(&shell, "recover --yes-data-may-be-lost", 1));
+    assert!(plan.contains("run `rivven-node reset` on the others"), "{plan}");
+    for node in [2, 3] {
+        let said = prints(&mut offline(&shell, "reset -o json", node));
+        let said: Value = serde_json::from_str(&said).unwrap();
+        assert!(
+            Path::new(said["former"].as_str().unwrap())
+                .join("log.redb")
+                .exists()
+        );
+        fails(&mut offline(&shell, "reset", node), 1, "data-dir-empty");
+    }
+    shell.0.start_all().unwrap();
+    shell.0.wait_ready(&[1, 2, 3], LIMIT).await.unwrap();
+    until("the records are back", async || {
+        shell.admin("topic elect --all --reason recovered").output()?;
+        let read = shell
+            .client("app", "consume orders -e --timeout 2s", b"")
+            .output()?;
+        let read = String::from_utf8(read.stdout)?;
+        anyhow::ensure!(read.contains("pizza") && read.contains("pasta"), read);
+        Ok(())
+    })
+    .await;
     shell.0.stop_all().await.unwrap();
 }
 

@@ -170,8 +170,8 @@ fn describe(own: Digest, others: &[NodeId], answers: &[Option<Digest>], agreemen
             names(own, others, answers)
         )),
         Agreement::Outvoted => text.push_str(
-            "; the majority has another digest: move the data directory away and rebuild this node with \
-             `rivven-node member replace`",
+            "; the majority has another digest: run `rivven-node reset`, which keeps the records, and \
+             rebuild this node with `rivven-node member replace`",
         ),
         Agreement::Unclear => text.push_str(
             "; no majority says which replica is wrong: take a backup of each, and look for a fault of memory or \

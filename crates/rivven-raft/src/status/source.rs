@@ -163,11 +163,11 @@ impl StatusSource {
         let reason = match exclusion {
             Exclusion::Removed => {
                 "this node was removed from the cluster; stop it, or let its id in again with `rivven-node member \
-                 add` and start it with an empty data directory"
+                 add` and start it with an empty data directory; keep the former one"
             }
             Exclusion::Fenced => {
                 "the data directory of this node was replaced, and must not come back; stop the node, and start it \
-                 with the directory that replaced this one, or with an empty one"
+                 with the directory that replaced this one, or after `rivven-node reset`"
             }
         };
         self.stop(reason.into());

@@ -77,15 +77,9 @@ const PHRASES: &[(&[&str], Reading)] = &[
         ],
         |_, _| Some(Step::BringBack),
     ),
-    (
-        &[
-            "directory away",
-            "empty data directory",
-            "empty their data",
-            "`mv ",
-        ],
-        |node, _| Some(Step::EmptyData(node)),
-    ),
+    (&["rivven-node reset", "empty data directory"], |node, _| {
+        Some(Step::EmptyData(node))
+    }),
     (&["storage, or with an empty"], |node, _| {
         Some(Step::EmptyStore(node))
     }),
@@ -160,7 +154,8 @@ mod tests {
 
     #[test]
     fn steps_come_in_the_order_of_the_text_and_with_its_arguments() {
-        let text = "move the directory away, and run `rivven-node member replace 3`. If lost for good: stop node 1, and";
+        let text =
+            "run `rivven-node reset`, and `rivven-node member replace 3`. If lost for good: stop node 1, and";
         assert_eq!(
             steps(text, &[2]),
             [

@@ -124,7 +124,7 @@ fn two_foundings_are_told_apart_by_what_became_of_them() {
     let once = recovered(8, &old);
     let twice = recovered(9, &recovered(8, &old));
     for (newer, older) in [(&once, &old), (&twice, &old), (&twice, &once)] {
-        let said: &[&str] = &["node 3 is shut out", "with an empty one"];
+        let said: &[&str] = &["node 3 is shut out", "rivven-node reset"];
         let newer = View::Accepted(newer.clone());
         let older = View::Accepted(older.clone());
         check(newer.clone(), older.clone(), Some(("cluster-recovered", said)));

@@ -363,14 +363,14 @@ impl Records {
         if self.is_removed(node) {
             let message = format!(
                 "node {node} was removed from the cluster; to let the id in again: `rivven-node member add \
-                 {node}`, then start it with an empty data directory"
+                 {node}`, then start it with an empty data directory, and keep the former one"
             );
             return Err(Refusal::new("member-removed", message));
         }
         if self.is_fenced(instance) {
             let message = format!(
-                "the data directory {instance} of node {node} was replaced and must not come back; start the \
-                 node with an empty one"
+                "the data directory {instance} of node {node} was replaced and must not come back; start the node \
+                 after `rivven-node reset`, which keeps its records"
             );
             return Err(Refusal::new("instance-fenced", message));
         }

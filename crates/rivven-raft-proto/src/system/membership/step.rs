@@ -293,7 +293,8 @@ impl fmt::Display for StepBlocker {
             Self::NoQuorum { quorum } => write!(f, "the voters have no quorum: {quorum}"),
             Self::Awaited { node } => write!(
                 f,
-                "node {node} may join; start it with an empty data directory and its certificate"
+                "node {node} may join; start it with an empty data directory and its certificate, and keep the former \
+                 directory"
             ),
             Self::CatchingUp { node, lag: Some(lag) } => {
                 write!(f, "node {node} is {lag} log entries behind")

@@ -1,0 +1,99 @@
+//! `rivven-node reset`: lets a node start as with an empty data directory, without deleting a file.
+
+use std::{
+    fs::{self, TryLockError},
+    io,
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use rivven_cluster::{disk, raft::NodeDirError, unix_ms};
+
+use crate::cli::{
+    failure::{Failure, not_written},
+    output::Output,
+};
+
+/// Files and directories that tie a data directory to its history, each with those that extend its name by a dot.
+///
+/// A node refuses to start with a log or a founding but no identity. The identity moves first and those two last, so
+/// no node starts after half a reset.
+const HISTORY: [&str; 18] = [
+    "identity.json",
+    "identity.copy",
+    "snapshots",
+    "states",
+    "state-starts",
+    "starts",
+    "replicas",
+    "holdings",
+    "gossip.keys",
+    "gossip.sha256",
+    "gossip.peers",
+    "quic.key",
+    "log.progress",
+    "log.journal",
+    "founding.next.json",
+    "founding.copy",
+    "founding.json",
+    "log.redb",
+];
+
+/// Set aside the identity, the Raft log and the states of a stopped node, so that it joins as after a lost disk.
+///
+/// They move to `former-TIME` in the data directory, and nothing is deleted. Records, certificates, the audit log and
+/// files of other programs stay. Run as root, it continues as the owner of the data directory.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ResetArgs {
+    /// Data directory of the node.
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+}
+
+pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Result<(), Failure> {
+    let refused = |error: NodeDirError| Failure::runtime(error.code(), &error);
+    let failed = |error: io::Error| not_written(data_dir, &error);
+    let path = data_dir.clone();
+    let names = history_among(&disk::names(data_dir).unwrap_or_default());
+    if names.is_empty() {
+        return Err(refused(NodeDirError::Empty { path }));
+    }
+    let _root_files = super::owner::become_owner(data_dir)?;
+    // The identity may be damaged, so the directory is locked without opening it as a node does.
+    let lock = disk::File::update(&data_dir.join("lock"), 0o600).map_err(failed)?;
+    match lock.try_lock(false) {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Err(refused(NodeDirError::Locked { path })),
+        Err(TryLockError::Error(error)) => return Err(failed(error)),
+    }
+    let former = data_dir.join(format!("former-{}", unix_ms()));
+    move_all(&names, data_dir, &former).map_err(failed)?;
+    let text = format!(
+        "the identity, the log and the states are in {}; the records have stayed. Start the node under the same id. Keep \
+         that directory while it may have writes that the cluster lacks",
+        former.display()
+    );
+    out.done(&serde_json::json!({ "former": former }), text);
+    Ok(())
+}
+
+/// Those of `names` that belong to the history, in the order in which they move.
+fn history_among(names: &[String]) -> Vec<String> {
+    let forms_of = |known: &'static str| {
+        names.iter().filter(move |name| {
+            let rest = name.strip_prefix(known);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        })
+    };
+    HISTORY.into_iter().flat_map(forms_of).cloned().collect()
+}
+
+fn move_all(names: &[String], from: &Path, to: &Path) -> io::Result<()> {
+    disk::create_dir(to)?;
+    for name in names {
+        fs::rename(from.join(name), to.join(name))?;
+        disk::sync_dir(to)?;
+        disk::sync_dir(from)?;
+    }
+    Ok(())
+}
