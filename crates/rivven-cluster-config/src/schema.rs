@@ -117,7 +117,8 @@ fn admin<V: Visit>(
 
 fn records<V: Visit>(visit: &mut V, records: &mut RecordsSection) -> Result<(), ConfigError> {
     visit.field("enabled", &mut records.enabled)?;
-    visit.field("dir", &mut records.dir)
+    visit.field("dir", &mut records.dir)?;
+    visit.field("max_size_mib", &mut records.max_size_mib)
 }
 
 fn backup<V: Visit>(visit: &mut V, backup: &mut BackupSection) -> Result<(), ConfigError> {

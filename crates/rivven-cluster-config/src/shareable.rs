@@ -22,7 +22,7 @@ const SHAREABLE: [(&str, &str); 10] = [
         "bind_port bind_address advertise_address known_peers protocol_period_ms suspect_timeout_ms key_rotation_hours",
     ),
     ("cluster.partitioning", "virtual_nodes replication_factor"),
-    ("cluster.records", "enabled dir"),
+    ("cluster.records", "enabled dir max_size_mib"),
     ("cluster.backup", "dir interval_minutes keep"),
     ("cluster.audit", "target keys file max_size_mib keep"),
     ("cluster.admin", "address health_address insecure anonymous"),

@@ -183,6 +183,14 @@ impl CheckedConfig {
         let issuer = check.issuer(&full)?;
         let backup = check.backup(&full)?;
         let audit = check.audit(&full)?;
+        if full.records.max_size_mib == Some(0) {
+            let help = "write a number from 1, or leave it out for 90 % of the volume";
+            return Err(check.invalid(
+                "cluster.records.max_size_mib",
+                "0 would refuse every record",
+                help,
+            ));
+        }
         let shareable_yaml = shareable::to_yaml(&full);
         let data_dir = full.data_dir.unwrap_or_default();
         let millis = |value: Option<u64>| Duration::from_millis(value.unwrap_or_default());

@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod ballast;
 mod file;
 mod names;
 #[cfg(unix)]
@@ -33,6 +34,7 @@ use std::{
 use self::names::temporary_path;
 pub use self::{
     access::{is_foreign, is_open_for_writing, restrict_dir},
+    ballast::Ballast,
     file::{File, is_full, write_anew},
     names::{create_dir, exists, is_dir, is_writable, names, remove, remove_dir, rename, sync_dir},
     paced::{PacedSync, PacedWriter},

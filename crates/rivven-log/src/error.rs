@@ -41,8 +41,12 @@ pub enum LogError {
         /// Number of the next batch; 0 for an unknown producer.
         expected: u64,
     },
-    /// The disk of a replica is full, and too few others can go on without it. Reads and retention continue.
-    #[error("the disk of node {node} is full; free space there, or lower the retention of its topics")]
+    /// The store of a replica has reached its limit or the reserve of its disk, and too few others can go on without
+    /// it. Reads, retention and deletions continue.
+    #[error(
+        "the store of node {node} is full: it has reached its limit `records.max_size_mib`, or the reserve of its disk; \
+         `rivven-node status` tells which, and the command that makes room"
+    )]
     DiskFull {
         /// Node of that replica.
         node: NodeId,

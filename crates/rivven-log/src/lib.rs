@@ -8,7 +8,7 @@
 //! | Put a protocol of your own in front | [`PartitionLog::append_numbered`], [`PartitionLog::read`] |
 //! | Store the batches yourself | [`LogStore`], [`conformance`] |
 //! | Bring back records that an unclean election has overruled | [`SetAside`] |
-//! | Check and salvage the store of a stopped node | [`offline`] |
+//! | Check, trim and salvage the store of a stopped node | [`offline`] |
 //! | Watch sizes and lag | [`METRICS`], [`LogObserver`] |
 #![doc = ""]
 #![doc = include_str!("../README.md")]

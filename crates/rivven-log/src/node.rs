@@ -1,6 +1,7 @@
 //! Drivers on a node: they connect [the protocol](crate::protocol) to duties, disks, timers and other nodes.
 
 mod adoption;
+mod capacity;
 mod clock;
 mod deleted;
 mod disk;
@@ -25,6 +26,7 @@ mod state;
 mod supervisor;
 mod upkeep;
 mod waiting_reads;
+mod warning;
 
 pub use self::{
     metrics::METRICS,

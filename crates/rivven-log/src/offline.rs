@@ -1,4 +1,4 @@
-//! Checks and salvages the [`SegmentStore`] of a stopped node. All functions block.
+//! Checks, trims and salvages the [`SegmentStore`] of a stopped node. All functions block.
 
 use std::{
     fs,
@@ -47,6 +47,57 @@ pub fn check(dir: &Path) -> io::Result<Vec<ReplicaCheck>> {
         Ok(check)
     };
     store.list()?.into_iter().map(check).collect()
+}
+
+/// Size of one replica before and after a [`trim`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicaTrim {
+    /// Id of the topic.
+    pub topic_id: TopicId,
+    /// Number of the partition.
+    pub partition: u32,
+    /// Bytes before.
+    pub bytes: u64,
+    /// Bytes that are left.
+    pub kept_bytes: u64,
+}
+
+/// Deletes the oldest records of the store in `dir`, as a `retention-size` would that `keep_bytes` gives for each topic.
+/// With [`u64::MAX`] a topic keeps all. Works on a full disk.
+///
+/// Keeps the records that a replica does not know to be committed, and leaves out replicas that cannot be opened.
+///
+/// # Errors
+/// As [`check`]. Earlier replicas have been trimmed.
+pub fn trim(dir: &Path, keep_bytes: impl Fn(TopicId) -> u64) -> io::Result<Vec<ReplicaTrim>> {
+    let store = open(dir)?;
+    let mut trims = Vec::new();
+    // The journal is flushed only to replicas that are open.
+    let mut storages = Vec::new();
+    for (topic_id, partition) in store.list()? {
+        let mut storage = match store.open((topic_id, partition)).and_then(Storage::open) {
+            Err(error) if error.kind() == ErrorKind::InvalidData => continue,
+            storage => storage?,
+        };
+        let bytes = storage.summary().bytes;
+        if bytes > keep_bytes(topic_id) {
+            storage.is_nearly_full = true;
+            storage.tidy(keep_bytes(topic_id), 0)?;
+        }
+        trims.push(ReplicaTrim {
+            topic_id,
+            partition,
+            bytes,
+            kept_bytes: storage.summary().bytes,
+        });
+        storages.push(storage);
+    }
+    if trims.iter().any(|trim| trim.kept_bytes < trim.bytes) {
+        while store.flush()? {}
+    }
+    drop(storages);
+    Ok(trims)
 }
 
 /// Builds a replica that cannot be opened anew from the intact batches in its files. The others stay damaged, so a

@@ -21,7 +21,7 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     io::{self, ErrorKind},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use rivven_cluster::{
@@ -30,7 +30,7 @@ use rivven_cluster::{
 };
 
 use self::{
-    dir::{Dir, MODE, Root},
+    dir::{Dir, MODE, Name, Root},
     journal::Journal,
     log::Log,
     replica::Replica,
@@ -42,23 +42,23 @@ pub(crate) use self::{
     reserve::reserved,
     scan::{extent, scan},
 };
-use crate::{LogStore, StoredLog};
+use crate::{Batch, LogStore, StoredLog};
 
 const DEFAULT_SEGMENT_BYTES: u64 = 64 << 20;
 
 /// [`LogStore`] that keeps each replica in a directory of checksummed segment files.
 ///
 /// - **Syncs.** Replicas that are written at the same time share a journal, and so one sync. Its batches take up to
-///   192 MiB of memory until [`LogStore::flush`] or a checkpoint moves them to their segments.
+///   192 MiB of memory, or [as set](LogStore::limit_memory), until [`LogStore::flush`] or a checkpoint moves them to their segments.
 /// - **Damage** of synced data is reported when a replica is opened, or when the bytes are read: wrong bytes, a missing
 ///   segment, or a read that the disk refuses. It costs only the batches that it touches, which can be patched in place.
 ///   A write that a power cut has interrupted is removed.
 /// - **Space.** Appends fail with [`ErrorKind::StorageFull`] while less than 64 MiB are free, or less than a quarter of
-///   a file system below 256 MiB. Only Unix reports free space.
+///   a file system below 256 MiB, or less than [`LogStore::keep_free`] asks for. Only Unix reports free space.
 /// - **Descriptors.** At most 386 files stay open, and up to two more for each call in progress.
-/// - **Retention** removes whole segments. A replica exceeds its size limit by up to a quarter, or by 64 KiB if that is
-///   more, plus one append. A record stays for up to twice the age limit. Both assume frequent calls of
-///   [`StoredLog::trim`], and a lowered size limit applies to new segments.
+/// - **Retention** removes whole segments, and the beginning of one if that is worth copying its rest. A replica exceeds
+///   its size limit by up to a quarter, or by 64 KiB if that is more, plus one append. A record stays for up to twice
+///   the age limit. Both assume frequent calls of [`StoredLog::trim`].
 ///
 /// ```
 /// use rivven_log::{LogStore, SegmentStore};
@@ -145,7 +145,15 @@ impl LogStore for SegmentStore {
     fn delete(&self, replica: (TopicId, u32)) -> io::Result<()> {
         let dir = self.dir_of(replica);
         dir.check_mark()?;
-        self.journal.reset(replica)?;
+        let journaled_end = self.journal.batches(replica).last().map_or(0, Batch::end);
+        self.journal.note_removed(replica, u64::MAX);
+        match self.journal.reset(replica) {
+            Err(error) if disk::is_full(&error) => {
+                remove_segments(&dir, journaled_end).map_err(|_| error)?;
+                self.journal.reset(replica)?;
+            }
+            reset => reset?,
+        }
         // A crash then leaves an empty replica. Without a readable state it is damaged, and stays so until it is gone.
         if let Ok(state) = State::load(&dir) {
             dir::unless_full(state.cleared(0).commit(&dir))?;
@@ -168,6 +176,26 @@ impl LogStore for SegmentStore {
     fn flush(&self) -> io::Result<bool> {
         self.journal.tidy()
     }
+
+    fn keep_free(&self, bytes: u64) {
+        self.root.reserve.wanted.store(bytes, Relaxed);
+        self.root.hold_ballast();
+        self.journal.check_room();
+    }
+
+    fn limit_memory(&self, bytes: usize) {
+        self.journal.max_bytes.store(bytes, Relaxed);
+    }
+}
+
+/// Makes room for the reset of a replica that is being deleted. It then continues at `journaled_end` or later, so that a
+/// crash leaves it empty although the journal still has its batches.
+fn remove_segments(dir: &Dir, journaled_end: u64) -> io::Result<()> {
+    let state = State::load(dir)?;
+    state.cleared(state.end.offset.max(journaled_end)).commit(dir)?;
+    let mut names = dir.names()?;
+    names.retain(|name| *name != Name::State);
+    dir.remove_all(&names)
 }
 
 fn lock(dir: &Path) -> io::Result<File> {

@@ -78,6 +78,15 @@ pub trait LogStore: Send + Sync + 'static {
     fn flush(&self) -> io::Result<bool> {
         Ok(false)
     }
+
+    /// Tells the store to refuse appends that would leave less than `bytes` free on its disk. By default ignored.
+    ///
+    /// The node calls it at each upkeep, because the Raft log needs more as the keys grow.
+    fn keep_free(&self, _bytes: u64) {}
+
+    /// Limits the memory of the shared appends that wait for [`Self::flush`]. By default ignored. Does not block, and may
+    /// be called at any time.
+    fn limit_memory(&self, _bytes: usize) {}
 }
 
 /// Batches of one replica, with consecutive offsets, and one small checkpoint.
@@ -195,4 +204,6 @@ pub struct Retention {
     pub keep_bytes: u64,
     /// A batch may go if its [time](Batch::time_ms) is lower. 0 for no limit.
     pub keep_from_ms: u64,
+    /// Whether the store is nearly full, so that even a few bytes are worth the work to free them.
+    pub is_urgent: bool,
 }

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod codec;
+mod disk_reserve;
 mod disk_usage;
 mod error;
 mod log;
@@ -17,6 +18,7 @@ mod simulated;
 mod snapshot;
 
 pub use codec::{CodecError, EntryCodec, FieldReader, put_bytes, put_u64};
+pub use disk_reserve::DiskReserve;
 pub use disk_usage::DiskUsage;
 pub use error::StoreError;
 pub use log::{

@@ -20,8 +20,8 @@ use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 use self::identity::{Identity, Source};
 pub use self::{error::NodeDirError, partial::PartialDir};
 use crate::{
-    EntryCodec, LogOptions, LogOwner, RedbLogStore, SimulatedDisk, SnapshotError, SnapshotStore, StoreError,
-    log::progress_path,
+    DiskReserve, EntryCodec, LogOptions, LogOwner, RedbLogStore, SimulatedDisk, SnapshotError, SnapshotStore,
+    StoreError, log::progress_path,
 };
 
 /// Names of the files in the directory.
@@ -201,6 +201,7 @@ impl NodeDir {
                 found,
             });
         }
+        DiskReserve::of(&path).release_for_start();
         if source == Source::EarlierRelease {
             // That release has changed log and vote without their progress file.
             let progress = progress_path(&path.join(LOG_FILE));
@@ -314,12 +315,13 @@ impl NodeDir {
     /// and removes them again.
     ///
     /// The free space that the file system reports can be larger than what the process may use, because of quotas and
-    /// reserved blocks.
+    /// reserved blocks. Without that space, it releases the [ballast](DiskReserve) and tries again.
     ///
     /// # Errors
     /// Writing failed for a reason other than a full disk.
     pub fn has_room(&self, bytes: u64) -> io::Result<bool> {
-        space_probe::has_space(&self.path.join(PROBE_FILE), bytes)
+        let has_space = || space_probe::has_space(&self.path.join(PROBE_FILE), bytes);
+        Ok(has_space()? || DiskReserve::of(&self.path).release_for_log() && has_space()?)
     }
 
     /// Owner of the log, as recorded in the log file.

@@ -72,8 +72,8 @@ pub use rivven_raft_proto::{
     },
 };
 pub use rivven_raft_store::{
-    DiskPace, DiskStats, DiskUsage, LogActivity, METRICS as LOG_METRICS, NodeDir, NodeDirError, PartialDir,
-    SimulatedDisk, SnapshotError, StoreError,
+    DiskPace, DiskReserve, DiskStats, DiskUsage, LogActivity, METRICS as LOG_METRICS, NodeDir, NodeDirError,
+    PartialDir, SimulatedDisk, SnapshotError, StoreError,
 };
 pub use rivven_transport_rpc::{MemoryNetwork, Outcome, TaskGroup, identity::Role as CallerRole};
 pub use rivven_types::{InstanceId, NodeId, PeerAddr};

@@ -1,6 +1,7 @@
 //! [`Local`]: what the Raft group and the replica of one state share on a node.
 
 mod acknowledged;
+mod free_space;
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +18,7 @@ use rivven_cluster_runtime::bootstrap::HostParts;
 use rivven_cluster_state::states::StateRecord;
 use tokio::{sync::watch, time::Instant};
 
-use self::acknowledged::Acknowledged;
+use self::{acknowledged::Acknowledged, free_space::FreeSpace};
 use crate::{
     queue::Queue,
     wire::{AskReport, Report},
@@ -74,6 +75,7 @@ pub(crate) struct Local {
     /// Generation that this process has claimed, and so begins; 0 if none.
     pub(crate) claimed: watch::Sender<u64>,
     pub(crate) acknowledged: Acknowledged,
+    pub(crate) free_space: Arc<FreeSpace>,
     /// Time at which the node has started.
     pub(crate) started: Instant,
 }
@@ -84,6 +86,7 @@ impl Local {
         let dir = node.context.config.data_dir.join("states").join(&name);
         Self {
             acknowledged: Acknowledged::new(dir.clone(), node.context.local.clone()),
+            free_space: FreeSpace::new(&node.context.config.data_dir),
             started: Instant::now(),
             dir,
             name,

@@ -48,6 +48,11 @@ pub(super) async fn full(context: &mut Context<'_>) -> anyhow::Result<()> {
     let host = context.host(id)?;
     host.disk.fill()?;
     writes_go_on(&load).await?;
+    // The first start has the ballast.
+    context.restart(id)?;
+    context.harness.wait_ready(&[id], STEP_LIMIT).await?;
+    context.harness.node_mut(id)?.kill()?;
+    host.disk.fill()?;
     context.restart_until_it_says(id, DISK_FULL).await?;
     writes_go_on(&load).await?;
     host.disk.make_room()?;

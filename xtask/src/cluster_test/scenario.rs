@@ -143,7 +143,7 @@ impl Scenario {
                 | Self::EtcdUnderLoad
                 | Self::Monitoring
         ) {
-            true => 4 * DISK_MB,
+            true => 2 * DISK_MB,
             false => DISK_MB,
         }
     }

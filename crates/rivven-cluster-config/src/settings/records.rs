@@ -15,6 +15,9 @@ pub struct RecordsSection {
     pub enabled: Option<bool>,
     /// Directory of the records. Default `records` in the data directory.
     pub dir: Option<PathBuf>,
+    /// Size of all records of this node from which it refuses appends, in MiB. Default: 90 % of their volume. Reaching it
+    /// deletes nothing.
+    pub max_size_mib: Option<u64>,
 }
 
 impl RecordsSection {
@@ -24,8 +27,8 @@ impl RecordsSection {
             .filter(|_| self.enabled == Some(true))
             .map(|dir| dir.join(STORE));
         Self {
-            enabled: self.enabled,
             dir: self.dir.clone().or(default),
+            ..self.clone()
         }
     }
 }

@@ -124,7 +124,8 @@ impl fmt::Display for DrainBlocker {
             Self::NoOtherLeader { partitions, example } => write!(
                 f,
                 "no other node can lead {partitions} partitions, such as {example}: start or resume the nodes of \
-                 their other replicas, or wait until these are in sync"
+                 their other replicas, or wait until these are in sync. A node without a data plane fills no replica: \
+                 if `rivven-node status` shows `no-data-plane` for this one, stop it now, and start it with one"
             ),
             Self::BelowMinimum { partitions, example } => write!(
                 f,

@@ -8,7 +8,7 @@ use std::{
 
 use rivven_cluster_runtime::TotalUse;
 use rivven_partition::PartitionMap;
-use rivven_raft::DiskUsage;
+use rivven_raft::{DiskReserve, DiskUsage};
 use rivven_transport::TaskGroup;
 use rivven_transport_rpc::internal::lock;
 use tokio::time::{Instant, sleep};
@@ -73,7 +73,7 @@ impl DiskMonitor {
             .map(|(_, usage)| usage)
     }
 
-    /// Measures the directory periodically. Never returns.
+    /// Measures the directory periodically, and keeps its ballast. Never returns.
     ///
     /// A disk that does not answer blocks only this task, so the metrics of the node remain available.
     pub async fn run(self: Arc<Self>, tasks: TaskGroup) {
@@ -82,7 +82,13 @@ impl DiskMonitor {
         }
         loop {
             let dir = self.dir.clone();
-            let usage = tasks.blocking(move || DiskUsage::of(&dir).ok()).await;
+            let measure = move || {
+                if let Err(error) = DiskReserve::of(&dir).hold_ballast() {
+                    tracing::debug!(%error, "the data directory has no ballast");
+                }
+                DiskUsage::of(&dir).ok()
+            };
+            let usage = tasks.blocking(measure).await;
             *lock(&self.latest) = usage.ok().flatten().map(|usage| (Instant::now(), usage));
             sleep(DISK_INTERVAL).await;
         }

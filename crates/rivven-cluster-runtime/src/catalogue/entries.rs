@@ -396,10 +396,10 @@ catalogue! {
         remedy: "free some space, or do what the message says",
         command: OnNode("rivven-node status --node"),
     }
-    /// The disk of the records has less than a tenth of its space left, and less than 1 GiB.
-    StoreNearlyFull("store-nearly-full", Degraded, "the disk of its records is nearly full") {
-        remedy: "free some space, or lower the retention of the topics",
-        command: Anywhere("rivven-node topic list"),
+    /// The records have less than a tenth of their space left, or will have used it up within an hour.
+    StoreNearlyFull("store-nearly-full", Degraded, "its store of records is nearly full") {
+        remedy: "enlarge the volume, or keep fewer records",
+        command: OnNode("df -h"),
     }
     /// `x-retention-ms` or `x-retention-bytes` is no whole number, so it deletes nothing.
     RetentionIgnored("retention-ignored", Healthy, "a limit of retention is ignored") {

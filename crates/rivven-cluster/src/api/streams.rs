@@ -5,6 +5,12 @@ use rivven_partition::TopicId;
 use crate::{Cluster, Extent};
 
 impl Cluster {
+    /// Space that a service must leave to the Raft log, if it keeps files on the volume of the data directory.
+    #[must_use]
+    pub fn disk_reserve(&self) -> rivven_raft::DiskReserve {
+        rivven_raft::DiskReserve::of(&self.0.context.config.data_dir)
+    }
+
     /// [`DataPlane::extent`](crate::DataPlane::extent) of a replica on this node.
     #[must_use]
     pub fn extent(&self, replica: (TopicId, u32)) -> Option<Extent> {

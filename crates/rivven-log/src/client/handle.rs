@@ -1,6 +1,6 @@
 //! [`PartitionLog`]: appends to one partition, and reads it.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use rivven_cluster::{InstanceId, Position, TopicId};
 
@@ -124,7 +124,32 @@ impl PartitionLog {
     /// # Errors
     /// As [`Self::offsets`].
     pub async fn offset_at_time(&self, time_ms: u64) -> Result<u64, LogError> {
-        reader::offset_at_time(&self.link, time_ms).await
+        self.offset_at_time_within(self.offsets().await?, time_ms).await
+    }
+
+    /// Like [`Self::offset_at_time`], among the records of `offsets`; their end if none is as late.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub async fn offset_at_time_within(&self, offsets: Range<u64>, time_ms: u64) -> Result<u64, LogError> {
+        reader::offset_at_time(&self.link, offsets, time_ms).await
+    }
+
+    /// Offsets of the records that [`Self::delete_before`] can delete now.
+    ///
+    /// They are [`Self::offsets`], but need no follower in sync: a new leader without enough of them tells the records
+    /// that it knows to be committed, which may lack those of the last seconds before its start.
+    ///
+    /// # Errors
+    /// As [`Self::offsets`].
+    pub async fn deletable_offsets(&self) -> Result<Range<u64>, LogError> {
+        match self.delete_before(u64::MAX).await {
+            Err(LogError::OffsetOutOfRange { available, .. }) => Ok(available),
+            Ok(_) | Err(LogError::DeletionNotGranted { .. } | LogError::LevelNotFinalized) => {
+                self.offsets().await
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Deletes the records below `offset` for all readers, and returns the new start of the log. Replicas free the space
@@ -151,7 +176,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// [`LogError`]. A new leader knows the end only once `min-in-sync-replicas` are in sync.
-    pub async fn offsets(&self) -> Result<std::ops::Range<u64>, LogError> {
+    pub async fn offsets(&self) -> Result<Range<u64>, LogError> {
         reader::offsets(&self.link).await
     }
 

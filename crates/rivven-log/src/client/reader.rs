@@ -126,8 +126,8 @@ pub(super) async fn offsets(link: &Link) -> Result<Range<u64>, LogError> {
 }
 
 /// Bisects the batches by their times. One that cannot be read counts as late, so that it is never skipped.
-pub(super) async fn offset_at_time(link: &Link, time_ms: u64) -> Result<u64, LogError> {
-    let Range { mut start, mut end } = offsets(link).await?;
+pub(super) async fn offset_at_time(link: &Link, offsets: Range<u64>, time_ms: u64) -> Result<u64, LogError> {
+    let Range { mut start, mut end } = offsets;
     while start < end {
         let middle = start.midpoint(end);
         match call(link, Some(middle), 0, Duration::ZERO)

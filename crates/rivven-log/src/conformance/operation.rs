@@ -60,6 +60,7 @@ impl Operation {
                     random.below(10_000)
                 },
                 keep_from_ms: random.below(2) * random.below(MAX_TIME_MS * 3 / 2),
+                is_urgent: end.is_multiple_of(2),
             }),
             41..44 => {
                 let size = below(random, 3) * 300;

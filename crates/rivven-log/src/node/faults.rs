@@ -18,6 +18,7 @@ impl Node {
 
     pub(super) fn note_refused_piece(&self) {
         self.change_faults(|faults| faults.refused_piece = Some(Instant::now()));
+        self.begin_upkeep_early();
     }
 
     pub(super) fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
@@ -25,8 +26,11 @@ impl Node {
         let map = self.partitions.assignments();
         change(&mut faults);
         let full = faults.refused_append.or(faults.refused_piece).map(|_| {
-            "the disk of its logs is full; free some space there, or lower the retention of its topics"
-                .to_owned()
+            let remedy = "free some space on its disk, or lower the retention of its topics";
+            format!(
+                "its store is full; {}",
+                faults.warning.as_deref().unwrap_or(remedy)
+            )
         });
         let is_open = |((key, _), hole): &(&(Key, u64), &Hole)| {
             hole.given_up.is_some() && !is_accepted(accepted_losses(&map, *key), key.1, hole)

@@ -1,42 +1,56 @@
-//! Replicas that stay out of sync because their disk is full. They are failed, so that the cluster rebuilds them on
+//! Replicas that stay out of sync because their store is full. They are failed, so that the cluster rebuilds them on
 //! another node. Their retention goes on meanwhile, and they return if that frees enough.
 
 use std::sync::Arc;
 
-use rivven_cluster::{NodeStatus, disk::Space};
+use rivven_cluster::NodeStatus;
 
-use super::state::{Key, Node, Replica, lock};
-use crate::{Batch, segments::reserved};
+use super::{
+    capacity::Capacity,
+    state::{Key, Node, Replica, lock},
+};
 
 /// Number of upkeep intervals for which a replica must have had no room.
 const FULL_INTERVALS: u32 = 3;
 
-/// Whether the disk has less than a quarter of its reserve left for appends.
-fn is_full(space: Space) -> bool {
-    space.free < reserved(space.size) + reserved(space.size) / 4
-}
-
 impl Node {
-    /// Space of the store's disk. Keeps a thread while that hangs.
-    pub(super) async fn space(&self) -> Option<Space> {
+    /// Measures the store, and applies its reserve and its limit. Keeps a thread while the disk hangs.
+    pub(super) async fn review_capacity(&self) -> Option<Capacity> {
         let replicas = Arc::clone(&self.replicas);
-        self.tasks.blocking(move || replicas.store.space()).await.ok()?
+        let raft_reserve = self.raft_reserve.clone();
+        let max_bytes = self.options.max_bytes;
+        let measure = move || {
+            let store = &replicas.store;
+            let raft_bytes = store.dir().map_or(0, |dir| raft_reserve.bytes_at(dir));
+            let space = store.space();
+            let size =
+                |replica: &Arc<Replica>| lock(&replica.state).summary.map_or(0, |summary| summary.bytes);
+            let capacity = Capacity::new(
+                replicas.all().iter().map(size).sum(),
+                max_bytes,
+                space,
+                raft_bytes,
+            );
+            store.keep_free(capacity.reserve);
+            capacity
+        };
+        let capacity = self.tasks.blocking(measure).await.ok()?;
+        self.usage.set(&capacity);
+        Some(capacity)
     }
 
     /// Goes on reporting a refused append while the next would be refused too, and no other replica can take it.
-    pub(super) fn renew_refusal(&self, space: Option<Space>) {
-        let has_no_room =
-            space.is_some_and(|space| space.free < reserved(space.size) + Batch::MAX_BYTES as u64);
+    pub(super) fn renew_refusal(&self, capacity: &Capacity) {
         let has_refused = lock(&self.faults).refused_append.is_some();
         let is_needed = |replica: &Arc<Replica>| self.is_last_copy(replica.key);
-        if has_no_room && has_refused && self.replicas.assigned().iter().any(is_needed) {
+        if capacity.would_refuse() && has_refused && self.replicas.assigned().iter().any(is_needed) {
             self.note_refused_append();
         }
     }
 
     /// Fails the followers that have had no room for a while, if another node can take them.
-    pub(super) fn give_up_full_replicas(&self, space: Option<Space>) {
-        if !space.is_some_and(is_full) {
+    pub(super) fn give_up_full_replicas(&self, capacity: &Capacity) {
+        if !capacity.is_full() {
             return;
         }
         let patience = FULL_INTERVALS * self.options.upkeep_interval;
@@ -51,7 +65,7 @@ impl Node {
                 // The failure takes effect without waiting.
                 drop(
                     self.cluster
-                        .fail_replica(replica.key, "the disk of its records is full"),
+                        .fail_replica(replica.key, "its store of records is full"),
                 );
             }
         }
@@ -60,7 +74,8 @@ impl Node {
     /// Whether a failed replica may be repaired. One that was given up needs room, or no other place to go.
     pub(super) async fn may_take_back(&self, replica: &Replica) -> bool {
         let is_given_up = lock(&replica.state).is_given_up;
-        if is_given_up && self.can_move(replica.key) && self.space().await.is_some_and(is_full) {
+        let is_full = |capacity: Capacity| capacity.is_full();
+        if is_given_up && self.can_move(replica.key) && self.review_capacity().await.is_some_and(is_full) {
             return false;
         }
         let mut state = lock(&replica.state);

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use rivven_cluster::{ProblemKind, StoreStatus, TopicStatus, disk::Space};
+use tokio::time::Instant;
 
 use super::{
+    capacity::Capacity,
     metrics::{DISK_FREE_BYTES, DISK_SIZE_BYTES, LAG_RECORDS, STORED_BYTES},
     retention::Limits,
     state::{Node, lock},
+    warning::{Forecast, TopicSize},
 };
 
 const LOG_TARGET: &str = "rivven_log::node::upkeep";
@@ -17,11 +20,17 @@ const LOG_TARGET: &str = "rivven_log::node::upkeep";
 pub(super) struct Report {
     topics: Vec<String>,
     ignored: Option<String>,
+    forecast: Forecast,
 }
 
 impl Report {
-    pub(super) fn publish(&mut self, node: &Node, space: Option<Space>) {
-        let (topics, ignored) = sum_up(node);
+    pub(super) fn publish(&mut self, node: &Node, capacity: &Capacity) {
+        let space = capacity.space;
+        let Sums {
+            topics,
+            sizes,
+            ignored,
+        } = Sums::of(node);
         let gone = self.topics.drain(..).filter(|name| !topics.contains_key(name));
         let figures = topics
             .values()
@@ -42,59 +51,68 @@ impl Report {
         let mut store = StoreStatus::default();
         store.bytes = topics.values().map(|topic| topic.bytes).sum();
         (store.free_bytes, store.disk_bytes) = space.map(|space| (space.free, space.size)).unzip();
+        let warning = self.forecast.warn(Instant::now(), capacity, sizes);
+        node.change_faults(|faults| faults.warning.clone_from(&warning));
         let service = &node.service;
-        service.note(
-            ProblemKind::StoreNearlyFull,
-            space.and_then(|space| nearly_full(space, store.bytes)),
-        );
+        service.note(ProblemKind::StoreNearlyFull, warning);
         service.note(ProblemKind::RetentionIgnored, ignored);
         service.set_rows(store, topics.into_values().collect());
     }
 }
 
-/// Message about a disk with less than a tenth and less than 1 GiB left, of which the records take `used` bytes.
-fn nearly_full(space: Space, used: u64) -> Option<String> {
-    (space.free < (space.size / 10).min(1 << 30)).then(|| {
-        let [free, size, used] = [space.free, space.size, used].map(|bytes| bytes >> 20);
-        format!(
-            "the disk of its records has {free} of {size} MiB left, and they take {used} MiB; free some space, or lower \
-             `retention-time` or `retention-size` of the topics"
-        )
-    })
+/// Figures of the replicas, by topic.
+struct Sums {
+    topics: BTreeMap<String, TopicStatus>,
+    sizes: Vec<TopicSize>,
+    /// Message about the first limit of retention that is ignored.
+    ignored: Option<String>,
 }
 
-/// Figures by topic, and the message about the first limit of retention that is ignored.
-fn sum_up(node: &Node) -> (BTreeMap<String, TopicStatus>, Option<String>) {
-    let map = node.partitions.assignments();
-    let mut topics = BTreeMap::new();
-    let mut ignored = None;
-    for replicas in node
-        .replicas
-        .assigned()
-        .chunk_by(|one, next| one.key.0 == next.key.0)
-    {
-        let Some(topic) = replicas.first().and_then(|replica| map.topic_of(replica.key.0)) else {
-            continue;
-        };
-        let mut sum = TopicStatus::default();
-        sum.name = topic.name.to_string();
-        for replica in replicas {
-            let state = lock(&replica.state);
-            sum.bytes += state.summary.map_or(0, |summary| summary.bytes);
-            if let Some(leading) = &state.leading {
-                sum.records += leading.core.watermark().offset.saturating_sub(state.start());
-                sum.lag += leading.core.lag();
+impl Sums {
+    fn of(node: &Node) -> Self {
+        let map = node.partitions.assignments();
+        let mut topics = BTreeMap::new();
+        let mut sizes = Vec::new();
+        let mut ignored = None;
+        for replicas in node
+            .replicas
+            .assigned()
+            .chunk_by(|one, next| one.key.0 == next.key.0)
+        {
+            let Some(topic) = replicas.first().and_then(|replica| map.topic_of(replica.key.0)) else {
+                continue;
+            };
+            let mut sum = TopicStatus::default();
+            sum.name = topic.name.to_string();
+            for replica in replicas {
+                let state = lock(&replica.state);
+                sum.bytes += state.summary.map_or(0, |summary| summary.bytes);
+                if let Some(leading) = &state.leading {
+                    sum.records += leading.core.watermark().offset.saturating_sub(state.start());
+                    sum.lag += leading.core.lag();
+                }
             }
+            let limits = Limits::of(&topic.settings, map.settings());
+            sizes.push(TopicSize {
+                name: sum.name.clone(),
+                bytes: sum.bytes,
+                replicas: replicas.len() as u64,
+                limit: limits.bytes,
+            });
+            ignored = ignored.or_else(|| Some(describe_ignored(&sum.name, limits.ignored?)));
+            topics.insert(sum.name.clone(), sum);
         }
-        ignored = ignored.or_else(|| {
-            let name = &sum.name;
-            let (unchecked, checked) = Limits::of(&topic.settings, map.settings()).ignored?;
-            Some(format!(
-                "`{unchecked}` is no whole number, so topic {name} keeps all records; to delete old ones, or to confirm \
-                 that with `unlimited`: `rivven-node topic change {name} --set {checked}=LIMIT`"
-            ))
-        });
-        topics.insert(sum.name.clone(), sum);
+        Self {
+            topics,
+            sizes,
+            ignored,
+        }
     }
-    (topics, ignored)
+}
+
+fn describe_ignored(topic: &str, (unchecked, checked): (&str, &str)) -> String {
+    format!(
+        "`{unchecked}` is no whole number, so topic {topic} keeps all records; to delete old ones, or to confirm that \
+         with `unlimited`: `rivven-node topic change {topic} --set {checked}=LIMIT`"
+    )
 }

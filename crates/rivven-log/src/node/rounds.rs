@@ -239,10 +239,16 @@ impl Stored {
         };
         let before = storage.last();
         storage.is_shared = is_shared;
+        let bytes_before = storage.summary().bytes;
+        storage.is_at_limit = node.usage.refuses_pieces();
         let written = copy(node, replica, storage, pieces).and_then(|answers| {
+            storage.is_at_limit = node.usage.refuses_appends();
             let appended = time_ms.map(|time_ms| accept(node, replica, storage, time_ms));
             Ok((answers, appended.transpose()?.flatten()))
         });
+        storage.is_at_limit = false;
+        node.usage
+            .add(storage.summary().bytes.saturating_sub(bytes_before));
         let (answers, appended) = written.map_err(|error| node.fail(replica, &error)).ok()?;
         Some(Self {
             has_changed: storage.last() != before,

@@ -5,24 +5,22 @@ mod led;
 mod pieces;
 mod reads;
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use rivven_cluster::{
     Lapsed,
     transport::{Rejection, Router},
 };
+use tokio::time::timeout;
 
-use self::led::{Led, Stop, respond};
+use self::led::{Led, NEW_LEADER_PATIENCE, Stop, respond};
 use super::{
     state::{Node, lock},
     waiting_reads::WaitingReads,
 };
 use crate::{
     error::Refusal,
-    wire::{
-        Append, AppendMany, CatchUp, DeleteBefore, KnowsDirectory, Read, ReadMany, ReadRequest, Replicate,
-        Target,
-    },
+    wire::{Append, AppendMany, CatchUp, DeleteBefore, KnowsDirectory, Read, ReadMany, Replicate, Target},
 };
 
 pub(super) fn register(router: &Router, node: &Arc<Node>) {
@@ -68,19 +66,11 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
 /// Deletes the committed records below `offset`, and returns the start of the log.
 async fn delete_before(node: &Arc<Node>, target: Target, offset: u64) -> Result<u64, Stop> {
     let topic = target.topic.clone();
-    let led = Led::find(node, &target)?;
+    let mut led = Led::find(node, &target)?;
     if !Box::pin(node.confirm_level()).await? {
         return Err(Refusal::LevelNotFinalized.into());
     }
-    let request = ReadRequest {
-        target,
-        offset: None,
-        max_bytes: 0,
-        wait_ms: 0,
-        takes_attributes: true,
-    };
-    let known = reads::read(node, request).await?;
-    let available = known.start..known.end.ok_or(Lapsed::Unconfirmed)?;
+    let available = deletable(&mut led, offset).await?;
     if offset > available.end {
         return Err(Refusal::OffsetOutOfRange { offset, available }.into());
     }
@@ -100,4 +90,22 @@ async fn delete_before(node: &Arc<Node>, target: Target, offset: u64) -> Result<
         }
     }
     Ok(lock(&led.replica.state).start())
+}
+
+/// Offsets of the records that are known to be committed.
+///
+/// A new leader learns the end of its log only once enough replicas are in sync, and full disks keep them from that. So
+/// the known end must do then, if it covers `offset` or the caller asks for it with [`u64::MAX`].
+async fn deletable(led: &mut Led, offset: u64) -> Result<Range<u64>, Lapsed> {
+    led.confirm().await?;
+    let current = timeout(NEW_LEADER_PATIENCE, led.until(|known| known.is_current)).await;
+    let known_end = led.status.borrow().watermark.offset;
+    match current.map_err(|_| Lapsed::Unconfirmed)? {
+        Err(Lapsed::TooFewInSync) if offset <= known_end || offset == u64::MAX => {}
+        Err(lapsed) => return Err(lapsed),
+        Ok(_) => {}
+    }
+    led.lead.check()?;
+    let start = lock(&led.replica.state).start();
+    Ok(start..known_end.max(start))
 }

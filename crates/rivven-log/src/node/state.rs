@@ -13,14 +13,14 @@ use std::{
 
 use rivven_cluster::{
     Consistency, Kv, Lapsed, Lead, LeaderEpoch, NodeId, PartitionManager, Position, Start, TopicId,
-    WeakCluster, transport::TaskGroup,
+    WeakCluster, raft::DiskReserve, transport::TaskGroup,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore, oneshot, watch},
     time::Instant,
 };
 
-use super::{pace::Pace, service::Records};
+use super::{capacity::Usage, pace::Pace, service::Records};
 use crate::{
     Batch, LogStore,
     protocol::{Accepted, Answer, Leader, Order, Piece, Proposal, Storage, Summary, Watermark},
@@ -64,6 +64,9 @@ pub struct LogOptions {
     /// Space for records that are [set aside](crate::SetAside). Default: 1 GiB. A replica whose records do not fit
     /// keeps them, and stays out of sync. With 0 they are deleted.
     pub set_aside_bytes: u64,
+    /// Size of all replicas from which this node refuses appends. Reaching it deletes nothing. Default: `None`, which is
+    /// 90 % of the store's volume. As a follower the node takes a sixteenth more, at most 64 MiB.
+    pub max_bytes: Option<u64>,
 }
 
 impl Default for LogOptions {
@@ -76,6 +79,7 @@ impl Default for LogOptions {
             scrub_interval: Some(Duration::from_secs(86_400)),
             scrub_bytes_per_second: 8 << 20,
             set_aside_bytes: 1 << 30,
+            max_bytes: None,
         }
     }
 }
@@ -147,6 +151,12 @@ pub(super) struct Node {
     pub(super) unflushed: AtomicUsize,
     /// Wakes the task that flushes the store.
     pub(super) flush: Notify,
+    /// Space that the store leaves to the Raft log.
+    pub(super) raft_reserve: DiskReserve,
+    pub(super) usage: Usage,
+    /// Begins the next upkeep early, and the last time of that.
+    pub(super) early_upkeep: Notify,
+    last_early_upkeep: Mutex<Option<Instant>>,
 }
 
 /// Faults that the failure of a replica would not mend.
@@ -156,6 +166,8 @@ pub(super) struct Faults {
     pub(super) refused_append: Option<Instant>,
     /// The same for a piece of a leader.
     pub(super) refused_piece: Option<Instant>,
+    /// Message of `store-nearly-full`, while the store is so.
+    pub(super) warning: Option<String>,
     /// Records that cannot be read, by replica and first offset.
     pub(super) holes: BTreeMap<(Key, u64), Hole>,
     /// Replicas whose records could not be set aside: the time and the error of the last attempt.
@@ -229,6 +241,10 @@ impl Node {
             rounds: Mutex::default(),
             unflushed: AtomicUsize::new(0),
             flush: Notify::new(),
+            raft_reserve: cluster.upgrade()?.disk_reserve(),
+            usage: Usage::unlimited(),
+            early_upkeep: Notify::new(),
+            last_early_upkeep: Mutex::default(),
         })
     }
 
@@ -255,6 +271,16 @@ impl Node {
             read.map_err(|_| Lapsed::Unconfirmed)?;
         }
         Ok(self.check_level().await)
+    }
+
+    /// Begins an upkeep after the first refusal for lack of room. It reports the cause, and saves the watermarks: after a
+    /// restart with followers that cannot catch up, only the records below these can be removed.
+    pub(super) fn begin_upkeep_early(&self) {
+        let mut last = lock(&self.last_early_upkeep);
+        if last.is_none_or(|at| at.elapsed() >= self.options.upkeep_interval) {
+            *last = Some(Instant::now());
+            self.early_upkeep.notify_one();
+        }
     }
 
     /// Whether no other replica is in sync.
@@ -314,6 +340,8 @@ pub(super) struct State {
     pub(super) is_given_up: bool,
     /// Position below which an operator has deleted the records.
     pub(super) deleted: Option<Position>,
+    /// Value of `deleted` that the last upkeep has applied to the store.
+    pub(super) trimmed: Option<Position>,
     /// Time of the last checkpoint of the upkeep.
     pub(super) tidied: Option<Instant>,
 }

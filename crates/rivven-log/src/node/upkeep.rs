@@ -25,7 +25,7 @@ const FULL_INTERVALS: u32 = 3;
 /// Number of replicas that are tidied at a time, so that their syncs overlap.
 const MAX_AT_ONCE: usize = 8;
 
-/// Most replicas that get a checkpoint in one upkeep, besides those above their size limit. Each costs several syncs,
+/// Most replicas that get a checkpoint in one upkeep, besides those that must make room. Each costs several syncs,
 /// and saves only the time to open it. Those that have waited longest go first.
 const MAX_CHECKPOINTS: usize = 128;
 
@@ -60,7 +60,7 @@ pub(super) async fn run(node: Arc<Node>) {
         space
             .run(&node, review_space(Arc::clone(&node), Arc::clone(&report)))
             .await;
-        sleep(node.options.upkeep_interval).await;
+        let _ = timeout(node.options.upkeep_interval, node.early_upkeep.notified()).await;
         review_faults(&node);
         files.run(&node, Arc::clone(&node).review_files()).await;
         drop(timeout(node.options.stall_limit, node.close_kept()).await);
@@ -72,10 +72,11 @@ pub(super) async fn run(node: Arc<Node>) {
 }
 
 async fn review_space(node: Arc<Node>, report: Arc<Mutex<Report>>) {
-    let space = node.space().await;
-    node.renew_refusal(space);
-    node.give_up_full_replicas(space);
-    lock(&report).publish(&node, space);
+    if let Some(capacity) = node.review_capacity().await {
+        node.renew_refusal(&capacity);
+        node.give_up_full_replicas(&capacity);
+        lock(&report).publish(&node, &capacity);
+    }
 }
 
 /// Forgets the faults that are over.
@@ -123,6 +124,7 @@ async fn tidy_all(node: &Arc<Node>) {
 /// Tells the followers of a replica what is committed. Returns whether it gets one of the `checkpoints`, or may have
 /// records to remove.
 fn is_due(node: &Arc<Node>, replica: &Arc<Replica>, limits: Limits, checkpoints: &mut impl Iterator) -> bool {
+    let is_nearly_full = lock(&node.faults).warning.is_some();
     let mut state = lock(&replica.state);
     if let Some(leading) = &mut state.leading {
         leading.core.announce_watermark();
@@ -139,7 +141,9 @@ fn is_due(node: &Arc<Node>, replica: &Arc<Replica>, limits: Limits, checkpoints:
             .is_some_and(|deleted| summary.start < deleted.offset);
         return is_too_large || has_committed && (limits.ms.is_some() || has_deleted);
     }
-    let is_due = is_too_large || checkpoints.next().is_some();
+    let must_make_room =
+        is_too_large || state.trimmed < state.deleted || is_nearly_full && limits.ms.is_some();
+    let is_due = must_make_room || checkpoints.next().is_some();
     if is_due {
         state.tidied = Some(Instant::now());
     }
@@ -157,7 +161,9 @@ async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: O
         if let Some(leading) = &lock(&replica.state).leading {
             storage.committed(leading.core.watermark().offset);
         }
-        storage.deleted = lock(&replica.state).deleted.unwrap_or(Position::EMPTY);
+        let deleted = lock(&replica.state).deleted;
+        storage.deleted = deleted.unwrap_or(Position::EMPTY);
+        storage.is_nearly_full = lock(&node.faults).warning.is_some();
         if let Err(error) = storage.tidy(limits.bytes.unwrap_or(u64::MAX), keep_from_ms) {
             // Open files may be the last copy, so the next check of the files decides when they are closed.
             if !node.replicas.has_lost_files(replica) {
@@ -168,6 +174,9 @@ async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: O
         let mut state = lock(&replica.state);
         let summary = storage.summary();
         state.summary = Some(summary);
+        if storage.deleted.offset <= summary.watermark {
+            state.trimmed = deleted;
+        }
         state.leading.as_mut()?.core.handle_trimmed(summary.start);
         Some(())
     };

@@ -37,6 +37,10 @@ pub(crate) struct Storage {
     pub(crate) is_shared: bool,
     /// Position below which an operator has deleted the records.
     pub(crate) deleted: Position,
+    /// Whether the next appends are refused as on a full disk, because the store has reached its limit.
+    pub(crate) is_at_limit: bool,
+    /// See [`Retention::is_urgent`].
+    pub(crate) is_nearly_full: bool,
 }
 
 /// Index of the beginning of a log, so that only the rest is read when it is opened.
@@ -135,6 +139,8 @@ impl Storage {
             index,
             is_shared: false,
             deleted: Position::EMPTY,
+            is_at_limit: false,
+            is_nearly_full: false,
         };
         if saved.0 > offsets.end {
             storage.save(storage.index.clone())?;
@@ -211,7 +217,14 @@ impl Storage {
         }
         self.fence = self.fence.max(fence);
         let answer = match piece.content {
-            Content::Batches { after, batches } => self.extend(piece.epoch, after, &batches)?,
+            Content::Batches { after, batches } => {
+                let answer = self.extend(piece.epoch, after, &batches)?;
+                if answer == Answer::Full {
+                    // No piece may match until retention has made room, which removes only committed records.
+                    self.committed(piece.watermark.min(after.offset));
+                }
+                answer
+            }
             Content::Restart(index) => self.restart(index)?,
         };
         if let Answer::Matched(end) = answer {
@@ -274,10 +287,12 @@ impl Storage {
 
     /// Saves a checkpoint, and removes committed batches that are beyond the limits. All batches must be synced.
     pub(crate) fn tidy(&mut self, keep_bytes: u64, keep_from_ms: u64) -> io::Result<()> {
+        let is_urgent = self.is_nearly_full;
         let retention = |up_to| Retention {
             up_to,
             keep_bytes,
             keep_from_ms,
+            is_urgent,
         };
         self.try_save()?;
         self.trim(retention(self.watermark.min(self.saved.0)))?;
@@ -392,6 +407,9 @@ impl Storage {
     }
 
     fn append(&mut self, batches: &[Batch]) -> io::Result<()> {
+        if self.is_at_limit {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         match self.is_shared {
             true => self.log.append_shared(batches),
             false => self.log.append(batches),

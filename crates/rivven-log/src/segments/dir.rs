@@ -4,12 +4,12 @@ use std::{
     fmt,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex},
 };
 
 use rivven_cluster::{
     TopicId,
-    disk::{self, File, Space},
+    disk::{self, Ballast, File, Space},
 };
 
 use super::{
@@ -27,13 +27,18 @@ const MARK: &str = ".replica";
 /// Content of the lock file of a store that was moved away while it was in use, and has been continued without it.
 const LEFT_BEHIND: &[u8] = b"incomplete\n";
 
+/// Size of the ballast of a store, with which it can free space after other programs have taken its reserve.
+const BALLAST_BYTES: u64 = 4 << 20;
+
 /// Directory of a store, with the resources that its replicas share.
 #[derive(Debug)]
 pub(super) struct Root {
     path: PathBuf,
     lock: File,
     files: OpenFiles<((TopicId, u32), Name)>,
-    reserve: Reserve,
+    pub(super) reserve: Reserve,
+    /// Held while a segment is split on a nearly full disk, so that the copies do not take each other's room.
+    pub(super) splitting: Mutex<()>,
 }
 
 impl Root {
@@ -43,6 +48,7 @@ impl Root {
             lock,
             files: OpenFiles::new(),
             reserve: Reserve::default(),
+            splitting: Mutex::default(),
         }
     }
 
@@ -53,6 +59,20 @@ impl Root {
     /// Space of the disk, if it is known.
     pub(super) fn space(&self) -> Option<Space> {
         (!disk::is_simulated(&self.path)).then(|| disk::space(&self.path).ok())?
+    }
+
+    /// Creates the ballast, or restores it after a release, if the disk has room.
+    pub(super) fn hold_ballast(&self) {
+        if self.check_place().is_ok()
+            && let Err(error) = Ballast::of(&self.path).hold(BALLAST_BYTES)
+        {
+            tracing::debug!(%error, "the store has no ballast");
+        }
+    }
+
+    /// Releases the ballast if the disk has less than that left. Returns whether it has freed space.
+    pub(super) fn release_ballast(&self) -> bool {
+        self.space().is_some_and(|space| space.free < BALLAST_BYTES) && Ballast::of(&self.path).release(0)
     }
 
     /// Whether the state or an open segment of a replica is no longer at its path.
@@ -129,6 +149,8 @@ impl Drop for Root {
 pub(super) enum Name {
     State,
     Checkpoint,
+    /// Copy of the end of a segment, until it becomes a segment of its own.
+    Split,
     Segment(Point),
     Index(Point),
 }
@@ -136,7 +158,7 @@ pub(super) enum Name {
 impl Name {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let Some((start, extension)) = text.split_once('.') else {
-            let names = [Self::State, Self::Checkpoint];
+            let names = [Self::State, Self::Checkpoint, Self::Split];
             return names.into_iter().find(|name| name.to_string() == text);
         };
         let (offset, position) = start.split_once('-')?;
@@ -157,6 +179,7 @@ impl fmt::Display for Name {
         match self {
             Self::State => f.write_str("state"),
             Self::Checkpoint => f.write_str("checkpoint"),
+            Self::Split => f.write_str("split"),
             Self::Segment(start) => write!(f, "{:020}-{:020}.log", start.offset, start.position),
             Self::Index(start) => write!(f, "{:020}-{:020}.index", start.offset, start.position),
         }
@@ -179,6 +202,10 @@ impl Dir {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    pub(super) fn root(&self) -> &Arc<Root> {
+        &self.root
     }
 
     pub(super) fn path_of(&self, name: Name) -> PathBuf {
@@ -234,7 +261,7 @@ impl Dir {
             self.check_place()?;
             match name {
                 Name::Index(_) => File::update(&self.path_of(name), MODE),
-                Name::State | Name::Checkpoint | Name::Segment(_) => {
+                Name::State | Name::Checkpoint | Name::Split | Name::Segment(_) => {
                     File::change(&self.path_of(name)).map_err(|error| self.missing(name, error))
                 }
             }
@@ -298,7 +325,8 @@ impl Dir {
         io::Error::new(ErrorKind::InvalidData, message)
     }
 
-    fn remove(&self, name: Name) -> io::Result<()> {
+    /// Removes a file if it exists. It may return after a power cut.
+    pub(super) fn remove(&self, name: Name) -> io::Result<()> {
         self.check_place()?;
         let key = (self.replica, name);
         self.root.files.close(key..=key);

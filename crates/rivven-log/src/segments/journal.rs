@@ -14,9 +14,11 @@ use std::{
     io::{self, ErrorKind},
     sync::{
         Arc, Mutex, PoisonError, RwLock, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
 };
+
+use rivven_cluster::disk;
 
 pub(super) use self::file::Key;
 pub(crate) use self::replay::journaled;
@@ -24,11 +26,12 @@ use self::{replay::Replayed, tails::Tails, writer::Writer};
 use super::{
     dir::{self, Root},
     format::Format,
+    frame::Prefix,
     log::{Log, end_after, lock},
     reserve::reserved,
     state::State,
 };
-use crate::{Batch, StoredLog as _};
+use crate::{Batch, Retention, StoredLog as _};
 
 /// Size from which a file takes no further commit.
 pub(super) const FILE_BYTES: u64 = 32 << 20;
@@ -36,7 +39,7 @@ pub(super) const FILE_BYTES: u64 = 32 << 20;
 /// Number of files beyond which the batches of the oldest are flushed.
 const MAX_FILES: usize = 4;
 
-/// Memory of the batches from which appends go straight to their segments.
+/// Default of [`Journal::max_bytes`].
 const MAX_BYTES: usize = 192 << 20;
 
 /// Segments of an open replica; `None` once it is closed.
@@ -54,6 +57,8 @@ pub(super) struct Journal {
     open: Mutex<BTreeMap<Key, Weak<Files>>>,
     /// Whether the disk has room for a second copy of all batches, above its reserve.
     has_room: AtomicBool,
+    /// Memory of the batches from which appends go straight to their segments.
+    pub(super) max_bytes: AtomicUsize,
     pub(super) file_bytes: u64,
 }
 
@@ -65,7 +70,8 @@ struct Flushing {
     running: usize,
     /// File for whose removal that is done.
     removes: Option<u64>,
-    /// Files below this number are emptied without delay: they are from an earlier start, or lost.
+    /// Files below this number are emptied without delay: they are from an earlier start, are lost, or have
+    /// batches that were removed.
     urgent_below: u64,
 }
 
@@ -111,6 +117,7 @@ impl Journal {
             tails: Mutex::new(tails),
             open: Mutex::default(),
             has_room: AtomicBool::new(false),
+            max_bytes: AtomicUsize::new(MAX_BYTES),
             file_bytes: FILE_BYTES,
         };
         journal.check_room();
@@ -176,7 +183,7 @@ impl Journal {
         }
         self.format.upgrade_if(|| true)?;
         let mut tails = lock(&self.tails);
-        let fits = tails.bytes < MAX_BYTES;
+        let fits = tails.bytes < self.max_bytes.load(Relaxed);
         if fits {
             batches
                 .iter()
@@ -210,7 +217,10 @@ impl Journal {
         if writer.position == 0 {
             self.root.prepare()?;
         }
-        writer.commit(&entries)?;
+        match writer.commit(&entries) {
+            Err(error) if disk::is_full(&error) && self.root.release_ballast() => writer.commit(&entries)?,
+            committed => committed?,
+        }
         lock(&self.tails).committed(entries.len());
         if writer.position >= self.file_bytes {
             self.roll(&mut writer);
@@ -251,6 +261,32 @@ impl Journal {
         Ok(())
     }
 
+    /// Removes the first batches of a replica whose segments are empty, as far as `retention` allows. They are not
+    /// flushed, so this needs no room for them.
+    pub(super) fn trim(&self, key: Key, log: &mut Log, retention: Retention) -> io::Result<()> {
+        let batches = self.batches(key);
+        let mut left = Prefix::size_of(&batches);
+        let removed = batches.iter().take_while(|batch| {
+            left -= Prefix::size_of([*batch]);
+            batch.end() <= retention.up_to
+                && (left >= retention.keep_bytes || batch.time_ms() < retention.keep_from_ms)
+        });
+        let Some(end) = removed.last().map(Batch::end) else {
+            return Ok(());
+        };
+        // The other batches must reach their segments before a file can go.
+        self.root.release_ballast();
+        if log.skip_to(end)? {
+            lock(&self.tails).remove_below(key, end, 0);
+        }
+        Ok(())
+    }
+
+    /// Notes that a replica has no batch below `offset` any more, so that files with such batches go without delay.
+    pub(super) fn note_removed(&self, key: Key, offset: u64) {
+        lock(&self.tails).note_removed(key, offset);
+    }
+
     /// Flushes one replica, or removes one file. Returns whether there is more to do for this thread.
     pub(super) fn tidy(&self) -> io::Result<bool> {
         let mut flushing = lock(&self.flushing);
@@ -286,8 +322,12 @@ impl Journal {
         if writer.has_lost_files() {
             flushing.urgent_below = writer.current.number + 1;
         }
-        let needing = lock(&self.tails).needing(oldest);
-        let is_urgent = oldest < flushing.urgent_below || !self.has_room.load(Relaxed);
+        let tails = lock(&self.tails);
+        let needing = tails.needing(oldest);
+        let is_too_large = tails.bytes >= self.max_bytes.load(Relaxed);
+        flushing.urgent_below = flushing.urgent_below.max(tails.obsolete_below);
+        drop(tails);
+        let is_urgent = oldest < flushing.urgent_below || is_too_large || !self.has_room.load(Relaxed);
         if !(needing.is_empty() || is_urgent || writer.ends.len() > MAX_FILES) {
             flushing.due = lock(&self.tails).ripe();
             return !flushing.due.is_empty();
@@ -302,8 +342,13 @@ impl Journal {
     /// Removes the oldest file. The batches of replicas that are closed, or cannot be written, move to the newest.
     fn remove(&self, file: u64) -> io::Result<bool> {
         self.root.check_place()?;
+        let free = self.root.space().map_or(u64::MAX, |space| space.free);
         let mut tails = lock(&self.tails);
         let stuck = tails.needing(file);
+        // A commit that does not fit would block every later one, also the reset of a deletion.
+        if !stuck.is_empty() && free < tails.bytes_of(&stuck) + Batch::MAX_BYTES as u64 {
+            return Ok(false);
+        }
         stuck.iter().for_each(|key| tails.carry_over(*key));
         drop(tails);
         // Also covers what an earlier attempt has carried over.
@@ -313,6 +358,7 @@ impl Journal {
         oldest.map_or(Ok(()), |(path, is_kept)| writer::remove(&path, is_kept))?;
         lock(&self.writer).ends.pop_first();
         lock(&self.tails).forget(file);
+        self.check_room();
         Ok(stuck.is_empty())
     }
 
@@ -325,10 +371,14 @@ impl Journal {
         lock(&self.open).get(&key)?.upgrade()
     }
 
-    fn check_room(&self) {
+    pub(super) fn check_room(&self) {
         let bytes = lock(&self.tails).bytes as u64;
-        let has_room =
-            (self.root.space()).is_none_or(|space| space.free > 2 * (reserved(space.size) + bytes));
+        let reserve = &self.root.reserve;
+        reserve.unflushed.store(bytes, Relaxed);
+        let has_room = self.root.space().is_none_or(|space| {
+            let above_reserve = space.free.saturating_sub(reserve.bytes(space.size));
+            above_reserve > reserved(space.size) + bytes
+        });
         self.has_room.store(has_room, Relaxed);
     }
 }

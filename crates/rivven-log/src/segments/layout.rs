@@ -41,6 +41,12 @@ impl Layout {
         self.count();
     }
 
+    /// Lets a new segment begin at `at`, which is inside the first one. That is sealed.
+    pub(super) fn split_first(&mut self, at: Point) {
+        self.sealed.insert(1, at);
+        self.count();
+    }
+
     /// Removes the first `count` segments, which are sealed. Returns their files.
     pub(super) fn trim(&mut self, count: usize) -> Vec<Name> {
         let files = self.sealed.drain(..count).flat_map(files_of).collect();

@@ -1,5 +1,6 @@
 //! [`Log`]: one open replica.
 
+mod split;
 mod write;
 
 use std::{
@@ -41,8 +42,8 @@ pub(super) struct Log {
     durability: Mutex<Durability>,
     /// Ends of the latest reads and starts of the latest appends. A read from one of them needs no index.
     cursors: Mutex<VecDeque<Point>>,
-    /// Argument and result of the last [`Self::newest_ms`], so that trims of an idle replica read nothing.
-    newest: Option<(u64, u64)>,
+    /// Arguments and results of the last two [`Self::newest_ms`], so that trims of an idle replica read nothing.
+    newest: [Option<(u64, u64)>; 2],
 }
 
 #[derive(Debug)]
@@ -66,7 +67,7 @@ impl Log {
             keep_bytes: u64::MAX,
             durability: Mutex::new(Durability::Synced),
             cursors: Mutex::default(),
-            newest: None,
+            newest: [None; 2],
         }
     }
 
@@ -89,6 +90,17 @@ impl Log {
             }
             log.write(batches)
         })
+    }
+
+    /// Lets a replica without batches continue at `offset`, and keeps its checkpoint. Returns `false`, and changes
+    /// nothing, if it has no files yet and the disk has no room for them.
+    pub(super) fn skip_to(&mut self, offset: u64) -> io::Result<bool> {
+        match self.refusable(Self::store) {
+            Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(false),
+            stored => stored?,
+        }
+        self.forget();
+        self.commit(|layout| layout.clear(offset)).map(|()| true)
     }
 
     /// Finds the frame that contains `offset`. Returns it with a reader of those that follow in its segment.
@@ -134,14 +146,15 @@ impl Log {
     /// Drops what is known about frames, some of which are about to be removed.
     fn forget(&mut self) {
         lock(&self.cursors).clear();
-        self.newest = None;
+        self.newest = [None; 2];
     }
 
     /// Highest time in the segment of `offset`, up to that record. A damaged one is as old as the next intact one.
     fn newest_ms(&mut self, offset: u64) -> io::Result<u64> {
         let state = self.layout.state;
         let mut at = offset;
-        if let Some((_, time_ms)) = self.newest.filter(|(known, _)| *known == offset) {
+        let mut cached = self.newest.into_iter().flatten();
+        if let Some((_, time_ms)) = cached.find(|(known, _)| *known == offset) {
             return Ok(time_ms);
         }
         while at < state.end.offset {
@@ -155,7 +168,8 @@ impl Log {
                     continue;
                 }
             };
-            self.newest = Some((offset, time_ms));
+            let [latest, _] = self.newest;
+            self.newest = [Some((offset, time_ms)), latest];
             return Ok(time_ms);
         }
         Ok(u64::MAX)
@@ -284,7 +298,7 @@ impl StoredLog for Log {
         if count > 0 {
             self.commit(|layout| layout.trim(count))?;
         }
-        Ok(())
+        self.trim_first_segment(retention)
     }
 
     fn checkpoint(&self) -> io::Result<Vec<u8>> {

@@ -47,6 +47,7 @@ pub(super) fn recover(dir: &Dir, salt: u64) -> io::Result<Layout> {
 fn owns(state: &State, name: Name) -> bool {
     match name {
         Name::State => true,
+        Name::Split => false,
         Name::Checkpoint => state.has_checkpoint,
         Name::Segment(start) | Name::Index(start) => {
             start == state.active || (state.start.position..state.active.position).contains(&start.position)

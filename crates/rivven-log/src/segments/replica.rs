@@ -156,7 +156,17 @@ impl StoredLog for Replica {
     }
 
     fn trim(&mut self, retention: Retention) -> io::Result<()> {
-        self.change(|log, _, _| log.trim(retention))
+        self.change(|log, journal, key| {
+            let start = log.offsets().start;
+            log.trim(retention)?;
+            if log.offsets().is_empty() {
+                journal.trim(key, log, retention)?;
+            }
+            if log.offsets().start > start {
+                journal.note_removed(key, log.offsets().start);
+            }
+            Ok(())
+        })
     }
 
     fn checkpoint(&self) -> io::Result<Vec<u8>> {

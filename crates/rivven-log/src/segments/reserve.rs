@@ -7,13 +7,13 @@ use std::{
 
 use rivven_cluster::disk::Space;
 
-/// Free bytes for a Raft log on the same disk, and for file systems that need space to free space.
+/// Free bytes for checkpoints and for copies that make room, and for file systems that need space to free space.
 const RESERVE_BYTES: u64 = 64 << 20;
 
 /// Bytes that are appended between two looks at the free space.
 const CREDIT_BYTES: u64 = 256 << 10;
 
-/// Bytes that appends leave free on a disk of `size`.
+/// Bytes that appends always leave free on a disk of `size`.
 pub(crate) fn reserved(size: u64) -> u64 {
     RESERVE_BYTES.min(size / 4)
 }
@@ -21,9 +21,19 @@ pub(crate) fn reserved(size: u64) -> u64 {
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
     credit: AtomicU64,
+    /// Bytes of the last [`LogStore::keep_free`](crate::LogStore::keep_free).
+    pub(super) wanted: AtomicU64,
+    /// Bytes that the batches of the journal will take in their segments, before their files go.
+    pub(super) unflushed: AtomicU64,
 }
 
 impl Reserve {
+    /// Bytes that appends leave free on a disk of `size`.
+    pub(super) fn bytes(&self, size: u64) -> u64 {
+        let kept = reserved(size).max(self.wanted.load(Relaxed));
+        kept.saturating_add(self.unflushed.load(Relaxed))
+    }
+
     /// Checks that `bytes` fit above the reserve. They do if `space` is unknown.
     pub(super) fn claim(&self, bytes: u64, space: impl FnOnce() -> Option<Space>) -> io::Result<()> {
         let spend = |credit: u64| credit.checked_sub(bytes);
@@ -33,8 +43,8 @@ impl Reserve {
         let Some(Space { free, size }) = space() else {
             return Ok(());
         };
-        let reserve = reserved(size);
-        let spare = free.checked_sub(reserve + bytes);
+        let reserve = self.bytes(size);
+        let spare = free.checked_sub(reserve.saturating_add(bytes));
         self.credit.store(spare.unwrap_or(0).min(CREDIT_BYTES), Relaxed);
         spare.map(drop).ok_or_else(|| {
             let message = format!("{free} bytes are free, and appends leave a reserve of {reserve}");

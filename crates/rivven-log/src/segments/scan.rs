@@ -33,7 +33,7 @@ pub(super) fn starts(dir: &Path) -> io::Result<Vec<Point>> {
     let mut starts: Vec<_> = (names.iter())
         .filter_map(|name| match Name::parse(name)? {
             Name::Segment(start) => Some(start),
-            Name::State | Name::Checkpoint | Name::Index(_) => None,
+            Name::State | Name::Checkpoint | Name::Split | Name::Index(_) => None,
         })
         .collect();
     starts.sort_unstable();

@@ -5,6 +5,7 @@ mod damage;
 mod golden;
 mod journal;
 mod limits;
+mod making_room;
 
 use std::{
     io::{self, ErrorKind},
@@ -28,6 +29,7 @@ const KEEP_ALL: Retention = Retention {
     up_to: u64::MAX,
     keep_bytes: u64::MAX,
     keep_from_ms: 0,
+    is_urgent: false,
 };
 
 fn open(dir: &Path, segment_bytes: u64) -> io::Result<Box<dyn StoredLog>> {

@@ -103,6 +103,55 @@ async fn full_disks_refuse_appends_and_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_deletes_records_although_its_full_follower_cannot_catch_up() {
+    let mut rig = Rig::start(3).await;
+    rig.has_level_7().await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    let [first, leader, full] = rig.whole(10).await;
+    rig.nodes[&full].disk.is_full.store(true, SeqCst);
+    append(&log, 10..20).await;
+    let knows_commit = || rig.replica(leader).filter(|replica| replica.watermark == 20);
+    until("the next leader knows what is committed", knows_commit).await;
+    rig.stop(first).await;
+    until("it leads alone", || (rig.in_sync() == [leader]).then_some(())).await;
+
+    assert_eq!(log.deletable_offsets().await.unwrap(), 0..20);
+    assert_eq!(log.offset_at_time_within(0..20, u64::MAX).await.unwrap(), 20);
+    assert_eq!(log.delete_before(10).await.unwrap(), 10);
+    let has_freed = |node| {
+        rig.replica(node)
+            .is_some_and(|replica| replica.offsets.start == 10)
+    };
+    until("both replicas are shorter", || {
+        (has_freed(leader) && has_freed(full)).then_some(())
+    })
+    .await;
+    assert_eq!(rig.in_sync(), [leader]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_at_its_limit_refuses_appends_and_deletes_nothing() {
+    let rig = Rig::start_with(3, |options| options.max_bytes = Some(2_000_000)).await;
+    rig.has_level_7().await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..200).await;
+    let error = log.append("refused").await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::NotDone);
+    assert!(error.to_string().contains("records.max_size_mib"), "{error}");
+    let names_limit = |message: &String| message.contains("`records.max_size_mib` is 1953 KiB");
+    until("the status names it", || fault(&rig).filter(names_limit)).await;
+    rig.whole(200).await;
+    check(&log, 0..200).await;
+
+    log.delete_before(100).await.unwrap();
+    let has_room = || rig.problem("store-nearly-full").is_none().then_some(());
+    until("the warning ends", has_room).await;
+    append(&log, 200..210).await;
+    check(&log, 100..210).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_full_disk_gives_way_but_not_for_ever() {
     let rig = Rig::start(3).await;
     let log = rig.create(&[]).await;

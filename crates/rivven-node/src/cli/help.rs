@@ -171,6 +171,13 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         &["snapshot restore monday.backup --config node1.yaml --tls-dir new-certs/node-1"],
     ),
     ("store check", &["store check records"]),
+    (
+        "store trim",
+        &[
+            "store trim records --plan",
+            "store trim records --topic-id 7 --keep-mib 100 --yes-data-may-be-lost",
+        ],
+    ),
     ("store salvage", &["store salvage records 7-3"]),
     (
         "store replay",

@@ -173,7 +173,7 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
-    /// Check and salvage a store of records, and bring back records that were set aside.
+    /// Check, trim and salvage a store of records, and bring back records that were set aside.
     #[command(subcommand)]
     Store(StoreCommand),
     /// Wait for SIGTERM without a node, so that a container can restore, recover or check its volume.

@@ -218,7 +218,9 @@ async fn start_node(config: ClusterConfig) -> Result<Cluster, Failure> {
         check_no_records(&config)?;
         return Ok(Box::pin(Cluster::start(config)).await?);
     };
-    let log = SegmentStore::open(dir).and_then(|store| Log::open(store, LogOptions::default()));
+    let mut options = LogOptions::default();
+    options.max_bytes = config.records.max_size_mib.map(|mib| mib.saturating_mul(1 << 20));
+    let log = SegmentStore::open(dir).and_then(|store| Log::open(store, options));
     let log = log.map_err(|error| Failure::runtime("store-unusable", error))?;
     let cluster = Box::pin(Cluster::start_with(config, log)).await?;
     rivven_group::serve(&cluster).map_err(|error| Failure::runtime(error.code(), &error))?;

@@ -1,12 +1,13 @@
 //! `rivven-node store`: the files in which a program with `rivven-log` keeps its records.
 
 use std::{
+    collections::BTreeMap,
     io,
     ops::Range,
     path::{Path, PathBuf},
 };
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use rivven_cluster::TopicId;
 use rivven_log::{
     LogClient, LogError, SetAside,
@@ -17,7 +18,7 @@ use serde_json::json;
 use super::{
     failure::Failure,
     kv::connection::{ConnectArgs, connect},
-    output::{Output, joined},
+    output::{Output, joined, table},
     runtime::block_on,
     snapshot::owner::become_owner,
 };
@@ -39,6 +40,7 @@ pub(crate) enum StoreCommand {
         #[arg(value_name = "ID-PARTITION", value_parser = replica)]
         replica: (TopicId, u32),
     },
+    Trim(TrimArgs),
     /// Append records that were set aside to the end of their partition. Can be repeated.
     Replay {
         /// File in `set-aside` of a store, or with --topic the directory of a replica. It is kept.
@@ -52,6 +54,36 @@ pub(crate) enum StoreCommand {
         #[command(flatten)]
         connection: ConnectArgs,
     },
+}
+
+/// Delete the oldest records of a stopped node, to free its disk. Needs neither free space nor a quorum.
+///
+/// The last resort: while the cluster has a quorum, use `topic trim` or `retention-size`. Other nodes keep their copies,
+/// but readers cannot get these records while this node leads.
+#[derive(Debug, Args)]
+pub(crate) struct TrimArgs {
+    /// Directory of the store.
+    dir: PathBuf,
+    /// MiB of the newest records that each partition keeps.
+    #[arg(long, value_name = "MIB", required_unless_present = "plan")]
+    keep_mib: Option<u64>,
+    /// Trim only this topic, by the id that --plan shows.
+    #[arg(long, value_name = "ID")]
+    topic_id: Option<u64>,
+    /// Show the size of each topic, and how much it would keep. Deletes nothing.
+    #[arg(long, required_unless_present = "yes_data_may_be_lost")]
+    plan: bool,
+    /// Delete the records.
+    #[arg(long, conflicts_with = "plan")]
+    yes_data_may_be_lost: bool,
+}
+
+#[derive(Default, serde::Serialize)]
+struct TopicTrim {
+    topic_id: u64,
+    replicas: u64,
+    bytes: u64,
+    kept_bytes: u64,
 }
 
 pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure> {
@@ -80,6 +112,7 @@ pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure
             out.line(format_args!("the former files are in {}", former.display()));
             Ok(())
         }
+        StoreCommand::Trim(args) => trim(&args, out),
         StoreCommand::Replay {
             path,
             topic,
@@ -87,6 +120,49 @@ pub(super) fn run(command: StoreCommand, out: &mut Output) -> Result<(), Failure
             connection,
         } => replay(&path, topic.as_deref(), accept_loss, &connection, out),
     }
+}
+
+fn trim(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
+    let _root_files = become_owner(&args.dir)?;
+    let limit = |topic: TopicId| {
+        let keep_mib = args
+            .keep_mib
+            .filter(|_| args.topic_id.is_none_or(|id| id == topic.0));
+        keep_mib.map_or(u64::MAX, |mib| mib.saturating_mul(1 << 20))
+    };
+    let replicas = offline::trim(&args.dir, |topic| if args.plan { u64::MAX } else { limit(topic) });
+    let mut topics = BTreeMap::<u64, TopicTrim>::new();
+    for replica in replicas.map_err(failed)? {
+        let topic = topics.entry(replica.topic_id.0).or_default();
+        topic.topic_id = replica.topic_id.0;
+        topic.replicas += 1;
+        topic.bytes += replica.bytes;
+        topic.kept_bytes += match args.plan {
+            true => replica.bytes.min(limit(replica.topic_id)),
+            false => replica.kept_bytes,
+        };
+    }
+    if let Some(id) = args.topic_id.filter(|id| !topics.contains_key(id)) {
+        let message = format!("the store has no topic with the id {id}; --plan alone lists them");
+        return Err(Failure::usage("bad-parameter", message));
+    }
+    if !out.json(&json!({ "topics": Vec::from_iter(topics.values()), "is_plan": args.plan })) {
+        let mut rows = table(["TOPIC ID", "REPLICAS", "MIB", "KEPT MIB"]);
+        for topic in topics.values() {
+            rows.add_row([
+                topic.topic_id,
+                topic.replicas,
+                topic.bytes >> 20,
+                topic.kept_bytes >> 20,
+            ]);
+        }
+        out.table(rows);
+        out.line(match args.plan {
+            true => "nothing was deleted; with --keep-mib and --yes-data-may-be-lost it is done",
+            false => "start the node, and give these topics a `retention-size`",
+        });
+    }
+    Ok(())
 }
 
 fn replay(

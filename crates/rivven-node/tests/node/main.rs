@@ -18,6 +18,8 @@ mod debug;
 mod drain;
 mod drills;
 mod finalize;
+#[cfg(target_os = "linux")]
+mod full_disk;
 mod health;
 mod https;
 mod kv;

@@ -14,17 +14,25 @@ use serde_json::{Value, json};
 
 use crate::support::{LIMIT, fails, options, prints, program, until};
 
-struct Shell(Harness);
+pub(crate) struct Shell(pub(crate) Harness);
 
 impl Shell {
     /// Starts nodes with records, the topic `orders` of two partitions, and the clients `app` and `eyes`.
     async fn start(nodes: u64) -> Self {
-        let mut harness = Harness::prepare(options(nodes)).unwrap();
+        Self::start_prepared(Self::prepare(nodes)).await
+    }
+
+    pub(crate) fn prepare(nodes: u64) -> Harness {
+        let harness = Harness::prepare(options(nodes)).unwrap();
         let enable = |config: &mut ClusterConfig| {
             config.records.enabled = Some(true);
             Ok(())
         };
         (1..=nodes).for_each(|node| harness.configure(node, enable).unwrap());
+        harness
+    }
+
+    pub(crate) async fn start_prepared(mut harness: Harness) -> Self {
         harness.start_all().unwrap();
         harness.wait_ready(&harness.ids(), LIMIT).await.unwrap();
         let shell = Self(harness);
@@ -44,13 +52,13 @@ impl Shell {
         shell
     }
 
-    fn command(&self, words: &str) -> Command {
+    pub(crate) fn command(&self, words: &str) -> Command {
         let mut command = program(words.split(' '));
         command.current_dir(self.0.dir());
         command
     }
 
-    fn admin(&self, words: &str) -> Command {
+    pub(crate) fn admin(&self, words: &str) -> Command {
         self.command(&format!(
             "{words} --admin {}",
             self.0.node(1).unwrap().spec().admin
@@ -63,7 +71,7 @@ impl Shell {
     }
 
     /// Command of the client `name`, which reads `input`.
-    fn client(&self, name: &str, words: &str, input: &[u8]) -> Command {
+    pub(crate) fn client(&self, name: &str, words: &str, input: &[u8]) -> Command {
         let server = self.server();
         let mut command = self.command(&format!("{words} --server {server} --tls-dir tls/client-{name}"));
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -72,7 +80,7 @@ impl Shell {
         command
     }
 
-    fn app(&self, words: &str, input: &[u8]) -> String {
+    pub(crate) fn app(&self, words: &str, input: &[u8]) -> String {
         prints(&mut self.client("app", words, input))
     }
 

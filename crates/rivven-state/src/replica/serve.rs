@@ -161,7 +161,7 @@ impl Replica {
         ))
     }
 
-    /// Checks that every replica can read `batch`. Returns the Raft node, and the lowest index of a command.
+    /// Checks that every replica can read `batch`, and that this one has room for it. Returns the Raft node, and the lowest index of a command.
     fn admit(&self, batch: &Batch) -> Result<(RaftNode<Sequencer>, u64), StateError> {
         let local = &self.local;
         let raft = self.current_raft()?;
@@ -182,6 +182,9 @@ impl Replica {
         }
         if local.progress.borrow().phase != Phase::Applying {
             return Err(self.trouble(&local.progress.borrow().clone()));
+        }
+        if let Some(cause) = local.free_space.shortage(&local.node.tasks) {
+            return Err(StateError::new("state-disk-full", name, cause));
         }
         if !(1..=MAX_BATCH).contains(&batch.commands.len()) {
             return Err(StateError::encoding(name, "a batch", "it is empty or too long"));

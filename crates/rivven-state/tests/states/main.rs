@@ -9,6 +9,9 @@
 #[expect(dead_code, reason = "its `main`")]
 #[path = "../../examples/ledger.rs"]
 mod ledger;
+#[cfg(target_os = "linux")]
+#[path = "../../../rivven-node/tests/node/full_disk/volume.rs"]
+mod volume;
 
 use std::{
     path::Path,
@@ -255,4 +258,48 @@ async fn wrong_names_types_sizes_and_rights_are_refused() {
 #[test]
 fn the_encoding_of_the_ledger_is_pinned() {
     rivven_state::pin_messages::<Ledger>("tests/states/ledger-encoding").unwrap();
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_leave_the_reserve_of_the_disk_to_keys_and_go_on_once_there_is_room() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(volume) = volume::Volume::mount(dir.path()) else {
+        return println!("skipped: this system allows no mount of a small file system");
+    };
+    let mut config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    config.data_dir = Some(volume.path.join("data"));
+    let builder = Cluster::builder(config).disk_state("ledger", Ledger::open);
+    let node = builder.start().await.unwrap();
+    node.wait_ready(LIMIT).await.unwrap();
+    let ledger = ledger(&node);
+    ledger.propose(salary(0)).await.unwrap();
+
+    // Another file leaves 10 MiB, and the reserve is about 15.
+    volume.fill();
+    let other = std::fs::File::options()
+        .write(true)
+        .open(volume.path.join("other"))
+        .unwrap();
+    other
+        .set_len(other.metadata().unwrap().len().saturating_sub(10 << 20))
+        .unwrap();
+    let until_result = async |is_ok: bool| loop {
+        let result = ledger.propose(salary(0)).await;
+        if result.is_ok() == is_ok {
+            break result;
+        }
+        sleep(Duration::from_millis(20)).await;
+    };
+    assert_eq!(
+        code(timeout(LIMIT, until_result(false)).await.unwrap()),
+        "state-disk-full"
+    );
+    node.kv().put("greeting", "hello").await.unwrap();
+    ledger.query(Linearizable, "ann".into()).await.unwrap();
+
+    other.set_len(0).unwrap();
+    assert!(volume.free_mib() > 16, "{}", volume.free_mib());
+    timeout(LIMIT, until_result(true)).await.unwrap().unwrap();
+    node.shutdown().await;
 }

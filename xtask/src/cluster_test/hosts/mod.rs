@@ -36,7 +36,7 @@ pub(crate) use self::{
 };
 
 /// Usual size of a disk, which a scenario fills quickly.
-pub(super) const DISK_MB: u64 = 192;
+pub(super) const DISK_MB: u64 = 448;
 
 /// Last byte of the first host's addresses.
 const FIRST: u8 = 11;

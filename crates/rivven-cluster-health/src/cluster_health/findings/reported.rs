@@ -94,8 +94,18 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
             ))
         }
     };
+    let finding = match command_that_makes_room(&problem.message) {
+        Some(command) => finding.command(command),
+        None => finding,
+    };
     let title = format!("node {node}: {}", finding.title);
     finding.title(title).message(&problem.message)
+}
+
+/// Command that a message about a full disk names. Only the service that fills the disk knows its arguments.
+fn command_that_makes_room(message: &str) -> Option<&str> {
+    let (_, rest) = message.split_once("to make room: `")?;
+    Some(rest.split_once('`')?.0)
 }
 
 /// Command that creates the backup directory of `node`, for the owner of its data.

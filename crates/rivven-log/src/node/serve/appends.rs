@@ -167,6 +167,9 @@ async fn queue(
         leading.settle(node, &led.replica);
         if leading.status.borrow().are_too_few {
             let full = leading.core.full_follower();
+            if full.is_some() {
+                node.begin_upkeep_early();
+            }
             return Err(full.map_or(Stop::from(Lapsed::TooFewInSync), |node| {
                 Refusal::DiskFull { node }.into()
             }));
@@ -185,6 +188,7 @@ async fn queue(
 
 /// Handles a full disk: resigns if the other replicas can continue without this one, and refuses the append otherwise.
 fn give_way(node: &Node, led: &Led) -> Stop {
+    node.begin_upkeep_early();
     let map = node.partitions.assignments();
     let lead = led.lead.clone();
     let now = Instant::now();

@@ -23,6 +23,8 @@ pub(super) struct Tails {
     pub(super) file: u64,
     /// Memory of all batches.
     pub(super) bytes: usize,
+    /// Files below this number have batches that were removed from their replica, or come before such a file.
+    pub(super) obsolete_below: u64,
 }
 
 /// Last batches of a replica. It exists as long as a file may have an entry of the replica.
@@ -35,8 +37,17 @@ struct Tail {
     first_file: u64,
     /// No file after this one has an entry of the replica.
     last_file: u64,
+    /// Offset of the first batch of the replica in each file, flushed or not.
+    first_offsets: BTreeMap<u64, u64>,
     /// Value of [`Tails::count`] after the last entry.
     ticket: u64,
+}
+
+impl Tail {
+    fn note_offset(&mut self, file: u64, batch: &Batch) {
+        let first = self.first_offsets.entry(file).or_insert(u64::MAX);
+        *first = batch.offset().min(*first);
+    }
 }
 
 fn memory(batch: &Batch) -> usize {
@@ -54,6 +65,7 @@ impl Tails {
             tail.first_file = self.file;
         }
         tail.last_file = self.file;
+        tail.note_offset(self.file, &batch);
         let is_before = |known: &Batch| known.offset() < batch.offset();
         let at = match tail.batches.back().is_none_or(is_before) {
             true => tail.batches.len(),
@@ -89,8 +101,12 @@ impl Tails {
 
     /// Entries for a commit to the current file. They stay staged until [`Self::committed`].
     pub(super) fn begin_commit(&mut self) -> Vec<Entry> {
-        for (key, _) in &self.staged {
-            self.tails.entry(*key).or_default().last_file = self.file;
+        for (key, batch) in &self.staged {
+            let tail = self.tails.entry(*key).or_default();
+            tail.last_file = self.file;
+            if let Some(batch) = batch {
+                tail.note_offset(self.file, batch);
+            }
         }
         self.staged.clone()
     }
@@ -121,7 +137,28 @@ impl Tails {
     pub(super) fn forget(&mut self, removed: u64) {
         let is_needed =
             |tail: &Tail| !tail.batches.is_empty() || tail.last_file > removed || tail.ticket > self.durable;
-        self.tails.retain(|_, tail| is_needed(tail));
+        self.tails.retain(|_, tail| {
+            tail.first_offsets.retain(|file, _| *file > removed);
+            is_needed(tail)
+        });
+    }
+
+    /// Marks the files as obsolete that have batches of a replica below `offset`.
+    pub(super) fn note_removed(&mut self, key: Key, offset: u64) {
+        let mut files = self
+            .tails
+            .get(&key)
+            .into_iter()
+            .flat_map(|tail| &tail.first_offsets);
+        if let Some((file, _)) = files.rfind(|(_, first)| **first < offset) {
+            self.obsolete_below = self.obsolete_below.max(file + 1);
+        }
+    }
+
+    /// Memory of the batches of these replicas, which exceeds the size of their entries.
+    pub(super) fn bytes_of(&self, keys: &[Key]) -> u64 {
+        let tails = keys.iter().filter_map(|key| self.tails.get(key));
+        tails.map(|tail| tail.bytes as u64).sum()
     }
 
     /// Whether a file may have an entry of the replica.

@@ -175,7 +175,7 @@ impl Log {
     }
 
     /// Stops all writes. The error loses the kind of a full disk, which would tell the caller to continue.
-    fn fail(&self, error: io::Error) -> io::Error {
+    pub(super) fn fail(&self, error: io::Error) -> io::Error {
         *lock(&self.durability) = Durability::Failed;
         if disk::is_full(&error) {
             return io::Error::other(error);

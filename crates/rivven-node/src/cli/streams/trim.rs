@@ -1,14 +1,15 @@
 //! `rivven-node topic trim`: deletes old records.
 
 use clap::Args;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
+use rivven_consumer::StartAt;
 use rivven_log::{LogClient, LogError, PartitionLog};
 
 use super::place::{AT_ONCE, Place};
 use crate::cli::{
     failure::Failure,
     kv::connection::{ConnectArgs, connect_or_dev},
-    output::{Output, table},
+    output::{Output, joined, table},
     runtime::block_on,
 };
 
@@ -37,8 +38,13 @@ struct Trimmed {
     start: u64,
 }
 
+struct Untrimmed {
+    partition: u32,
+    error: LogError,
+}
+
 pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
-    let partitions = block_on(async {
+    let results = block_on(async {
         let client = connect_or_dev(&args.connection).await?;
         args.connection.announce();
         let trimmed = Box::pin(trim(
@@ -49,6 +55,22 @@ pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
         client.shutdown().await;
         trimmed
     })?;
+    let mut partitions = Vec::new();
+    let mut failures = Vec::new();
+    for result in results {
+        match result {
+            Ok(trimmed) => partitions.push(trimmed),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    if let Some(Untrimmed { error, .. }) = failures.first() {
+        if partitions.is_empty() || args.plan {
+            return Err(error.clone().into());
+        }
+        let numbers = joined(failures.iter().map(|failure| failure.partition), ", ");
+        let message = format!("{error}. The other partitions are trimmed; repeat the command for {numbers}");
+        return Err(Failure::runtime(error.code(), message));
+    }
     if !out.json(&serde_json::json!({ "partitions": partitions, "is_plan": args.plan })) {
         let mut rows = table(["PARTITION", "DELETED", "START"]);
         for Trimmed {
@@ -67,7 +89,8 @@ pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn trim(client: &LogClient, args: &TrimArgs) -> Result<Vec<Trimmed>, Failure> {
+/// Goes on after a partition has failed, because the others may make the room that it needs.
+async fn trim(client: &LogClient, args: &TrimArgs) -> Result<Vec<Result<Trimmed, Untrimmed>>, Failure> {
     let logs = match args.partition {
         Some(partition) => vec![client.partition(&args.topic, partition).await?],
         None => client.partitions(&args.topic).await?,
@@ -79,22 +102,30 @@ async fn trim(client: &LogClient, args: &TrimArgs) -> Result<Vec<Trimmed>, Failu
         ));
     }
     let trim = async |log: PartitionLog| {
-        let offset = args.before.offset_in(&log).await?;
-        let available = log.offsets().await?;
-        let start = match args.plan {
-            true if offset > available.end => return Err(LogError::OffsetOutOfRange { offset, available }),
-            true => offset.max(available.start),
-            false => log.delete_before(offset).await?,
-        };
-        Ok(Trimmed {
-            partition: log.partition(),
-            deleted: start.saturating_sub(available.start),
-            start,
-        })
+        let partition = log.partition();
+        let trimmed = trim_partition(&log, args).await;
+        trimmed.map_err(|error| Untrimmed { partition, error })
     };
-    Ok(stream::iter(logs)
-        .map(trim)
-        .buffered(AT_ONCE)
-        .try_collect()
-        .await?)
+    Ok(stream::iter(logs).map(trim).buffered(AT_ONCE).collect().await)
+}
+
+async fn trim_partition(log: &PartitionLog, args: &TrimArgs) -> Result<Trimmed, LogError> {
+    let available = log.deletable_offsets().await?;
+    let offset = match args.before {
+        Place::At(StartAt::Earliest) => available.start,
+        Place::At(StartAt::Latest) => available.end,
+        Place::At(StartAt::TimeMs(time_ms)) => log.offset_at_time_within(available.clone(), time_ms).await?,
+        Place::Last(count) => available.end.saturating_sub(count).max(available.start),
+        other => other.offset_in(log).await?,
+    };
+    let start = match args.plan {
+        true if offset > available.end => return Err(LogError::OffsetOutOfRange { offset, available }),
+        true => offset.max(available.start),
+        false => log.delete_before(offset).await?,
+    };
+    Ok(Trimmed {
+        partition: log.partition(),
+        deleted: start.saturating_sub(available.start),
+        start,
+    })
 }

@@ -110,6 +110,8 @@ impl Knowledge {
                 self.for_records(health, finding)
             }
             "data-set-aside" => printed("store replay").map(Remedy::Replay),
+            // Its command deletes records, which no mistake calls for.
+            "store-nearly-full" => None,
             "clock-off" => Some(Remedy::SetClocks),
             // The manual's restore and recovery let all nodes join first.
             _ => printed("topic change")

@@ -1,0 +1,85 @@
+//! [`Ballast`]: space that is held back until a disk is full.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use crate::{is_simulated, remove, space};
+
+/// Free space from which a disk needs no ballast.
+const AMPLE_BYTES: u64 = 16 << 30;
+
+/// File `ballast` in a directory. It has no content, and holds space that other programs cannot take.
+///
+/// It exists only on Linux, on a file system that can allocate space without writing it, and once less than 16 GiB have
+/// been free. It may be deleted at any time.
+#[derive(Clone, Debug)]
+pub struct Ballast {
+    dir: PathBuf,
+}
+
+impl Ballast {
+    /// Ballast of the directory `dir`. Touches no file.
+    #[must_use]
+    pub fn of(dir: &Path) -> Self {
+        let dir = dir.to_path_buf();
+        Self { dir }
+    }
+
+    /// Grows the file to `bytes`, if at least as many stay free.
+    ///
+    /// # Errors
+    /// Disk I/O errors, and [`io::ErrorKind::Unsupported`]. The file keeps its size.
+    pub fn hold(&self, bytes: u64) -> io::Result<()> {
+        let held = self.held();
+        if held >= bytes || is_simulated(&self.dir) {
+            return Ok(());
+        }
+        let needed = bytes.saturating_add(bytes - held);
+        if !(needed..AMPLE_BYTES).contains(&space(&self.dir)?.free) {
+            return Ok(());
+        }
+        // A failed allocation may leave a part.
+        allocate(&self.path(), bytes).inspect_err(|_| drop(self.shrink_to(held)))
+    }
+
+    /// Frees all but `kept` bytes. Returns whether that has freed any.
+    pub fn release(&self, kept: u64) -> bool {
+        self.held() > kept && self.shrink_to(kept).is_ok()
+    }
+
+    /// Bytes that the file holds. A copy of it may have its length without the space.
+    #[must_use]
+    pub fn held(&self) -> u64 {
+        #[cfg(unix)]
+        let allocated =
+            |file: &fs::Metadata| std::os::unix::fs::MetadataExt::blocks(file).saturating_mul(512);
+        #[cfg(not(unix))]
+        let allocated = fs::Metadata::len;
+        fs::metadata(self.path()).map_or(0, |file| file.len().min(allocated(&file)))
+    }
+
+    fn shrink_to(&self, bytes: u64) -> io::Result<()> {
+        match bytes {
+            0 => remove(&self.path()),
+            _ => crate::File::change(&self.path())?.set_len(bytes),
+        }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.dir.join("ballast")
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
+    let file = crate::File::update(path, 0o600)?;
+    let file = file.real().ok_or(io::ErrorKind::Unsupported)?;
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes).map_err(io::Error::from)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn allocate(_: &Path, _: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}

@@ -1,0 +1,127 @@
+//! [`Capacity`]: how much a store has, and how much more it may take. No I/O happens here.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use rivven_cluster::disk::Space;
+
+use crate::{Batch, segments::reserved};
+
+/// Largest margin: the bytes that the appends of a node can have in flight.
+const MAX_MARGIN_BYTES: u64 = 64 << 20;
+
+/// Free space from which a disk is never low. A smaller disk is low with a tenth of its size.
+const AMPLE_BYTES: u64 = 1 << 30;
+
+/// Figures of a store at one time, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Capacity {
+    /// Size of all replicas.
+    pub(super) used: u64,
+    /// Size from which appends are refused; [`u64::MAX`] if there is none.
+    pub(super) limit: u64,
+    /// `None` if the store does not tell it.
+    pub(super) space: Option<Space>,
+    /// Free space that appends leave.
+    pub(super) reserve: u64,
+}
+
+impl Capacity {
+    /// `max_bytes` is the configured limit. `raft_bytes` is the reserve of a Raft log on the same volume, or 0.
+    pub(super) fn new(used: u64, max_bytes: Option<u64>, space: Option<Space>, raft_bytes: u64) -> Self {
+        let share = space.map(|space| space.size / 10 * 9);
+        // The margin above the reserve of the Raft log takes checkpoints, and the copies that make room.
+        let reserve = |space: Space| reserved(space.size).max(raft_bytes + margin(space.size));
+        Self {
+            used,
+            limit: max_bytes.or(share).unwrap_or(u64::MAX),
+            space,
+            reserve: space.map_or(0, reserve),
+        }
+    }
+
+    /// Bytes that can still be appended.
+    pub(super) fn room(&self) -> u64 {
+        self.bytes().saturating_sub(self.used)
+    }
+
+    /// Size that all replicas may have: the limit, or what the volume has above the reserve.
+    pub(super) fn bytes(&self) -> u64 {
+        self.leaving(self.reserve)
+    }
+
+    /// Like [`Self::bytes`], without the disk becoming low.
+    pub(super) fn comfortable_bytes(&self) -> u64 {
+        self.leaving(self.reserve.max(self.low_bytes()))
+    }
+
+    /// Whether the store has less than a tenth of its capacity left, or its disk is low.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        let is_low = self.space.is_some_and(|space| space.free < self.low_bytes());
+        is_low || self.room() <= self.bytes() / 10 || self.would_refuse()
+    }
+
+    /// Whether the largest append would be refused.
+    pub(super) fn would_refuse(&self) -> bool {
+        self.lacks(Batch::MAX_BYTES as u64)
+    }
+
+    /// Whether the store has too little room to take a replica back.
+    pub(super) fn is_full(&self) -> bool {
+        self.lacks(self.space.map_or(0, |space| reserved(space.size) / 4))
+    }
+
+    fn lacks(&self, free_bytes: u64) -> bool {
+        self.used >= self.limit
+            || self
+                .space
+                .is_some_and(|space| space.free < self.reserve + free_bytes)
+    }
+
+    fn leaving(&self, free_bytes: u64) -> u64 {
+        let on_volume = |space: Space| (self.used + space.free).saturating_sub(free_bytes);
+        self.limit.min(self.space.map_or(u64::MAX, on_volume))
+    }
+
+    fn low_bytes(&self) -> u64 {
+        self.space.map_or(0, |space| AMPLE_BYTES.min(space.size / 10))
+    }
+}
+
+/// Size of a store, counted from one upkeep to the next, and its limit.
+#[derive(Debug)]
+pub(super) struct Usage {
+    used: AtomicU64,
+    limit: AtomicU64,
+}
+
+impl Usage {
+    pub(super) const fn unlimited() -> Self {
+        Self {
+            used: AtomicU64::new(0),
+            limit: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    pub(super) fn set(&self, capacity: &Capacity) {
+        self.used.store(capacity.used, Relaxed);
+        self.limit.store(capacity.limit, Relaxed);
+    }
+
+    pub(super) fn add(&self, bytes: u64) {
+        self.used.fetch_add(bytes, Relaxed);
+    }
+
+    pub(super) fn refuses_appends(&self) -> bool {
+        self.used.load(Relaxed) >= self.limit.load(Relaxed)
+    }
+
+    /// Followers go on a little longer, so that they stay in sync with leaders that reach the same limit.
+    pub(super) fn refuses_pieces(&self) -> bool {
+        let limit = self.limit.load(Relaxed);
+        self.used.load(Relaxed) >= limit.saturating_add(margin(limit))
+    }
+}
+
+fn margin(bytes: u64) -> u64 {
+    MAX_MARGIN_BYTES.min(bytes / 16)
+}

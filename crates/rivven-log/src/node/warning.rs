@@ -1,0 +1,242 @@
+//! [`Forecast`]: the rule and the message of `store-nearly-full`. No I/O happens here.
+
+use std::{collections::VecDeque, time::Duration};
+
+use tokio::time::Instant;
+
+use super::capacity::Capacity;
+
+/// Time until the store is full, from which on it warns.
+const HORIZON: Duration = Duration::from_secs(3_600);
+
+/// Number of upkeeps over which growth is measured, and the fewest of them that tell a rate.
+const MAX_SAMPLES: usize = 60;
+const MIN_SAMPLES: usize = 4;
+
+/// Number of topics that a message names.
+const NAMED_TOPICS: usize = 3;
+
+/// Smallest `retention-size` that a message advises.
+const MIN_ADVISED_BYTES: u64 = 64 << 10;
+
+/// Replicas of one topic on this node.
+#[derive(Clone, Debug)]
+pub(super) struct TopicSize {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+    pub(super) replicas: u64,
+    /// Its `retention-size`.
+    pub(super) limit: Option<u64>,
+}
+
+/// Room of a store at its last upkeeps, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Forecast(VecDeque<Sample>);
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    at: Instant,
+    room: u64,
+}
+
+impl Forecast {
+    /// Takes the figures of an upkeep. Returns the message if the store is nearly full, or will be full soon.
+    ///
+    /// Growth counts only from a quarter of the capacity on, since every new store grows fast. It does not count if the
+    /// largest topic already has the limit that the message would advise.
+    pub(super) fn warn(
+        &mut self,
+        now: Instant,
+        capacity: &Capacity,
+        mut topics: Vec<TopicSize>,
+    ) -> Option<String> {
+        if self.0.len() == MAX_SAMPLES {
+            self.0.pop_front();
+        }
+        let room = capacity.room();
+        self.0.push_back(Sample { at: now, room });
+        topics.retain(|topic| topic.bytes > 0);
+        topics.sort_by_key(|topic| std::cmp::Reverse(topic.bytes));
+        let largest = topics.first();
+        let advised = largest.and_then(|topic| advised_limit(capacity, topic));
+        let is_limited = (largest.and_then(|topic| topic.limit))
+            .zip(advised)
+            .is_some_and(|(limit, advised)| limit <= advised + advised / 8);
+        let counts = capacity.used >= capacity.bytes() / 4 && !is_limited;
+        let time_left = self
+            .time_left()
+            .filter(|time| counts && !capacity.would_refuse() && *time < HORIZON);
+        if time_left.is_none() && !capacity.is_nearly_full() {
+            return None;
+        }
+        Some(format!(
+            "{}{}. {}",
+            describe(capacity, time_left),
+            name_largest(&topics),
+            remedy(capacity, largest.zip(advised))
+        ))
+    }
+
+    /// Time until the store is full, by the slower of its growth over all samples and over the last ones.
+    fn time_left(&self) -> Option<Duration> {
+        let last = self.0.back()?;
+        let recent = self.0.get(self.0.len().checked_sub(MIN_SAMPLES)? + 1)?;
+        let since = |first: &Sample| {
+            let growth = first.room.checked_sub(last.room).filter(|growth| *growth > 0)?;
+            let seconds = (last.at - first.at).as_secs_f64() * last.room as f64 / growth as f64;
+            Duration::try_from_secs_f64(seconds).ok()
+        };
+        Some(since(self.0.front()?)?.max(since(recent)?))
+    }
+}
+
+/// `retention-size` for the largest topic with which the store takes two thirds of its capacity. A replica may exceed it
+/// by a quarter, and that is still not nearly full.
+///
+/// Halves the topic if the others alone take more. `None` if other files leave no capacity.
+fn advised_limit(capacity: &Capacity, largest: &TopicSize) -> Option<u64> {
+    let target = capacity.comfortable_bytes() / 3 * 2;
+    let others = capacity.used.saturating_sub(largest.bytes);
+    let allowed = target.checked_sub(others).unwrap_or(largest.bytes / 2);
+    (target > 0).then(|| MIN_ADVISED_BYTES.max(allowed / largest.replicas.max(1)))
+}
+
+fn describe(capacity: &Capacity, time_left: Option<Duration>) -> String {
+    let used = size(capacity.used);
+    let figures = match capacity.space.filter(|_| capacity.bytes() < capacity.limit) {
+        Some(space) => format!(
+            "its records take {used}, and have room for {} more: their volume has {} of {} free, and appends leave {}",
+            size(capacity.room()),
+            size(space.free),
+            size(space.size),
+            size(capacity.reserve)
+        ),
+        None => format!(
+            "its records take {used}, and their limit `records.max_size_mib` is {}",
+            size(capacity.limit)
+        ),
+    };
+    match time_left.map(|time| time.as_secs() / 60 + 1) {
+        Some(minutes) => format!("{figures}. At this rate the store is full within {minutes} min"),
+        None => figures,
+    }
+}
+
+fn name_largest(topics: &[TopicSize]) -> String {
+    let named = topics.iter().take(NAMED_TOPICS);
+    let named: Vec<_> = named
+        .map(|topic| format!("{} {}", topic.name, size(topic.bytes)))
+        .collect();
+    match named.is_empty() {
+        true => String::new(),
+        false => format!(". Largest topics: {}", named.join(", ")),
+    }
+}
+
+/// The health report shows the command behind "to make room:" as that of the finding.
+fn remedy(capacity: &Capacity, advice: Option<(&TopicSize, u64)>) -> String {
+    let enlarge = match capacity.bytes() < capacity.limit {
+        true => "Enlarge the volume, or remove other files from it",
+        false => "Raise that limit, which is 90 % of the volume by default",
+    };
+    match advice {
+        Some((TopicSize { name, .. }, limit)) => format!(
+            "{enlarge}. Or give up the oldest records of {name} to make room: `rivven-node topic change {name} --set \
+             retention-size={}`",
+            size(limit).replace(' ', "")
+        ),
+        None => enlarge.to_owned(),
+    }
+}
+
+/// Rounds down to a unit that leaves at least two digits.
+fn size(bytes: u64) -> String {
+    let units = [("GiB", 30), ("MiB", 20)];
+    let mut fitting = units.into_iter().filter(|(_, bits)| bytes >> bits >= 10);
+    let (unit, bits) = fitting.next().unwrap_or(("KiB", 10));
+    format!("{} {unit}", bytes >> bits)
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_cluster::disk::Space;
+
+    use super::*;
+
+    /// Store of this many MiB, with four replicas of `big` and 10 MiB in `small`, on a volume of 10,000 MiB.
+    fn figures(used: u64, free: u64, max: Option<u64>, limit: Option<u64>) -> (Capacity, Vec<TopicSize>) {
+        let space = Space {
+            free: free << 20,
+            size: 10_000 << 20,
+        };
+        let topic = |name: &str, mib: u64| TopicSize {
+            name: name.to_owned(),
+            bytes: mib << 20,
+            replicas: 4,
+            limit: limit.map(|mib| mib << 20),
+        };
+        let capacity = Capacity::new(used << 20, max.map(|mib| mib << 20), Some(space), 1_000 << 20);
+        (capacity, vec![topic("small", 10), topic("big", used - 10)])
+    }
+
+    fn warning(used: u64, free: u64, max: Option<u64>) -> Option<String> {
+        let (capacity, topics) = figures(used, free, max, None);
+        Forecast::default().warn(Instant::now(), &capacity, topics)
+    }
+
+    /// Warning after the store had these sizes, 10 s apart.
+    fn warning_after(sizes: &[u64], limit: Option<u64>) -> Option<String> {
+        let mut forecast = Forecast::default();
+        let mut now = Instant::now();
+        let mut warning = None;
+        for used in sizes {
+            let (capacity, topics) = figures(*used, 10_000 - used, None, limit);
+            now += Duration::from_secs(10);
+            warning = forecast.warn(now, &capacity, topics);
+        }
+        warning
+    }
+
+    #[test]
+    fn the_last_tenth_names_its_bound_the_largest_topics_and_a_command() {
+        assert_eq!(warning(8_000, 2_000, None), None);
+        assert_eq!(
+            warning(8_200, 1_800, None).unwrap(),
+            "its records take 8200 MiB, and have room for 736 MiB more: their volume has 1800 MiB of 10000 MiB free, and \
+             appends leave 1064 MiB. Largest topics: big 8190 MiB, small 10 MiB. Enlarge the volume, or remove other \
+             files from it. Or give up the oldest records of big to make room: `rivven-node topic change big --set \
+             retention-size=1486MiB`"
+        );
+        let at_limit = warning(95, 9_000, Some(100)).unwrap();
+        assert!(
+            at_limit.contains("`records.max_size_mib` is 100 MiB"),
+            "{at_limit}"
+        );
+        assert!(at_limit.ends_with("retention-size=14MiB`"), "{at_limit}");
+    }
+
+    #[test]
+    fn no_deletion_is_advised_if_it_cannot_make_room() {
+        let message = warning(20, 500, None).unwrap();
+        assert!(message.ends_with("remove other files from it"), "{message}");
+    }
+
+    #[test]
+    fn steady_growth_warns_an_hour_ahead() {
+        let message = warning_after(&[3_000, 3_100, 3_200, 3_300], None).unwrap();
+        assert!(message.contains("full within 10 min"), "{message}");
+        for (sizes, limit, case) in [
+            (&[3_000, 3_100, 3_200][..], None, "too short"),
+            (&[3_000, 3_010, 3_020, 3_030], None, "too slow"),
+            (&[100, 200, 300, 400], None, "a new store"),
+            (&[3_000, 4_000, 5_000, 5_000, 5_000], None, "it has ended"),
+            (
+                &[3_000, 3_100, 3_200, 3_300],
+                Some(1_486),
+                "the advice was followed",
+            ),
+        ] {
+            assert_eq!(warning_after(sizes, limit), None, "{case}");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Removal of the beginning of a segment.
+//!
+//! The frames that stay are copied to new segments, one *piece* at a time and the last piece first. After each piece the
+//! old file is cut short, so the disk needs room for only one. The old file then has only removed frames, and goes like
+//! any other segment.
+//!
+//! A frame is tied to its position in the replica and not to a file, so it is copied as it is. Every step leaves ordinary
+//! segments, which all releases can open. A crash can leave the file `split`, which recovery removes, or one piece a
+//! second time behind the end of the old segment, where no read looks.
+
+use std::{
+    io::{self, ErrorKind},
+    ops::Range,
+    sync::Arc,
+};
+
+use rivven_cluster::disk::{self, File};
+
+use super::{Log, MIN_SEGMENT_BYTES, lock};
+use crate::{
+    Retention, StoredLog as _,
+    segments::{
+        dir::{MODE, Name},
+        frame::{Point, Prefix},
+        index::Found,
+        layout::Segment,
+        reader::{MAX_READ_BYTES, Reader},
+    },
+};
+
+/// Number of pieces in a segment of full size, and the same on a disk that has no room for these.
+const PIECES: u64 = 8;
+const SMALL_PIECES: u64 = 128;
+
+/// Fewest bytes that are worth a split on a nearly full disk: two blocks of the file system.
+const MIN_URGENT_BYTES: u64 = 8 << 10;
+
+impl Log {
+    /// Removes the first frames of the first segment as far as `retention` allows, if that is worth copying the others.
+    ///
+    /// Leaves them if the disk has no room for a piece, or if frames that stay are damaged.
+    pub(super) fn trim_first_segment(&mut self, retention: Retention) -> io::Result<()> {
+        let segment = self.layout.segment_of(self.layout.state.start.offset);
+        let Some(first_kept) = self.first_kept(&segment, retention)? else {
+            return Ok(());
+        };
+        let root = Arc::clone(self.dir.root());
+        root.release_ballast();
+        let free = || root.space().map_or(u64::MAX, |space| space.free);
+        let _alone = (free() < self.max_segment_bytes).then(|| lock(&root.splitting));
+        let piece_bytes = (free() / 4).clamp(
+            self.max_segment_bytes / SMALL_PIECES,
+            self.max_segment_bytes / PIECES,
+        );
+        let starts = match self.starts_of_pieces(&segment, first_kept, piece_bytes) {
+            Err(error) if error.kind() == ErrorKind::InvalidData => return Ok(()),
+            starts => starts?,
+        };
+        if segment.start == self.layout.state.active {
+            self.roll()?;
+        }
+        let mut end = segment.end;
+        for start in starts.into_iter().rev() {
+            match self.copy_piece(segment.start, start..end) {
+                Err(error) if disk::is_full(&error) => return self.dir.remove(Name::Split),
+                copied => copied.map_err(|error| self.fail(error))?,
+            }
+            self.adopt_piece(segment.start, start)
+                .map_err(|error| self.fail(error))?;
+            end = start;
+        }
+        self.commit(|layout| layout.trim(1))
+    }
+
+    /// Fewest bytes whose removal is worth copying the rest of `segment`.
+    ///
+    /// | Case | Share | Why |
+    /// |---|---|---|
+    /// | the disk is nearly full | a sixteenth of the segment | room counts more than copies |
+    /// | a size limit, or a deletion | a fifth of the replica | it exceeds what it must keep by at most a quarter |
+    /// | an age limit alone | half of the replica | the whole segment expires soon, unless the limit was lowered |
+    fn worthwhile_bytes(&self, segment: &Segment, retention: Retention) -> u64 {
+        let smallest = |bytes: u64| bytes.min(self.max_segment_bytes / PIECES).max(1);
+        let share = if retention.keep_bytes == u64::MAX { 2 } else { 5 };
+        let ordinary = (self.size() / share).max(smallest(MIN_SEGMENT_BYTES));
+        let urgent = ((segment.end.position - segment.start.position) / 16).max(smallest(MIN_URGENT_BYTES));
+        if retention.is_urgent { urgent } else { ordinary }
+    }
+
+    /// Start of the first frame of `segment` that must stay, if enough bytes come before it.
+    ///
+    /// Bisects, and ends as soon as too few bytes are left. A frame has the highest time of those before it in its segment.
+    fn first_kept(&mut self, segment: &Segment, retention: Retention) -> io::Result<Option<Point>> {
+        let needed = segment.start.position + self.worthwhile_bytes(segment, retention);
+        if segment.end.position <= needed || retention.up_to <= segment.start.offset {
+            return Ok(None);
+        }
+        let surplus_end = (self.layout.state.end.position).saturating_sub(retention.keep_bytes);
+        if surplus_end < needed && !self.has_expired(segment.start.offset, retention)? {
+            return Ok(None);
+        }
+        let may_go = |end: Point, newest_ms: u64| {
+            end.offset <= retention.up_to
+                && (end.position <= surplus_end || newest_ms < retention.keep_from_ms)
+        };
+        let mut open = segment.clone();
+        while open.start.offset < open.end.offset && needed <= open.end.position {
+            let middle = open.start.offset.midpoint(open.end.offset - 1);
+            let (frames, newest_ms) = self.frames_at(middle.min(retention.up_to))?;
+            if may_go(frames.end, newest_ms) {
+                open.start = frames.end;
+            } else {
+                open.end = frames.start;
+            }
+        }
+        Ok(Some(open.start).filter(|first| (needed..segment.end.position).contains(&first.position)))
+    }
+
+    /// Frame that contains `offset`, or the damaged frames around it, with their highest time.
+    fn frames_at(&self, offset: u64) -> io::Result<(Range<Point>, u64)> {
+        Ok(match self.search(offset)? {
+            Found::Frame(frame, _) => {
+                let start = Point {
+                    offset: frame.batch.offset(),
+                    position: frame.end.position - Prefix::size_of([&frame.batch]),
+                };
+                (start..frame.end, frame.prefix.newest_ms)
+            }
+            Found::Hole(hole) => (hole.frames, u64::MAX),
+        })
+    }
+
+    /// Divides `segment` from `first` on into pieces of one frame, or of at most `piece_bytes`. Checks all their frames.
+    fn starts_of_pieces(&self, segment: &Segment, first: Point, piece_bytes: u64) -> io::Result<Vec<Point>> {
+        let mut reader = Reader::new(&self.dir, self.layout.state.salt, segment, first, MAX_READ_BYTES)?;
+        let mut starts = vec![first];
+        let mut piece = first..first;
+        while piece.end != segment.end {
+            let end = reader.next()?.end;
+            if !piece.is_empty() && end.position - piece.start.position > piece_bytes {
+                piece.start = piece.end;
+                starts.push(piece.start);
+            }
+            piece.end = end;
+        }
+        Ok(starts)
+    }
+
+    /// Copies `piece` of the segment that begins at `start` to the file `split`, and syncs that.
+    fn copy_piece(&self, start: Point, piece: Range<Point>) -> io::Result<()> {
+        let source = self.dir.file(Name::Segment(start))?;
+        self.dir.remove(Name::Split)?;
+        let copy = File::create_new(&self.dir.path_of(Name::Split), MODE)?;
+        let mut chunk = Vec::new();
+        for position in (piece.start.position..piece.end.position).step_by(MAX_READ_BYTES) {
+            let left = usize::try_from(piece.end.position - position).unwrap_or(usize::MAX);
+            chunk.resize(left.min(MAX_READ_BYTES), 0);
+            source.read_exact_at(&mut chunk, position - start.position)?;
+            copy.write_all_at(&chunk, position - piece.start.position)?;
+        }
+        copy.sync()
+    }
+
+    /// Makes the file `split` the segment that begins at `at`, and cuts that piece off the first one, from `start`.
+    fn adopt_piece(&mut self, start: Point, at: Point) -> io::Result<()> {
+        let copy = self.dir.path_of(Name::Split);
+        self.as_unfinished(|| disk::rename(&copy, &self.dir.path_of(Name::Segment(at))))?;
+        self.commit(|layout| {
+            layout.split_first(at);
+            Vec::new()
+        })?;
+        let source = self.dir.file(Name::Segment(start))?;
+        source.set_len(at.position - start.position)?;
+        // Some file systems give the blocks to other files only after that.
+        source.sync_data()
+    }
+}

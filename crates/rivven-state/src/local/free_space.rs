@@ -1,0 +1,81 @@
+//! [`FreeSpace`]: whether the disk has room for commands, above the reserve of the cluster's own log.
+//!
+//! A command never waits for the disk to answer. It uses the last measurement, and begins the next.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use rivven_cluster::{disk, raft::DiskReserve, transport::TaskGroup};
+use rivven_transport_rpc::internal::lock;
+use tokio::time::sleep;
+
+/// Time between two measurements, while commands arrive or are refused.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(crate) struct FreeSpace {
+    data_dir: PathBuf,
+    is_simulated: bool,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    is_measuring: bool,
+    /// Cause and remedy, while the disk has no room.
+    shortage: Option<String>,
+}
+
+impl FreeSpace {
+    pub(super) fn new(data_dir: &Path) -> Arc<Self> {
+        Arc::new(Self {
+            data_dir: data_dir.to_path_buf(),
+            is_simulated: disk::is_simulated(data_dir),
+            known: Mutex::default(),
+        })
+    }
+
+    /// Cause and remedy, if commands must be refused.
+    pub(crate) fn shortage(self: &Arc<Self>, tasks: &TaskGroup) -> Option<String> {
+        if self.is_simulated {
+            return None;
+        }
+        let mut known = lock(&self.known);
+        if !known.is_measuring {
+            known.is_measuring = true;
+            tasks.spawn(Arc::clone(self).measure_until_there_is_room(tasks.clone()));
+        }
+        known.shortage.clone()
+    }
+
+    async fn measure_until_there_is_room(self: Arc<Self>, tasks: TaskGroup) {
+        loop {
+            let dir = self.data_dir.clone();
+            let shortage = tasks.blocking(move || measure(&dir)).await.ok().flatten();
+            lock(&self.known).shortage = shortage;
+            sleep(INTERVAL).await;
+            let mut known = lock(&self.known);
+            known.is_measuring = known.shortage.is_some();
+            if !known.is_measuring {
+                return;
+            }
+        }
+    }
+}
+
+/// Blocks.
+fn measure(data_dir: &Path) -> Option<String> {
+    let reserve = DiskReserve::of(data_dir).bytes_at(data_dir);
+    let free = disk::space(data_dir).ok()?.free;
+    (free < reserve).then(|| {
+        format!(
+            "the disk of this node has {} MiB free, and the log of the cluster needs a reserve of {} MiB; enlarge the \
+             volume, or remove records or other files from it",
+            free >> 20,
+            reserve >> 20
+        )
+    })
+}
