@@ -1,5 +1,7 @@
 //! The simulation of whole clusters, as a user runs it.
 
+#[path = "world/bursts.rs"]
+mod bursts;
 #[path = "world/checks.rs"]
 mod checks;
 #[path = "world/groups.rs"]

@@ -1,6 +1,7 @@
 //! Drivers on a node: they connect [the protocol](crate::protocol) to duties, disks, timers and other nodes.
 
 mod adoption;
+mod arrivals;
 mod capacity;
 mod clock;
 mod deleted;

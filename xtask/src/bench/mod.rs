@@ -1,5 +1,6 @@
 //! `cargo xtask bench`: benchmarks that measure a reference in the same run. See `docs/design/bench.md`.
 
+mod burst;
 mod cost;
 mod group;
 mod load;

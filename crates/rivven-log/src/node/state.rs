@@ -20,7 +20,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{capacity::Usage, pace::Pace, service::Records};
+use super::{arrivals::Arrivals, capacity::Usage, pace::Pace, service::Records};
 use crate::{
     Batch, LogStore,
     protocol::{Accepted, Answer, Leader, Order, Piece, Proposal, Storage, Summary, Watermark},
@@ -125,6 +125,7 @@ pub(super) struct Node {
     has_level: AtomicBool,
     pub(super) tasks: TaskGroup,
     pub(super) uncommitted: Arc<Semaphore>,
+    pub(super) arrivals: Arrivals,
     /// Large appends that are not committed.
     pub(super) pace: Pace,
     /// Last time at which one of them had waited for the lag limit.
@@ -217,6 +218,7 @@ impl Node {
     ) -> Option<Self> {
         Some(Self {
             replicas,
+            arrivals: Arrivals::default(),
             pace: Pace::new(options.lag_limit),
             options,
             partitions: cluster.upgrade()?.partitions(),

@@ -1,6 +1,7 @@
 //! `cargo xtask bench log`: `rivven-log` on three processes, beside NATS JetStream and three bare synced files.
 
 mod appends;
+mod bursts;
 mod files;
 mod full_link;
 mod idle;
@@ -24,6 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::node::{NodeArgs, main as node};
 use super::{
+    burst::Bursts,
     report::{CommonArgs, Report},
     usage,
 };
@@ -61,7 +63,9 @@ pub(crate) struct Args {
 enum Row {
     /// Rate and latency of appends to one partition.
     Appends,
-    /// The same load over 1,000 partitions, beside one.
+    /// Bursts of records and of large puts after a pause, beside those without one.
+    Bursts,
+    /// Appends over 1,000 partitions, beside one.
     Spread,
     /// A partition of 1 GB: memory, reading, following, and kills of its leader.
     Large,
@@ -92,6 +96,7 @@ struct Sizes {
     records: u64,
     /// Number of idle partitions.
     partitions: u32,
+    bursts: Bursts,
 }
 
 const FULL: Sizes = Sizes {
@@ -102,6 +107,7 @@ const FULL: Sizes = Sizes {
     upkeep_interval: Duration::from_secs(10),
     records: 1_000_000,
     partitions: 10_000,
+    bursts: Bursts::FULL,
 };
 
 const QUICK: Sizes = Sizes {
@@ -111,6 +117,7 @@ const QUICK: Sizes = Sizes {
     upkeep_interval: Duration::from_millis(500),
     records: 10_000,
     partitions: 30,
+    bursts: Bursts::QUICK,
 };
 
 /// Runs the selected rows. Fails at the end if one has failed.
@@ -162,6 +169,7 @@ impl Row {
         let measured = async {
             match self {
                 Self::Appends => Box::pin(appends::measure(setup, report)).await,
+                Self::Bursts => Box::pin(bursts::measure(setup, report)).await,
                 Self::Spread => Box::pin(spread::measure(setup, report)).await,
                 Self::Large => Box::pin(large::measure(setup, report)).await,
                 Self::FullLink => Box::pin(full_link::measure(setup, report)).await,

@@ -82,7 +82,7 @@ pub(super) async fn run(report: &mut Report, megabytes: u32) -> Result<()> {
     harness.stop_all().await
 }
 
-async fn fill(ledger: &Replicated<Ledger>, megabytes: u32) -> Result<()> {
+pub(super) async fn fill(ledger: &Replicated<Ledger>, megabytes: u32) -> Result<()> {
     let transfers = u64::from(megabytes) * 1_000_000 / u64::from(MEMO_BYTES * FILLERS);
     let filler = || async {
         for _ in 0..transfers {

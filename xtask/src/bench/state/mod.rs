@@ -14,6 +14,7 @@ use rivven_node::harness::{Harness, HarnessOptions};
 use rivven_state::prelude::*;
 
 use super::{
+    burst::Bursts,
     load::{self, median},
     report::{CommonArgs, Report},
     usage,
@@ -45,6 +46,7 @@ pub(crate) struct Args {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Part {
     Commands,
+    Bursts,
     Large,
 }
 
@@ -52,7 +54,8 @@ pub(super) async fn main(root: &Path, args: &Args) -> Result<()> {
     println!("{}", usage::conditions());
     let mut report = Report::new("state");
     let quick = args.common.quick;
-    if args.only != Some(Part::Large) {
+    let is_selected = |part| args.only.is_none_or(|only| only == part);
+    if is_selected(Part::Commands) {
         let peer = (!quick && !args.no_peers).then(|| hiqlite::build(root)).flatten();
         let (rounds, duration) = if quick {
             (1, Duration::from_millis(300))
@@ -61,7 +64,11 @@ pub(super) async fn main(root: &Path, args: &Args) -> Result<()> {
         };
         commands(&mut report, peer.as_deref(), rounds, duration).await?;
     }
-    if args.only != Some(Part::Commands) {
+    if is_selected(Part::Bursts) {
+        let sizes = if quick { Bursts::QUICK } else { Bursts::FULL };
+        bursts(&mut report, sizes).await?;
+    }
+    if is_selected(Part::Large) {
         large::run(&mut report, args.size.unwrap_or(if quick { 100 } else { 5_000 })).await?;
     }
     report.write(&args.common)
@@ -101,6 +108,19 @@ fn launch(harness: &mut Harness, node: NodeId) -> Result<rivven_cluster::PeerAdd
     harness.node_mut(node)?.set_binary(&program);
     harness.node_mut(node)?.start()?;
     Ok(address.parse()?)
+}
+
+/// Measures bursts of large commands to the ledger that begin on idle nodes.
+async fn bursts(report: &mut Report, bursts: Bursts) -> Result<()> {
+    let (mut harness, client) = start(3).await?;
+    let ledger = client.state::<Ledger>("ledger")?.with_timeout(LIMIT);
+    // The state may still elect its first leader.
+    ledger.propose(transfer(MINT, "ann", 1)).await?;
+    let megabytes = u32::try_from(bursts.bytes / 1_000_000)?;
+    let fill = async || large::fill(&ledger, megabytes).await;
+    bursts.measure(report, "large commands", fill).await?;
+    client.shutdown().await;
+    harness.stop_all().await
 }
 
 /// Measures each kind of request in turn on one cluster, with one connection.

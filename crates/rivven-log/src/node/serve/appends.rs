@@ -8,7 +8,7 @@ use rivven_cluster::{
     transport::{CallError, Rejection},
 };
 use tokio::{
-    sync::oneshot,
+    sync::{oneshot, watch},
     time::{Instant, timeout, timeout_at},
 };
 
@@ -17,6 +17,7 @@ use crate::{
     batch::MAX_BODY_BYTES,
     error::Refusal,
     node::{
+        arrivals::Arrival,
         rounds,
         state::{Node, Permits, Queued, Replica, lock},
     },
@@ -37,7 +38,7 @@ const APPEND_OVERHEAD: usize = 512;
 /// Size from which an append waits while the followers are busy with earlier ones.
 const LARGE_APPEND_BYTES: usize = 4 << 10;
 
-/// Time for which a batch waits for the earlier ones of its producer.
+/// Time for which a batch waits for the earlier ones of its producer to arrive.
 const REORDER_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Shortest time for which the first result of a call with many appends waits for the others.
@@ -70,36 +71,19 @@ async fn granted_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64,
     paced_append(node, request).await
 }
 
-/// Slows large appends to the pace at which the node commits them, so that none needs so long that a healthy follower
-/// leaves the in-sync set.
-pub(super) async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
-    let bytes = request.body.len();
-    let lag_limit = node.options.lag_limit;
-    if bytes < LARGE_APPEND_BYTES {
-        return append(node, request).await;
-    }
-    Led::find(node, &request.target)?;
-    let mut stuck = node.stuck.subscribe();
-    let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < lag_limit);
-    let permit = tokio::select! {
-        biased;
-        // Followers that are stuck are found only by appends that wait for them, so all partitions go on at once.
-        _ = stuck.wait_for(is_recent) => None,
-        permit = node.pace.admit(bytes) => Some(permit),
-    };
-    let mut appended = Box::pin(append(node, request));
-    let Some(permit) = permit else {
-        return appended.await;
-    };
-    let Ok(result) = timeout(node.pace.lag_limit(Instant::now()), &mut appended).await else {
-        node.stuck.send_replace(Some(Instant::now()));
-        drop(permit);
-        return appended.await;
-    };
-    result.inspect(|_| node.pace.complete(permit))
+/// Result of offering a batch to its partition once.
+enum Attempt {
+    Committed(u64),
+    /// Nothing was written.
+    OutOfSequence {
+        expected: u64,
+        /// Changes with each later write to the partition.
+        written: watch::Receiver<()>,
+    },
 }
 
-async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
+/// Appends a batch after the earlier ones of its producer, and at the pace of the followers.
+pub(super) async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
     let AppendRequest {
         target,
         sequence,
@@ -119,27 +103,80 @@ async fn append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
         count,
         body,
     };
-    let mut waits_until = None;
-    let offset = loop {
-        let (accepted, mut written) = queue(node, &led, proposal.clone()).await?;
-        // From here on the records may be in the log.
-        match accepted.await.map_err(|_| unknown(Lapsed::Superseded))? {
-            Accepted::At(offset) => break offset,
-            Accepted::DiskFull => return Err(give_way(node, &led)),
-            Accepted::OutOfSequence { expected } => {
-                let until = *waits_until.get_or_insert_with(|| Instant::now() + REORDER_PATIENCE);
-                let is_early = expected < sequence.number && Instant::now() < until;
-                if !is_early || timeout_at(until, written.changed()).await.is_err() {
-                    return Err(Refusal::OutOfSequence { expected }.into());
-                }
+    let waits_until = Instant::now() + REORDER_PATIENCE;
+    let mut arrival = node.arrivals.add(led.replica.key, sequence);
+    loop {
+        arrival.wait_for_earlier().await;
+        let is_last_attempt = Instant::now() >= waits_until;
+        let attempt = attempt(node, &mut led, proposal.clone(), arrival);
+        let attempt = match proposal.body.len() {
+            ..LARGE_APPEND_BYTES => attempt.await?,
+            bytes => paced(node, bytes, Box::pin(attempt)).await?,
+        };
+        match attempt {
+            Attempt::Committed(offset) => return Ok(offset),
+            Attempt::OutOfSequence { expected, .. } if is_last_attempt || expected >= sequence.number => {
+                return Err(Refusal::OutOfSequence { expected }.into());
+            }
+            // The batch has overtaken another. It waits without a turn, because the other one needs that.
+            Attempt::OutOfSequence { mut written, .. } => {
+                arrival = node.arrivals.add(led.replica.key, sequence);
+                let _ = timeout_at(waits_until, written.changed()).await;
             }
         }
+    }
+}
+
+/// Slows large appends to the pace at which the node commits them, so that none needs so long that a healthy follower
+/// leaves the in-sync set.
+async fn paced(
+    node: &Node,
+    bytes: usize,
+    mut attempt: impl Future<Output = Result<Attempt, Stop>> + Unpin,
+) -> Result<Attempt, Stop> {
+    let mut stuck = node.stuck.subscribe();
+    let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < node.options.lag_limit);
+    let permit = tokio::select! {
+        biased;
+        // Followers that are stuck are found only by appends that wait for them, so all partitions go on at once.
+        _ = stuck.wait_for(is_recent) => None,
+        permit = node.pace.admit(bytes) => Some(permit),
+    };
+    let Some(permit) = permit else {
+        return attempt.await;
+    };
+    let Ok(result) = timeout(node.pace.lag_limit(Instant::now()), &mut attempt).await else {
+        node.stuck.send_replace(Some(Instant::now()));
+        drop(permit);
+        return attempt.await;
+    };
+    if matches!(result, Ok(Attempt::Committed(_))) {
+        node.pace.complete(permit);
+    }
+    result
+}
+
+/// Queues a proposal, lets the next batch of its producer follow, and waits for the commit.
+async fn attempt(
+    node: &Arc<Node>,
+    led: &mut Led,
+    proposal: Proposal,
+    arrival: Arrival<'_>,
+) -> Result<Attempt, Stop> {
+    let count = proposal.count;
+    let (accepted, written) = queue(node, led, proposal).await?;
+    drop(arrival);
+    // From here on the records may be in the log.
+    let offset = match accepted.await.map_err(|_| unknown(Lapsed::Superseded))? {
+        Accepted::At(offset) => offset,
+        Accepted::DiskFull => return Err(give_way(node, led)),
+        Accepted::OutOfSequence { expected } => return Ok(Attempt::OutOfSequence { expected, written }),
     };
     let end = offset + u64::from(count);
     led.until(|watermark| watermark.offset >= end)
         .await
         .map_err(unknown)?;
-    Ok(offset)
+    Ok(Attempt::Committed(offset))
 }
 
 fn unknown(lapsed: Lapsed) -> Stop {
@@ -151,7 +188,7 @@ async fn queue(
     node: &Arc<Node>,
     led: &Led,
     proposal: Proposal,
-) -> Result<(oneshot::Receiver<Accepted>, tokio::sync::watch::Receiver<()>), Stop> {
+) -> Result<(oneshot::Receiver<Accepted>, watch::Receiver<()>), Stop> {
     let permits = permits(node, &led.replica, proposal.body.len())
         .await
         .ok_or(Lapsed::Stopped)?;
