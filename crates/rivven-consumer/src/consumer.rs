@@ -8,7 +8,7 @@ use std::{
 };
 
 use rivven_cluster::{Position, TopicId, transport::TaskGroup};
-use rivven_group::{Claim, GroupError, Groups, Subscription, Worker};
+use rivven_group::{Claim, Group, GroupError, Groups, Subscription, Worker};
 use rivven_log::{LogClient, LogError, PartitionLog, Reader, Record};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -18,6 +18,7 @@ use tokio::{
 use crate::{
     ConsumeError, ConsumerOptions, OutOfRange, StartAt,
     commits::{self, Commit},
+    starts::Starts,
 };
 
 /// Pause before a partition is tried again after an error.
@@ -54,6 +55,7 @@ pub struct Consumer {
     worker: Worker,
     logs: LogClient,
     options: ConsumerOptions,
+    starts: Starts,
     reader: Reader,
     owned: BTreeMap<Key, Owned>,
     /// Records of one partition that are not returned yet.
@@ -106,34 +108,33 @@ impl Consumer {
     /// A restricted client needs to write the keys `rivven/groups/GROUP/`, and to read `rivven/topics/TOPIC/`.
     ///
     /// # Errors
-    /// As [`Group::join`](rivven_group::Group::join).
+    /// As [`Group::join`]. With a start other than the earliest record, also if the topics cannot
+    /// be looked up, or [their partitions](Group::begin) cannot be stored.
     pub async fn join<C: Copy + Into<LogClient> + Into<Groups>>(
         cluster: C,
         group: &str,
         topics: impl IntoIterator<Item = impl Into<String>>,
         options: ConsumerOptions,
     ) -> Result<Self, ConsumeError> {
-        let subscription = Subscription::topics(topics).progress_timeout(options.progress_timeout);
-        Box::pin(Self::start(
-            cluster.into(),
-            (cluster.into(), group),
-            subscription,
-            options,
-        ))
-        .await
+        let topics = topics.into_iter().map(Into::into).collect();
+        let groups: Groups = cluster.into();
+        Box::pin(Self::start(cluster.into(), groups.group(group)?, topics, options)).await
     }
 
     async fn start(
         logs: LogClient,
-        (groups, name): (Groups, &str),
-        subscription: Subscription,
+        group: Group,
+        topics: Vec<String>,
         options: ConsumerOptions,
     ) -> Result<Self, ConsumeError> {
-        let group = groups.group(name)?;
+        // Before the join, because a missing topic is awaited for longer than claims may have to rest.
+        let mut starts = Starts::now(&logs, &topics, options.start).await?;
+        let subscription = Subscription::topics(topics).progress_timeout(options.progress_timeout);
         let worker = match &options.name {
             Some(name) => group.join_as(name, subscription).await?,
             None => group.join(subscription).await?,
         };
+        starts.agree_with(&group).await?;
         let (commits, queued) = mpsc::unbounded_channel();
         let (failed, failures) = mpsc::channel(1);
         let tasks = Tasks(TaskGroup::current());
@@ -149,6 +150,7 @@ impl Consumer {
             worker,
             logs,
             options,
+            starts,
             reader: Reader::default(),
             owned: BTreeMap::new(),
             fetched: ((TopicId(0), 0), VecDeque::new()),
@@ -277,7 +279,7 @@ impl Consumer {
         let claim = Arc::new(claim);
         self.give_up(key);
         let logs = self.logs.clone();
-        let start = self.options.start;
+        let start = self.starts.of(&topic, claim.partition());
         let events = self.events.0.clone();
         self.tasks
             .0

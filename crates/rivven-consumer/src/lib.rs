@@ -6,6 +6,7 @@ mod commits;
 mod consumer;
 mod error;
 mod options;
+mod starts;
 
 pub use consumer::{Consumer, Message};
 pub use error::ConsumeError;

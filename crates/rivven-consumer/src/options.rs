@@ -9,7 +9,8 @@ use rivven_log::{LogError, PartitionLog};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConsumerOptions {
-    /// Start in a partition for which the group has no offset. Default: [`StartAt::Earliest`].
+    /// Start in a partition for which the group has no offset. Default: [`StartAt::Earliest`]. A partition that was
+    /// created after the group began is always read from its beginning.
     pub start: StartAt,
     /// Reaction to an offset that the log no longer has. Default: [`OutOfRange::Fail`].
     pub out_of_range: OutOfRange,

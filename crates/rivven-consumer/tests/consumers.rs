@@ -8,9 +8,11 @@
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use futures_util::future::join_all;
-use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, Profile, Singleton, TopicSpec};
+use rivven_cluster::{
+    Client, ClientConfig, Cluster, ClusterConfig, Profile, Singleton, TopicChange, TopicSpec, unix_ms,
+};
 use rivven_consumer::{Consumer, ConsumerOptions, Message, OutOfRange, StartAt};
-use rivven_group::Groups;
+use rivven_group::{Groups, PartitionId};
 use rivven_log::{Log, LogClient, LogOptions, NewRecord, SegmentStore};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
@@ -84,6 +86,18 @@ impl Rig {
             .for_each(|stored| _ = stored.unwrap());
     }
 
+    /// Adds partitions to `orders`, and waits until the client knows them.
+    async fn grow(&self, partitions: u32) {
+        let change = TopicChange {
+            partitions: Some(partitions),
+            ..TopicChange::default()
+        };
+        let topics = self.nodes[0].partitions();
+        topics.change_topic("orders", change).await.unwrap();
+        let logs = LogClient::from(&self.client);
+        logs.partition("orders", partitions - 1).await.unwrap();
+    }
+
     async fn join(&self, group: &str, change: impl FnOnce(&mut ConsumerOptions)) -> Consumer {
         let mut options = ConsumerOptions::default();
         change(&mut options);
@@ -99,6 +113,99 @@ fn number(message: &Message) -> u64 {
 
 async fn next(consumer: &mut Consumer) -> u64 {
     number(&timeout(PATIENCE, consumer.next()).await.unwrap().unwrap())
+}
+
+async fn next_numbers(consumer: &mut Consumer, count: usize) -> Vec<u64> {
+    let mut numbers = Vec::new();
+    for _ in 0..count {
+        let message = timeout(PATIENCE, consumer.next()).await;
+        let message = message.unwrap_or_else(|_| unreachable!("records are missing beside {numbers:?}"));
+        numbers.push(number(&message.unwrap()));
+    }
+    numbers.sort_unstable();
+    numbers
+}
+
+/// Lets `consumer`, which has no record to read, commit its start in each partition.
+async fn commit_starts(rig: &Rig, consumer: &mut Consumer, group: &str, partitions: usize) {
+    let group = Groups::from(&rig.client).group(group).unwrap();
+    let committed = async {
+        while group.offsets().await.unwrap().len() < partitions {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        message = consumer.next() => unreachable!("{message:?} is older than the group"),
+        committed = timeout(PATIENCE, committed) => committed.unwrap(),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_that_is_younger_than_the_group_is_read_from_its_beginning() {
+    let rig = Rig::start(1, 2).await;
+    rig.produce(0..10).await;
+    let latest = |options: &mut ConsumerOptions| options.start = StartAt::Latest;
+    let mut running = rig.join("running", latest).await;
+    commit_starts(&rig, &mut running, "running", 2).await;
+    for group in ["stopped", "timed"] {
+        let mut consumer = rig.join(group, latest).await;
+        commit_starts(&rig, &mut consumer, group, 2).await;
+        consumer.close().await.unwrap();
+    }
+    // A group of release 0.1.3 has only offsets.
+    let mut ends = Vec::new();
+    for log in LogClient::from(&rig.client).partitions("orders").await.unwrap() {
+        let end = log.offsets().await.unwrap().end;
+        ends.push((PartitionId::of(log.topic_id(), log.partition()), end.into()));
+    }
+    let earlier = Groups::from(&rig.client).group("earlier").unwrap();
+    earlier.reset(&ends).await.unwrap();
+
+    rig.grow(5).await;
+    rig.produce(10..50).await;
+    let now = StartAt::TimeMs(unix_ms() + 1);
+    for mut consumer in [
+        running,
+        rig.join("stopped", latest).await,
+        rig.join("timed", |options| options.start = now).await,
+        rig.join("earlier", latest).await,
+    ] {
+        assert_eq!(next_numbers(&mut consumer, 40).await, Vec::from_iter(10..50));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_is_created_again_is_read_from_its_beginning() {
+    let rig = Rig::start(1, 1).await;
+    let latest = |options: &mut ConsumerOptions| options.start = StartAt::Latest;
+    rig.join("billing", latest).await.close().await.unwrap();
+    let deleted = rig.client.topic_id("orders").await.unwrap();
+    let topics = rig.nodes[0].partitions();
+    topics.delete_topic("orders").await.unwrap();
+    let spec = TopicSpec::new(1).replication_factor(1);
+    topics.create_topic("orders", spec).await.unwrap();
+    while !rig.client.topic_id("orders").await.is_ok_and(|id| id != deleted) {
+        sleep(Duration::from_millis(20)).await;
+    }
+    rig.produce(0..3).await;
+    let mut consumer = rig.join("billing", latest).await;
+    assert_eq!(next_numbers(&mut consumer, 3).await, [0, 1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_that_is_older_than_the_group_begins_at_the_start_although_others_have_offsets() {
+    let rig = Rig::start(1, 2).await;
+    rig.produce(0..20).await;
+    let latest = |options: &mut ConsumerOptions| options.start = StartAt::Latest;
+    rig.join("billing", latest).await.leave().await.unwrap();
+    let log = LogClient::from(&rig.client).partition("orders", 0).await.unwrap();
+    let end = log.offsets().await.unwrap().end;
+    let group = Groups::from(&rig.client).group("billing").unwrap();
+    let offset = (PartitionId::of(log.topic_id(), 0), end.into());
+    group.reset(&[offset]).await.unwrap();
+    commit_starts(&rig, &mut rig.join("billing", latest).await, "billing", 2).await;
+    let offsets = group.offsets().await.unwrap();
+    assert_eq!(offsets.values().map(|offset| offset.position).sum::<u64>(), 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use rivven_cluster::{Client, Cluster, Consistency, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn};
+use rivven_cluster::{
+    Client, Cluster, Consistency, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn, WriteError,
+};
 
 use crate::{
     error::GroupError,
@@ -40,7 +42,7 @@ impl From<&Cluster> for Groups {
 
 impl Groups {
     /// Handle to the group `name`, of 1 to 200 ASCII letters, digits and characters of `._-`. A group exists while it
-    /// has members or offsets.
+    /// has members or offsets, or has [begun](Group::begin) a topic.
     pub fn group(&self, name: impl Into<String>) -> Result<Group, GroupError> {
         let name = name.into();
         let link = Arc::clone(&self.0);
@@ -105,6 +107,53 @@ impl Group {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Whether the group has members or offsets, or has [begun](Self::begin) a topic.
+    pub async fn exists(&self) -> Result<bool, GroupError> {
+        let prefix = record::group_prefix(&self.name);
+        let first = self.link.kv.list(&prefix, 1, Consistency::Linearizable).await?;
+        Ok(!first.is_empty())
+    }
+
+    /// Stores that the group begins to read `topic`, unless it has begun earlier. `last` is the last partition that the
+    /// topic has now, or `None` if it does not exist. Returns the one that it had when the group began.
+    ///
+    /// A reader that starts at the end or at a time needs this for a partition without an offset. If the partition is
+    /// beyond the result or has another topic id, it is younger than the group: read it from its beginning.
+    ///
+    /// The result is `None` for a group that had offsets in the topic before the first call.
+    pub async fn begin(
+        &self,
+        topic: &str,
+        last: Option<PartitionId>,
+    ) -> Result<Option<PartitionId>, GroupError> {
+        let kv = &self.link.kv;
+        let key = record::began_key(&self.name, topic);
+        if let Some(entry) = kv.get(&key, Consistency::Linearizable).await? {
+            return record::decode(&key, &entry.value);
+        }
+        let mut has_offsets = false;
+        if let Some(id) = last.and_then(|last| last.topic) {
+            let prefix = format!("{}{}/", record::offsets_prefix(&self.name), id.0);
+            has_offsets = !kv.list(&prefix, 1, Consistency::Linearizable).await?.is_empty();
+        }
+        let last = last.filter(|_| !has_offsets);
+        // Of several members that begin at once, the first decides.
+        let txn = KvTxn::new()
+            .when(KvCompare::absent(key.clone()))
+            .then(KvOp::put(key.clone(), record::encode(&last)));
+        match kv.txn(txn).await {
+            Ok(committed) if committed.succeeded => Ok(last),
+            Ok(_) => match kv.get(&key, Consistency::Linearizable).await? {
+                Some(entry) => record::decode(&key, &entry.value),
+                // The group was deleted meanwhile.
+                None => Ok(last),
+            },
+            // A client at its quota of keys can still replace its offsets, which give the same result next time.
+            Err(WriteError::Refused(_)) if has_offsets => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Members at one moment, sorted by name.

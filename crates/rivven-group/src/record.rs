@@ -203,6 +203,11 @@ pub(crate) fn member_key(group: &str, name: &str) -> String {
     format!("{GROUPS}{group}/members/{name}")
 }
 
+/// Key of the last partition that `topic` had when `group` began to read it.
+pub(crate) fn began_key(group: &str, topic: &str) -> String {
+    format!("{GROUPS}{group}/began/{topic}")
+}
+
 pub(crate) fn offsets_prefix(group: &str) -> String {
     format!("{GROUPS}{group}/offsets/")
 }

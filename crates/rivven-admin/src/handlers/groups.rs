@@ -141,12 +141,7 @@ pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
 }
 
 async fn require_existing(group: &Group) -> Result<(), ApiError> {
-    let has_keys = async { Ok(!group.offsets().await?.is_empty() || !group.describe().await?.is_empty()) };
-    let exists = match has_keys.await {
-        Err(GroupError::Unreadable { .. }) => true,
-        has_keys => has_keys?,
-    };
-    if !exists {
+    if !group.exists().await? {
         let message = format!("there is no group {}", group.name());
         return Err(ApiError::not_found(
             "unknown-group",
@@ -157,7 +152,8 @@ async fn require_existing(group: &Group) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Members and offsets of a group, without those of deleted topics.
+/// Members and offsets of a group, without those of deleted topics. Lists all partitions of its topics, because those that
+/// were added while it did not run have neither an offset nor an owner.
 async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> {
     let members = group.describe().await?;
     let offsets = group.offsets().await?;
@@ -168,6 +164,13 @@ async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> 
     for member in &members {
         for partition in member.assignment.partitions.keys().chain(&member.revoking) {
             partitions.entry(*partition).or_default().owner = Some(member.name.clone());
+        }
+    }
+    let map = api.cluster.partitions().assignments();
+    let topics: BTreeSet<TopicId> = partitions.keys().filter_map(|id| id.topic).collect();
+    for topic in topics {
+        for number in 0..map.topic_of(topic).map_or(0, |found| found.partition_count()) {
+            partitions.entry(PartitionId::of(topic, number)).or_default();
         }
     }
     let partitions = partitions.into_iter().filter_map(|(id, body)| {
@@ -281,6 +284,9 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
         let group = Groups::from(&api.cluster).group(name)?;
         let moves = plan(&api, &group, (topic, partition), target).await?;
         if !is_plan {
+            if partition.is_some() {
+                begin_topics(&api, &group, &moves).await?;
+            }
             let offsets: Vec<_> = moves.iter().map(|(id, change)| (*id, change.to.into())).collect();
             group.reset(&offsets).await?;
         }
@@ -289,6 +295,22 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
             is_plan,
         })
     })
+}
+
+/// Notes which partitions the topics of `moves` have now. After a reset of a single partition, the offsets alone would
+/// not tell the other partitions from those that are added later.
+async fn begin_topics(
+    api: &Api,
+    group: &Group,
+    moves: &[(PartitionId, ResetPartitionBody)],
+) -> Result<(), GroupError> {
+    let map = api.cluster.partitions().assignments();
+    for (_, change) in moves {
+        let topic = map.topic(&change.topic);
+        let last = topic.map(|topic| PartitionId::of(topic.id, topic.partition_count().saturating_sub(1)));
+        group.begin(&change.topic, last).await?;
+    }
+    Ok(())
 }
 
 /// New offsets for the named topic, or for all of which the group has offsets.

@@ -146,23 +146,33 @@ async fn lags(
         let has_members = kv.get(&active_key(&name), Consistency::Stale).await?.is_some();
         let map = partitions.assignments();
         let cluster = service.cluster.upgrade();
-        let led = entries.iter().filter_map(|(key, entry)| {
-            let partition = partition_of(key.strip_prefix(&prefix)?)?;
-            let topic = partition.topic?;
-            let number = partition.number;
-            map.partition_of(topic, number)
-                .filter(|found| found.leader() == Some(me))?;
-            let end = cluster.as_ref()?.extent((topic, number))?.acknowledged.offset;
-            Some((
-                topic,
-                number,
-                decode_offset(key, &entry.value).ok()?.position,
-                end,
-            ))
-        });
-        for (topic, number, offset, end) in led {
-            groups.entry(name.clone()).or_default().lag += end.saturating_sub(offset);
-            waiting.extend((has_members && offset != end).then(|| ((name.clone(), topic, number), offset)));
+        let mut topics = BTreeMap::<TopicId, BTreeMap<u32, u64>>::new();
+        for (key, entry) in &entries {
+            if let Some(partition) = key.strip_prefix(&prefix).and_then(partition_of)
+                && let Some(topic) = partition.topic
+                && let Ok(offset) = decode_offset(key, &entry.value)
+            {
+                topics
+                    .entry(topic)
+                    .or_default()
+                    .insert(partition.number, offset.position);
+            }
+        }
+        for (topic, offsets) in topics {
+            let count = map.topic_of(topic).map_or(0, |found| found.partition_count());
+            let led_end = |number| {
+                map.partition_of(topic, number)
+                    .filter(|found| found.leader() == Some(me))?;
+                Some(cluster.as_ref()?.extent((topic, number))?.acknowledged.offset)
+            };
+            for number in 0..count {
+                let Some(end) = led_end(number) else { continue };
+                // A partition without an offset, such as one that was added, is unread.
+                let offset = offsets.get(&number).copied();
+                groups.entry(name.clone()).or_default().lag += end.saturating_sub(offset.unwrap_or(0));
+                let behind = offset.filter(|offset| has_members && *offset != end);
+                waiting.extend(behind.map(|offset| ((name.clone(), topic, number), offset)));
+            }
         }
     }
     Ok((groups, waiting))

@@ -42,6 +42,13 @@ fn check_sent(message: &impl Serialize, bytes: &[u8]) {
 }
 
 #[test]
+fn the_beginning_of_a_group_is_the_last_partition_of_the_topic() {
+    assert_eq!(record::began_key("g", "t"), "rivven/groups/g/began/t");
+    check_stored(&Some(PARTITION), b"\x01\x01\x01\x07\x03");
+    check_stored(&None::<PartitionId>, b"\x01\0");
+}
+
+#[test]
 fn an_offset_keeps_its_epoch_in_bytes_that_earlier_releases_ignore() {
     let position = Position::new(LeaderEpoch(7), 300);
     for (offset, bytes) in [

@@ -329,6 +329,42 @@ async fn offset_beyond_the_end(shell: &Shell) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn added_partitions_are_read_from_their_beginning_and_count_as_lag() {
+    let mut shell = Shell::start(1).await;
+    let job = |group: &str| shell.app(&format!("consume orders -g {group} --from latest -e"), b"");
+    shell.app("produce orders -p 1", b"old\n");
+    assert_eq!(job("billing"), "");
+    prints(&mut shell.admin("group reset audit --topic orders -p 0 --to latest"));
+    let printed = shell.0.dir().join("printed");
+    let mut follower = shell.client("app", "consume orders --from -1 -n 4", b"");
+    let mut follower = follower.stdout(File::create(&printed).unwrap()).spawn().unwrap();
+    let has_printed = async |expected: &str| {
+        let lines = fs::read_to_string(&printed)?;
+        anyhow::ensure!(lines == expected, "{lines}");
+        Ok(())
+    };
+    until("the follower reads", async || has_printed("old\n").await).await;
+
+    prints(&mut shell.admin("topic change orders --partitions 4"));
+    shell.app("produce orders -p 3", b"a\nb\nc\n");
+    until("it reads the new partition", async || {
+        has_printed("old\na\nb\nc\n").await
+    })
+    .await;
+    assert!(follower.wait().unwrap().success());
+    let described = prints(&mut shell.admin("group describe billing"));
+    assert!(described.contains("lag 3\n"), "{described}");
+    until("the metrics show the lag", async || {
+        let metrics = shell.0.client(1)?.text("/metrics").await?.1;
+        anyhow::ensure!(metrics.contains("\nrivven_group_lag_records{group=\"billing\"} 3\n"));
+        Ok(())
+    })
+    .await;
+    assert_eq!([job("billing"), job("audit")], ["a\nb\nc\n"; 2]);
+    shell.0.stop_all().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn consume_prints_all_that_can_be_read_and_then_fails() {
     let mut shell = Shell::start(3).await;
     prints(&mut shell.admin("topic create wide --partitions 12 --replication-factor 1"));

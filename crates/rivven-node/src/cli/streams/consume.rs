@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, ValueEnum};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{
+    StreamExt as _,
+    stream::{self, LocalBoxStream},
+};
 use rivven_admin::RecordBody;
 use rivven_cluster::{Client, Lapsed, Position, TopicId};
 use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions, OutOfRange, StartAt};
@@ -46,7 +49,8 @@ pub(crate) struct ConsumeArgs {
     )]
     partition: Vec<u32>,
     /// First record of each partition: earliest, latest, an offset, -N for the last N, an age such as 15m, or @MS for
-    /// a time in milliseconds since 1970. In a group it applies only to partitions without an offset.
+    /// a time in milliseconds since 1970. In a group it applies only to partitions without an offset. Partitions
+    /// that are added later are read from their beginning.
     #[arg(
         long,
         visible_alias = "offset",
@@ -117,7 +121,7 @@ pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
                 None => tokio::select! {
                     biased;
                     _ = stop.requested() => Ok(()),
-                    read = Box::pin(alone(sources, &mut printer)) => read,
+                    read = Box::pin(alone(&client, sources, &mut printer)) => read,
                 },
             };
             read.and(unavailable.map_or(Ok(()), Err))
@@ -188,7 +192,58 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
     Ok((sources, unavailable))
 }
 
-async fn alone(mut sources: Sources, printer: &mut Printer<'_>) -> Result<(), Failure> {
+/// Partitions that the topics of `sources` get from now on, each with its first offset.
+fn added_partitions<'a>(
+    client: &'a Client,
+    args: &ConsumeArgs,
+    sources: &Sources,
+) -> LocalBoxStream<'a, Result<(Source, u64), Failure>> {
+    if args.exit || !args.partition.is_empty() {
+        return stream::empty().boxed_local();
+    }
+    let logs = LogClient::from(client).with_timeout(args.connection.timeout);
+    let mut counts = BTreeMap::<String, u32>::new();
+    for source in sources.values() {
+        *counts.entry(source.topic.clone()).or_default() += 1;
+    }
+    let of_topic = |(topic, count): (String, u32)| {
+        let logs = logs.clone();
+        let next = move |number: u32| {
+            let logs = logs.clone();
+            let topic = topic.clone();
+            async move {
+                let opened = await_partition(client, &logs, &topic, number).await;
+                let named = |error| Failure::from(error).after(&format!("cannot read {topic}/{number}: "));
+                Some((opened.map_err(named), number + 1))
+            }
+        };
+        stream::unfold(count, next).boxed_local()
+    };
+    stream::select_all(counts.into_iter().map(of_topic)).boxed_local()
+}
+
+/// Waits until `topic` has the partition `number`. Returns it with its first offset.
+async fn await_partition(
+    client: &Client,
+    logs: &LogClient,
+    topic: &str,
+    number: u32,
+) -> Result<(Source, u64), LogError> {
+    let mut leaders = client.watch_assignments(topic).await?;
+    // The watch ends only with the client.
+    while leaders.current().partition_count() <= number as usize && leaders.changed().await.is_some() {}
+    let log = logs.partition(topic, number).await?;
+    let start = StartAt::Earliest.offset_in(&log).await?;
+    let source = Source {
+        topic: topic.to_owned(),
+        log,
+        end: u64::MAX,
+    };
+    Ok((source, start))
+}
+
+async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>) -> Result<(), Failure> {
+    let mut added = added_partitions(client, printer.args, &sources).fuse();
     let from = printer.args.from;
     let mut reader = Reader::default();
     let start = async |source: &Source| from.offset_in(&source.log).await;
@@ -209,7 +264,17 @@ async fn alone(mut sources: Sources, printer: &mut Printer<'_>) -> Result<(), Fa
     }
     // Without `--exit`, a failure that waited for the other partitions would never show.
     while !sources.is_empty() && (printer.args.exit || failure.is_none()) {
-        let (key, records) = match reader.next().await {
+        let read = tokio::select! {
+            biased;
+            Some(partition) = added.next() => {
+                let (source, start) = partition?;
+                reader.insert(&source.log, Position::new(Position::EMPTY.epoch, start));
+                sources.insert((source.log.topic_id(), source.log.partition()), source);
+                continue;
+            }
+            read = reader.next() => read,
+        };
+        let (key, records) = match read {
             (key, Ok(fetched)) => (key, fetched.records),
             (key, Err(error)) => {
                 failure = failure.or(give_up(&mut sources, key, error));

@@ -1,0 +1,81 @@
+//! [`Starts`]: where a consumer begins in a partition for which its group has no offset.
+
+use std::collections::BTreeMap;
+
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use rivven_cluster::LeaderError;
+use rivven_group::{Group, GroupError, PartitionId};
+use rivven_log::{LogClient, LogError};
+
+use crate::{ConsumeError, StartAt};
+
+/// Number of topics that are asked at a time.
+const AT_ONCE: usize = 64;
+
+/// Start of the options, and the partitions to which it applies: those that existed when the group began. All records
+/// of any other partition are younger than the group, so it is read from its beginning.
+#[derive(Debug)]
+pub(crate) struct Starts {
+    start: StartAt,
+    /// Last partition of each topic; `None` if it did not exist. Empty for [`StartAt::Earliest`], which needs no key.
+    last_partitions: BTreeMap<String, Option<PartitionId>>,
+}
+
+impl Starts {
+    /// Starts of a group that begins now.
+    pub(crate) async fn now(
+        logs: &LogClient,
+        topics: &[String],
+        start: StartAt,
+    ) -> Result<Self, ConsumeError> {
+        let topics = topics.iter().filter(|_| start != StartAt::Earliest);
+        let lookups: Vec<_> = topics.map(|topic| last_partition(logs, topic).boxed()).collect();
+        let last_partitions = stream::iter(lookups).buffered(AT_ONCE).try_collect().await?;
+        Ok(Self {
+            start,
+            last_partitions,
+        })
+    }
+
+    /// Stores these starts for `group`, or takes over those of an earlier member.
+    pub(crate) async fn agree_with(&mut self, group: &Group) -> Result<(), GroupError> {
+        let mut agreements = Vec::new();
+        for (topic, last) in &mut self.last_partitions {
+            let agreement = async move {
+                *last = group.begin(topic, *last).await?;
+                Ok::<(), GroupError>(())
+            };
+            agreements.push(agreement.boxed());
+        }
+        stream::iter(agreements).buffered(AT_ONCE).try_collect().await
+    }
+
+    pub(crate) fn of(&self, topic: &str, partition: PartitionId) -> StartAt {
+        match self.last_partitions.get(topic) {
+            Some(Some(last)) if last.topic == partition.topic && partition.number <= last.number => {
+                self.start
+            }
+            Some(_) | None => StartAt::Earliest,
+        }
+    }
+}
+
+async fn last_partition(
+    logs: &LogClient,
+    topic: &str,
+) -> Result<(String, Option<PartitionId>), ConsumeError> {
+    let last = match logs.partitions(topic).await {
+        Ok(all) => all
+            .last()
+            .map(|log| PartitionId::of(log.topic_id(), log.partition())),
+        Err(LogError::Leader(LeaderError::UnknownTopic { .. }) | LogError::TopicDeleted { .. }) => None,
+        Err(cause) => {
+            return Err(ConsumeError::Partition {
+                topic: topic.to_owned(),
+                partition: 0,
+                cause,
+            });
+        }
+    };
+    Ok((topic.to_owned(), last))
+}
