@@ -62,6 +62,7 @@ fn the_programs_shown_are_the_compiled_ones() {
                 "crates/rivven-admin/tests/embedded/calls.rs",
                 "crates/rivven-admin/tests/embedded/pictures.rs",
                 "crates/rivven-node/tests/node/services/outbox.rs",
+                "tests/tests/world/stock.rs",
                 "tests/promises/raft.rs",
                 "tests/promises/swim.rs",
                 "tests/promises/hashring.rs",

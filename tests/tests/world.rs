@@ -6,8 +6,12 @@ mod bursts;
 mod checks;
 #[path = "world/groups.rs"]
 mod groups;
+#[path = "world/requesters.rs"]
+mod requesters;
 #[path = "../examples/simulate.rs"]
 mod simulate;
+#[path = "world/stock.rs"]
+mod stock;
 
 use std::time::Duration;
 

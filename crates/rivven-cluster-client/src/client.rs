@@ -1,6 +1,7 @@
 //! [`Client`]: access to a cluster for programs that are not members.
 
-pub mod call_leader;
+mod call_any;
+pub(crate) mod call_leader;
 pub mod dev;
 pub mod founding;
 mod topics;
@@ -26,10 +27,11 @@ use rivven_transport::{
 use rivven_types::{BootEpoch, InstanceId, NodeId, PeerAddr};
 use tokio::runtime::Handle;
 
-use self::{dev::addresses, topics::Topics};
+use self::{call_any::call_any, dev::addresses, topics::Topics};
 use crate::{Election, Kv, LeaderError, Lock, PartitionLeader, kv::Guards};
 
 pub use dev::PORTS_FILE;
+pub(crate) use topics::AskLeaders;
 pub use topics::{LeaderWatch, TopicLeaders, serve};
 
 /// Default timeout of a call.
@@ -363,7 +365,8 @@ impl Client {
     }
 
     /// Calls method `M` of any node that can be reached, preferably the Raft leader. The call is repeated at other nodes
-    /// until one answers, so it may be executed more than once.
+    /// until one answers, so it may be executed more than once. It is also repeated after the rejections `request-quota`
+    /// and `overloaded`.
     ///
     /// # Errors
     /// [`CallError`] of the last attempt, if no node has answered in time, or one has refused the call.
@@ -372,7 +375,7 @@ impl Client {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        self.raft.call_any::<M>(request, ctx.remaining()).await
+        call_any::<M>(&self.raft, request, ctx).await
     }
 
     /// Last known Raft leader.
@@ -391,5 +394,13 @@ impl Client {
         self.endpoint.0.shutdown(SHUTDOWN_GRACE).await;
         // Not earlier: an open call would take the end of its watch for a change of the leader.
         self.topics.stop();
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.topics.check_running().is_ok()
+    }
+
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.endpoint.0
     }
 }

@@ -9,6 +9,8 @@ pub mod client;
 mod error;
 pub mod kv;
 mod leader;
+pub mod requester;
+mod retry;
 
 pub use client::{Client, ClientConfig, ClientError, LeaderWatch, TopicLeaders};
 pub use error::{ReadError, WriteError};
@@ -17,6 +19,8 @@ pub use kv::{
     Lock, LockError, LockGuard, LockLost, MAX_LOCK_NAME_BYTES, Swap,
 };
 pub use leader::{Lapsed, LeaderError, PartitionLeader};
+pub use requester::Requester;
+pub use retry::Retry;
 pub use rivven_cluster_state::{
     API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS, Revocation, Revoke, RevokeRefusal,
 };

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use rivven_cluster_client::{LeaderError, PartitionLeader, WriteError};
+use rivven_cluster_client::{LeaderError, PartitionLeader, WriteError, requester::leader_in};
 use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::published::Published;
@@ -300,24 +300,8 @@ impl PartitionManager {
     /// # Errors
     /// The topic or partition does not exist, or has no leader.
     pub fn leader(&self, topic: &str, partition: u32) -> Result<PartitionLeader, LeaderError> {
-        self.published.read(|state| {
-            let found = state.map().leader(topic, partition);
-            let leader = found.map(|(node, epoch)| PartitionLeader { node, epoch });
-            leader.ok_or_else(|| match state.map().topic(topic) {
-                None => LeaderError::UnknownTopic {
-                    topic: topic.to_owned(),
-                },
-                Some(known) if known.partition_count() <= partition => LeaderError::UnknownPartition {
-                    topic: topic.to_owned(),
-                    partition,
-                    partitions: known.partition_count(),
-                },
-                Some(_) => LeaderError::Leaderless {
-                    topic: topic.to_owned(),
-                    partition,
-                },
-            })
-        })
+        self.published
+            .read(|state| leader_in(state.map(), topic, partition))
     }
 
     /// Application address that `node` registered under `name`, from `endpoints` of its configuration.

@@ -13,7 +13,7 @@
 //! | Use a cluster from another program | [`Client`], [`ClientConfig`] | | `embed` |
 //! | Create topics, find and watch leaders | [`PartitionManager`], [`TopicSpec`], [settings](PartitionManager#settings) | [`topics`] | `embed` |
 //! | Store data in partitions, with a leader for each | [`DataPlane`], [`Lead`], [`Follow`], [`Fence`] | [`duties`] | `broker` |
-//! | Call other nodes, and send them bulk data | [`Cluster::router`], [`Cluster::call`], [`Cluster::send_stream`] | [`transport`] | `calls` |
+//! | Call other nodes, and send them bulk data | [`Cluster::router`], [`Cluster::call`], [`Cluster::send_stream`] | [`transport`], [`calls`] | `calls` |
 //! | Give your own protocol rows in the status, a part of backups, and a hand-over | [`Cluster::add_service`] | [`services`] | |
 //! | Judge the health of the whole cluster | [`Cluster::health`], [`ClusterHealth`] | [`monitoring`] | |
 //! | Follow members, add and remove them | [`Members`], [`Cluster::membership`] | [`membership`] | |
@@ -103,6 +103,11 @@ pub mod keys {
         KvReadError, KvResponse, KvStore, KvUpdate, KvWatchError, LeaseId, Lifetime, MAX_KEY_BYTES,
         MAX_VALUE_BYTES, Read, Refusal, SessionId, WatchFrom,
     };
+}
+
+/// Calls of a protocol of your own, from a [`Cluster`] or a [`Client`], and their retry policy.
+pub mod calls {
+    pub use rivven_cluster_client::{Requester, Retry};
 }
 
 /// Errors and observers of a [`Lock`], an [`Election`] or a [`Singleton`].

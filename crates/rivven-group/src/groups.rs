@@ -12,7 +12,7 @@ use rivven_cluster::{
 
 use crate::{
     error::GroupError,
-    link::{Link, Origin},
+    link::Link,
     offsets::{MAX_TXN_OPS, puts},
     record::{self, GROUPS, Record, decode_offset},
     types::{Assignment, Offset, PartitionId, check_group_name},
@@ -27,16 +27,13 @@ pub struct Groups(Arc<Link>);
 
 impl From<&Client> for Groups {
     fn from(client: &Client) -> Self {
-        Self(Arc::new(Link::new(Origin::Client(client.clone()), client.kv())))
+        Self(Arc::new(Link::new(client.into())))
     }
 }
 
 impl From<&Cluster> for Groups {
     fn from(cluster: &Cluster) -> Self {
-        Self(Arc::new(Link::new(
-            Origin::Node(cluster.downgrade()),
-            cluster.kv(),
-        )))
+        Self(Arc::new(Link::new(cluster.into())))
     }
 }
 

@@ -4,7 +4,8 @@ use std::{convert::Infallible, sync::Mutex, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{
-    Client, Consistency, Kv, NodeId, WeakCluster,
+    Consistency, Kv, NodeId,
+    calls::{Requester, Retry},
     transport::{CallCtx, CallError, TaskGroup},
 };
 use tokio::{
@@ -16,14 +17,14 @@ use crate::{
     error::GroupError,
     lock,
     record::HEAD,
-    wire::{Answer, Heartbeat, Request},
+    wire::{Answer, Heartbeat, NO_COORDINATOR, Request},
 };
 
 /// Most attempts of one request that are in flight.
 const MAX_ATTEMPTS: usize = 8;
 
-/// First pause after a failed attempt. It doubles up to the patience of the request.
-const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// Codes after which a request is soon sent through another node, besides those of every call.
+const TEMPORARY_CODES: &[&str] = &[NO_COORDINATOR, "unknown-method"];
 
 /// Pause between two reads that probe a node.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
@@ -31,16 +32,9 @@ const PROBE_PAUSE: Duration = Duration::from_secs(1);
 /// Time limit of such a read. It is long, so that workers go on if all nodes are slow.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Process that calls.
-#[derive(Debug)]
-pub(crate) enum Origin {
-    Client(Client),
-    Node(WeakCluster),
-}
-
 #[derive(Debug)]
 pub(crate) struct Link {
-    origin: Origin,
+    requester: Requester,
     pub(crate) kv: Kv,
     route: Mutex<Route>,
 }
@@ -53,26 +47,23 @@ struct Route {
 }
 
 impl Link {
-    pub(crate) fn new(origin: Origin, kv: Kv) -> Self {
+    pub(crate) fn new(requester: Requester) -> Self {
         Self {
-            origin,
-            kv,
+            kv: requester.kv(),
+            requester,
             route: Mutex::default(),
         }
     }
 
     /// New group for the task of a worker.
     pub(crate) fn tasks(&self) -> TaskGroup {
-        match &self.origin {
-            Origin::Client(_) => TaskGroup::current(),
-            Origin::Node(node) => node.tasks(),
-        }
+        self.requester.tasks()
     }
 
     /// Keeps `can_read` up to date on a node. A node with a hung disk still sends heartbeats, but its workers can
     /// neither read nor commit offsets. A client needs no such check, because it changes nodes.
     pub(crate) async fn probe(&self, can_read: &watch::Sender<bool>) -> Infallible {
-        if let Origin::Client(_) = self.origin {
+        if self.requester.node_id().is_none() {
             return std::future::pending().await;
         }
         let kv = self.kv.clone().with_timeout(PROBE_TIMEOUT);
@@ -99,7 +90,10 @@ impl Link {
         let deadline = Instant::now() + timeout;
         let mut attempts = FuturesUnordered::new();
         let mut count = 0;
-        let mut pause = RETRY_PAUSE;
+        let mut retry = Retry::until(deadline)
+            .idempotent()
+            .also_after(TEMPORARY_CODES)
+            .longest_pause(patience);
         let mut cause = format!("no answer within {timeout:?}");
         loop {
             tokio::select! {
@@ -108,9 +102,11 @@ impl Link {
                     Ok(answer) => return Ok(answer),
                     Err(CallError::Deadline) => {}
                     Err(error) => {
+                        // After any other failure, the next node is tried as if this one had not answered.
+                        if let Some(pause) = retry.pause_after(&error) {
+                            due = due.min(Instant::now() + pause);
+                        }
                         cause = retriable(error)?;
-                        due = due.min(Instant::now() + pause);
-                        pause = patience.min(2 * pause);
                     }
                 },
                 () = sleep_until(deadline) => return Err(GroupError::NoCoordinator { cause }),
@@ -130,15 +126,9 @@ impl Link {
         deadline: Instant,
     ) -> Result<Answer, CallError> {
         let ctx = CallCtx::until(deadline);
-        let reply = match &self.origin {
-            Origin::Node(node) => {
-                let to = self.choose(number).unwrap_or_else(|| node.me().node);
-                node.call::<Heartbeat>(to, request, ctx).await?
-            }
-            Origin::Client(client) => match self.choose(number) {
-                Some(to) => client.call::<Heartbeat>(to, request, ctx).await?,
-                None => client.call_any::<Heartbeat>(request, ctx).await?,
-            },
+        let reply = match self.choose(number) {
+            Some(to) => self.requester.call::<Heartbeat>(to, request, ctx).await?,
+            None => self.requester.call_any::<Heartbeat>(request, ctx).await?,
         };
         *lock(&self.route) = Route {
             coordinator: Some(reply.coordinator),

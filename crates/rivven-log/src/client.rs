@@ -11,9 +11,9 @@ mod truncation;
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster::{Client, Cluster};
+use rivven_cluster::{Client, Cluster, calls::Requester};
 
-use self::{handle::Shared, route::Route};
+use self::handle::Shared;
 use crate::LogError;
 
 pub use self::{
@@ -37,21 +37,21 @@ pub struct LogClient(Shared);
 
 impl From<&Client> for LogClient {
     fn from(client: &Client) -> Self {
-        Self::over(Route::Client(client.clone()))
+        Self::over(client.into())
     }
 }
 
-/// The client keeps its node running only during a call.
+/// The client does not keep its node running.
 impl From<&Cluster> for LogClient {
     fn from(cluster: &Cluster) -> Self {
-        Self::over(Route::Node(cluster.downgrade()))
+        Self::over(cluster.into())
     }
 }
 
 impl LogClient {
-    fn over(route: Route) -> Self {
+    fn over(requester: Requester) -> Self {
         Self(Shared {
-            route,
+            requester,
             gather: Arc::default(),
             timeout: DEFAULT_TIMEOUT,
         })
@@ -69,7 +69,7 @@ impl LogClient {
     /// # Errors
     /// [`LogError::Leader`] if the topic or the partition does not exist, or no node answers.
     pub async fn partition(&self, topic: &str, partition: u32) -> Result<PartitionLog, LogError> {
-        let topic_id = self.0.route.topic_id(topic, partition).await?;
+        let topic_id = self.0.requester.find_partition(topic, partition).await?;
         Ok(PartitionLog::new(&self.0, topic, (topic_id, partition)))
     }
 
@@ -78,8 +78,8 @@ impl LogClient {
     /// # Errors
     /// As [`Self::partition`].
     pub async fn partitions(&self, topic: &str) -> Result<Vec<PartitionLog>, LogError> {
-        let topic_id = self.0.route.topic_id(topic, 0).await?;
-        let numbers = 0..self.0.route.partition_count(topic, topic_id).await?;
+        let topic_id = self.0.requester.find_partition(topic, 0).await?;
+        let numbers = 0..route::partition_count(&self.0.requester, topic, topic_id).await?;
         Ok(numbers
             .map(|number| PartitionLog::new(&self.0, topic, (topic_id, number)))
             .collect())
@@ -90,7 +90,7 @@ impl LogClient {
     /// # Errors
     /// As [`Self::partition`].
     pub async fn producer(&self, topic: &str) -> Result<Producer, LogError> {
-        let topic_id = self.0.route.topic_id(topic, 0).await?;
+        let topic_id = self.0.requester.find_partition(topic, 0).await?;
         Ok(Producer::new(self.0.clone(), topic, topic_id))
     }
 }

@@ -43,14 +43,14 @@ impl StateAccess for Cluster {
             let cause = "this node does not run it; add it with `Cluster::builder(config).state(..)`";
             return Err(StateError::new("state-unknown", name, cause));
         }
-        Replicated::new(Route::of_node(name, self.downgrade()))
+        Replicated::new(Route::new(name, self.into()))
     }
 }
 
 impl StateAccess for Client {
     fn state<M: Messages>(&self, name: &str) -> Result<Replicated<M>, StateError> {
         check_name(name).map_err(|rule| StateError::new("state-unknown", name, rule))?;
-        Replicated::new(Route::of_client(name, self.clone()))
+        Replicated::new(Route::new(name, self.into()))
     }
 }
 

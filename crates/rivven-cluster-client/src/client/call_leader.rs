@@ -4,32 +4,20 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use rivven_transport::{CallCtx, CallError, Method, Outcome, Rejection};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::{Client, LeaderWatch};
-use crate::{Lapsed, LeaderError, PartitionLeader};
+use crate::{LeaderError, PartitionLeader, Retry, retry::is_temporary_for};
 
-/// First pause before a call is repeated at the same leader. It doubles with each attempt.
-const MIN_PAUSE: Duration = Duration::from_millis(10);
-
-/// Longest pause before a call is repeated at the same leader.
-const MAX_PAUSE: Duration = Duration::from_millis(250);
-
-/// Results of [`Lead::check`](crate::Lead::check): the node does not act as the leader now.
-const NOT_LEADING: [Lapsed; 6] = [
-    Lapsed::NotOpen,
-    Lapsed::Unconfirmed,
-    Lapsed::Superseded,
-    Lapsed::Released,
-    Lapsed::Stopped,
-    Lapsed::Failed,
-];
+/// Time for which the answer of a replaced leader is still awaited.
+pub(crate) const REPLACED_GRACE: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Calls method `M` of the node that leads a partition. The request is executed at most once.
     ///
     /// Until the deadline, the call waits for a partition without a leader, and is repeated if it certainly had no
-    /// effect: the node is unreachable, overloaded, starting or stopping, or its handler has returned the error of
+    /// effect: the node is unreachable, overloaded, starting or stopping, the client is at its quota, or the
+    /// handler has returned the error of
     /// `Lead::check`. A handler that fails after it has acted must therefore say so, with
     /// [`Rejection::maybe_executed`].
     ///
@@ -62,7 +50,7 @@ impl Client {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        self.call_leader_with_grace::<M>(topic, partition, request, ctx, Retry::REPLACED_GRACE)
+        self.call_leader_with_grace::<M>(topic, partition, request, ctx, REPLACED_GRACE)
             .await
     }
 
@@ -99,7 +87,7 @@ impl Client {
                     .await
                 {
                     Ok(response) => return Ok(response),
-                    Err(error) if Retry::allows::<M>(&error, request) => error,
+                    Err(error) if is_temporary_for::<M>(&error, request) => error,
                     Err(error) => {
                         if error.outcome() == Outcome::Unknown {
                             self.topics.recheck();
@@ -155,54 +143,8 @@ impl Client {
     }
 }
 
-/// Repetitions of one call to the leader of a partition, by a client or a node.
-#[derive(Debug)]
-pub struct Retry {
-    pause: Duration,
-    deadline: Instant,
-}
-
-impl Retry {
-    /// Time for which the answer of a replaced leader is still awaited.
-    pub const REPLACED_GRACE: Duration = Duration::from_secs(1);
-
-    /// Starts the repetitions of a call that ends at `deadline`.
-    pub const fn until(deadline: Instant) -> Self {
-        Self {
-            pause: MIN_PAUSE,
-            deadline,
-        }
-    }
-
-    /// Pause before the next attempt; `None` if the deadline would pass during it.
-    pub fn next_pause(&mut self) -> Option<Duration> {
-        let pause = self.pause;
-        self.pause = MAX_PAUSE.min(2 * pause);
-        (Instant::now() + pause < self.deadline).then_some(pause)
-    }
-
-    /// Whether a call had no effect, and may succeed later or at another leader.
-    pub fn allows<M: Method>(error: &CallError, request: &M::Request) -> bool {
-        match error {
-            CallError::Rejected(Rejection { code, .. }) => {
-                let lapsed = NOT_LEADING.map(Lapsed::code);
-                lapsed.contains(&code.as_str())
-                    || code == "shutting-down"
-                    || code == "unknown-method" && !M::HAS_FALLBACK
-            }
-            CallError::NotSent { .. } => {
-                postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)
-            }
-            CallError::Unreachable { .. }
-            | CallError::Overloaded { .. }
-            | CallError::TooManyClients { .. } => true,
-            _ => false,
-        }
-    }
-}
-
 /// Error of a call whose leader is not known.
-pub fn not_called(error: LeaderError) -> CallError {
+pub(crate) fn not_called(error: LeaderError) -> CallError {
     match error {
         LeaderError::NoAnswer { cause } => CallError::Unreachable { node: 0, cause },
         error => CallError::Rejected(Rejection::new(error.code(), error.to_string())),

@@ -31,6 +31,7 @@ use crate::{LeaderError, PartitionLeader};
 
 pub use leaders::TopicLeaders;
 pub use server::serve;
+pub(crate) use wire::AskLeaders;
 
 /// Watch of the leaders of one topic. From [`Client::watch_assignments`](crate::Client::watch_assignments).
 #[derive(Clone, Debug)]

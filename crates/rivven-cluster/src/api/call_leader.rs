@@ -1,16 +1,25 @@
-//! [`Cluster::call_leader`].
+//! [`Cluster::call_leader`], and the [`Requester`] of a node.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_client::{
-    LeaderError,
-    client::call_leader::{Retry, not_called},
-};
-use rivven_partition::{PartitionMap, TopicId};
+use rivven_cluster_client::{Requester, requester::NodeRequester};
 use rivven_transport::{CallCtx, CallError, Method};
-use tokio::time::{sleep, timeout};
 
 use crate::Cluster;
+
+impl From<&Cluster> for Requester {
+    fn from(cluster: &Cluster) -> Self {
+        let node = Arc::downgrade(&cluster.0);
+        let parts = NodeRequester {
+            id: cluster.node_id(),
+            kv: cluster.kv(),
+            published: Arc::clone(&cluster.0.published),
+            tasks: cluster.0.tasks.clone(),
+            transport: Box::new(move || Some(node.upgrade()?.context.transport.clone())),
+        };
+        parts.into_requester()
+    }
+}
 
 impl Cluster {
     /// Calls method `M` of the node that leads a partition, which may be this one, by the rules of
@@ -28,7 +37,8 @@ impl Cluster {
         request: &M::Request,
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
-        self.call_leader_with_grace::<M>(topic, partition, request, ctx, Retry::REPLACED_GRACE)
+        Requester::from(self)
+            .call_leader::<M>(topic, partition, request, ctx)
             .await
     }
 
@@ -45,46 +55,8 @@ impl Cluster {
         ctx: CallCtx,
         grace: Duration,
     ) -> Result<M::Response, CallError> {
-        let partitions = self.partitions();
-        let id_in = |map: &PartitionMap| -> Option<TopicId> { Some(map.topic(topic)?.get().id) };
-        let id = id_in(&partitions.assignments());
-        let mut retry = Retry::until(ctx.deadline);
-        loop {
-            let leader = partitions.leader(topic, partition);
-            let until_other = async || {
-                let mut watch = partitions.watch();
-                while partitions.leader(topic, partition) == leader {
-                    watch.changed().await;
-                }
-            };
-            let error = match leader.clone() {
-                Ok(known) => {
-                    let node = known.node;
-                    let replaced = async {
-                        until_other().await;
-                        sleep(grace).await;
-                        format!("node {node} was replaced as the leader of the partition")
-                    };
-                    tokio::select! {
-                        biased;
-                        answer = self.call::<M>(node, request, ctx) => match answer {
-                            Err(error) if Retry::allows::<M>(&error, request) => error,
-                            answer => return answer,
-                        },
-                        cause = replaced => return Err(CallError::MaybeExecuted { node, cause }),
-                    }
-                }
-                Err(error @ LeaderError::Leaderless { .. }) => not_called(error),
-                Err(error) => return Err(not_called(error)),
-            };
-            let Some(pause) = retry.next_pause().filter(|_| !self.0.tasks.is_aborted()) else {
-                return Err(error);
-            };
-            let _ = timeout(pause, until_other()).await;
-            if id_in(&partitions.assignments()) != id {
-                let topic = topic.to_owned();
-                return Err(not_called(LeaderError::UnknownTopic { topic }));
-            }
-        }
+        Requester::from(self)
+            .call_leader_with_grace::<M>(topic, partition, request, ctx, grace)
+            .await
     }
 }

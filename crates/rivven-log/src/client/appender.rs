@@ -135,7 +135,7 @@ impl Appender {
             next: None,
             sent: Instant::now(),
         };
-        link.route.tasks().spawn(task.run(queued));
+        link.requester.tasks().spawn(task.run(queued));
         let room = Arc::new(Semaphore::new(MAX_QUEUED_BYTES));
         Self { link, queue, room }
     }

@@ -128,7 +128,7 @@ impl Gather {
 
     /// Makes one attempt in a shared call.
     async fn share(self: &Arc<Self>, link: &Arc<Link>, request: &AppendRequest) -> Gathered {
-        let Some(leader) = link.route.leader(&link.target).await else {
+        let Some(leader) = link.leader().await else {
             return Gathered::NotDone;
         };
         let (answer, answered) = oneshot::channel();
@@ -150,7 +150,7 @@ impl Gather {
             starts
         };
         if starts {
-            link.route.tasks().spawn(Arc::clone(self).send_all(leader));
+            link.requester.tasks().spawn(Arc::clone(self).send_all(leader));
         }
         answered.await.unwrap_or(Gathered::Unknown)
     }
@@ -158,7 +158,7 @@ impl Gather {
     /// Calls `leader` until no batch waits for it.
     async fn send_all(self: Arc<Self>, leader: NodeId) {
         while let Some(batches) = self.take(leader) {
-            let tasks = batches.first().map(|first| first.link.route.tasks());
+            let tasks = batches.first().map(|first| first.link.requester.tasks());
             let mut call = Arc::clone(&self).send(leader, batches).boxed();
             if let (Err(_), Some(tasks)) = (timeout(CALL_PATIENCE, &mut call).await, tasks) {
                 tasks.spawn(call);

@@ -2,13 +2,13 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use rivven_cluster::{InstanceId, Position, TopicId};
+use rivven_cluster::{InstanceId, Position, TopicId, calls::Requester};
 
 use super::{
     appender::{self, Appender, Receipt, Records},
     gather::Gather,
     reader::{self, Fetched, Tail},
-    route::{Failed, Link, Route},
+    route::{Failed, Link},
 };
 use crate::{
     LogError, NewRecord, Sequence,
@@ -18,7 +18,7 @@ use crate::{
 /// State that all handles of a client share.
 #[derive(Clone, Debug)]
 pub(super) struct Shared {
-    pub(super) route: Route,
+    pub(super) requester: Requester,
     pub(super) gather: Arc<Gather>,
     pub(super) timeout: Duration,
 }
@@ -34,7 +34,7 @@ pub struct PartitionLog {
 impl PartitionLog {
     pub(super) fn new(client: &Shared, topic: &str, (topic_id, partition): (TopicId, u32)) -> Self {
         let link = Arc::new(Link {
-            route: client.route.clone(),
+            requester: client.requester.clone(),
             target: Target {
                 topic: topic.to_owned(),
                 topic_id,

@@ -144,10 +144,7 @@ impl Reader {
             .filter_map(|ticket| Some((*ticket, Arc::clone(&self.entry(*ticket)?.link))));
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
         for (ticket, link) in Vec::from_iter(links) {
-            by_leader
-                .entry(link.route.leader(&link.target).await)
-                .or_default()
-                .push(ticket);
+            by_leader.entry(link.leader().await).or_default().push(ticket);
         }
         self.idle.clear();
         for (leader, mut parts) in by_leader {

@@ -13,6 +13,7 @@ use rivven_cluster::{TopicId, hashring::key_partition, transport::random_bytes};
 use super::{
     appender::{Appended, Receipt},
     handle::{PartitionLog, Shared},
+    route,
 };
 use crate::{LogError, NewRecord};
 
@@ -80,7 +81,7 @@ impl Producer {
             topic_id,
             ..
         } = &*self.0;
-        client.route.partition_count(topic, *topic_id).await
+        route::partition_count(&client.requester, topic, *topic_id).await
     }
 
     /// Handle to the partition that gets `record`.
@@ -107,7 +108,11 @@ impl Producer {
     /// As [`Self::partition_count`], or [`LogError::Leader`] if the topic has no such partition.
     pub async fn partition(&self, partition: u32) -> Result<PartitionLog, LogError> {
         if partition >= self.partition_count().await? {
-            self.0.client.route.topic_id(&self.0.topic, partition).await?;
+            self.0
+                .client
+                .requester
+                .find_partition(&self.0.topic, partition)
+                .await?;
         }
         Ok(self.open(partition))
     }

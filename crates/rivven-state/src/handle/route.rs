@@ -2,14 +2,19 @@
 
 use std::{
     pin::pin,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
 use rivven_cluster::{
-    Client, NodeId, WeakCluster,
-    transport::{CallCtx, CallError, Method, TaskGroup},
+    NodeId, Outcome,
+    calls::{Requester, Retry},
+    transport::{CallCtx, CallError, Method, Rejection, TaskGroup},
 };
+use rivven_transport_rpc::internal::lock;
 use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep};
 
@@ -18,8 +23,8 @@ use crate::{
     wire::{Locate, Request},
 };
 
-/// Pauses between attempts.
-const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
+/// Codes of a node that cannot serve the state at present, besides those that every call is repeated after.
+const UNAVAILABLE_CODES: &[&str] = &["state-unavailable", "unknown-method", "not-running"];
 
 /// Time that an attempt needs to end with a cause, and not at the deadline.
 const MIN_ATTEMPT: Duration = Duration::from_millis(200);
@@ -27,37 +32,24 @@ const MIN_ATTEMPT: Duration = Duration::from_millis(200);
 /// Pauses after which a client that waits for an answer checks whether its node still is the one to ask.
 const CHECKS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
-enum Via {
-    Node(WeakCluster),
-    /// With the node that it talks to; 0 for none.
-    Client(Client, AtomicU64),
-}
-
 pub(super) struct Route {
     pub(super) name: String,
-    via: Via,
+    requester: Requester,
+    /// Node that a client talks to; 0 for none.
+    chosen: AtomicU64,
 }
 
 impl Route {
-    pub(super) fn of_node(name: &str, node: WeakCluster) -> Self {
+    pub(super) fn new(name: &str, requester: Requester) -> Self {
         Self {
             name: name.to_owned(),
-            via: Via::Node(node),
-        }
-    }
-
-    pub(super) fn of_client(name: &str, client: Client) -> Self {
-        Self {
-            name: name.to_owned(),
-            via: Via::Client(client, AtomicU64::new(0)),
+            requester,
+            chosen: AtomicU64::new(0),
         }
     }
 
     pub(super) fn tasks(&self) -> TaskGroup {
-        match &self.via {
-            Via::Node(node) => node.tasks(),
-            Via::Client(..) => TaskGroup::current(),
-        }
+        self.requester.tasks()
     }
 
     pub(super) fn request<B>(&self, body: B) -> Request<B> {
@@ -79,23 +71,38 @@ impl Route {
     where
         M: Method<Response = Result<R, StateError>>,
     {
-        let mut pauses = PAUSES;
-        let mut may_have_acted = false;
-        loop {
-            let error = match self.attempt::<M>(request, deadline).await.flatten() {
-                Ok(answer) => return Ok((answer, may_have_acted)),
-                Err(error) => error.or_acted(may_have_acted),
+        let last_start = deadline.checked_sub(MIN_ATTEMPT).unwrap_or(deadline);
+        let mut retry = Retry::until(last_start)
+            .idempotent()
+            .also_after(UNAVAILABLE_CODES);
+        // Error with which a replica has answered the last attempt. The policy sees it as a rejection.
+        let answered = Mutex::new(None);
+        let attempt = || async {
+            let cause = match self.attempt::<M>(request, deadline).await {
+                Ok(Ok(answer)) => return Ok(Ok(answer)),
+                Ok(Err(error)) => {
+                    let Some(rejection) = as_rejection(&error) else {
+                        return Ok(Err(error));
+                    };
+                    failed(&error);
+                    *lock(&answered) = Some(error);
+                    CallError::Rejected(rejection)
+                }
+                Err(cause) => {
+                    failed(&self.explain(&cause));
+                    *lock(&answered) = None;
+                    cause
+                }
             };
-            may_have_acted = error.may_have_acted();
-            failed(&error);
-            if let Via::Client(_, node) = &self.via {
-                node.store(0, Ordering::Relaxed);
-            }
-            let pause = pauses.advance();
-            if !error.is_passing() || Instant::now() + pause + MIN_ATTEMPT > deadline {
-                return Err(error);
-            }
-            sleep(pause).await;
+            self.chosen.store(0, Ordering::Relaxed);
+            Err(cause)
+        };
+        let result = self.requester.retry(&mut retry, attempt).await;
+        let explain = |cause| lock(&answered).take().unwrap_or_else(|| self.explain(&cause));
+        let may_have_acted = retry.outcome() == Outcome::Unknown;
+        match result.map_err(explain).flatten() {
+            Ok(answer) => Ok((answer, may_have_acted)),
+            Err(error) => Err(error.or_acted(may_have_acted)),
         }
     }
 
@@ -103,44 +110,68 @@ impl Route {
         &self,
         request: &M::Request,
         deadline: Instant,
-    ) -> Result<M::Response, StateError> {
+    ) -> Result<M::Response, CallError> {
         let ctx = CallCtx::until(deadline);
-        let failed = |error| StateError::of_call(&self.name, &error);
-        let (client, chosen) = match &self.via {
-            Via::Client(client, chosen) => (client, chosen),
-            Via::Node(node) => {
-                return node
-                    .call::<M>(node.me().node, request, ctx)
-                    .await
-                    .map_err(|error| match error {
-                        CallError::NotSent { cause } => StateError::new("not-running", &self.name, cause),
-                        other => failed(other),
-                    });
-            }
-        };
-        let locate = async || -> Result<NodeId, CallError> {
-            let node = client.call_any::<Locate>(&(), ctx).await?;
-            chosen.store(node, Ordering::Relaxed);
-            Ok(node)
-        };
-        let node = match chosen.load(Ordering::Relaxed) {
-            0 => locate().await.map_err(|error| failed(error).not_done())?,
+        if let Some(me) = self.requester.node_id() {
+            return self.requester.call::<M>(me, request, ctx).await;
+        }
+        let node = match self.chosen.load(Ordering::Relaxed) {
+            0 => self.locate(ctx).await?,
             node => node,
         };
         let replaced = async {
             let mut checks = CHECKS;
             loop {
                 sleep(checks.advance()).await;
-                if chosen.load(Ordering::Relaxed) != node || locate().await.is_ok_and(|now| now != node) {
-                    return StateError::unavailable(&self.name, format!("node {node} does not answer"))
-                        .or_acted(true);
+                if self.chosen.load(Ordering::Relaxed) != node
+                    || self.locate(ctx).await.is_ok_and(|now| now != node)
+                {
+                    let cause = "it does not answer".to_owned();
+                    return CallError::MaybeExecuted { node, cause };
                 }
             }
         };
         tokio::select! {
             biased;
-            answer = pin!(client.call::<M>(node, request, ctx)) => answer.map_err(failed),
+            answer = pin!(self.requester.call::<M>(node, request, ctx)) => answer,
             error = replaced => Err(error),
         }
+    }
+
+    /// Chooses the node that a client talks to. A failure has no effect.
+    async fn locate(&self, ctx: CallCtx) -> Result<NodeId, CallError> {
+        let located = self.requester.call_any::<Locate>(&(), ctx).await;
+        let node = located.map_err(|error| match error.outcome() {
+            Outcome::NotDone => error,
+            Outcome::Unknown => CallError::Unreachable {
+                node: 0,
+                cause: error.to_string(),
+            },
+        })?;
+        self.chosen.store(node, Ordering::Relaxed);
+        Ok(node)
+    }
+
+    fn explain(&self, error: &CallError) -> StateError {
+        let is_unavailable = error.code() == "shutting-down" || UNAVAILABLE_CODES.contains(&error.code());
+        match error {
+            CallError::NotSent { cause } if self.requester.node_id().is_some() => {
+                StateError::new("not-running", &self.name, cause)
+            }
+            // The node has refused this caller or this request, as with `request-quota`.
+            CallError::Rejected(rejection) if error.outcome() == Outcome::NotDone && !is_unavailable => {
+                StateError::new(&rejection.code, &self.name, &rejection.message)
+            }
+            _ => StateError::of_call(&self.name, error),
+        }
+    }
+}
+
+/// Error of a replica as the retry policy judges it. `None` if it is final although its outcome is unknown, which a
+/// rejection cannot express.
+fn as_rejection(error: &StateError) -> Option<Rejection> {
+    match error.may_have_acted() {
+        true => error.is_passing().then(|| Rejection::maybe_executed(error)),
+        false => Some(Rejection::new(error.code(), error.to_string())),
     }
 }

@@ -9,7 +9,7 @@ use std::{
 use futures_util::{FutureExt as _, future::select_all};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft_client::Client;
-use rivven_transport::CallError;
+use rivven_transport::{CallCtx, CallError};
 use rivven_transport_rpc::internal::lock;
 use tokio::{
     sync::Notify,
@@ -21,6 +21,7 @@ use super::{
     leaders::TopicLeaders,
     wire::{ASK_WAIT, AskLeaders, FOLLOW_WAIT, FollowLeaders},
 };
+use crate::client::call_any::call_any;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::client::topics";
@@ -108,7 +109,7 @@ impl Follower {
         within: Duration,
     ) -> Result<TopicLeaders, CallError> {
         let request = (topic.to_owned(), seen);
-        self.client.call_any::<AskLeaders>(&request, within).await
+        call_any::<AskLeaders>(&self.client, &request, CallCtx::timeout(within)).await
     }
 
     async fn rechecked(&self, delay: Duration) {

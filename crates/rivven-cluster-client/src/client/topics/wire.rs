@@ -26,7 +26,7 @@ pub(super) const SEPARATOR: char = ' ';
 
 methods! {
     /// Leaders of a topic's partitions, once they have changed since a generation.
-    pub(super) AskLeaders = 0x0208, "cluster.leaders", Client, 512 => 4 << 20, (String, Option<u64>) => TopicLeaders, Roles::ANY, {
+    pub(crate) AskLeaders = 0x0208, "cluster.leaders", Client, 512 => 4 << 20, (String, Option<u64>) => TopicLeaders, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
     };
     /// Changes of the leaders of many topics, once there are some. `None`: the node lags behind the client.

@@ -1,0 +1,269 @@
+//! [`Requester`]: makes calls for a protocol, on a node or in a client.
+
+mod lost_nodes;
+mod node;
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::FutureExt as _;
+use rivven_partition::TopicId;
+use rivven_raft_proto::Consistency;
+use rivven_transport::{CallCtx, CallError, Method, TaskGroup, Transport};
+use rivven_types::NodeId;
+use tokio::time::{Instant, sleep};
+
+use self::lost_nodes::LostNodes;
+use crate::{Client, Kv, LeaderError, PartitionLeader, Retry, client::call_leader::REPLACED_GRACE};
+
+pub use self::node::{NodeRequester, leader_in};
+
+/// Time for which a client asks again for an unknown topic: the node that answers may not have applied its creation.
+const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Pause between two such questions.
+const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(250);
+
+/// Calling side of a protocol that works both on nodes and in clients: `Requester::from(&cluster)` or
+/// `Requester::from(&client)`. Cheap to clone.
+///
+/// It keeps the connections of a client open, but does not keep a node running.
+#[derive(Clone, Debug)]
+pub struct Requester(Arc<Side>);
+
+#[derive(Debug)]
+enum Side {
+    Node(NodeRequester),
+    Client(Client),
+}
+
+impl From<&Client> for Requester {
+    fn from(client: &Client) -> Self {
+        Self(Arc::new(Side::Client(client.clone())))
+    }
+}
+
+impl NodeRequester {
+    /// Requester that calls as this node.
+    pub fn into_requester(self) -> Requester {
+        Requester(Arc::new(Side::Node(self)))
+    }
+}
+
+impl Requester {
+    /// Id of this node; `None` in a client.
+    #[must_use]
+    pub fn node_id(&self) -> Option<NodeId> {
+        match &*self.0 {
+            Side::Node(node) => Some(node.id),
+            Side::Client(_) => None,
+        }
+    }
+
+    /// Handle to the key-value map.
+    #[must_use]
+    pub fn kv(&self) -> Kv {
+        match &*self.0 {
+            Side::Node(node) => node.kv.clone(),
+            Side::Client(client) => client.kv(),
+        }
+    }
+
+    /// New group for the tasks of the protocol. On a node they end with it.
+    ///
+    /// # Panics
+    /// Called for a client outside a tokio runtime.
+    #[must_use]
+    pub fn tasks(&self) -> TaskGroup {
+        match &*self.0 {
+            Side::Node(node) => node.tasks.child(),
+            Side::Client(_) => TaskGroup::current(),
+        }
+    }
+
+    /// Calls method `M` of node `to` once. [`Self::retry`] repeats it.
+    ///
+    /// Cancel safety: if the future is dropped, the node may have acted.
+    ///
+    /// # Errors
+    /// [`CallError`]; its [`outcome`](CallError::outcome) says whether the node may have acted.
+    pub async fn call<M: Method>(
+        &self,
+        to: NodeId,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        match &*self.0 {
+            Side::Node(node) => node.call::<M>(to, request, ctx).await,
+            Side::Client(client) => client.call::<M>(to, request, ctx).await,
+        }
+    }
+
+    /// Calls method `M` of this node, or for a client of any node, like [`Client::call_any`].
+    ///
+    /// A client repeats the call at one node after the other. So if the request holds input that might end a node, only
+    /// ask for the id of a node here, and send the request with [`Self::call`] inside [`Self::retry`].
+    ///
+    /// # Errors
+    /// As [`Client::call_any`].
+    pub async fn call_any<M: Method>(
+        &self,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        match &*self.0 {
+            Side::Node(node) => node.call::<M>(node.id, request, ctx).await,
+            Side::Client(client) => client.call_any::<M>(request, ctx).await,
+        }
+    }
+
+    /// Calls method `M` of the node that leads a partition, by the rules of [`Client::call_leader`]. The request is
+    /// executed at most once.
+    ///
+    /// # Errors
+    /// As [`Client::call_leader`].
+    pub async fn call_leader<M: Method>(
+        &self,
+        topic: &str,
+        partition: u32,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        self.call_leader_with_grace::<M>(topic, partition, request, ctx, REPLACED_GRACE)
+            .await
+    }
+
+    /// Like [`Self::call_leader`], with the `grace` of [`Client::call_leader_with_grace`].
+    ///
+    /// # Errors
+    /// As [`Client::call_leader`].
+    pub async fn call_leader_with_grace<M: Method>(
+        &self,
+        topic: &str,
+        partition: u32,
+        request: &M::Request,
+        ctx: CallCtx,
+        grace: Duration,
+    ) -> Result<M::Response, CallError> {
+        match &*self.0 {
+            Side::Node(node) => node.call_leader::<M>(topic, partition, request, ctx, grace).await,
+            Side::Client(client) => {
+                client
+                    .call_leader_with_grace::<M>(topic, partition, request, ctx, grace)
+                    .await
+            }
+        }
+    }
+
+    /// Runs `attempt` until it succeeds, `retry` allows no further one, or this node or client has stopped.
+    ///
+    /// A request that ends its node would end the next one too. So the call also stops once two nodes have each left an
+    /// attempt unanswered, and have since restarted or do not answer within a second.
+    ///
+    /// # Errors
+    /// The error of the last attempt. [`Retry::outcome`] says whether any attempt may have had an effect.
+    pub async fn retry<T, F>(&self, retry: &mut Retry, mut attempt: impl FnMut() -> F) -> Result<T, CallError>
+    where
+        F: Future<Output = Result<T, CallError>>,
+    {
+        let mut lost_nodes = LostNodes::default();
+        loop {
+            let error = match attempt().await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            let Some(pause) = retry.pause_after(&error).filter(|_| self.is_running()) else {
+                return Err(error);
+            };
+            if let CallError::MaybeExecuted { node, .. } = error
+                && retry.stops_at_lost_nodes
+                && let Some(transport) = self.transport()
+            {
+                lost_nodes.add(&transport, node, retry.deadline).boxed().await?;
+            }
+            sleep(pause).await;
+        }
+    }
+
+    /// Id of `topic`, if it has the partition. Also finds one that was created a moment ago through another node, for
+    /// which a client waits up to two seconds.
+    ///
+    /// # Errors
+    /// The topic or the partition does not exist, or no node answered.
+    pub async fn find_partition(&self, topic: &str, partition: u32) -> Result<TopicId, LeaderError> {
+        let until = Instant::now() + NEW_TOPIC_TIMEOUT;
+        loop {
+            let found = self.known_partition(topic, partition).await;
+            if !matches!(
+                found,
+                Err(LeaderError::UnknownTopic { .. } | LeaderError::UnknownPartition { .. })
+            ) {
+                return found;
+            }
+            match &*self.0 {
+                Side::Node(node) => {
+                    // After this read, the node has applied every creation.
+                    let _ = node.kv.get("rivven/topics/", Consistency::Linearizable).await;
+                    return self.known_partition(topic, partition).await;
+                }
+                Side::Client(_) if Instant::now() < until => sleep(NEW_TOPIC_PAUSE).await,
+                Side::Client(_) => return found,
+            }
+        }
+    }
+
+    /// Leader of a partition, as far as this process knows. See [`Client::leader_of`].
+    ///
+    /// # Errors
+    /// The topic or partition does not exist or has no leader, or no node answered.
+    pub async fn leader_of(&self, topic: &str, partition: u32) -> Result<PartitionLeader, LeaderError> {
+        match &*self.0 {
+            Side::Node(node) => node.leader(topic, partition),
+            Side::Client(client) => client.leader_of(topic, partition).await,
+        }
+    }
+
+    /// Number of partitions of `topic`, as far as this process knows; 0 if the topic with this `id` was deleted.
+    ///
+    /// # Errors
+    /// A client does not know the topic, or no node answered it.
+    pub async fn partition_count(&self, topic: &str, id: TopicId) -> Result<u32, LeaderError> {
+        let count = match &*self.0 {
+            Side::Node(node) => node
+                .published
+                .read(|state| Some(state.map().topic_of(id)?.partition_count())),
+            Side::Client(client) => {
+                let leaders = client.watch_assignments(topic).await?.current();
+                let count = u32::try_from(leaders.partition_count()).ok();
+                count.filter(|_| leaders.id() == Some(id))
+            }
+        };
+        Ok(count.unwrap_or(0))
+    }
+
+    async fn known_partition(&self, topic: &str, partition: u32) -> Result<TopicId, LeaderError> {
+        match self.leader_of(topic, partition).await {
+            Ok(_) | Err(LeaderError::Leaderless { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        match &*self.0 {
+            Side::Node(node) => node.topic_id(topic).ok_or_else(|| LeaderError::UnknownTopic {
+                topic: topic.to_owned(),
+            }),
+            Side::Client(client) => client.topic_id(topic).await,
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        match &*self.0 {
+            Side::Node(node) => node.is_running(),
+            Side::Client(client) => client.is_running(),
+        }
+    }
+
+    fn transport(&self) -> Option<Transport> {
+        match &*self.0 {
+            Side::Node(node) => (node.transport)(),
+            Side::Client(client) => Some(client.transport().clone()),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! [`NodeRequester`]: the calls of a node, which finds leaders in its own copy of the partition map.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use rivven_cluster_state::published::Published;
+use rivven_partition::{PartitionMap, TopicId};
+use rivven_transport::{CallCtx, CallError, Method, TaskGroup, Transport};
+use rivven_types::NodeId;
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    Kv, LeaderError, PartitionLeader, Retry, client::call_leader::not_called, retry::is_temporary_for,
+};
+
+/// Parts of the node in this process that a [`Requester`](super::Requester) uses. None of them keeps the node running.
+pub struct NodeRequester {
+    /// Id of the node.
+    pub id: NodeId,
+    /// Its keys.
+    pub kv: Kv,
+    /// State that it has applied.
+    pub published: Arc<Published>,
+    /// Group of all its tasks.
+    pub tasks: TaskGroup,
+    /// Returns its transport, or `None` once the node was dropped.
+    pub transport: Box<dyn Fn() -> Option<Transport> + Send + Sync>,
+}
+
+impl fmt::Debug for NodeRequester {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeRequester")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
+}
+
+impl NodeRequester {
+    pub(super) async fn call<M: Method>(
+        &self,
+        to: NodeId,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        let transport = (self.transport)().ok_or_else(stopped)?;
+        transport.call::<M>(to, request, ctx).await
+    }
+
+    pub(super) async fn call_leader<M: Method>(
+        &self,
+        topic: &str,
+        partition: u32,
+        request: &M::Request,
+        ctx: CallCtx,
+        grace: Duration,
+    ) -> Result<M::Response, CallError> {
+        let id = self.topic_id(topic);
+        let mut retry = Retry::until(ctx.deadline);
+        loop {
+            let leader = self.leader(topic, partition);
+            let error = match leader.clone() {
+                Ok(PartitionLeader { node, .. }) => {
+                    let replaced = async {
+                        self.until_other(topic, partition, &leader).await;
+                        sleep(grace).await;
+                        format!("node {node} was replaced as the leader of the partition")
+                    };
+                    tokio::select! {
+                        biased;
+                        answer = self.call::<M>(node, request, ctx) => match answer {
+                            Err(error) if is_temporary_for::<M>(&error, request) => error,
+                            answer => return answer,
+                        },
+                        cause = replaced => return Err(CallError::MaybeExecuted { node, cause }),
+                    }
+                }
+                Err(error @ LeaderError::Leaderless { .. }) => not_called(error),
+                Err(error) => return Err(not_called(error)),
+            };
+            let Some(pause) = retry.next_pause().filter(|_| self.is_running()) else {
+                return Err(error);
+            };
+            let _ = timeout(pause, self.until_other(topic, partition, &leader)).await;
+            if self.topic_id(topic) != id {
+                let topic = topic.to_owned();
+                return Err(not_called(LeaderError::UnknownTopic { topic }));
+            }
+        }
+    }
+
+    pub(super) fn leader(&self, topic: &str, partition: u32) -> Result<PartitionLeader, LeaderError> {
+        self.published
+            .read(|state| leader_in(state.map(), topic, partition))
+    }
+
+    pub(super) fn topic_id(&self, topic: &str) -> Option<TopicId> {
+        self.published.read(|state| Some(state.map().topic(topic)?.id))
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        !self.tasks.is_aborted() && (self.transport)().is_some()
+    }
+
+    /// Completes when the leader of a partition is no longer `known`.
+    async fn until_other(&self, topic: &str, partition: u32, known: &Result<PartitionLeader, LeaderError>) {
+        let mut generations = self.published.subscribe();
+        // The sender is part of `published`, so `changed` cannot fail.
+        while self.leader(topic, partition) == *known && generations.changed().await.is_ok() {}
+    }
+}
+
+/// Leader of a partition in `map`.
+///
+/// # Errors
+/// The topic or partition does not exist, or has no leader.
+pub fn leader_in(map: &PartitionMap, topic: &str, partition: u32) -> Result<PartitionLeader, LeaderError> {
+    if let Some((node, epoch)) = map.leader(topic, partition) {
+        return Ok(PartitionLeader { node, epoch });
+    }
+    let partitions = map.topic(topic).map(|known| known.partition_count());
+    let topic = topic.to_owned();
+    Err(match partitions {
+        None => LeaderError::UnknownTopic { topic },
+        Some(partitions) if partitions <= partition => LeaderError::UnknownPartition {
+            topic,
+            partition,
+            partitions,
+        },
+        Some(_) => LeaderError::Leaderless { topic, partition },
+    })
+}
+
+fn stopped() -> CallError {
+    CallError::NotSent {
+        cause: "this node has stopped".into(),
+    }
+}

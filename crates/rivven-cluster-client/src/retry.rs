@@ -1,0 +1,196 @@
+//! [`Retry`]: decides whether a failed call is repeated, and after which pause.
+
+use std::time::Duration;
+
+use rivven_transport::{CallError, Method, Outcome};
+use tokio::time::Instant;
+
+use crate::Lapsed;
+
+/// First pause before a call is repeated. It doubles with each attempt.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+
+/// Default of [`Retry::longest_pause`].
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+
+/// Rejections by a node that has no capacity for the call at present, and has not executed it.
+const LOAD_CODES: [&str; 2] = ["request-quota", "overloaded"];
+
+/// Results of `Lead::check`: the node does not act as the leader now.
+const NOT_LEADING: [Lapsed; 6] = [
+    Lapsed::NotOpen,
+    Lapsed::Unconfirmed,
+    Lapsed::Superseded,
+    Lapsed::Released,
+    Lapsed::Stopped,
+    Lapsed::Failed,
+];
+
+/// Retry policy, and the state of one call under it. Pass it to [`Requester::retry`](crate::Requester::retry).
+///
+/// | Failure | The call is repeated |
+/// |---|---|
+/// | not sent; the node is unreachable, stops, does not lead, or has too many clients | always |
+/// | `request-quota`, `overloaded` | always |
+/// | another rejection | if [`Self::also_after`] names its code |
+/// | the outcome is unknown | if the call is [idempotent](Self::idempotent) |
+/// | any other, such as a revoked certificate | never |
+///
+/// Pauses double from 10 to 250 ms, and none lasts beyond the deadline.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Retry {
+    pub(crate) deadline: Instant,
+    pause: Duration,
+    longest_pause: Duration,
+    further_codes: &'static [&'static str],
+    is_idempotent: bool,
+    pub(crate) stops_at_lost_nodes: bool,
+    outcome: Outcome,
+}
+
+impl Retry {
+    /// Policy for a call that must be executed at most once, and ends at `deadline`.
+    pub const fn until(deadline: Instant) -> Self {
+        Self {
+            deadline,
+            pause: FIRST_PAUSE,
+            longest_pause: LONGEST_PAUSE,
+            further_codes: &[],
+            is_idempotent: false,
+            stops_at_lost_nodes: true,
+            outcome: Outcome::NotDone,
+        }
+    }
+
+    /// Also repeats the call after an unknown outcome. For reads, and for writes that their handler applies only once.
+    pub const fn idempotent(mut self) -> Self {
+        self.is_idempotent = true;
+        self
+    }
+
+    /// Also repeats the call after a rejection with one of these codes.
+    pub const fn also_after(mut self, codes: &'static [&'static str]) -> Self {
+        self.further_codes = codes;
+        self
+    }
+
+    /// Sets the pause at which the doubling ends. Default: 250 ms; at least 10 ms.
+    pub fn longest_pause(mut self, pause: Duration) -> Self {
+        self.longest_pause = pause.max(FIRST_PAUSE);
+        self
+    }
+
+    /// Lets [`Requester::retry`](crate::Requester::retry) go on however many nodes are lost during the call. For requests
+    /// that cannot end a node, and that must outlast a restart of the whole cluster.
+    pub const fn despite_lost_nodes(mut self) -> Self {
+        self.stops_at_lost_nodes = false;
+        self
+    }
+
+    /// Records a failed attempt. Returns the pause before the next one, or `None` if the call is not to be repeated.
+    pub fn pause_after(&mut self, error: &CallError) -> Option<Duration> {
+        let may_repeat = match error.outcome() {
+            Outcome::Unknown => {
+                self.outcome = Outcome::Unknown;
+                self.is_idempotent
+            }
+            Outcome::NotDone => is_temporary(error) || self.further_codes.contains(&error.code()),
+        };
+        may_repeat.then(|| self.next_pause())?
+    }
+
+    /// Whether any failed attempt may have had an effect. The last error alone does not tell that.
+    #[must_use]
+    pub const fn outcome(&self) -> Outcome {
+        self.outcome
+    }
+
+    /// Pause before the next attempt; `None` if the deadline would pass during it.
+    pub(crate) fn next_pause(&mut self) -> Option<Duration> {
+        let pause = self.pause;
+        self.pause = self.longest_pause.min(pause.saturating_mul(2));
+        (pause < self.deadline.saturating_duration_since(Instant::now())).then_some(pause)
+    }
+}
+
+/// Whether a call had no effect, and may succeed later or at another node.
+fn is_temporary(error: &CallError) -> bool {
+    match error {
+        CallError::Rejected(rejection) => {
+            let code = rejection.code.as_str();
+            is_refused_for_load(error)
+                || code == "shutting-down"
+                || NOT_LEADING.map(Lapsed::code).contains(&code)
+        }
+        CallError::NotSent { .. }
+        | CallError::Unreachable { .. }
+        | CallError::Overloaded { .. }
+        | CallError::TooManyClients { .. } => true,
+        _ => false,
+    }
+}
+
+/// [`is_temporary`], with what the method and the request add to that.
+pub(crate) fn is_temporary_for<M: Method>(error: &CallError, request: &M::Request) -> bool {
+    match error {
+        // A node that starts has not registered its handlers yet.
+        CallError::Rejected(rejection) if rejection.code == "unknown-method" => !M::HAS_FALLBACK,
+        CallError::NotSent { .. } => {
+            postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)
+        }
+        _ => is_temporary(error),
+    }
+}
+
+/// Whether a node has refused a call because of its own load, or of the quota of the caller.
+pub(crate) fn is_refused_for_load(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected(rejection) if LOAD_CODES.contains(&rejection.code.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_transport::Rejection;
+
+    use super::*;
+
+    fn rejected(code: &str) -> CallError {
+        CallError::Rejected(Rejection::new(code, "overloaded, try again"))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_kind_and_the_code_of_a_failure_decide() {
+        let once = Retry::until(Instant::now() + Duration::from_secs(1));
+        let idempotent = once.clone().idempotent().also_after(&["sold-out"]);
+        let cause = String::new;
+        for (error, expected) in [
+            (rejected("request-quota"), [true, true]),
+            (rejected("overloaded"), [true, true]),
+            (rejected("shutting-down"), [true, true]),
+            (rejected(Lapsed::Superseded.code()), [true, true]),
+            (CallError::NotSent { cause: cause() }, [true, true]),
+            (rejected("sold-out"), [false, true]),
+            (rejected("maybe-executed"), [false, true]),
+            (CallError::Deadline, [false, true]),
+            (rejected("malformed-request"), [false, false]),
+            (CallError::Revoked { cause: cause() }, [false, false]),
+        ] {
+            let repeats = [&once, &idempotent].map(|retry| retry.clone().pause_after(&error).is_some());
+            assert_eq!(repeats, expected, "{error}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pauses_double_until_the_deadline_and_an_unknown_outcome_is_remembered() {
+        let mut retry = Retry::until(Instant::now() + Duration::from_secs(1)).idempotent();
+        let mut error = CallError::Deadline;
+        let mut pauses = Vec::new();
+        while let Some(pause) = retry.pause_after(&error) {
+            tokio::time::advance(pause).await;
+            pauses.push(pause.as_millis());
+            error = rejected("overloaded");
+        }
+        assert_eq!(pauses, [10, 20, 40, 80, 160, 250, 250]);
+        assert_eq!(retry.outcome(), Outcome::Unknown);
+    }
+}
