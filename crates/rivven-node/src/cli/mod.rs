@@ -298,7 +298,7 @@ fn end(result: Result<(), Failure>, written: io::Result<()>) -> ExitCode {
     };
     if !failure.is_silent() {
         // The exit code reports the failure even if standard error is lost.
-        let _ = writeln!(io::stderr(), "{failure}");
+        let _ = writeln!(io::stderr(), "{}", output::printable_lines(&failure.to_string()));
     }
     failure.exit_code()
 }

@@ -1,6 +1,7 @@
 //! Standard output: tables or JSON, to a terminal, a file on a disk that may be full, or a pipe that its reader may
 //! have closed.
 
+mod escape;
 mod list;
 pub(crate) mod progress;
 mod style;
@@ -15,8 +16,13 @@ use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets::N
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use self::style::Style;
+use self::{
+    escape::{printable_json, printable_styled},
+    style::Style,
+};
 use super::failure::Failure;
+
+pub(crate) use self::escape::{is_unprintable, printable, printable_lines};
 
 /// Version of the JSON of all commands. Fields may be added without changing it.
 const FORMAT_VERSION: u32 = 1;
@@ -49,19 +55,6 @@ pub(crate) fn table<const N: usize>(header: [&str; N]) -> Table {
 pub(crate) fn joined(items: impl IntoIterator<Item = impl ToString>, separator: &str) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     items.join(separator)
-}
-
-/// Escapes control characters in a text of users, so that it fits on one line and cannot control the terminal.
-pub(crate) fn printable(text: &str) -> String {
-    let mut printable = String::with_capacity(text.len());
-    for char in text.chars() {
-        if char.is_control() {
-            printable.extend(char.escape_unicode());
-        } else {
-            printable.push(char);
-        }
-    }
-    printable
 }
 
 /// Standard output of a command.
@@ -132,10 +125,14 @@ impl Output {
         self.lost.is_some()
     }
 
-    /// Writes `value` unchanged; on a terminal, a newline follows.
+    /// Writes `value` unchanged; to a terminal as printable text, with a newline.
     pub(crate) fn value(&mut self, value: &[u8]) {
-        let end: &[u8] = if self.terminal { b"\n" } else { b"" };
-        self.write(|stdout| stdout.write_all(value).and_then(|()| stdout.write_all(end)));
+        if self.terminal {
+            let text = printable_lines(&String::from_utf8_lossy(value));
+            self.write(|stdout| writeln!(stdout, "{text}"));
+        } else {
+            self.write(|stdout| stdout.write_all(value));
+        }
     }
 
     /// Writes `parts` unchanged, and flushes them.
@@ -147,6 +144,10 @@ impl Output {
     pub(crate) fn line(&mut self, text: impl fmt::Display) {
         if self.is_json() {
             self.messages.push(text.to_string());
+        } else if self.terminal {
+            // Messages of nodes may quote the texts of users.
+            let text = printable_styled(&text.to_string());
+            self.write(|stdout| writeln!(stdout, "{text}"));
         } else {
             self.write(|stdout| writeln!(stdout, "{text}"));
         }
@@ -174,7 +175,9 @@ impl Output {
     /// Writes one of many results as a line of JSON, without a version, whatever the format.
     pub(crate) fn json_line(&mut self, result: &impl Serialize) {
         self.is_answered = true;
-        let text = serde_json::to_string(result).map_err(io::Error::from);
+        let text = serde_json::to_string(result)
+            .map(printable_json)
+            .map_err(io::Error::from);
         self.write(|stdout| writeln!(stdout, "{}", text?));
     }
 
@@ -226,7 +229,7 @@ impl Output {
     /// Replaces the text on the terminal.
     pub(crate) fn frame(&mut self, text: &str) {
         // Each line is cleared behind its end, and the screen behind the last line, so that nothing flickers.
-        let text = text.replace('\n', "\x1b[K\n");
+        let text = printable_styled(text).replace('\n', "\x1b[K\n");
         self.write(|stdout| write!(stdout, "\x1b[H{text}\x1b[K\n\x1b[J"));
     }
 
@@ -269,11 +272,12 @@ fn as_json(result: &impl Serialize, messages: &[String], for_people: bool) -> se
         result,
         messages,
     };
-    if for_people {
+    let json = if for_people {
         serde_json::to_string_pretty(&versioned)
     } else {
         serde_json::to_string(&versioned)
-    }
+    };
+    json.map(printable_json)
 }
 
 #[cfg(test)]

@@ -365,6 +365,37 @@ async fn added_partitions_are_read_from_their_beginning_and_count_as_lag() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_texts_of_users_do_not_control_a_terminal() {
+    let mut shell = Shell::start(1).await;
+    let text = "a\u{9b}2J\u{9d}\u{7f}\u{202e}z";
+    shell.app("produce orders -p 0", text.as_bytes());
+    shell.app(&format!("kv put {text} {text}"), b"");
+    assert_eq!(shell.app(&format!("kv get {text}"), b""), text);
+    let record: Value = serde_json::from_str(&shell.app("consume orders -e -o json", b"")).unwrap();
+    assert_eq!(record["value"], text);
+    for words in [
+        "consume orders -e".to_owned(),
+        "consume orders -e -o json".to_owned(),
+        "kv list a".to_owned(),
+        "kv list a -o json".to_owned(),
+        format!("kv get {text}"),
+        format!("kv get {text} -o json"),
+        format!("kv get missing-{text}"),
+    ] {
+        let command = shell.client("app", &words, b"");
+        let parts = std::iter::once(command.get_program()).chain(command.get_args());
+        let quoted = Vec::from_iter(parts.map(|part| format!("'{}'", part.display())));
+        let mut terminal = Command::new("script");
+        terminal.args(["--quiet", "--command", &quoted.join(" "), "/dev/null"]);
+        let output = terminal.current_dir(shell.0.dir()).output().unwrap();
+        let shown = String::from_utf8(output.stdout).unwrap();
+        let is_raw = shown.contains(['\u{9b}', '\u{9d}', '\u{7f}', '\u{202e}']);
+        assert!(shown.contains("202e") && !is_raw, "{words:?}: {shown:?}");
+    }
+    shell.0.stop_all().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn consume_prints_all_that_can_be_read_and_then_fails() {
     let mut shell = Shell::start(3).await;
     prints(&mut shell.admin("topic create wide --partitions 12 --replication-factor 1"));

@@ -11,7 +11,7 @@ use super::connection::{ConnectArgs, connect, no_such_key, with_kv};
 use crate::{
     cli::{
         failure::Failure,
-        output::{Output, printable, table},
+        output::{Output, is_unprintable, printable, table},
         runtime::block_on,
     },
     signal::Stop,
@@ -135,7 +135,7 @@ pub(crate) fn shown(value: &[u8]) -> String {
 fn shown_up_to(longest: usize, value: &[u8]) -> String {
     let text = std::str::from_utf8(value)
         .ok()
-        .filter(|text| !text.chars().any(char::is_control));
+        .filter(|text| !text.contains(is_unprintable));
     match text {
         Some(text) if text.chars().count() <= longest => text.to_owned(),
         Some(text) => {

@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 
 use serde::Serialize;
 
-use super::{Output, as_json};
+use super::{Output, as_json, escape::printable_json};
 
 impl Output {
     /// Writes a page of a result. `result` is the result with its only list empty, and `entries` continue that list
@@ -49,7 +49,7 @@ fn page<T: Serialize>(
         let indent = if for_people && count > 0 { "\n  " } else { "" };
         text.extend([indent, "]", tail, "\n"]);
     }
-    Ok(text)
+    Ok(printable_json(text))
 }
 
 #[cfg(test)]
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn pages_add_up_to_the_whole() {
-        let entry = |key: usize| json!({"key": format!("[]\n{key}")});
+        let entry = |key: usize| json!({"key": format!("[]\n\u{9b}{key}")});
         let result = |count| json!({"a": 1, "entries": Vec::from_iter((0..count).map(entry)), "more": false});
         for for_people in [false, true] {
             let page = |from, to, is_last| {

@@ -1,0 +1,90 @@
+//! Escapes for the texts of users, so that they neither control the terminal nor reorder the text around them.
+
+use std::fmt::Write as _;
+
+/// Whether a terminal acts on `char` instead of showing it: a control, a separator of lines, or an override of the
+/// direction of the text. The weak marks of direction are left alone, because ordinary Arabic and Hebrew has them.
+pub(crate) fn is_unprintable(char: char) -> bool {
+    char.is_control() || matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes a text of users, so that it fits on one line and cannot control the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    printable_except(text, &[])
+}
+
+/// Like [`printable`], but keeps lines and tabs.
+pub(crate) fn printable_lines(text: &str) -> String {
+    printable_except(text, &["\n", "\r\n", "\t"])
+}
+
+/// Like [`printable_lines`], but also keeps the colours of [`Style`](super::style::Style).
+pub(super) fn printable_styled(text: &str) -> String {
+    printable_except(
+        text,
+        &["\n", "\t", "\x1b[1;31m", "\x1b[1;32m", "\x1b[1;33m", "\x1b[0m"],
+    )
+}
+
+fn printable_except(text: &str, kept: &[&str]) -> String {
+    let mut printable = String::with_capacity(text.len());
+    for (at, char) in text.char_indices() {
+        let begins_here = |kept: &&str| text.split_at(at).1.starts_with(kept);
+        if is_unprintable(char) && !kept.iter().any(begins_here) {
+            printable.extend(char.escape_unicode());
+        } else {
+            printable.push(char);
+        }
+    }
+    printable
+}
+
+/// The same JSON value without unprintable characters. JSON itself escapes only those below the space, and can have the
+/// others only inside strings.
+pub(super) fn printable_json(json: String) -> String {
+    let needs_escape = |char: char| char > '~' && is_unprintable(char);
+    if !json.contains(needs_escape) {
+        return json;
+    }
+    let mut printable = String::with_capacity(json.len());
+    for char in json.chars() {
+        if needs_escape(char) {
+            // Writing to a string cannot fail.
+            let _ = write!(printable, "\\u{:04x}", u32::from(char));
+        } else {
+            printable.push(char);
+        }
+    }
+    printable
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOSTILE: &str = "é\u{9b}2J\u{9d}\u{7f}\u{202e}\u{2066}\r\x1b[2J";
+    const ESCAPED: &str = r"é\u{9b}2J\u{9d}\u{7f}\u{202e}\u{2066}\u{d}\u{1b}[2J";
+
+    #[test]
+    fn only_the_named_controls_stay_in_text() {
+        for escape in [printable, printable_lines, printable_styled] {
+            assert_eq!(escape(HOSTILE), ESCAPED);
+        }
+        assert_eq!(printable_lines("a\tb\r\n\x1b[0m"), "a\tb\r\n\\u{1b}[0m");
+        assert_eq!(
+            printable_styled("\x1b[1;32mgood\x1b[0m\n"),
+            "\x1b[1;32mgood\x1b[0m\n"
+        );
+    }
+
+    #[test]
+    fn json_keeps_its_value_and_its_lines() {
+        let value = serde_json::json!({ HOSTILE: ["\\", format!("\\{HOSTILE}")] });
+        let json = printable_json(serde_json::to_string_pretty(&value).unwrap());
+        assert!(
+            json.contains('\n') && !json.replace('\n', "").contains(is_unprintable),
+            "{json}"
+        );
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap(), value);
+    }
+}
