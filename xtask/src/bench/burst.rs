@@ -36,6 +36,8 @@ impl Bursts {
         writes: &str,
         burst: impl AsyncFn() -> Result<()>,
     ) -> Result<()> {
+        // The first one also pays for new files and connections.
+        burst().await?;
         let mut paused = Vec::new();
         let mut steady = Vec::new();
         for _ in 0..self.rounds {

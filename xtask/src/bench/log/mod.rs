@@ -63,7 +63,7 @@ pub(crate) struct Args {
 enum Row {
     /// Rate and latency of appends to one partition.
     Appends,
-    /// Bursts of records and of large puts after a pause, beside those without one.
+    /// Bursts of records after a pause, beside those without one.
     Bursts,
     /// Appends over 1,000 partitions, beside one.
     Spread,

@@ -6,6 +6,7 @@ mod large;
 use std::{path::Path, time::Duration};
 
 use anyhow::Result;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::{
     Client, ClientConfig, Consistency, NodeId,
     identity::{self, Label, SanTemplate, Subject},
@@ -23,6 +24,10 @@ use crate::cluster_test::state_releases::{Bank, Ledger, MINT, Release, transfer}
 
 /// Numbers of callers.
 const CLIENTS: [usize; 3] = [1, 64, 256];
+
+/// Size of the large puts of a burst, and their number in flight.
+const PUT_BYTES: usize = 100_000;
+const PUTS_IN_FLIGHT: usize = 16;
 
 /// Time limit of a start, a refill or a command.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -110,12 +115,17 @@ fn launch(harness: &mut Harness, node: NodeId) -> Result<rivven_cluster::PeerAdd
     Ok(address.parse()?)
 }
 
-/// Measures bursts of large commands to the ledger that begin on idle nodes.
+/// Measures bursts of large puts, and of large commands to the ledger, that begin on idle nodes.
 async fn bursts(report: &mut Report, bursts: Bursts) -> Result<()> {
     let (mut harness, client) = start(3).await?;
+    let kv = client.kv().with_timeout(LIMIT);
+    let puts = async || {
+        let puts = stream::iter(0..bursts.bytes / PUT_BYTES).map(|_| kv.put("large", vec![7; PUT_BYTES]));
+        let written = puts.buffer_unordered(PUTS_IN_FLIGHT).map_ok(drop);
+        Ok(written.try_collect::<()>().await?)
+    };
+    bursts.measure(report, "large puts", puts).await?;
     let ledger = client.state::<Ledger>("ledger")?.with_timeout(LIMIT);
-    // The state may still elect its first leader.
-    ledger.propose(transfer(MINT, "ann", 1)).await?;
     let megabytes = u32::try_from(bursts.bytes / 1_000_000)?;
     let fill = async || large::fill(&ledger, megabytes).await;
     bursts.measure(report, "large commands", fill).await?;
