@@ -14,4 +14,5 @@ mod stream_client;
 
 include!("../released/1f99e114/all.rs");
 include!("../released/210dbfa/all.rs");
+include!("../released/3f11df17/all.rs");
 include!("../released/44a43d7/all.rs");
