@@ -49,7 +49,7 @@ const DEFAULT_SEGMENT_BYTES: u64 = 64 << 20;
 /// [`LogStore`] that keeps each replica in a directory of checksummed segment files.
 ///
 /// - **Syncs.** Replicas that are written at the same time share a journal, and so one sync. Its batches take up to
-///   192 MiB of memory, or [as set](LogStore::limit_memory), until [`LogStore::flush`] or a checkpoint moves them to their segments.
+///   192 MiB of memory, or [less](LogStore::limit_memory), until [`LogStore::flush`] or a checkpoint moves them to their segments.
 /// - **Damage** of synced data is reported when a replica is opened, or when the bytes are read: wrong bytes, a missing
 ///   segment, or a read that the disk refuses. It costs only the batches that it touches, which can be patched in place.
 ///   A write that a power cut has interrupted is removed.
@@ -184,7 +184,9 @@ impl LogStore for SegmentStore {
     }
 
     fn limit_memory(&self, bytes: usize) {
-        self.journal.max_bytes.store(bytes, Relaxed);
+        self.journal
+            .max_bytes
+            .store(bytes.min(journal::MAX_BYTES), Relaxed);
     }
 }
 

@@ -80,7 +80,11 @@ async fn check(node: &Cluster, token: u64) {
     assert_eq!(offset.unwrap(), Some(Offset::new(4, "note")));
     let mut worker = group("shards").join(Subscription::shards(1)).await.unwrap();
     let claim = worker.next().await.unwrap();
-    assert!(claim.token() > token, "token {} was given out before", claim.token());
+    assert!(
+        claim.token() > token,
+        "token {} was given out before",
+        claim.token()
+    );
     assert_eq!(claim.offset().await.unwrap().unwrap().position, 9);
     drop(claim);
     worker.leave().await.unwrap();
@@ -147,7 +151,11 @@ async fn keys_records_groups_and_states_of_release_0_1_3_open_whole() {
             let node = builder.state("words", Words::default()).start().await.unwrap();
             rivven_group::serve(&node).unwrap();
             node.wait_ready(LIMIT).await.unwrap();
-            let words = node.state::<Words>("words").unwrap().query(Linearizable, ()).await;
+            let words = node
+                .state::<Words>("words")
+                .unwrap()
+                .query(Linearizable, ())
+                .await;
             assert_eq!(words.unwrap(), ["word 0", "word 1"]);
 
             // The first of these four records was deleted.

@@ -13,14 +13,19 @@ use super::{
 /// Number of upkeep intervals for which a replica must have had no room.
 const FULL_INTERVALS: u32 = 3;
 
+/// The store keeps at most this fraction of the node's memory budget in memory.
+const BUDGET_SHARES: usize = 4;
+
 impl Node {
-    /// Measures the store, and applies its reserve and its limit. Keeps a thread while the disk hangs.
+    /// Measures the store, and applies its reserve and its limits. Keeps a thread while the disk hangs.
     pub(super) async fn review_capacity(&self) -> Option<Capacity> {
         let replicas = Arc::clone(&self.replicas);
         let raft_reserve = self.raft_reserve.clone();
         let max_bytes = self.options.max_bytes;
+        let memory_bytes = self.cluster.router().admission().memory_limit() / BUDGET_SHARES;
         let measure = move || {
             let store = &replicas.store;
+            store.limit_memory(memory_bytes);
             let raft_bytes = store.dir().map_or(0, |dir| raft_reserve.bytes_at(dir));
             let space = store.space();
             let size =

@@ -39,8 +39,8 @@ pub(super) const FILE_BYTES: u64 = 32 << 20;
 /// Number of files beyond which the batches of the oldest are flushed.
 const MAX_FILES: usize = 4;
 
-/// Default of [`Journal::max_bytes`].
-const MAX_BYTES: usize = 192 << 20;
+/// Default and highest value of [`Journal::max_bytes`].
+pub(super) const MAX_BYTES: usize = 192 << 20;
 
 /// Segments of an open replica; `None` once it is closed.
 pub(super) type Files = RwLock<Option<Log>>;

@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::ensure;
+use futures_util::future::try_join_all;
 use rivven_log::{LogClient, NewRecord};
 use rivven_node::harness::Harness;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -367,4 +368,25 @@ async fn a_reset_has_the_rights_of_its_caller_and_a_stray_key_fails_only_its_gro
     // The route alone decides, whichever node leads the partition.
     let trimmer = node.token("trimmer", "--role client --write rivven/deleted-records/t/");
     node.ok(&trimmer, "DELETE /v1/records/t?partition=1&before=1", b"");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_journal_of_many_partitions_follows_the_memory_of_the_node() {
+    let node = Node::start().await;
+    node.command("topic create wide --partitions 200 --replication-factor 1");
+    let client = connect(&node.harness, "wide").await;
+    let logs = LogClient::from(&client)
+        .with_timeout(LIMIT)
+        .partitions("wide")
+        .await
+        .unwrap();
+    let before = node.peak_mib();
+    // 128 MB, of which no partition gets enough to be flushed for its own size.
+    for _ in 0..20 {
+        let appends = logs.iter().map(|log| log.append(vec![7; 32_000]));
+        try_join_all(appends).await.unwrap();
+    }
+    let added = node.peak_mib().saturating_sub(before);
+    println!("the appends have added {added} MiB");
+    assert!(added < 90, "the appends have added {added} MiB");
 }
