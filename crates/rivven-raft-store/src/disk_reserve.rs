@@ -41,8 +41,8 @@ impl DiskReserve {
         Self { dir }
     }
 
-    /// Bytes that a service with files in `dir` must leave free: enough for log and snapshots to double, and to reach
-    /// 1 GiB or half of the volume. 0 if `dir` is on another file system, or its space is unknown.
+    /// Bytes that a service with files in `dir` must leave free: enough for log and snapshots to grow by half, and to
+    /// reach 1 GiB or half of the volume. 0 if `dir` is on another file system, or its space is unknown.
     #[must_use]
     pub fn bytes_at(&self, dir: &Path) -> u64 {
         if !is_same_volume(&self.dir, dir) {
@@ -85,7 +85,7 @@ impl DiskReserve {
 
 fn reserve_bytes(usage: DiskUsage) -> u64 {
     let used = usage.log.saturating_add(usage.snapshots);
-    BASE_BYTES.min(usage.size / 2).saturating_sub(used).max(used)
+    BASE_BYTES.min(usage.size / 2).saturating_sub(used).max(used / 2)
 }
 
 fn ballast_bytes(volume_bytes: u64) -> u64 {
@@ -122,10 +122,10 @@ mod tests {
             };
             reserve_bytes(usage) >> 20
         };
-        assert_eq!([10, 100].map(|used| reserve_mib(256, used)), [118, 100]);
+        assert_eq!([10, 100].map(|used| reserve_mib(256, used)), [118, 50]);
         assert_eq!(
             [10, 500, 3_000].map(|used| reserve_mib(100_000, used)),
-            [1_014, 524, 3_000]
+            [1_014, 524, 1_500]
         );
     }
 
