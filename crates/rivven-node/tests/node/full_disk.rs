@@ -24,7 +24,7 @@ async fn filled(nodes: u64, topic: &str) -> Option<(Shell, Vec<Volume>)> {
         .map(|_| Volume::mount(harness.dir()))
         .collect::<Option<Vec<_>>>()
     else {
-        println!("skipped: this system allows no mount of a small file system");
+        eprintln!("skipped: this system allows no mount of a small file system");
         return None;
     };
     for (node, volume) in (1..).zip(&volumes) {
