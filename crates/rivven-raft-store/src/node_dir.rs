@@ -1,5 +1,6 @@
 //! [`NodeDir`]: data directory of a node, with its identity and lock.
 
+pub(crate) mod ballast;
 mod error;
 mod identity;
 mod partial;
@@ -20,8 +21,8 @@ use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 use self::identity::{Identity, Source};
 pub use self::{error::NodeDirError, partial::PartialDir};
 use crate::{
-    DiskReserve, EntryCodec, LogOptions, LogOwner, RedbLogStore, SimulatedDisk, SnapshotError, SnapshotStore,
-    StoreError, log::progress_path,
+    EntryCodec, LogOptions, LogOwner, RedbLogStore, SimulatedDisk, SnapshotError, SnapshotStore, StoreError,
+    log::progress_path,
 };
 
 /// Names of the files in the directory.
@@ -201,7 +202,7 @@ impl NodeDir {
                 found,
             });
         }
-        DiskReserve::of(&path).release_for_start();
+        ballast::release_for_start(&path);
         if source == Source::EarlierRelease {
             // That release has changed log and vote without their progress file.
             let progress = progress_path(&path.join(LOG_FILE));
@@ -315,13 +316,13 @@ impl NodeDir {
     /// and removes them again.
     ///
     /// The free space that the file system reports can be larger than what the process may use, because of quotas and
-    /// reserved blocks. Without that space, it releases the [ballast](DiskReserve) and tries again.
+    /// reserved blocks. Without that space, it releases the [ballast](crate::DiskReserve) and tries again.
     ///
     /// # Errors
     /// Writing failed for a reason other than a full disk.
     pub fn has_room(&self, bytes: u64) -> io::Result<bool> {
         let has_space = || space_probe::has_space(&self.path.join(PROBE_FILE), bytes);
-        Ok(has_space()? || DiskReserve::of(&self.path).release_for_log() && has_space()?)
+        Ok(has_space()? || ballast::release_for_log(&self.path) && has_space()?)
     }
 
     /// Owner of the log, as recorded in the log file.
