@@ -19,7 +19,7 @@ mod stream;
 mod task;
 mod udp;
 
-pub use call::{CallCtx, CallError, Caller, Outcome, Rejection, check::PeerVerdict, trace::TraceContext};
+pub use call::{CallCtx, CallError, Caller, Outcome, check::PeerVerdict, trace::TraceContext};
 pub use fault::{FaultLayer, FaultProfile, FaultStats};
 pub use limits::{
     MAX_CALL_TIME,
@@ -27,7 +27,7 @@ pub use limits::{
     flow::{FlowControl, FlowPermit},
 };
 pub use memory::{LinkProfile, MemoryNetwork, MemoryNetworkError, MemorySocket, MemoryStats};
-pub use method::{Class, Method, MethodSpec, decode, max_body};
+pub use method::{Class, Method, MethodSpec, decode, max_body, rejection::Rejection};
 pub use metrics::METRICS;
 pub use network::{
     AddressAnswer, MAX_PRESENTED, Network, PeerStatus, Transport,

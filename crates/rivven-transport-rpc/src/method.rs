@@ -2,6 +2,7 @@
 
 pub(crate) mod declaration;
 pub mod decode;
+pub(crate) mod rejection;
 
 use serde::{Serialize, de::DeserializeOwned};
 
