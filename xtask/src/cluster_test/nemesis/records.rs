@@ -44,8 +44,10 @@ pub(super) fn enable(context: &mut Context<'_>) -> Result<()> {
 /// Gives every node a replica, and requires a majority of them, so that any minority may fail.
 pub(in crate::cluster_test) async fn require_majority(context: &Context<'_>) -> Result<()> {
     let nodes = context.harness.ids().len();
-    let mut change = rivven_admin::ChangeTopicBody::default();
-    change.replication_factor = Some(nodes.try_into()?);
+    let mut change = rivven_admin::ChangeTopicBody {
+        replication_factor: Some(nodes.try_into()?),
+        ..Default::default()
+    };
     change
         .settings
         .insert("min-in-sync-replicas".into(), Some((nodes / 2 + 1).to_string()));

@@ -87,7 +87,7 @@ fn a_refusal_names_the_role_and_how_to_get_it() {
         address: None,
         access: Access::new(AccessRole::Viewer, vec![jobs]).unwrap(),
     };
-    let refusal = forbidden(Permission::Manage, &sender).body;
+    let refusal = forbidden(Permission::Manage, &sender, "").body;
     assert_eq!(
         (refusal.code.as_str(), refusal.message.as_str()),
         (
@@ -100,9 +100,14 @@ fn a_refusal_names_the_role_and_how_to_get_it() {
         "use a certificate that `rivven-node cert issue --operator NAME --role manager` creates"
     );
     sender.name = "token/ci".into();
-    let refusal = forbidden(Permission::ChangeKeys, &sender).body;
+    let refusal = forbidden(Permission::ChangeKeys, &sender, "jobs/1").body;
     assert_eq!(refusal.code, "key-not-granted");
-    assert!(refusal.message.contains("(viewer, read jobs/)"), "{refusal:?}");
+    assert!(
+        refusal
+            .message
+            .ends_with(r#"(viewer, read jobs/) may not write "jobs/1""#),
+        "{refusal:?}"
+    );
     assert!(
         refusal.remedy.contains("--role viewer --write PREFIX"),
         "{refusal:?}"

@@ -31,10 +31,7 @@ pub(super) fn text(health: &HealthBody, out: &Output) -> String {
     if health.nodes.iter().any(|node| !node.states.is_empty()) {
         text = format!("{text}\n\n{}", out.fitted(states(health)));
     }
-    for table in streams::tables(health, out.is_wide())
-        .into_iter()
-        .chain(services(health))
-    {
+    for table in streams::tables(health, out.is_wide()).chain(services(health)) {
         text = format!("{text}\n\n{}", out.fitted(table));
     }
     let backups = health

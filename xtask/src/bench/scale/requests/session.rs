@@ -84,7 +84,7 @@ impl Sessions {
                 match kind {
                     Requests::Reads => session.get(&key(n), Consistency::Linearizable).await,
                     // Scattered, so that all connections carry puts.
-                    Requests::Mix(reads) if (n.wrapping_mul(0x9e37_79b9) >> 16) % (reads + 1) == 0 => {
+                    Requests::Mix(reads) if (n.wrapping_mul(0x9e37_79b9) >> 16).is_multiple_of(reads + 1) => {
                         session.put(&key(n)).await
                     }
                     Requests::LocalReads | Requests::Mix(_) => session.get(&key(n), Consistency::Stale).await,
