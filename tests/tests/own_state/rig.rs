@@ -171,12 +171,14 @@ impl Rig {
                 .unwrap()
                 .map(Result::unwrap);
             let found = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
-            assert!(
-                found
-                    .map(|entry| std::fs::remove_dir_all(entry.path()).unwrap())
-                    .count()
-                    > 0
-            );
+            let paths: Vec<_> = found.map(|entry| entry.path()).collect();
+            assert!(!paths.is_empty());
+            for path in paths {
+                match path.is_dir() {
+                    true => std::fs::remove_dir_all(path).unwrap(),
+                    false => std::fs::remove_file(path).unwrap(),
+                }
+            }
         };
         self.host(node).offline(Volume::DataDir, remove).await;
     }

@@ -288,12 +288,15 @@ async fn start_node(
     options: &LogOptions,
     is_plain: bool,
 ) -> Result<Node, StartError> {
+    // The nodes of a test share one recorder of metrics. With equal intervals, one could always overwrite another.
+    let mut options = options.clone();
+    options.upkeep_interval += Duration::from_millis(7 * config.node_id);
     let store = SegmentStore::open(store_dir(config)).unwrap();
     let store = store.with_segment_bytes(256 << 10);
     let disk = Arc::<Disk>::default();
     let log = match is_plain {
-        true => Log::open(store, options.clone()).unwrap(),
-        false => Log::open(Faulty(store, Arc::clone(&disk)), options.clone()).unwrap(),
+        true => Log::open(store, options).unwrap(),
+        false => Log::open(Faulty(store, Arc::clone(&disk)), options).unwrap(),
     };
     let observer = log.observer();
     let cluster = Cluster::start_with(config.clone(), log).await?;

@@ -8,7 +8,7 @@ use std::{
     net::{SocketAddr, TcpStream},
     os::unix::fs::PermissionsExt as _,
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::ensure;
@@ -17,7 +17,7 @@ use rivven_log::{LogClient, NewRecord};
 use rivven_node::harness::Harness;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
-use tokio::net::TcpSocket;
+use tokio::{net::TcpSocket, time::Instant};
 
 use crate::support::{BINARY, LIMIT, connect, options, prints, program, until};
 
