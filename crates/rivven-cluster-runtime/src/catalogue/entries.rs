@@ -109,7 +109,7 @@ catalogue! {
     }
     /// The cluster was recovered from another node, which discarded the history in a data directory.
     ClusterRecovered("cluster-recovered", Degraded, "a data directory dates from before the recovery") {
-        remedy: "stop that node, run `rivven-node reset`, which keeps its records, and start it",
+        remedy: "stop that node, run `rivven-node reset --data-dir DIR`, which keeps its records, and start it",
         command: OnNode("rivven-node status --node"),
         explains: &[InstanceFenced, MemberRemoved, DuplicateNodeId, FollowerStalled],
     }
@@ -130,7 +130,7 @@ catalogue! {
     }
     /// The node runs with a data directory that was replaced.
     InstanceFenced("instance-fenced", Degraded, "its data directory was replaced") {
-        remedy: "stop it, and start it with the directory that replaced this one, or after `rivven-node reset`",
+        remedy: "stop it, and start it with the directory that replaced this one, or after `rivven-node reset --data-dir DIR`",
         command: OnNode(RESET),
         impairs: Both,
         explains: &[DuplicateNodeId, Superseded, GossipBlocked, NotFounded],

@@ -15,7 +15,7 @@ pub(super) fn abandoned(survey: &Survey) -> Option<HealthFinding> {
         .title(format!("two histories: the cluster was recovered on {recovered}, and this is the old one"))
         .message(format!(
             "This side serves only stale reads and backups while {recovered} can be reached. Stop its nodes, run \
-             `rivven-node reset` on each, which keeps their records, and start them. To keep this side instead, do that \
+             `rivven-node reset --data-dir DIR` on each, which keeps their records, and start them. To keep this side instead, do that \
              with {recovered}, wait 30 s, and run `rivven-node member replace ID`."
         ));
     Some(HealthFinding {
@@ -53,7 +53,7 @@ pub(super) fn name_returned(survey: &Survey, causes: &mut Vec<HealthFinding>) {
         .title(format!("two histories: {old} {verb} with data from before the recovery"))
         .message(format!(
             "Old nodes accept writes if they lose contact with this cluster, or run an earlier release. Stop {old}, run \
-             `rivven-node reset` there, which keeps the records, and start again."
+             `rivven-node reset --data-dir DIR` there, which keeps the records, and start again."
         ));
     causes.retain(|cause| !is_recovery(cause));
     causes.insert(0, finding);
