@@ -4,6 +4,7 @@
     reason = "`Kv` describes the errors of all its methods"
 )]
 
+mod backend;
 mod contender;
 mod election;
 mod guards;
@@ -21,7 +22,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use rivven_cluster_state::{
     machine::{ClusterState, OpResponse},
     op::Op,
@@ -29,8 +29,8 @@ use rivven_cluster_state::{
 use rivven_kv::{KeyRange, KvCommand, KvEntry, KvLease, KvOpResult, KvResponse, KvTxn, LeaseId, Lifetime};
 use rivven_raft_client::{Client, ProposalId, ProposeOptions};
 use rivven_raft_proto::{Consistency, Read, SessionId, WatchFrom};
-use rivven_transport::identity::Principal;
 
+use self::backend::{Backend, Local, ReadOptions, Remote};
 use crate::{ReadError, WriteError};
 
 pub use rivven_raft_client::session::Submitter;
@@ -89,19 +89,10 @@ pub use self::{
 /// errors.
 #[derive(Clone, Debug)]
 pub struct Kv {
-    backend: Backend,
+    backend: Arc<dyn Backend>,
     timeout: Duration,
     id: Option<ProposalId>,
     guards: Guards,
-}
-
-/// Executes the calls.
-#[derive(Clone, Debug)]
-enum Backend {
-    /// Node of this process.
-    Node(Weak<dyn KvNode>),
-    /// Remote client: writes go to the leader, reads to any node.
-    Client(Client<ClusterState>),
 }
 
 /// Result of setting a key.
@@ -158,16 +149,16 @@ pub struct KvListing {
 impl Guards {
     /// Keys of the local `node`, whose locks and elections these guards release.
     pub fn kv(&self, node: Weak<dyn KvNode>, timeout: Duration) -> Kv {
-        Kv::by(Backend::Node(node), self, timeout)
+        Kv::by(Arc::new(Local(node)), self, timeout)
     }
 }
 
 impl Kv {
     pub(crate) fn remote(client: Client<ClusterState>, guards: &Guards, timeout: Duration) -> Self {
-        Self::by(Backend::Client(client), guards, timeout)
+        Self::by(Arc::new(Remote(client)), guards, timeout)
     }
 
-    fn by(backend: Backend, guards: &Guards, timeout: Duration) -> Self {
+    fn by(backend: Arc<dyn Backend>, guards: &Guards, timeout: Duration) -> Self {
         let id = None;
         let guards = guards.clone();
         Self {
@@ -300,23 +291,7 @@ impl Kv {
         lease: LeaseId,
         consistency: Consistency,
     ) -> Result<Option<KvLease>, ReadError> {
-        match &self.backend {
-            Backend::Node(raft) => {
-                let knows_owners = for_read(raft)?.knows_owners();
-                let restricted =
-                    Principal::current().filter(|caller| knows_owners && caller.access.keys().is_some());
-                let read = |state: &ClusterState| {
-                    let check = |caller: &Arc<Principal>| state.kv.check_lease_owner(&caller.name, lease);
-                    restricted
-                        .iter()
-                        .try_for_each(check)
-                        .map(|()| state.kv.lease(lease))
-                };
-                let found = read_on(raft, consistency, self.timeout, read).await?.value;
-                Ok(found.map_err(rivven_raft_proto::ReadError::Refused)?)
-            }
-            Backend::Client(client) => Ok(self.within(client).lease(lease, consistency).boxed().await?.value),
-        }
+        self.backend.lease(lease, self.read_options(consistency)).await
     }
 
     /// Discards the history before `revision`. Returns the oldest readable revision.
@@ -356,13 +331,7 @@ impl Kv {
         key: &str,
         consistency: Consistency,
     ) -> Result<Read<Option<KvEntry>>, ReadError> {
-        match &self.backend {
-            Backend::Node(raft) => {
-                let read = |state: &ClusterState| state.kv.get(key).cloned();
-                read_on(raft, consistency, self.timeout, read).await
-            }
-            Backend::Client(client) => Ok(self.within(client).get(key, consistency).boxed().await?),
-        }
+        self.backend.get(key, self.read_options(consistency)).await
     }
 
     /// Up to `limit` keys that start with `prefix`, in order, with their values.
@@ -412,43 +381,14 @@ impl Kv {
         limit: usize,
         consistency: Consistency,
     ) -> Result<KvListing, ReadError> {
-        let client = match &self.backend {
-            Backend::Node(raft) => {
-                // The state is locked only while the map is cloned, which shares its contents.
-                let clone = |state: &ClusterState| {
-                    let kept = revision.and_then(|at| raft.upgrade()?.kept_store(&state.kv, at));
-                    kept.unwrap_or_else(|| state.kv.clone())
-                };
-                let kv = read_on(raft, consistency, self.timeout, clone).await?.value;
-                let revision = revision.unwrap_or(kv.revision());
-                let mut left = kv.range_at(range, revision)?;
-                let owned = |(key, entry): (&str, &KvEntry)| (key.to_owned(), entry.clone());
-                return Ok(KvListing {
-                    revision,
-                    entries: left.by_ref().take(limit).map(owned).collect(),
-                    more: left.next().is_some(),
-                });
-            }
-            Backend::Client(client) => self.within(client),
-        };
-        let limit = u64::try_from(limit).unwrap_or(u64::MAX);
-        let page = client.range(range.clone(), limit, revision, consistency);
-        let page = page.boxed().await?.value;
-        Ok(KvListing {
-            revision: page.revision,
-            entries: page.entries,
-            more: page.more,
-        })
+        let options = self.read_options(consistency);
+        self.backend.page(range, revision, limit, options).await
     }
 
     /// Watches the keys of `range`: delivers changes as this node applies them. A client watches through one of the
     /// nodes.
     pub fn watch(&self, range: KeyRange, from: WatchFrom) -> Result<KvWatch, ReadError> {
-        let watch = match &self.backend {
-            Backend::Node(raft) => for_read(raft)?.watch(range, from)?,
-            Backend::Client(client) => Box::new(self.within(client).watch_kv(range, from)),
-        };
-        Ok(KvWatch(watch))
+        Ok(KvWatch(self.backend.watch(range, from, self.timeout)?))
     }
 
     async fn leased(&self, command: KvCommand) -> Result<LeaseId, WriteError> {
@@ -463,15 +403,7 @@ impl Kv {
             deadline: self.timeout,
             id: self.id,
         };
-        let op = Op::Kv(command);
-        let response = match &self.backend {
-            Backend::Node(raft) => for_write(raft)?.propose(op, options).await?,
-            Backend::Client(client) => {
-                let response = client.propose_with(op.into(), options).boxed().await?;
-                response.only().map_err(|other| WriteError::unexpected(&other))?
-            }
-        };
-        match response {
+        match self.backend.propose(Op::Kv(command), options).await? {
             OpResponse::Kv(KvResponse::Refused(refusal)) => Err(WriteError::Refused(refusal)),
             OpResponse::Kv(response) => Ok(response),
             other => Err(WriteError::unexpected(&other)),
@@ -479,35 +411,13 @@ impl Kv {
     }
 
     fn submitter(&self) -> Result<Submitter, WriteError> {
-        match &self.backend {
-            Backend::Node(raft) => for_write(raft)?.submitter(self.timeout),
-            Backend::Client(client) => Ok(Submitter::of_client(client, self.timeout)),
+        self.backend.submitter(self.timeout)
+    }
+
+    const fn read_options(&self, consistency: Consistency) -> ReadOptions {
+        ReadOptions {
+            consistency,
+            timeout: self.timeout,
         }
     }
-
-    fn within(&self, client: &Client<ClusterState>) -> Client<ClusterState> {
-        client.clone().with_timeout(self.timeout)
-    }
-}
-
-fn for_write(raft: &Weak<dyn KvNode>) -> Result<Arc<dyn KvNode>, WriteError> {
-    raft.upgrade().ok_or_else(WriteError::dropped)
-}
-
-fn for_read(raft: &Weak<dyn KvNode>) -> Result<Arc<dyn KvNode>, ReadError> {
-    raft.upgrade().ok_or_else(ReadError::dropped)
-}
-
-/// Calls `read` with the state of the local node.
-async fn read_on<T: Send>(
-    node: &Weak<dyn KvNode>,
-    consistency: Consistency,
-    timeout: Duration,
-    read: impl Fn(&ClusterState) -> T + Sync,
-) -> Result<Read<T>, ReadError> {
-    let node = for_read(node)?;
-    let mut value = None;
-    let mut keep = |state: &ClusterState| value = Some(read(state));
-    let applied_index = node.read(consistency, timeout, &mut keep).await?;
-    Ok(Read::new(value.ok_or_else(ReadError::dropped)?, applied_index))
 }

@@ -9,9 +9,8 @@ use rivven_kv::{
 use rivven_raft_proto::Consistency;
 
 use super::{
-    Backend, Kv,
+    Kv,
     lock_error::{LockError, MAX_LOCK_NAME_BYTES},
-    read_on,
 };
 use crate::ReadError;
 
@@ -78,18 +77,10 @@ impl QueueKeys {
             range: self.range(),
             created: token,
         };
-        let found = match &kv.backend {
-            Backend::Node(node) => {
-                let read = read_on(node, consistency, kv.timeout, |state| query.answer(&state.kv));
-                read.await?.value.ok()
-            }
-            Backend::Client(client) => match client.query(consistency, query.encode(), kv.timeout).await {
-                Ok(answer) => postcard::from_bytes(&answer.value).ok(),
-                // Nodes of commit 210dbfa do not know the query.
-                Err(rivven_raft_proto::ReadError::Refused(_)) => None,
-                Err(error) => return Err(error.into()),
-            },
-        };
+        let found = kv
+            .backend
+            .predecessor(&query, kv.read_options(consistency))
+            .await?;
         if let Some(found) = found {
             return Ok(found);
         }

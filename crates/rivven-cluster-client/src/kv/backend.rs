@@ -1,0 +1,61 @@
+//! [`Backend`]: executes the calls of a [`Kv`](super::Kv), on the node of this process or through a remote client.
+
+mod local;
+mod remote;
+
+use std::{fmt, time::Duration};
+
+use futures_util::future::BoxFuture;
+use rivven_cluster_state::{machine::OpResponse, op::Op};
+use rivven_kv::{
+    KeyRange, KvEntry, KvLease, LeaseId,
+    internal::{Predecessor, PredecessorQuery},
+};
+use rivven_raft_client::{ProposeOptions, session::Submitter};
+use rivven_raft_proto::{Consistency, Read, WatchFrom};
+
+pub(super) use self::{local::Local, remote::Remote};
+use super::{KvListing, watch::Updates};
+use crate::{ReadError, WriteError};
+
+/// Consistency and time limit of a read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReadOptions {
+    pub(super) consistency: Consistency,
+    pub(super) timeout: Duration,
+}
+
+pub(super) type Reading<'a, T> = BoxFuture<'a, Result<T, ReadError>>;
+
+/// The methods of [`Kv`](super::Kv) describe the results.
+pub(super) trait Backend: fmt::Debug + Send + Sync {
+    fn propose(&self, op: Op, options: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>>;
+
+    fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError>;
+
+    fn get<'a>(&'a self, key: &'a str, options: ReadOptions) -> Reading<'a, Read<Option<KvEntry>>>;
+
+    fn page<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: Option<u64>,
+        limit: usize,
+        options: ReadOptions,
+    ) -> Reading<'a, KvListing>;
+
+    fn lease(&self, lease: LeaseId, options: ReadOptions) -> Reading<'_, Option<KvLease>>;
+
+    /// `None` if the node cannot answer the query, so that the caller has to list the keys.
+    fn predecessor<'a>(
+        &'a self,
+        query: &'a PredecessorQuery,
+        options: ReadOptions,
+    ) -> Reading<'a, Option<Predecessor>>;
+
+    fn watch(
+        &self,
+        range: KeyRange,
+        from: WatchFrom,
+        timeout: Duration,
+    ) -> Result<Box<dyn Updates>, ReadError>;
+}

@@ -1,0 +1,102 @@
+//! [`Remote`]: keys through a client. Writes go to the leader, and reads to any node.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use rivven_cluster_state::{
+    machine::{ClusterState, OpResponse},
+    op::Op,
+};
+use rivven_kv::{
+    KeyRange, KvEntry, KvLease, LeaseId,
+    internal::{Predecessor, PredecessorQuery},
+};
+use rivven_raft_client::{Client, ProposeOptions, session::Submitter};
+use rivven_raft_proto::{Read, WatchFrom};
+
+use super::{Backend, ReadOptions, Reading};
+use crate::{
+    ReadError, WriteError,
+    kv::{KvListing, watch::Updates},
+};
+
+#[derive(Debug)]
+pub(in crate::kv) struct Remote(pub(in crate::kv) Client<ClusterState>);
+
+impl Remote {
+    fn within(&self, timeout: Duration) -> Client<ClusterState> {
+        self.0.clone().with_timeout(timeout)
+    }
+}
+
+impl Backend for Remote {
+    fn propose(&self, op: Op, options: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>> {
+        Box::pin(async move {
+            let response = self.0.propose_with(op.into(), options).await?;
+            response.only().map_err(|other| WriteError::unexpected(&other))
+        })
+    }
+
+    fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError> {
+        Ok(Submitter::of_client(&self.0, timeout))
+    }
+
+    fn get<'a>(&'a self, key: &'a str, options: ReadOptions) -> Reading<'a, Read<Option<KvEntry>>> {
+        Box::pin(async move { Ok(self.within(options.timeout).get(key, options.consistency).await?) })
+    }
+
+    fn page<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: Option<u64>,
+        limit: usize,
+        options: ReadOptions,
+    ) -> Reading<'a, KvListing> {
+        Box::pin(async move {
+            let limit = u64::try_from(limit).unwrap_or(u64::MAX);
+            let client = self.within(options.timeout);
+            let page = client.range(range.clone(), limit, revision, options.consistency);
+            let page = page.await?.value;
+            Ok(KvListing {
+                revision: page.revision,
+                entries: page.entries,
+                more: page.more,
+            })
+        })
+    }
+
+    fn lease(&self, lease: LeaseId, options: ReadOptions) -> Reading<'_, Option<KvLease>> {
+        Box::pin(async move {
+            let client = self.within(options.timeout);
+            Ok(client.lease(lease, options.consistency).await?.value)
+        })
+    }
+
+    fn predecessor<'a>(
+        &'a self,
+        query: &'a PredecessorQuery,
+        options: ReadOptions,
+    ) -> Reading<'a, Option<Predecessor>> {
+        Box::pin(async move {
+            match self
+                .0
+                .query(options.consistency, query.encode(), options.timeout)
+                .await
+            {
+                Ok(answer) => Ok(postcard::from_bytes(&answer.value).ok()),
+                // Nodes of commit 210dbfa do not know the query.
+                Err(rivven_raft_proto::ReadError::Refused(_)) => Ok(None),
+                Err(error) => Err(error.into()),
+            }
+        })
+    }
+
+    fn watch(
+        &self,
+        range: KeyRange,
+        from: WatchFrom,
+        timeout: Duration,
+    ) -> Result<Box<dyn Updates>, ReadError> {
+        Ok(Box::new(self.within(timeout).watch_kv(range, from)))
+    }
+}
