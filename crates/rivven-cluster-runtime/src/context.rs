@@ -140,6 +140,11 @@ impl Context {
         (self.machine.as_ref()).map_or(&self.config.data_dir, |machine| machine.log.path())
     }
 
+    /// Space that services must leave to the Raft log.
+    pub fn disk_reserve(&self) -> rivven_raft::DiskReserve {
+        rivven_raft::DiskReserve::of(&self.config.data_dir).with_log_in(self.log_dir())
+    }
+
     /// Whether the node runs or stops at present.
     pub fn stage(&self) -> Stage {
         *self.stage.borrow()

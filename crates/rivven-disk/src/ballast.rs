@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{is_simulated, remove, space};
+use crate::{File, is_simulated, remove, space};
 
 /// Free space from which a disk needs no ballast.
 const AMPLE_BYTES: u64 = 16 << 30;
@@ -33,7 +33,7 @@ impl Ballast {
     /// Disk I/O errors, and [`io::ErrorKind::Unsupported`]. The file keeps its size.
     pub fn hold(&self, bytes: u64) -> io::Result<()> {
         let held = self.held();
-        if held >= bytes || is_simulated(&self.dir) {
+        if held >= bytes {
             return Ok(());
         }
         let needed = bytes.saturating_add(bytes - held);
@@ -41,7 +41,7 @@ impl Ballast {
             return Ok(());
         }
         // A failed allocation may leave a part.
-        allocate(&self.path(), bytes).inspect_err(|_| drop(self.shrink_to(held)))
+        self.grow_to(bytes).inspect_err(|_| drop(self.shrink_to(held)))
     }
 
     /// Frees all but `kept` bytes. Returns whether that has freed any.
@@ -52,6 +52,9 @@ impl Ballast {
     /// Bytes that the file holds. A copy of it may have its length without the space.
     #[must_use]
     pub fn held(&self) -> u64 {
+        if is_simulated(&self.dir) {
+            return File::open(&self.path()).and_then(|file| file.size()).unwrap_or(0);
+        }
         #[cfg(unix)]
         let allocated =
             |file: &fs::Metadata| std::os::unix::fs::MetadataExt::blocks(file).saturating_mul(512);
@@ -60,10 +63,18 @@ impl Ballast {
         fs::metadata(self.path()).map_or(0, |file| file.len().min(allocated(&file)))
     }
 
+    fn grow_to(&self, bytes: u64) -> io::Result<()> {
+        match is_simulated(&self.dir) {
+            // A simulated file has no holes.
+            true => File::update(&self.path(), 0o600)?.set_len(bytes),
+            false => allocate(&self.path(), bytes),
+        }
+    }
+
     fn shrink_to(&self, bytes: u64) -> io::Result<()> {
         match bytes {
             0 => remove(&self.path()),
-            _ => crate::File::change(&self.path())?.set_len(bytes),
+            _ => File::change(&self.path())?.set_len(bytes),
         }
     }
 
@@ -74,7 +85,7 @@ impl Ballast {
 
 #[cfg(target_os = "linux")]
 fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
-    let file = crate::File::update(path, 0o600)?;
+    let file = File::update(path, 0o600)?;
     let file = file.real().ok_or(io::ErrorKind::Unsupported)?;
     rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes).map_err(io::Error::from)
 }

@@ -16,6 +16,7 @@
 
 mod access;
 mod ballast;
+mod descriptors;
 mod file;
 mod names;
 #[cfg(unix)]
@@ -35,11 +36,12 @@ use self::names::temporary_path;
 pub use self::{
     access::{is_foreign, is_open_for_writing, restrict_dir},
     ballast::Ballast,
+    descriptors::is_out_of_descriptors,
     file::{File, is_full, write_anew},
     names::{create_dir, exists, is_dir, is_writable, names, remove, remove_dir, rename, sync_dir},
     paced::{PacedSync, PacedWriter},
     pages::Pages,
-    simulated::{DiskCounts, SimulatedFiles, is_simulated},
+    simulated::{DiskCounts, SimulatedFiles, SimulatedVolume, is_simulated},
     space::{Space, space},
     unreadable::is_unreadable,
 };

@@ -2,6 +2,7 @@
 
 mod guard;
 mod state;
+mod volume;
 
 use std::{
     fs::TryLockError,
@@ -14,11 +15,12 @@ use std::{
 };
 
 pub(crate) use self::state::Access;
-pub use self::state::DiskCounts;
 use self::{
     guard::Guard,
     state::{PAGE, State},
 };
+pub use self::{state::DiskCounts, volume::SimulatedVolume};
+use crate::Space;
 
 /// First byte of the path of a simulated disk. Real paths cannot contain it, so code that bypasses this crate fails
 /// at its first call.
@@ -194,7 +196,21 @@ impl SimulatedFiles {
         lock(&self.state)
     }
 
+    fn volume(&self) -> Option<SimulatedVolume> {
+        self.state().volume.clone()
+    }
+
+    fn check_descriptor(&self) -> io::Result<()> {
+        self.volume().map_or(Ok(()), |volume| volume.check_descriptor())
+    }
+
+    /// Space of the disk's volume, if that has a size.
+    pub(crate) fn space(&self) -> Option<Space> {
+        self.volume()?.space()
+    }
+
     pub(crate) fn open(self, path: &Path, access: Access) -> io::Result<OpenFile> {
+        self.check_descriptor()?;
         if matches!(access, Access::Update | Access::New) {
             self.check_guard(path)?;
         }
@@ -236,6 +252,7 @@ impl SimulatedFiles {
     }
 
     pub(crate) fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.check_descriptor()?;
         self.check_guard(dir)?;
         self.state().sync_dir(dir)
     }
@@ -301,6 +318,14 @@ impl OpenFile {
         Ok(state)
     }
 
+    /// Checks that the volume has room for the file to reach `len` bytes.
+    fn check_growth(&self, len: u64) -> io::Result<()> {
+        match self.disk.volume() {
+            Some(volume) if len > self.len()? => volume.check_growth(len - self.len()?),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     pub(crate) fn is_at(&self, path: &Path) -> io::Result<bool> {
         Ok(self.state()?.open(path, Access::Read)?.0 == self.file)
     }
@@ -310,6 +335,7 @@ impl OpenFile {
     }
 
     pub(crate) fn set_len(&self, len: u64) -> io::Result<()> {
+        self.check_growth(len)?;
         let len = to_usize(len)?;
         let mut state = self.step()?;
         if len > state.pages(self.file).cached().len() {
@@ -340,6 +366,7 @@ impl OpenFile {
 
     pub(crate) fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let start = to_usize(offset)?;
+        self.check_growth(offset.saturating_add(bytes.len() as u64))?;
         let mut state = self.step()?;
         state.count_write()?;
         // Overwriting existing bytes needs no space.

@@ -2,6 +2,8 @@
 
 use std::{io, path::Path};
 
+use crate::simulated;
+
 /// Space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
@@ -14,9 +16,17 @@ pub struct Space {
 /// Space of the file system that contains `path`.
 ///
 /// # Errors
-/// Disk I/O errors, and [`io::ErrorKind::Unsupported`] on a platform other than Unix.
-#[cfg(unix)]
+/// Disk I/O errors. [`io::ErrorKind::Unsupported`] on a platform other than Unix, and on a simulated disk whose
+/// [volume](crate::SimulatedVolume) has no size.
 pub fn space(path: &Path) -> io::Result<Space> {
+    match simulated::disk_of(path) {
+        Some(disk) => disk?.space().ok_or_else(|| io::ErrorKind::Unsupported.into()),
+        None => real_space(path),
+    }
+}
+
+#[cfg(unix)]
+fn real_space(path: &Path) -> io::Result<Space> {
     let system = rustix::fs::statvfs(path)?;
     Ok(Space {
         free: system.f_bavail.saturating_mul(system.f_frsize),
@@ -24,11 +34,7 @@ pub fn space(path: &Path) -> io::Result<Space> {
     })
 }
 
-/// Space of the file system that contains `path`.
-///
-/// # Errors
-/// Disk I/O errors, and [`io::ErrorKind::Unsupported`] on a platform other than Unix.
 #[cfg(not(unix))]
-pub fn space(_: &Path) -> io::Result<Space> {
+fn real_space(_: &Path) -> io::Result<Space> {
     Err(io::ErrorKind::Unsupported.into())
 }

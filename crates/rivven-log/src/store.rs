@@ -57,7 +57,7 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Space of the disk, for the status, and to give up replicas that have no room. By default that of [`Self::dir`].
     fn space(&self) -> Option<Space> {
-        disk::space(self.dir().filter(|dir| !disk::is_simulated(dir))?).ok()
+        disk::space(self.dir()?).ok()
     }
 
     /// Whether one [`StoredLog::sync`] covers what [`StoredLog::append_shared`] has added to any replica, as with a

@@ -161,7 +161,7 @@ pub enum PartitionError {
     },
     /// The boot epoch of a node exceeds the recordable maximum; its data directory is damaged.
     #[error(
-        "boot epoch {offered} of node {node} is larger than {MAX_BOOT_EPOCH}; run `rivven-node reset` on it"
+        "boot epoch {offered} of node {node} is larger than {MAX_BOOT_EPOCH}; run `rivven-node reset --data-dir DIR` on it"
     )]
     BootEpochTooLarge {
         /// Node id.

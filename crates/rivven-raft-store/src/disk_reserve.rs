@@ -16,18 +16,28 @@ use crate::{DiskUsage, node_dir::ballast};
 /// 120 MiB for a small state that is often overwritten, and six times the size of a larger state.
 const BASE_BYTES: u64 = 1 << 30;
 
-/// Space that the Raft log of a data directory needs on its volume. All methods but [`Self::of`] block.
+/// Space that the Raft log of a data directory needs on its volume. Its measurements block.
 #[derive(Clone, Debug)]
 pub struct DiskReserve {
     dir: PathBuf,
+    log_dir: PathBuf,
 }
 
 impl DiskReserve {
     /// Reserve of the data directory `dir`.
     #[must_use]
     pub fn of(dir: &Path) -> Self {
-        let dir = dir.to_path_buf();
-        Self { dir }
+        Self {
+            dir: dir.to_path_buf(),
+            log_dir: dir.to_path_buf(),
+        }
+    }
+
+    /// Sets the directory of the log's files, for a log on a [`SimulatedDisk`](crate::SimulatedDisk).
+    #[must_use]
+    pub fn with_log_in(mut self, log_dir: &Path) -> Self {
+        log_dir.clone_into(&mut self.log_dir);
+        self
     }
 
     /// Bytes that a service with files in `dir` must leave free: enough for log and snapshots to grow by half, and to
@@ -37,7 +47,7 @@ impl DiskReserve {
         if !is_same_volume(&self.dir, dir) {
             return 0;
         }
-        DiskUsage::of(&self.dir).map_or(0, reserve_bytes)
+        DiskUsage::with_log_in(&self.dir, &self.log_dir).map_or(0, reserve_bytes)
     }
 
     /// Creates the [`Ballast`](rivven_disk::Ballast), or restores it after a release, if the volume has room. Call it periodically.
@@ -58,8 +68,13 @@ fn reserve_bytes(usage: DiskUsage) -> u64 {
 fn is_same_volume(one: &Path, other: &Path) -> bool {
     use std::os::unix::fs::MetadataExt as _;
 
+    if rivven_disk::is_simulated(one) {
+        // Simulated disks have no devices. Those on one volume report the same space.
+        let space = |path: &Path| rivven_disk::space(path).ok();
+        return space(one) == space(other);
+    }
     let device = |path: &Path| Some(std::fs::metadata(path).ok()?.dev());
-    !rivven_disk::is_simulated(one) && device(one).is_some_and(|one| Some(one) == device(other))
+    device(one).is_some_and(|one| Some(one) == device(other))
 }
 
 /// Only Unix reports free space.

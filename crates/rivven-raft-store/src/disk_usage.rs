@@ -26,18 +26,33 @@ impl DiskUsage {
     /// # Errors
     /// Disk I/O errors, and [`io::ErrorKind::Unsupported`] on a platform other than Unix.
     pub fn of(dir: &Path) -> io::Result<Self> {
+        Self::with_log_in(dir, dir)
+    }
+
+    pub(crate) fn with_log_in(dir: &Path, log_dir: &Path) -> io::Result<Self> {
         let space = rivven_disk::space(dir)?;
-        let log = dir.join(LOG_FILE);
-        // A file may be created or removed meanwhile.
-        let size = |path: &Path| fs::metadata(path).map_or(0, |file| file.len());
-        let snapshots = fs::read_dir(dir.join(SNAPSHOTS_DIR));
-        let snapshots = snapshots.into_iter().flatten().flatten();
+        let log = log_dir.join(LOG_FILE);
+        let snapshots_dir = dir.join(SNAPSHOTS_DIR);
+        let snapshots = rivven_disk::names(&snapshots_dir).unwrap_or_default();
         Ok(Self {
             free: space.free,
             size: space.size,
-            log: size(&log).saturating_add(size(&journal_path(&log))),
-            snapshots: snapshots.map(|file| size(&file.path())).sum(),
+            log: file_bytes(&log).saturating_add(file_bytes(&journal_path(&log))),
+            snapshots: snapshots
+                .iter()
+                .map(|name| file_bytes(&snapshots_dir.join(name)))
+                .sum(),
         })
+    }
+}
+
+/// 0 for a file that is missing: one may be created or removed during a measurement.
+fn file_bytes(path: &Path) -> u64 {
+    match rivven_disk::is_simulated(path) {
+        true => rivven_disk::File::open(path)
+            .and_then(|file| file.size())
+            .unwrap_or(0),
+        false => fs::metadata(path).map_or(0, |file| file.len()),
     }
 }
 

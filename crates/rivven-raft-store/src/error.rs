@@ -16,10 +16,10 @@ use crate::{
 };
 
 /// Recovery advice in errors of a disk that can no longer be trusted.
-pub(crate) const REPLACE: &str = "run `rivven-node reset`, which keeps the records, and rebuild this node with `rivven-node member replace`";
+pub(crate) const REPLACE: &str = "run `rivven-node reset --data-dir DIR`, which keeps the records, and rebuild this node with `rivven-node member replace`";
 
 /// Recovery advice in errors of a damaged log that its node does not refill by itself.
-const REBUILD: &str = "if other voters have a quorum, run `rivven-node reset`, which keeps the records, and \
+const REBUILD: &str = "if other voters have a quorum, run `rivven-node reset --data-dir DIR`, which keeps the records, and \
     rebuild this node with `rivven-node member replace`; otherwise continue with what is readable by \
     `rivven-node recover`, or restore a backup";
 

@@ -3,6 +3,7 @@
 use std::{fmt, marker::PhantomData, path::PathBuf, sync::Arc, time::Duration};
 
 use rivven_cluster::{Cluster, ClusterConfig, Profile};
+use rivven_disk::SimulatedVolume;
 use rivven_types::NodeId;
 
 use crate::{Chance, Damage, Image, Volume, machine::Machine};
@@ -131,6 +132,19 @@ impl<T> Host<T> {
     /// to the newest log entries then cannot be told from an interrupted write.
     pub async fn damage(&self, damage: Damage) {
         self.0.damage(damage).await;
+    }
+
+    /// Space and file descriptors that the node and the program share, to limit or exhaust them.
+    /// [`World::settle`](crate::World::settle) returns what was exhausted, and keeps the size.
+    #[must_use]
+    pub fn resources(&self) -> &SimulatedVolume {
+        self.0.volume()
+    }
+
+    /// Sets the memory limit that the node finds from the next boot on. The node sizes its state and its budget by it;
+    /// allocations are not counted.
+    pub fn set_memory(&self, bytes: u64) {
+        self.0.set_memory(bytes);
     }
 
     /// Sets the profile in [`Node::config`](crate::Node::config) from the next boot on.

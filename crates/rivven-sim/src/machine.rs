@@ -10,7 +10,7 @@ use std::{
     path::PathBuf,
     pin::Pin,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -19,7 +19,7 @@ use rivven_cluster::{
     Cluster, ClusterConfig, Lead, Profile, Renewal,
     simulation::{self, Observed},
 };
-use rivven_disk::SimulatedFiles;
+use rivven_disk::{SimulatedFiles, SimulatedVolume};
 use rivven_types::NodeId;
 
 use self::program_disk::ProgramDisk;
@@ -64,6 +64,10 @@ pub(crate) struct WholeNode {
     /// Disk with the data directory, except for the Raft log.
     files: SimulatedFiles,
     program_disk: ProgramDisk,
+    /// Space and descriptors of all three disks, once a scenario has limited them.
+    volume: OnceLock<SimulatedVolume>,
+    /// Memory of the next boot in bytes; `None` for unlimited.
+    memory: Mutex<Option<u64>>,
     founders: Vec<NodeId>,
     program: Arc<Program>,
     /// Profile of the next boot, if it is not that of the world.
@@ -90,7 +94,7 @@ impl System for WholeNode {
             tasks: boot.tasks.child(),
             seed: boot.seed,
             clock_percent: boot.clock_percent,
-            memory: None,
+            memory: *lock(&this.memory),
         };
         simulation::set_machine(&data_dir, simulated);
         let node = Node {
@@ -143,6 +147,8 @@ impl Machine {
             environment: environment.clone(),
             files: SimulatedFiles::mount(chance.bits()),
             program_disk: ProgramDisk::new(environment, id, chance.bits()),
+            volume: OnceLock::new(),
+            memory: Mutex::default(),
             founders,
             program,
             profile: Mutex::default(),
@@ -210,11 +216,30 @@ impl Machine {
         *lock(&self.system().profile) = profile;
     }
 
+    pub(crate) fn set_memory(&self, bytes: u64) {
+        *lock(&self.system().memory) = Some(bytes);
+    }
+
+    /// Volume of the Raft log, the data directory and the program's directory.
+    pub(crate) fn volume(&self) -> &SimulatedVolume {
+        let this = self.system();
+        let disks = [
+            self.log().path(),
+            this.files.path(),
+            this.program_disk.files().path(),
+        ];
+        this.volume.get_or_init(|| SimulatedVolume::of(&disks))
+    }
+
     /// Ends all faults of the machine, and starts it if it is off.
     pub(crate) async fn recover(&self) {
         self.system().is_replaced.store(false, Ordering::Relaxed);
         self.resume();
         self.heal_disk();
+        if let Some(volume) = self.system().volume.get() {
+            volume.make_room();
+            volume.exhaust_descriptors(false);
+        }
         self.log().cut_power_after(u64::MAX);
         if self.log().is_off() {
             self.kill().await;

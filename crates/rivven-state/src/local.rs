@@ -86,7 +86,7 @@ impl Local {
         let dir = node.context.config.data_dir.join("states").join(&name);
         Self {
             acknowledged: Acknowledged::new(dir.clone(), node.context.local.clone()),
-            free_space: FreeSpace::new(&node.context.config.data_dir),
+            free_space: FreeSpace::new(&node.context.config.data_dir, node.context.disk_reserve()),
             started: Instant::now(),
             dir,
             name,

@@ -151,7 +151,7 @@ pub(super) fn other_founding(me: NodeId, mine: &Founding, peer: NodeId, theirs: 
         ProblemKind::ClusterRecovered,
         format!(
             "the cluster was recovered without the data directory of node {old}, as founding {by}: node {old} is shut \
-             out and holds a history that was given up; stop it, run `rivven-node reset`, which keeps its records, \
+             out and holds a history that was given up; stop it, run `rivven-node reset --data-dir DIR`, which keeps its records, \
              and start it"
         ),
     )

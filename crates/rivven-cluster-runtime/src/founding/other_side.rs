@@ -35,7 +35,7 @@ impl Sides {
         let recovered = format!("{noun} {}", names(&self.recovered));
         Some(format!(
             "has the old history of a cluster that was recovered on {recovered}; use {recovered}, and start the old \
-             nodes after `rivven-node reset`, which keeps their records. To keep the old history instead, \
+             nodes after `rivven-node reset --data-dir DIR`, which keeps their records. To keep the old history instead, \
              stop {recovered} and wait {} s",
             STOPPED_AFTER.as_secs()
         ))

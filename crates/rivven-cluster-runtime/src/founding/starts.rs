@@ -161,7 +161,8 @@ impl Starts {
     /// Remedy for an old copy of the data directory of `node`.
     pub fn remedy(node: NodeId) -> String {
         format!(
-            "start it with the newest copy, and restart the other nodes one by one if they refuse that; or stop it, run `rivven-node reset`, which keeps its records, start it, and run \
+            "start it with the newest copy, and restart the other nodes one by one if they refuse that; or stop \
+             it, run `rivven-node reset --data-dir DIR`, which keeps its records, start it, and run \
              `rivven-node member replace {node}`"
         )
     }

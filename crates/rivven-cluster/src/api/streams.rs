@@ -8,7 +8,7 @@ impl Cluster {
     /// Space that a service must leave to the Raft log, if it keeps files on the volume of the data directory.
     #[must_use]
     pub fn disk_reserve(&self) -> rivven_raft::DiskReserve {
-        rivven_raft::DiskReserve::of(&self.0.context.config.data_dir)
+        self.0.context.disk_reserve()
     }
 
     /// [`DataPlane::extent`](crate::DataPlane::extent) of a replica on this node.

@@ -9,7 +9,7 @@ use std::{
 
 use rivven_types::internal::SplitMix64;
 
-use super::guard::Guard;
+use super::{guard::Guard, volume::SimulatedVolume};
 use crate::{Pages, unreadable::UNREADABLE};
 
 /// Size in bytes of the unit that becomes unreadable.
@@ -50,6 +50,7 @@ pub(super) struct State {
     /// Remaining writes and syncs until the power fails.
     pub(super) steps_left: Option<u64>,
     pub(super) guard: Option<Guard>,
+    pub(super) volume: Option<SimulatedVolume>,
     pub(super) counts: DiskCounts,
     random: SplitMix64,
 }
@@ -126,6 +127,7 @@ impl State {
             writes_left: None,
             steps_left: None,
             guard: None,
+            volume: None,
             counts: DiskCounts::default(),
             random: SplitMix64(seed),
         }
@@ -138,6 +140,13 @@ impl State {
             change(pages, &mut || self.random.bits().is_multiple_of(2));
         }
         self.files = files;
+    }
+
+    /// Total length of the files that have a name.
+    pub(super) fn used_bytes(&self) -> u64 {
+        let named = self.dirs.values().flat_map(|dir| dir.cached.values().flatten());
+        let files = named.filter_map(|file| self.files.get(file));
+        files.map(|pages| pages.cached().len() as u64).sum()
     }
 
     pub(super) fn check_space(&self) -> io::Result<()> {

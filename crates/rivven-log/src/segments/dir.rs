@@ -58,7 +58,7 @@ impl Root {
 
     /// Space of the disk, if it is known.
     pub(super) fn space(&self) -> Option<Space> {
-        (!disk::is_simulated(&self.path)).then(|| disk::space(&self.path).ok())?
+        disk::space(&self.path).ok()
     }
 
     /// Creates the ballast, or restores it after a release, if the disk has room.

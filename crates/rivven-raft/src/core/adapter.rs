@@ -193,7 +193,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         let install = move || {
             // Stored before the state changes, because the log up to the snapshot may be purged afterwards.
             snapshots.keep(&installed, &snapshot).inspect_err(|error| {
-                if is_full(error) {
+                if lacks_resource(error) {
                     let _ = fault.set(Fault::Full(error.to_string()));
                 }
             })?;
@@ -236,12 +236,14 @@ fn decode_or_set_aside(
     })
 }
 
-pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
+/// Whether an error is the lack of disk space or of a file descriptor. Other parts of the process can cause both, and both
+/// end without a repair.
+fn lacks_resource(error: &io::Error) -> bool {
+    rivven_disk::is_full(error) || rivven_disk::is_out_of_descriptors(error)
 }
+
+/// Pause after a snapshot for a backup has failed.
+const FAILED_REQUEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Task that writes a snapshot while later entries are applied.
 pub(crate) struct SnapshotTask {
@@ -293,12 +295,14 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotTask {
                 self.snapshot_state.send_modify(SnapshotState::was_kept);
                 Ok(snapshot)
             }
-            Err(error) if is_full(&error) => Ok(self.not_written(&error)),
+            Err(error) if lacks_resource(&error) => Ok(self.not_written(&error)),
             // The state in memory may be the last copy, and the backup its rescue.
             Err(error) if self.is_requested => {
                 tracing::error!(%error, "the snapshot for a backup cannot be written; the backup is made in memory");
                 let failed = |state: &mut SnapshotState| state.failed_requests += 1;
                 self.snapshot_state.send_modify(failed);
+                // If a snapshot is also due, the next attempt would begin at once.
+                tokio::time::sleep(FAILED_REQUEST_PAUSE).await;
                 Ok(self.previous())
             }
             Err(error) => Err(error),
@@ -307,9 +311,16 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotTask {
 }
 
 impl SnapshotTask {
-    /// Keeps the log and schedules another attempt if the disk has no space.
+    /// Keeps the log and schedules another attempt if disk space or descriptors are lacking.
     fn not_written(&self, error: &io::Error) -> Snapshot<SnapshotData> {
-        tracing::warn!(%error, "no disk space for a snapshot; the log is kept and the snapshot is retried");
+        match rivven_disk::is_full(error) {
+            true => {
+                tracing::warn!(%error, "no disk space for a snapshot; the log is kept and the snapshot is retried")
+            }
+            false => {
+                tracing::warn!(%error, "no descriptor for a snapshot; the log is kept and the snapshot is retried")
+            }
+        }
         let failed = |state: &mut SnapshotState| state.failed(error.to_string(), Instant::now());
         self.snapshot_state.send_modify(failed);
         self.previous()

@@ -56,8 +56,9 @@ impl LogDisk {
     /// Returns whether `bytes` can be written. Blocks.
     pub(crate) fn has_room(&self, bytes: u64) -> io::Result<bool> {
         match &self.simulated {
-            Some(disk) => Ok(disk.has_room()),
-            None => self.dir.has_room(bytes),
+            // On a simulated volume with a size, the log shares its space with the data directory.
+            Some(disk) if rivven_disk::space(disk.path()).is_err() => Ok(disk.has_room()),
+            Some(_) | None => self.dir.has_room(bytes),
         }
     }
 }

@@ -72,6 +72,7 @@ async fn due(growth: &LogGrowth, failure: Option<Failure>) {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use rivven_disk::{SimulatedFiles, SimulatedVolume};
     use rivven_raft_proto::RaftConfig;
     use rivven_raft_store::{NodeDir, SimulatedDisk};
     use rivven_types::ClusterId;
@@ -120,6 +121,38 @@ mod tests {
         disk.make_room();
         until(&node, |status| status.snapshot_index.is_some()).await;
         assert!(growth.due().now_or_never().is_none());
+        node.shutdown().await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_without_descriptors_goes_on_and_takes_its_snapshot_later() {
+        let config = RaftConfig {
+            node_id: 1,
+            peers: Vec::new(),
+            election_timeout_ms: 150..300,
+            heartbeat_interval_ms: 50,
+        };
+        let files = SimulatedFiles::mount(1);
+        let volume = SimulatedVolume::of(&[files.path()]);
+        let dir = NodeDir::open(files.path().join("1"), ClusterId::from_bytes([7; 16]), 1, [1; 16]).unwrap();
+        let builder = RaftNode::builder(config).fabric(&Fabric::new());
+        let builder = builder.data_dir(dir).simulated_disk(&SimulatedDisk::new(1));
+        let node = builder.state_machine(KvStore::new()).start().await.unwrap();
+        node.propose(KvCommand::put("a", "1")).await.unwrap();
+        volume.exhaust_descriptors(true);
+        node.inner().shared.growth().add(0, 8 << 20);
+        until(&node, |status| {
+            status.snapshot_failure.is_some() || status.stopped.is_some()
+        })
+        .await;
+        node.propose(KvCommand::put("b", "2")).await.unwrap();
+        volume.exhaust_descriptors(false);
+        until(&node, |status| status.snapshot_index.is_some()).await;
+
+        // An intact snapshot must not be set aside because it cannot be opened for a moment.
+        volume.exhaust_descriptors(true);
+        assert!(node.inner().snapshots.damaged_latest().is_none());
+        volume.exhaust_descriptors(false);
         node.shutdown().await;
     }
 }

@@ -220,8 +220,10 @@ async fn await_disk_space(factory: &CoreFactory) -> io::Result<()> {
             .scope
             .group()
             .blocking(move || log.has_room(MIN_FREE_BYTES));
-        if found.await.map_err(io::Error::other)?? {
-            return Ok(());
+        match found.await.map_err(io::Error::other)? {
+            Ok(true) => return Ok(()),
+            Err(error) if !rivven_disk::is_out_of_descriptors(&error) => return Err(error),
+            Ok(false) | Err(_) => {}
         }
     }
 }

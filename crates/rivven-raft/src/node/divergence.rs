@@ -170,7 +170,7 @@ fn describe(own: Digest, others: &[NodeId], answers: &[Option<Digest>], agreemen
             names(own, others, answers)
         )),
         Agreement::Outvoted => text.push_str(
-            "; the majority has another digest: run `rivven-node reset`, which keeps the records, and \
+            "; the majority has another digest: run `rivven-node reset --data-dir DIR`, which keeps the records, and \
              rebuild this node with `rivven-node member replace`",
         ),
         Agreement::Unclear => text.push_str(

@@ -129,7 +129,7 @@ impl SenderCheck {
         if blocked.fenced.contains(&peer.instance) {
             let message = format!(
                 "the data directory {} of node {} was replaced and must not come back; start the node \
-                 after `rivven-node reset`, which keeps its records",
+                 after `rivven-node reset --data-dir DIR`, which keeps its records",
                 peer.instance, peer.node
             );
             return Err(Rejection::new("instance-fenced", message));

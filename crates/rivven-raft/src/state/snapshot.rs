@@ -97,7 +97,8 @@ impl Snapshots {
         let Self::Files(store) = self else { return None };
         let file = store.latest()?;
         let error = SnapshotFile::<TypeConfig>::open::<LogCodec>(&file.path()).err()?;
-        Some((SnapshotData::File(file), error.to_string()))
+        let error = io::Error::from(error);
+        (!rivven_disk::is_out_of_descriptors(&error)).then(|| (SnapshotData::File(file), error.to_string()))
     }
 
     /// All stored snapshots, newest first.

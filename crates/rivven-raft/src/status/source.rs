@@ -167,7 +167,7 @@ impl StatusSource {
             }
             Exclusion::Fenced => {
                 "the data directory of this node was replaced, and must not come back; stop the node, and start it \
-                 with the directory that replaced this one, or after `rivven-node reset`"
+                 with the directory that replaced this one, or after `rivven-node reset --data-dir DIR`"
             }
         };
         self.stop(reason.into());

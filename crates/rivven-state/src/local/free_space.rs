@@ -1,6 +1,8 @@
 //! [`FreeSpace`]: whether the disk has room for commands, above the reserve of the cluster's own log.
 //!
 //! A command never waits for the disk to answer. It uses the last measurement, and begins the next.
+//!
+//! An image may take half of the reserve. Commands stop at the reserve, and only a new image lets a state shorten its log.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,6 +20,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct FreeSpace {
     data_dir: PathBuf,
+    reserve: DiskReserve,
     is_simulated: bool,
     known: Mutex<Known>,
 }
@@ -30,9 +33,10 @@ struct Known {
 }
 
 impl FreeSpace {
-    pub(super) fn new(data_dir: &Path) -> Arc<Self> {
+    pub(super) fn new(data_dir: &Path, reserve: DiskReserve) -> Arc<Self> {
         Arc::new(Self {
             data_dir: data_dir.to_path_buf(),
+            reserve,
             is_simulated: disk::is_simulated(data_dir),
             known: Mutex::default(),
         })
@@ -40,7 +44,8 @@ impl FreeSpace {
 
     /// Cause and remedy, if commands must be refused.
     pub(crate) fn shortage(self: &Arc<Self>, tasks: &TaskGroup) -> Option<String> {
-        if self.is_simulated {
+        // A simulated volume without a size is never full, and needs no timer.
+        if self.is_simulated && disk::space(&self.data_dir).is_err() {
             return None;
         }
         let mut known = lock(&self.known);
@@ -51,10 +56,27 @@ impl FreeSpace {
         known.shortage.clone()
     }
 
+    /// Checks that an image may take `bytes` more. The error has cause and remedy. Blocks.
+    pub(crate) fn check_image(&self, bytes: u64) -> Result<(), String> {
+        let reserve = self.reserve.bytes_at(&self.data_dir);
+        match disk::space(&self.data_dir) {
+            Ok(space) if space.free < bytes.saturating_add(reserve / 2) => Err(
+                "the image would take the space that the log of the cluster needs; enlarge the volume, or remove records \
+                 or other files from it"
+                    .to_owned(),
+            ),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
     async fn measure_until_there_is_room(self: Arc<Self>, tasks: TaskGroup) {
         loop {
-            let dir = self.data_dir.clone();
-            let shortage = tasks.blocking(move || measure(&dir)).await.ok().flatten();
+            let this = Arc::clone(&self);
+            let shortage = tasks
+                .blocking(move || measure(&this.data_dir, &this.reserve))
+                .await
+                .ok()
+                .flatten();
             lock(&self.known).shortage = shortage;
             sleep(INTERVAL).await;
             let mut known = lock(&self.known);
@@ -67,8 +89,8 @@ impl FreeSpace {
 }
 
 /// Blocks.
-fn measure(data_dir: &Path) -> Option<String> {
-    let reserve = DiskReserve::of(data_dir).bytes_at(data_dir);
+fn measure(data_dir: &Path, reserve: &DiskReserve) -> Option<String> {
+    let reserve = reserve.bytes_at(data_dir);
     let free = disk::space(data_dir).ok()?.free;
     (free < reserve).then(|| {
         format!(

@@ -357,8 +357,14 @@ impl Applier {
         if is_in_memory && self.replica.local.version > self.record.version {
             return Ok(false);
         }
+        let free_space = Arc::clone(&self.replica.local.free_space);
         let synced = self.replica.read(move |open| {
             let pays = is_forced || bytes >= open.machine.sync_bytes().min(MAX_UNSYNCED_BYTES);
+            if pays && is_in_memory {
+                free_space
+                    .check_image(open.machine.sync_bytes())
+                    .map_err(Failure::new)?;
+            }
             pays.then(|| open.machine.sync(open.mark)).transpose()
         });
         match synced.await {

@@ -1,6 +1,7 @@
 //! Images between two nodes. They are streamed: neither side needs a file or memory of their size.
 
 use std::{
+    cell::OnceCell,
     io::{self, ErrorKind, Read, Write},
     sync::Arc,
     time::Duration,
@@ -29,6 +30,9 @@ use crate::{
 const SENT_PIECES: usize = 8;
 const RECEIVED_PIECES: usize = 128;
 
+/// Bytes of a received image between two looks at the free space.
+const SPACE_CHECK_BYTES: u64 = 1 << 20;
+
 /// Time limit for the other node to reach the index and to take the image, and for the program to make progress.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -54,9 +58,16 @@ impl Replica {
             {}
         };
         let install = self.write(move |replica, data| {
-            let mut input = PipeReader {
+            let pipe = PipeReader {
                 received,
                 piece: Bytes::new(),
+            };
+            let no_room = OnceCell::new();
+            let mut input = WithinReserve {
+                input: pipe,
+                replica,
+                bytes: 0,
+                no_room: &no_room,
             };
             let mut image =
                 ImageReader::new(&mut input).map_err(|error| NotRefilled::There(error.to_string()))?;
@@ -67,9 +78,10 @@ impl Replica {
             let created = files::create(&replica.local.dir, |dir| {
                 replica.opener.create(dir, mark, Some(&mut image))
             });
-            let machine = created.map_err(|failure| match image.error() {
-                Some(cause) => NotRefilled::There(cause.to_owned()),
-                None => NotRefilled::Here(failure),
+            let machine = created.map_err(|failure| match (no_room.get(), image.error()) {
+                (Some(cause), _) => NotRefilled::Here(Failure::new(cause)),
+                (None, Some(cause)) => NotRefilled::There(cause.to_owned()),
+                (None, None) => NotRefilled::Here(failure),
             })?;
             *data = Some(Open { machine, mark });
             Ok(mark.index)
@@ -165,6 +177,37 @@ impl Replica {
 
     fn is_simulated(&self) -> bool {
         self.local.node.context.machine.is_some()
+    }
+}
+
+/// Reader of a received image. It fails once the image would take the space that the log of the cluster needs.
+struct WithinReserve<'a> {
+    input: PipeReader,
+    replica: &'a Replica,
+    /// Bytes read so far.
+    bytes: u64,
+    /// Cause and remedy of that failure.
+    no_room: &'a OnceCell<String>,
+}
+
+impl Read for WithinReserve<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(out)?;
+        let before = self.bytes;
+        self.bytes += read as u64;
+        if before / SPACE_CHECK_BYTES == self.bytes / SPACE_CHECK_BYTES {
+            return Ok(read);
+        }
+        // A state in memory stores its image at the end. One on disk has already written what it has read.
+        let unwritten = if self.replica.opener.is_in_memory() {
+            self.bytes
+        } else {
+            0
+        };
+        match self.replica.local.free_space.check_image(unwritten) {
+            Ok(()) => Ok(read),
+            Err(cause) => Err(io::Error::other(self.no_room.get_or_init(|| cause).clone())),
+        }
     }
 }
 

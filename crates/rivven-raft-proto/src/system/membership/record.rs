@@ -370,7 +370,7 @@ impl Records {
         if self.is_fenced(instance) {
             let message = format!(
                 "the data directory {instance} of node {node} was replaced and must not come back; start the node \
-                 after `rivven-node reset`, which keeps its records"
+                 after `rivven-node reset --data-dir DIR`, which keeps its records"
             );
             return Err(Refusal::new("instance-fenced", message));
         }

@@ -1,0 +1,99 @@
+//! [`SimulatedVolume`]: limits that several simulated disks share.
+
+use std::{
+    io::{self, ErrorKind},
+    path::Path,
+    sync::{Arc, Mutex, Weak},
+};
+
+use super::{State, disk_of, lock};
+use crate::{Space, descriptors::PROCESS_LIMIT};
+
+/// Space and file descriptors that [simulated disks](crate::SimulatedFiles) share, like the directories of one process
+/// on one file system. Both are unlimited at first. Clones are the same volume.
+///
+/// ```
+/// use rivven_disk::{SimulatedFiles, SimulatedVolume, is_full, replace, space};
+///
+/// let log = SimulatedFiles::mount(1);
+/// let records = SimulatedFiles::mount(2);
+/// let volume = SimulatedVolume::of(&[log.path(), records.path()]);
+/// volume.set_size(100);
+/// replace(&records.path().join("a"), &[0; 60], 0o600)?;
+/// assert_eq!(space(log.path())?.free, 40);
+/// volume.fill(10);
+/// assert!(is_full(&replace(&log.path().join("b"), &[0; 20], 0o600).unwrap_err()));
+/// volume.make_room();
+/// replace(&log.path().join("b"), &[0; 20], 0o600)?;
+/// # Ok::<(), std::io::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct SimulatedVolume(Arc<Mutex<Limits>>);
+
+#[derive(Debug, Default)]
+struct Limits {
+    disks: Vec<Weak<Mutex<State>>>,
+    size: Option<u64>,
+    /// Bytes that other programs have taken.
+    taken: u64,
+    lacks_descriptors: bool,
+}
+
+impl SimulatedVolume {
+    /// Puts the simulated disks that contain these paths on a new volume. Other paths are ignored.
+    #[must_use]
+    pub fn of(paths: &[&Path]) -> Self {
+        let volume = Self(Arc::default());
+        for disk in paths.iter().filter_map(|path| disk_of(path)?.ok()) {
+            lock(&volume.0).disks.push(Arc::downgrade(&disk.state));
+            disk.state().volume = Some(volume.clone());
+        }
+        volume
+    }
+
+    /// Limits the total length of all files, and makes [`space`](crate::space()) report it.
+    pub fn set_size(&self, bytes: u64) {
+        lock(&self.0).size = Some(bytes);
+    }
+
+    /// Takes all but `left` of the free bytes, as another program would. Has no effect on a volume without a size.
+    pub fn fill(&self, left: u64) {
+        let free = self.space().map_or(0, |space| space.free);
+        lock(&self.0).taken += free.saturating_sub(left);
+    }
+
+    /// Returns all that [`Self::fill`] has taken.
+    pub fn make_room(&self) {
+        lock(&self.0).taken = 0;
+    }
+
+    /// Makes every attempt to open a file or to sync a directory fail with `EMFILE`, until called with `false`. Open
+    /// files stay usable.
+    pub fn exhaust_descriptors(&self, is_exhausted: bool) {
+        lock(&self.0).lacks_descriptors = is_exhausted;
+    }
+
+    /// Locks every disk of the volume, so the caller must hold none of their locks.
+    pub(super) fn space(&self) -> Option<Space> {
+        let limits = lock(&self.0);
+        let size = limits.size?;
+        let disks = limits.disks.iter().filter_map(Weak::upgrade);
+        let used: u64 = disks.map(|disk| lock(&disk).used_bytes()).sum();
+        let free = size.saturating_sub(used).saturating_sub(limits.taken);
+        Some(Space { free, size })
+    }
+
+    pub(super) fn check_growth(&self, bytes: u64) -> io::Result<()> {
+        match self.space() {
+            Some(space) if space.free < bytes => Err(ErrorKind::StorageFull.into()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub(super) fn check_descriptor(&self) -> io::Result<()> {
+        match lock(&self.0).lacks_descriptors {
+            true => Err(io::Error::from_raw_os_error(PROCESS_LIMIT)),
+            false => Ok(()),
+        }
+    }
+}
