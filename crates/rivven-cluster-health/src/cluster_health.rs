@@ -1,5 +1,6 @@
 //! `Cluster::health`: asks every member for a report, and judges the health of the whole cluster by the answers.
 
+mod actions;
 mod built_in;
 mod credentials;
 mod debug_info;

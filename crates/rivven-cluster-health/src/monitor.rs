@@ -1,5 +1,6 @@
 //! [`Monitor`]: status, problems and health checks of this node.
 
+mod disk;
 mod farewells;
 pub(super) mod measurements;
 pub(super) mod stalls;
@@ -28,7 +29,8 @@ use rivven_types::{NodeId, PeerAddr};
 use tokio::sync::watch::Sender;
 
 use self::{
-    measurements::{DiskMonitor, failures_tolerated},
+    disk::DiskMonitor,
+    measurements::failures_tolerated,
     stalls::{OBSERVE_INTERVAL, Stalls},
 };
 use crate::{
@@ -118,6 +120,7 @@ impl Monitor {
             // Records the leader, for status requests during the next election.
             self.peers.steady_leader(&status);
             let all = self.peers.call_members(&status).await;
+            self.disk.review(&self.context);
             log_changes(&self.facts(), &mut reported);
             let pause = if all { ASK_INTERVAL } else { RETRY_INTERVAL };
             self.context.pause(pause).await;
@@ -134,6 +137,7 @@ impl Monitor {
             .problems
             .note(ProblemKind::DiskHung, facts.hung_disk.clone());
         self.memory.review(context, &self.published);
+        self.disk.review(context);
         let mut problems = context.problems();
         problems.extend(node_health::problems(&facts));
         let is_fenced = self.raft.get().is_some_and(RaftNode::is_fenced);

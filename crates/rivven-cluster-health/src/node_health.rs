@@ -12,8 +12,9 @@ use rivven_raft::RaftStatus;
 
 pub(crate) use self::{
     facts::Facts,
-    problems::{absolute, of as problems, shell_quoted},
+    problems::{absolute, of as problems},
 };
+pub(crate) use rivven_cluster_runtime::catalogue::shell_quoted;
 
 /// Maximum number of committed entries that a ready node may not have applied yet.
 const MAX_LAG: u64 = 10_000;

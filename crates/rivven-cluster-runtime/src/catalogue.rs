@@ -4,14 +4,15 @@
 //! its weight in the verdict, and the other problems that it explains. `cargo xtask tidy` checks that each entry has a
 //! row in `docs/errors.md`, and a test that provokes it and follows its remedy.
 
+pub(super) mod action;
 mod entries;
 mod entry;
 pub(super) mod problem;
 pub(super) mod problems;
 
 pub(crate) use self::entry::Impairs;
-pub use self::{entries::ProblemKind, entry::HealthState};
-use crate::Problem;
+pub use self::{action::shell_quoted, entries::ProblemKind, entry::HealthState};
+use crate::{Action, ActionKind, Problem};
 
 pub use self::entry::Command;
 pub use self::problems::Problems;
@@ -81,6 +82,35 @@ impl ProblemKind {
     }
 }
 
+/// Actions that a problem or an error with this code always calls for. Their node and their paths are left open.
+pub fn actions_of(code: &str) -> Vec<Action> {
+    use ActionKind::{Recover, ResetDataDir, Restart, RestoreBackup, UseOwnDataDir};
+
+    let (first, last_resorts): (&[ActionKind], &[ActionKind]) = match (ProblemKind::from_code(code), code) {
+        (Some(kind), _) => (kind.entry().actions, kind.entry().last_resorts),
+        (None, "foreign-founding") => (&[UseOwnDataDir], &[]),
+        // After the reset, `instance-differs` advises to replace the member.
+        (
+            None,
+            "data-dir-foreign-cluster"
+            | "data-dir-foreign-node"
+            | "data-dir-identity-damaged"
+            | "data-dir-identity-missing"
+            | "data-file-unusable"
+            | "log-foreign"
+            | "log-other-format",
+        ) => (&[UseOwnDataDir, ResetDataDir], &[]),
+        (None, "log-damaged" | "log-missing") => (&[ResetDataDir], &[Recover, RestoreBackup]),
+        (None, "log-io") => (&[Restart], &[]),
+        (None, _) => (&[], &[]),
+    };
+    let first = first.iter().map(|kind| Action::new(*kind));
+    let last_resorts = last_resorts
+        .iter()
+        .map(|kind| Action::new(*kind).as_last_resort());
+    first.chain(last_resorts).collect()
+}
+
 /// Keeps those of a node's problems that no other one explains.
 pub(crate) fn root_causes(mut problems: Vec<Problem>) -> Vec<Problem> {
     // A lost quorum concerns other nodes, and the problems that it explains say why each of them is missing.
@@ -102,6 +132,20 @@ mod tests {
             assert!(!kind.remedy().is_empty() && !kind.cause().is_empty(), "{kind:?}");
         }
         assert_eq!(ProblemKind::from_code("of-a-later-release"), None);
+    }
+
+    /// A person reads the remedy and the command, so these must offer each command that a program is told to run.
+    #[test]
+    fn the_texts_of_an_entry_name_the_commands_of_its_actions() {
+        for kind in ProblemKind::ALL {
+            let texts = format!("{} {:?}", kind.remedy(), kind.entry().command);
+            for command in actions_of(kind.code()).iter().filter_map(Action::command) {
+                let words = command.split(' ').skip(1);
+                let is_verb = |word: &&str| word.bytes().all(|byte| byte.is_ascii_lowercase());
+                let verb = Vec::from_iter(words.take_while(is_verb)).join(" ");
+                assert!(texts.contains(&verb), "{kind:?} does not name `{verb}`");
+            }
+        }
     }
 
     /// Problems in a cycle would hide each other.

@@ -14,6 +14,7 @@ use rivven_transport::{
 use rivven_types::{ClusterId, NodeId};
 
 pub use self::damaged_file::discard_damaged;
+use crate::{Action, catalogue::actions_of};
 
 /// Failure to start a node. Opened resources are closed again; data on disk is unharmed.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +56,7 @@ pub enum StartError {
     #[error(transparent)]
     QuicKeys(#[from] rivven_transport::QuicKeysError),
     /// `founding.json` cannot be read or written, or is damaged.
-    #[error("cannot use {}: {cause}; restore it from a backup, or correct its permissions. If it is lost, run `rivven-node reset`, which keeps the records, and `rivven-node member replace`", path.display())]
+    #[error("cannot use {}: {cause}; restore it from a backup, or correct its permissions. If it is lost, run `rivven-node reset --data-dir DIR`, which keeps the records, and `rivven-node member replace`", path.display())]
     File {
         /// Path of the file.
         path: PathBuf,
@@ -144,6 +145,12 @@ impl StartError {
             Self::Raft(error) => error.code(),
             Self::Gossip(error) => error.code(),
         }
+    }
+
+    /// Steps of the remedy as data, for this node. Empty if a person has to decide.
+    #[must_use]
+    pub fn actions(&self) -> Vec<Action> {
+        actions_of(self.code())
     }
 
     /// Whether the cause is a wrong setting rather than the machine: exit code 2 of `rivven-node`.

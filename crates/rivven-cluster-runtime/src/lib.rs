@@ -21,7 +21,11 @@ pub mod running;
 pub mod status;
 
 pub use audit::{AuditEntry, AuditLog, AuditOutcome};
-pub use catalogue::{HealthState, ProblemKind, problem::Problem};
+pub use catalogue::{
+    HealthState, ProblemKind,
+    action::{Action, ActionKind},
+    problem::Problem,
+};
 pub use context::service::{BackupPart, Service, ServiceBudget, ServiceFuture};
 pub use error::{RotateError, StartError, TransferError};
 pub use members::{Member, Members, changes::MembershipError};

@@ -182,6 +182,11 @@ pub mod services {
     };
 }
 
+/// Steps of a remedy as data, in findings and in errors of a start.
+pub mod advice {
+    pub use rivven_cluster_runtime::{Action, ActionKind};
+}
+
 /// Findings of [`Cluster::health`], checks, measurements and traces.
 pub mod monitoring {
     pub use rivven_cluster_health::{

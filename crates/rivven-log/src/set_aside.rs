@@ -102,6 +102,11 @@ impl SetAside {
         &self.path
     }
 
+    /// Name of the topic that had the records.
+    pub(crate) fn topic(&self) -> &str {
+        &self.origin.topic
+    }
+
     /// Size of the file.
     #[must_use]
     pub const fn bytes(&self) -> u64 {

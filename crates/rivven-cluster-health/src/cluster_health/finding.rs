@@ -1,6 +1,9 @@
 //! Parts that all findings share: how they are made from the catalogue and folded, and names of nodes.
 
-use rivven_cluster_runtime::{HealthState, ProblemKind, ServiceFinding, catalogue::Command};
+use rivven_cluster_runtime::{
+    Action, ActionKind, HealthState, ProblemKind, ServiceFinding,
+    catalogue::{Command, actions_of},
+};
 use rivven_types::NodeId;
 
 use super::{report::PathReport, survey::Survey, types::HealthFinding};
@@ -42,17 +45,23 @@ impl HealthFinding {
             Some(kind) => Self::of(kind, &found.nodes),
             None => {
                 let cause = found.message.split("; ").next().unwrap_or_default();
-                let command = found.command.as_deref().unwrap_or("rivven-node status");
-                Self::new(found.code, found.state, &found.nodes, cause.to_owned()).command(command)
+                Self::new(found.code, found.state, &found.nodes, cause.to_owned())
+                    .command("rivven-node status")
             }
         };
+        if let Some(command) = &found.command {
+            finding = finding.command(command);
+        }
+        if !found.actions.is_empty() {
+            finding.actions.clone_from(&found.actions);
+        }
         if let Some(title) = &found.title {
             finding.title.clone_from(title);
         }
         finding.message(&found.message)
     }
 
-    /// Takes the command that resolves the problem `kind` of `node`.
+    /// Takes the command and the actions that resolve the problem `kind` of `node`.
     pub(super) fn remedy_of(mut self, kind: ProblemKind, node: NodeId) -> Self {
         let (command, run_on) = match kind.entry().command {
             Command::Anywhere(command) => (command, None),
@@ -60,7 +69,22 @@ impl HealthFinding {
             Command::OnAuthority(command) => (command, Some(CA_MACHINE.to_owned())),
         };
         (self.command, self.run_on) = (command.replace("{node}", &node.to_string()), run_on);
+        self.actions_on(node, actions_of(kind.code()))
+    }
+
+    pub(super) fn actions(mut self, actions: impl IntoIterator<Item = Action>) -> Self {
+        self.actions = actions.into_iter().collect();
         self
+    }
+
+    /// Takes actions that have left their node open. Those that concern the whole cluster stay without one.
+    pub(super) fn actions_on(self, node: NodeId, actions: Vec<Action>) -> Self {
+        use ActionKind::{ChangeTopic, ElectLeaders, Recover, RestoreBackup, StopOtherCluster};
+
+        self.actions(actions.into_iter().map(|action| match action.kind {
+            ChangeTopic | ElectLeaders | Recover | RestoreBackup | StopOtherCluster => action,
+            _ => action.on(node),
+        }))
     }
 
     pub(super) fn title(mut self, title: impl Into<String>) -> Self {
@@ -144,6 +168,11 @@ impl Survey {
             None => format!("node {node}"),
         }
     }
+}
+
+/// Command of an action, for a message. Empty if the action has none.
+pub(super) fn command_of(action: &Action) -> String {
+    action.command().unwrap_or_default()
 }
 
 /// Moves each finding that another one explains to the effects of its first cause, so that one fault gives one finding.

@@ -174,7 +174,8 @@ fn not_founded(survey: &Survey) -> HealthFinding {
                 "{waits}. If a node runs at {addr}, a firewall blocks UDP to this port, or the way back."
             ))
             .remedy_of(ProblemKind::MemberUnreachable, survey.asked)
-            .run_on(addr.clone()),
+            .run_on(addr.clone())
+            .actions([]),
         None => finding,
     }
 }
@@ -280,9 +281,11 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
             return finding
                 .title(format!("node {node} was removed"))
                 .message("It is no longer a member. Other nodes take over its partitions.")
-                .command("rivven-node status --watch");
+                .command("rivven-node status --watch")
+                .actions([]);
         }
         if let Some(reason) = survey.farewells.get(&node) {
+            let finding = reported::with_cause_of_stop(finding, node, reason);
             return finding.title(format!("node {node} has stopped by itself")).message(format!("Its error was: {reason}."));
         }
         // The transport has only the text of a refused handshake.

@@ -5,7 +5,7 @@ use rivven_types::NodeId;
 
 use super::{
     ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
-    built_in,
+    actions, built_in,
     finding::{counted, fold},
     findings,
     group::Group,
@@ -16,7 +16,8 @@ use super::{
 /// Health of the cluster at `now_s`, in seconds since 1970-01-01 UTC.
 pub(super) fn judge(survey: &Survey, now_s: u64) -> ClusterHealth {
     let mut group = Group::of(survey);
-    let findings = findings::of(survey, group.as_mut(), now_s);
+    let mut findings = findings::of(survey, group.as_mut(), now_s);
+    actions::complete(survey, &mut findings);
     let is_founded = findings
         .iter()
         .all(|found| found.kind() != Some(ProblemKind::NotFounded));

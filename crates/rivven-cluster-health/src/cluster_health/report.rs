@@ -12,7 +12,9 @@ use rivven_cluster_config::{
     validate::CheckedConfig,
 };
 use rivven_cluster_peers::{condition::Condition, report::PeerSummary};
-use rivven_cluster_runtime::{BuiltInRows, ProblemKind, ServiceStatus, context::Context, founding::Sides};
+use rivven_cluster_runtime::{
+    BuiltInRows, ProblemKind, ServiceFinding, ServiceStatus, context::Context, founding::Sides,
+};
 use rivven_partition::PartitionState;
 use rivven_raft::{Outcomes, RaftNode, RaftStatus};
 use rivven_transport::{
@@ -102,7 +104,8 @@ pub(super) struct NodeReport {
     /// Finalised level of each feature.
     pub(super) finalized: BTreeMap<String, u32>,
     pub(super) services: Vec<ServiceStatus>,
-    /// State, title and command of those `problems` that services report with codes of their own.
+    /// Details of those `problems` that services report: all of a finding with a code of its own, and for a code of the
+    /// catalogue only the message, the command and the actions that the service has set.
     pub(super) service_findings: Vec<HealthFinding>,
     #[serde(flatten)]
     pub(super) built_in: BuiltInRows,
@@ -132,6 +135,20 @@ impl NodeReport {
         });
         serde_json::to_string(&self)
     }
+}
+
+/// Parts of a finding that its code and its message do not imply; `None` if there are none.
+fn details(found: &ServiceFinding) -> Option<HealthFinding> {
+    if ProblemKind::from_code(found.code).is_none() {
+        return Some(HealthFinding::of_service(found));
+    }
+    (found.command.is_some() || !found.actions.is_empty()).then(|| HealthFinding {
+        code: found.code.to_owned(),
+        message: found.message.clone(),
+        command: found.command.clone().unwrap_or_default(),
+        actions: found.actions.clone(),
+        ..HealthFinding::default()
+    })
 }
 
 /// Paths of a node that commands of the catalogue name, besides its data directory.
@@ -290,10 +307,6 @@ impl Reporter {
         let members = context.members().list().into_iter();
         let mut condition = monitor.peers.condition();
         let services = context.services.reports();
-        let unlisted = services
-            .findings
-            .iter()
-            .filter(|found| ProblemKind::from_code(found.code).is_none());
         let slow_disk = monitor.peers.slow_disk();
         condition.sync = slow_disk.unwrap_or(condition.sync);
         NodeReport {
@@ -337,7 +350,7 @@ impl Reporter {
             authorities: context.identity.current().authority_records(),
             features: raft.map(RaftNode::supported_features).unwrap_or_default(),
             finalized: finalized.unwrap_or_default(),
-            service_findings: unlisted.map(HealthFinding::of_service).collect(),
+            service_findings: services.findings.iter().filter_map(details).collect(),
             services: services.tables,
             built_in: services.built_in,
         }

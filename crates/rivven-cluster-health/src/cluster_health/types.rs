@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use rivven_cluster_runtime::{
-    GroupStatus, HealthState, Problem, ProblemKind, ServiceStatus, StateStatus, StoreStatus, TopicStatus,
+    Action, GroupStatus, HealthState, Problem, ProblemKind, ServiceStatus, StateStatus, StoreStatus,
+    TopicStatus,
 };
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -107,6 +108,9 @@ pub struct HealthFinding {
     pub run_on: Option<String>,
     /// [`ProblemKind::remedy`]; empty for a code that is not in the catalogue.
     pub remedy: String,
+    /// Steps of the remedy as data, in the order in which to try them. Empty if the remedy is to wait, or if a person has to
+    /// decide.
+    pub actions: Vec<Action>,
     /// Findings that this one explains. They end when it is resolved.
     pub effects: Vec<Self>,
 }

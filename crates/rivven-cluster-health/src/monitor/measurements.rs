@@ -1,23 +1,10 @@
 //! [`Measurements`]: numbers for `GET /metrics` that the status does not contain.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::time::Duration;
 
 use rivven_cluster_runtime::TotalUse;
 use rivven_partition::PartitionMap;
-use rivven_raft::{DiskReserve, DiskUsage};
-use rivven_transport::TaskGroup;
-use rivven_transport_rpc::internal::lock;
-use tokio::time::{Instant, sleep};
-
-/// Interval of the measurements of the disk.
-const DISK_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Age from which a measurement says nothing about the disk, which may have stopped answering.
-const MAX_DISK_AGE: Duration = Duration::from_secs(30);
+use rivven_raft::DiskUsage;
 
 /// Numbers about a node and its view of the cluster, for monitoring. From `Cluster::measure`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,50 +36,6 @@ pub struct PartitionCounts {
     pub leaderless: u64,
     /// Those with fewer in-sync replicas than replicas. Replicas that are being added do not count.
     pub under_replicated: u64,
-}
-
-/// Latest measurement of the disk.
-#[derive(Debug)]
-pub struct DiskMonitor {
-    dir: PathBuf,
-    latest: Mutex<Option<(Instant, DiskUsage)>>,
-}
-
-impl DiskMonitor {
-    /// Creates the monitor of the data directory `dir`.
-    pub(crate) fn new(dir: &Path) -> Arc<Self> {
-        let dir = dir.to_path_buf();
-        let latest = Mutex::new(None);
-        Arc::new(Self { dir, latest })
-    }
-
-    pub(crate) fn latest(&self) -> Option<DiskUsage> {
-        let latest = *lock(&self.latest);
-        latest
-            .filter(|(at, _)| at.elapsed() < MAX_DISK_AGE)
-            .map(|(_, usage)| usage)
-    }
-
-    /// Measures the directory periodically, and keeps its ballast. Never returns.
-    ///
-    /// A disk that does not answer blocks only this task, so the metrics of the node remain available.
-    pub async fn run(self: Arc<Self>, tasks: TaskGroup) {
-        if rivven_disk::is_simulated(&self.dir) {
-            return;
-        }
-        loop {
-            let dir = self.dir.clone();
-            let measure = move || {
-                if let Err(error) = DiskReserve::of(&dir).hold_ballast() {
-                    tracing::debug!(%error, "the data directory has no ballast");
-                }
-                DiskUsage::of(&dir).ok()
-            };
-            let usage = tasks.blocking(measure).await;
-            *lock(&self.latest) = usage.ok().flatten().map(|usage| (Instant::now(), usage));
-            sleep(DISK_INTERVAL).await;
-        }
-    }
 }
 
 /// Number of live voters that may fail before fewer than a majority are left.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use rivven_cluster_runtime::{Problem, ProblemKind};
+use rivven_cluster_runtime::{Problem, ProblemKind, catalogue::shell_quoted};
 use rivven_types::NodeId;
 
 use super::{facts::Facts, limits};
@@ -148,16 +148,6 @@ fn nodes(nodes: &[NodeId], one: &str, several: &str) -> String {
 pub(crate) fn absolute(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     path.display().to_string()
-}
-
-/// Path as one word for a shell.
-pub(crate) fn shell_quoted(path: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() || "/._-+:,@%".contains(c);
-    if path.chars().all(plain) {
-        path.to_owned()
-    } else {
-        format!("'{}'", path.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 //! Entries of the catalogue. The doc comment of an entry is its cause.
 
-use super::entry::{
-    Command::{Anywhere, OnAuthority, OnNode},
-    Entry, HealthState,
-    Impairs::{Both, Leading, Nothing, Voting},
+use super::{
+    action::ActionKind,
+    entry::{
+        Command::{Anywhere, OnAuthority, OnNode},
+        Entry, HealthState,
+        Impairs::{Both, Leading, Nothing, Voting},
+    },
 };
 
 macro_rules! catalogue {
@@ -12,6 +15,8 @@ macro_rules! catalogue {
         $kind:ident($code:literal, $state:ident, $title:literal) {
             remedy: $remedy:literal,
             command: $command:expr,
+            $(actions: &[$($action:ident),+],)?
+            $(last_resorts: &[$($last_resort:ident),+],)?
             $(impairs: $impairs:expr,)?
             $(explains: &[$($effect:ident),+ $(,)?],)?
         }
@@ -45,6 +50,8 @@ macro_rules! catalogue {
                         cause: concat!($($cause),+),
                         remedy: $remedy,
                         command: $command,
+                        actions: &[$($(ActionKind::$action),+)?],
+                        last_resorts: &[$($(ActionKind::$last_resort),+)?],
                         impairs: catalogue!(@impairs $($impairs)?),
                         explains: &[$($(Self::$effect),+)?],
                     },)+
@@ -92,8 +99,10 @@ catalogue! {
     }
     /// This node or another founder has `raft.found: never`, and no cluster was found.
     FoundingOff("founding-off", Degraded, "it finds no cluster, and may found none") {
-        remedy: "make a member reachable; if all members lost their data, restore a backup, or remove the setting",
+        remedy: "make a member reachable, or start the node with its own data directory; if all members lost their data, restore a backup, or remove the setting",
         command: OnNode(CHECK_CONFIG),
+        actions: &[UseOwnDataDir],
+        last_resorts: &[RestoreBackup],
         explains: &[NotFounded],
     }
     /// A member of a larger cluster is configured as its only founder. After the loss of its disk it would found a second cluster.
@@ -105,6 +114,7 @@ catalogue! {
     OtherFounding("other-founding", Degraded, "two histories: it has met a node of another cluster with the same authority") {
         remedy: "stop the nodes of the unwanted cluster, move their data directories away, and keep them",
         command: OnNode("rivven-node status --node"),
+        actions: &[StopOtherCluster],
         explains: &[DuplicateNodeId, GossipBlocked, FollowerStalled, PartitionsLeaderless, PartitionsUnderReplicated],
     }
     /// The cluster was recovered from another node, which discarded the history in a data directory.
@@ -118,13 +128,15 @@ catalogue! {
 
     /// Another process uses this node id.
     DuplicateNodeId("duplicate-node-id", Degraded, "another data directory uses its id") {
-        remedy: "give each process its own id and certificate",
+        remedy: "give each process its own id and certificate; if the disk was emptied, put it back, or run `rivven-node member replace ID`",
         command: OnAuthority("rivven-node cert issue --ca DIR --node NEW_ID"),
+        actions: &[StopDuplicate, UseOwnDataDir, ReplaceMember],
     }
     /// A member came back with a new data directory, without its vote and its log.
     InstanceDiffers("instance-differs", Degraded, "it has another data directory than before") {
         remedy: "start it with its old directory; if that is lost, replace the member",
         command: Anywhere(REPLACE),
+        actions: &[UseOwnDataDir, ReplaceMember],
         impairs: Both,
         explains: &[DuplicateNodeId, Superseded, GossipBlocked, NotFounded],
     }
@@ -132,20 +144,23 @@ catalogue! {
     InstanceFenced("instance-fenced", Degraded, "its data directory was replaced") {
         remedy: "stop it, and start it with the directory that replaced this one, or after `rivven-node reset --data-dir DIR`",
         command: OnNode(RESET),
+        actions: &[UseOwnDataDir, ResetDataDir],
         impairs: Both,
         explains: &[DuplicateNodeId, Superseded, GossipBlocked, NotFounded],
     }
     /// The members know a later start of this data directory: it is an old copy, or in use twice.
     Superseded("superseded", Degraded, "its data directory is an old copy, or in use twice") {
-        remedy: "stop the other process; start the node with the newest copy, or replace the member",
+        remedy: "stop the other process; start the node with the newest copy, or after `rivven-node reset --data-dir DIR`, and then replace the member",
         command: OnNode("rivven-node status --node"),
+        actions: &[StopDuplicate, UseOwnDataDir, ResetDataDir],
         impairs: Both,
         explains: &[GossipBlocked, PeerUnreachable],
     }
     /// The node was removed from the cluster, and still runs.
     MemberRemoved("member-removed", Degraded, "it was removed from the cluster") {
-        remedy: "stop it; or add its id again, start it with an empty data directory, and keep the former one",
+        remedy: "stop it; or add its id again, and start it after `rivven-node reset --data-dir DIR`",
         command: Anywhere("rivven-node member add {node}"),
+        actions: &[AddMember, ResetDataDir],
         impairs: Both,
         explains: &[DuplicateNodeId, PeerUnreachable, GossipBlocked, NotFounded],
     }
@@ -171,6 +186,7 @@ catalogue! {
     MemberStopping("member-stopping", Degraded, "it is stopping") {
         remedy: "start it again when its machine is ready",
         command: OnNode(START),
+        actions: &[Start],
         impairs: Voting,
     }
     /// A node is drained: it takes no leaders, and drains of other nodes count it as stopped.
@@ -191,6 +207,7 @@ catalogue! {
     MemberUnreachable("member-unreachable", Degraded, "it does not answer") {
         remedy: "start the node, or repair the network; if its process hangs, end it first",
         command: OnNode(START),
+        actions: &[Start],
         impairs: Voting,
         explains: &[PeerUnreachable, GossipBlocked, GossipKeysUnacknowledged, LeaseNotRenewed],
     }
@@ -275,8 +292,9 @@ catalogue! {
     }
     /// The digest of this node's state differs from that of others. If a majority agrees against it, the node stops.
     ReplicasDiffer("replicas-differ", Degraded, "its state differs from that of others") {
-        remedy: "replace the member that differs; without a majority, back up every node, and look for faulty memory",
+        remedy: "reset and replace the member that differs; without a majority, back up every node, and look for faulty memory",
         command: Anywhere(REPLACE),
+        actions: &[ResetDataDir],
         explains: &[RaftStopped, FollowerStalled],
     }
 
@@ -286,8 +304,9 @@ catalogue! {
     DiskFull("disk-full", Degraded, "its disk is full") {
         remedy: "free some space; the node resumes as soon as it can write 8 MiB",
         command: OnNode("df -h {data_dir}"),
+        actions: &[FreeSpace],
         impairs: Both,
-        explains: &[SnapshotNotWritten],
+        explains: &[SnapshotNotWritten, DiskNearlyFull],
     }
     /// A write to the data directory has not returned for seconds, or the disk refuses writes.
     DiskHung("disk-hung", Degraded, "its disk does not answer") {
@@ -304,8 +323,9 @@ catalogue! {
     }
     /// The log was damaged. The node takes no part in elections until the leader has refilled it.
     LogRefilling("log-refilling", Degraded, "its damaged log is being refilled") {
-        remedy: "keep the other voters running until it has ended, and check the disk",
+        remedy: "keep the other voters running until it has ended, and check the disk; only if they are lost or damaged too, recover or restore",
         command: Anywhere(WATCH),
+        last_resorts: &[Recover, RestoreBackup],
         impairs: Voting,
         // Without its log a node does not know which addresses belong to members.
         explains: &[LeaseNotRenewed, PeerUnreachable],
@@ -314,17 +334,21 @@ catalogue! {
     FilesMissing("files-missing", Degraded, "files of its data directory are gone") {
         remedy: "before any restart, stop the clients and save a backup with `rivven-node snapshot save FILE`, or with `--stale` if there is no quorum: its memory may hold the last copy. Then wait while another finding says to keep a node running. If the other voters have their files, restart the node, which restores single files, or replace it; otherwise restore the backup",
         command: OnNode("ls -la {data_dir}"),
+        actions: &[SaveBackup, Restart],
+        last_resorts: &[RestoreBackup],
         impairs: Voting,
     }
     /// The disk has no space for a snapshot, so the log is not purged and grows.
     SnapshotNotWritten("snapshot-not-written", Degraded, "it cannot write snapshots") {
         remedy: "free some space; the node tries again at least once a minute",
         command: OnNode("df -h {data_dir}"),
+        actions: &[FreeSpace],
     }
     /// The log, the disk or the state machine failed. The message gives the reason.
     RaftStopped("raft-stopped", Degraded, "Raft has stopped") {
         remedy: "correct the cause, and restart the node",
         command: OnNode("rivven-node check --data-dir {data_dir}"),
+        actions: &[Restart],
         impairs: Both,
     }
     /// The last scheduled backup failed: its directory is missing, not writable or full, or no quorum answered.
@@ -366,12 +390,14 @@ catalogue! {
     ReplicaFailed("replica-failed", Degraded, "a replica has failed") {
         remedy: "remove the cause, and restart the program if the replica does not return within a minute",
         command: OnNode("rivven-node status --node"),
+        actions: &[Restart],
         impairs: Voting,
     }
     /// The storage of the data plane belongs to another cluster, or to another history of this one. It is not used.
     ForeignStore("foreign-store", Degraded, "its partition data belongs to another cluster") {
-        remedy: "restart the node with its own storage, or with an empty one",
+        remedy: "check that the node has its own data directory, and restart it with its own storage, or with an empty one",
         command: OnNode("rivven-node status --node"),
+        actions: &[UseOwnDataDir, UseOwnStore, EmptyStore],
         impairs: Both,
     }
     /// The data plane has kept data that a leader lacked, and that may have been acknowledged.
@@ -400,6 +426,7 @@ catalogue! {
     StoreNearlyFull("store-nearly-full", Degraded, "its store of records is nearly full") {
         remedy: "enlarge the volume, or keep fewer records",
         command: OnNode("df -h"),
+        actions: &[FreeSpace],
     }
     /// `x-retention-ms` or `x-retention-bytes` is no whole number, so it deletes nothing.
     RetentionIgnored("retention-ignored", Healthy, "a limit of retention is ignored") {
@@ -439,6 +466,7 @@ catalogue! {
     ClockOff("clock-off", Degraded, "its clock is wrong") {
         remedy: "correct the time, and keep it with NTP",
         command: OnNode("timedatectl set-ntp true"),
+        actions: &[SetClock],
         explains: &[CertificateExpired, CertificateExpiring],
     }
     /// The certificate of a node has expired, and no issuer has renewed it. Other nodes refuse it.
@@ -490,6 +518,7 @@ catalogue! {
     MemoryNearlyFull("memory-nearly-full", Degraded, "its memory is nearly full") {
         remedy: "delete keys, or give the node more memory",
         command: Anywhere("rivven-node quota list"),
+        actions: &[AddMemory],
     }
     /// The cluster has reached 80 % of a fixed limit: of members, topics, partitions, API tokens or join tokens.
     LimitNearlyReached("limit-nearly-reached", Healthy, "the cluster is near a fixed limit") {
@@ -569,5 +598,22 @@ catalogue! {
     ServiceFailed("service-failed", Degraded, "a service has failed") {
         remedy: "correct the method that the message names; the problem ends when a call of it succeeds",
         command: OnNode("rivven-node status --node"),
+    }
+
+    // Resources of the process
+
+    /// The volume of the data directory has less than an eighth and less than 256 MiB free. The node may have released its ballast.
+    DiskNearlyFull("disk-nearly-full", Degraded, "its disk is nearly full") {
+        remedy: "free some space, or enlarge the volume",
+        command: OnNode("df -h {data_dir}"),
+        actions: &[FreeSpace],
+    }
+    /// The process can open no further files. Keys and locks go on, but snapshots, records and HTTP connections may fail.
+    OpenFilesExhausted("open-files-exhausted", Degraded, "it can open no further files") {
+        remedy: "raise the limit of open files, which `prlimit` does without a restart, or find the part of the program that keeps them",
+        command: OnNode("prlimit --pid PID --nofile=65536"),
+        actions: &[RaiseFileLimit],
+        impairs: Voting,
+        explains: &[SnapshotNotWritten, BackupFailed, AuditFailed, ReplicaFailed, PlaneImpaired, StateImageFailed],
     }
 }

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::action::ActionKind;
+
 /// State of a cluster. There will be no further states.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -36,6 +38,10 @@ pub struct Entry<K: 'static> {
     pub(super) cause: &'static str,
     pub(super) remedy: &'static str,
     pub command: Command,
+    /// Steps of the remedy, in their order.
+    pub(super) actions: &'static [ActionKind],
+    /// Further steps, which may give up data.
+    pub(super) last_resorts: &'static [ActionKind],
     pub impairs: Impairs,
     /// Problems of the same node that this one causes, besides the [`SYMPTOMS`](super::SYMPTOMS).
     pub(super) explains: &'static [K],

@@ -6,13 +6,14 @@ use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{Check, built_in::BuiltInRows};
-use crate::{HealthState, Problem, ProblemKind};
+use crate::{Action, HealthState, Problem, ProblemKind};
 
 /// Limits of the report of one service. The reports of all must fit into one message.
 const MAX_COLUMNS: usize = 16;
 const MAX_CELL_BYTES: usize = 200;
 const MAX_ROWS_BYTES: usize = 8 << 10;
 const MAX_FINDINGS: usize = 8;
+const MAX_ACTIONS: usize = 8;
 const MAX_CHECKS: usize = 8;
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 const MAX_CODE_BYTES: usize = 64;
@@ -82,8 +83,7 @@ impl ServiceReport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceFinding {
-    /// Stable code in kebab case. For a code of the [catalogue](ProblemKind), the catalogue decides the state and the
-    /// command.
+    /// Stable code in kebab case. For a code of the [catalogue](ProblemKind), the catalogue decides the state.
     pub code: &'static str,
     /// State that the problem gives the cluster; `Healthy` for a note.
     pub state: HealthState,
@@ -91,8 +91,10 @@ pub struct ServiceFinding {
     pub message: String,
     /// The problem in a few words. Default: the cause in the message, or the title in the catalogue.
     pub title: Option<String>,
-    /// Command that resolves it. Default: one that shows the status.
+    /// Command that resolves it. Default: that of the catalogue, or one that shows the status.
     pub command: Option<String>,
+    /// Up to 8 steps of the remedy, as data. In a report they concern its own node. Default: those of the catalogue.
+    pub actions: Vec<Action>,
     /// Nodes that it concerns. Only for [`Service::judge`](crate::Service::judge); a report concerns its own node.
     pub nodes: Vec<NodeId>,
     /// Whether to leave it out while the cluster has no leader, which is then the cause. Default `false`.
@@ -108,6 +110,7 @@ impl ServiceFinding {
             message: message.into(),
             title: None,
             command: None,
+            actions: Vec::new(),
             nodes: Vec::new(),
             needs_leader: false,
         }
@@ -139,6 +142,10 @@ impl ServiceFinding {
             finding
                 .command
                 .take_if(|command| command.len() > MAX_MESSAGE_BYTES);
+            let action_bytes: usize = finding.actions.iter().map(Action::text_bytes).sum();
+            if finding.actions.len() > MAX_ACTIONS || action_bytes > MAX_MESSAGE_BYTES {
+                finding.actions = Vec::new();
+            }
         }
     }
 }

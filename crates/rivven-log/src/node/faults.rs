@@ -1,10 +1,14 @@
 //! Reports to the health of the cluster what this node cannot store or serve although no replica has failed.
 
-use rivven_cluster::{HealthState, PartitionMap};
+use rivven_cluster::{
+    PartitionMap, ProblemKind,
+    advice::{Action, ActionKind},
+};
 use tokio::time::Instant;
 
 use super::{
     holes::{ACCEPTED_LOSS, accepted_losses, is_accepted},
+    service::Advice,
     state::{Faults, Hole, Key, Node, lock},
 };
 
@@ -25,13 +29,8 @@ impl Node {
         let mut faults = lock(&self.faults);
         let map = self.partitions.assignments();
         change(&mut faults);
-        let full = faults.refused_append.or(faults.refused_piece).map(|_| {
-            let remedy = "free some space on its disk, or lower the retention of its topics";
-            format!(
-                "its store is full; {}",
-                faults.warning.as_deref().unwrap_or(remedy)
-            )
-        });
+        let is_full = faults.refused_append.or(faults.refused_piece).is_some();
+        let full = is_full.then(|| describe_full(&faults));
         let is_open = |((key, _), hole): &(&(Key, u64), &Hole)| {
             hole.given_up.is_some() && !is_accepted(accepted_losses(&map, *key), key.1, hole)
         };
@@ -42,50 +41,73 @@ impl Node {
             leader == Some(self.cluster.me().node)
         };
         holes.sort_by_key(|(key, _)| !is_led(*key));
-        let kept = faults
-            .not_set_aside
-            .iter()
-            .find_map(|((topic, partition), (_, cause))| {
-                let topic = &map.topic_of(*topic)?.name;
-                Some(format!(
-                    "{topic}/{partition} has records that its leader lacks, and stays out of sync: {cause}"
-                ))
-            });
-        let undeleted = faults.kept.iter().find_map(|((topic, partition), remedy)| {
-            let topic = &map.topic_of(*topic)?.name;
-            let count = faults.kept.len();
-            Some(format!(
-                "its replica of {topic}/{partition} may have acknowledged records that the leader lacks (such replicas: \
-                 {count}), and {remedy}"
-            ))
-        });
-        let deleted = faults.lost_files.keys().find_map(|(topic, partition)| {
-            let topic = &map.topic_of(*topic)?.name;
-            let count = faults.lost_files.len();
-            Some(format!(
-                "the files of its replica of {topic}/{partition} were deleted or replaced (such replicas: {count}), and it \
-                 serves what it has open. Keep it running until another replica is in sync. If none can be filled, stop \
-                 the producers, copy the records with a reader, and only then start the node again"
-            ))
-        });
         let refuses = faults.refused_append.is_some()
             || holes.first().is_some_and(|(key, _)| is_led(*key))
             || faults.lost_files.keys().any(|key| self.is_last_copy(*key));
-        let messages: Vec<String> = [full, deleted, describe(&map, &holes), kept, undeleted]
-            .into_iter()
-            .flatten()
-            .collect();
-        let state = match (refuses, messages.is_empty()) {
-            (true, _) => HealthState::Unhealthy,
-            (false, false) => HealthState::Degraded,
-            (false, true) => HealthState::Healthy,
-        };
-        self.cluster.set_plane_health(state, &messages.join("; "));
+        let parts = [
+            full,
+            describe_lost_files(&map, &faults),
+            describe_holes(&map, &holes),
+            describe_not_set_aside(&map, &faults),
+            describe_kept(&map, &faults),
+        ];
+        let mut advice = Advice::joined(parts.into_iter().flatten());
+        self.service
+            .note(ProblemKind::PlaneCannotServe, advice.take_if(|_| refuses));
+        self.service.note(ProblemKind::PlaneImpaired, advice);
     }
 }
 
-/// Message about the first of these holes, with the command that accepts the loss of those in its topic.
-fn describe(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<String> {
+fn describe_full(faults: &Faults) -> Advice {
+    let mut advice = faults.warning.clone().unwrap_or_else(|| {
+        let remedy = "free some space on its disk, or lower the retention of its topics";
+        Advice::new(remedy.to_owned(), [Action::new(ActionKind::FreeSpace)])
+    });
+    advice.message.insert_str(0, "its store is full; ");
+    advice
+}
+
+fn describe_lost_files(map: &PartitionMap, faults: &Faults) -> Option<Advice> {
+    let name = faults.lost_files.keys().find_map(|key| name_of(map, *key))?;
+    let count = faults.lost_files.len();
+    let message = format!(
+        "the files of its replica of {name} were deleted or replaced (such replicas: {count}), and it serves what it has \
+         open. Keep it running until another replica is in sync. If none can be filled, stop the producers, copy the \
+         records with a reader, and only then start the node again"
+    );
+    let give_up = Action::new(ActionKind::Restart).as_last_resort();
+    Some(Advice::new(
+        message,
+        [Action::new(ActionKind::KeepRunning), give_up],
+    ))
+}
+
+fn describe_not_set_aside(map: &PartitionMap, faults: &Faults) -> Option<Advice> {
+    faults.not_set_aside.iter().find_map(|(key, (_, cause))| {
+        let name = name_of(map, *key)?;
+        let message = format!("{name} has records that its leader lacks, and stays out of sync: {cause}");
+        Some(Advice::new(message, []))
+    })
+}
+
+fn describe_kept(map: &PartitionMap, faults: &Faults) -> Option<Advice> {
+    faults.kept.iter().find_map(|(key, remedy)| {
+        let name = name_of(map, *key)?;
+        let count = faults.kept.len();
+        let message = format!(
+            "its replica of {name} may have acknowledged records that the leader lacks (such replicas: {count}), and {}",
+            remedy.message
+        );
+        Some(Advice::new(message, remedy.actions.clone()))
+    })
+}
+
+fn name_of(map: &PartitionMap, (topic, partition): Key) -> Option<String> {
+    Some(format!("{}/{partition}", map.topic_of(topic)?.name))
+}
+
+/// Advice about the first of these holes, with the command that accepts the loss of those in its topic.
+fn describe_holes(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<Advice> {
     let &(key, Hole { offsets, cause, .. }) = holes.first()?;
     let topic = &map.topic_of(key.0)?.name;
     let partition = key.1;
@@ -106,13 +128,17 @@ fn describe(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<String> {
         .filter(is_entry)
         .map(str::to_owned);
     let entries: Vec<String> = earlier.chain(entries).collect();
-    Some(format!(
+    let accept = Action::new(ActionKind::ChangeTopic)
+        .of_topic(topic.as_str())
+        .setting(ACCEPTED_LOSS, entries.join(","));
+    let message = format!(
         "{topic}/{partition} cannot be read at offset {} to {}, and no running replica has these records: {cause} \
          (unreadable ranges on this node: {}). Start or salvage the other replicas, or restore that file. Only if the \
-         records are gone for good, accept the loss: `rivven-node topic change {topic} --set {ACCEPTED_LOSS}={}`",
+         records are gone for good, accept the loss: `{}`",
         offsets.start,
         offsets.end - 1,
         holes.len(),
-        entries.join(",")
-    ))
+        accept.command().unwrap_or_default()
+    );
+    Some(Advice::new(message, [accept.as_last_resort()]))
 }

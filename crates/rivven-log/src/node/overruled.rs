@@ -5,12 +5,14 @@ use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use rivven_cluster::{
     LeaderEpoch, NodeId, Partition, PartitionMap, ProblemKind,
+    advice::{Action, ActionKind},
     transport::{CallCtx, Router},
 };
 use tokio::time::Instant;
 
 use super::{
     disk::Slot,
+    service::Advice,
     state::{Condition, Key, Node, Replica, lock},
 };
 use crate::{
@@ -52,7 +54,10 @@ impl Node {
             return;
         }
         if !self.may_close(replica).await {
-            let remedy = "has moved away; it is deleted once they are set aside".to_owned();
+            let remedy = Advice::new(
+                "has moved away; it is deleted once they are set aside".to_owned(),
+                [],
+            );
             return self.change_faults(|faults| drop(faults.kept.insert(key, remedy)));
         }
         let work = |node: &Arc<Self>, replica: &Arc<Replica>, mut slot: Slot| {
@@ -122,6 +127,10 @@ impl Node {
         let remedy = format!(
             "is damaged; stop the node, and run `rivven-node store salvage {dir} {name}`, or remove {dir}/{name} to give \
              them up"
+        );
+        let remedy = Advice::new(
+            remedy,
+            [Action::new(ActionKind::SalvageStore).at(dir.to_string())],
         );
         self.change_faults(|faults| drop(faults.kept.insert(key, remedy)));
         true
@@ -264,21 +273,26 @@ impl Node {
         let Some(Ok(all)) = self.replicas.store.dir().map(SetAside::list) else {
             return;
         };
-        let message = all.first().map(|first| {
+        let advice = all.first().map(|first| {
             let path = first.path().display();
             let count = all.len();
             let bytes: u64 = all.iter().map(SetAside::bytes).sum();
-            format!(
+            let replay = Action::new(ActionKind::ReplayRecords)
+                .at(path.to_string())
+                .of_topic(first.topic());
+            let command = replay.command().unwrap_or_default();
+            let message = format!(
                 "the leader lacked {first}, which may have been acknowledged (files in that directory: {count}, with \
-                 {bytes} bytes). Append them again with `rivven-node store replay {path}`, or drop them with `rm {path}`"
-            )
+                 {bytes} bytes). Append them again with `{command}`, or drop them with `rm {path}`"
+            );
+            Advice::new(message, [replay])
         });
-        let message = message.or_else(|| self.unknown_partitions());
-        self.service.note(ProblemKind::DataSetAside, message);
+        let advice = advice.or_else(|| self.unknown_partitions());
+        self.service.note(ProblemKind::DataSetAside, advice);
     }
 
-    /// Message about the stored records of partitions that the cluster does not have. Blocks.
-    fn unknown_partitions(&self) -> Option<String> {
+    /// Advice about the stored records of partitions that the cluster does not have. Blocks.
+    fn unknown_partitions(&self) -> Option<Advice> {
         let map = self.partitions.assignments();
         let me = self.cluster.me();
         let dir = self.replicas.store.dir()?;
@@ -299,11 +313,13 @@ impl Node {
         let (path, first, last) = unknown.next()?;
         let path = path.display();
         let count = unknown.count() + 1;
-        Some(format!(
+        let replay = Action::new(ActionKind::ReplayRecords).at(path.to_string());
+        let command = replay.command().unwrap_or_default();
+        let message = format!(
             "it has offsets {first} to {last} of a partition that the cluster lacks, as after the restore of an older backup \
-             (such replicas: {count}). Create the topic, and append them with `rivven-node store replay {path} --topic \
-             NAME`, or drop them with `rm -r {path}`"
-        ))
+             (such replicas: {count}). Create the topic, and append them with `{command}`, or drop them with `rm -r {path}`"
+        );
+        Some(Advice::new(message, [replay]))
     }
 }
 

@@ -9,6 +9,7 @@ use super::{
     capacity::Capacity,
     metrics::{DISK_FREE_BYTES, DISK_SIZE_BYTES, LAG_RECORDS, STORED_BYTES},
     retention::Limits,
+    service::Advice,
     state::{Node, lock},
     warning::{Forecast, TopicSize},
 };
@@ -55,7 +56,10 @@ impl Report {
         node.change_faults(|faults| faults.warning.clone_from(&warning));
         let service = &node.service;
         service.note(ProblemKind::StoreNearlyFull, warning);
-        service.note(ProblemKind::RetentionIgnored, ignored);
+        service.note(
+            ProblemKind::RetentionIgnored,
+            ignored.map(|message| Advice::new(message, [])),
+        );
         service.set_rows(store, topics.into_values().collect());
     }
 }

@@ -10,8 +10,38 @@ use std::{
 
 use rivven_cluster::{
     ProblemKind, StoreStatus, TopicStatus,
+    advice::Action,
     services::{BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceReport},
 };
+
+/// Cause and remedy of a problem, and the steps of that remedy.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Advice {
+    pub(super) message: String,
+    /// Command that the status puts first. `None` for that of the catalogue.
+    pub(super) command: Option<String>,
+    pub(super) actions: Vec<Action>,
+}
+
+impl Advice {
+    pub(super) fn new(message: String, actions: impl IntoIterator<Item = Action>) -> Self {
+        Self {
+            message,
+            command: None,
+            actions: actions.into_iter().collect(),
+        }
+    }
+
+    /// Advice about several problems. `None` if there is none.
+    pub(super) fn joined(parts: impl IntoIterator<Item = Self>) -> Option<Self> {
+        parts.into_iter().reduce(|mut all, part| {
+            all.message = format!("{}; {}", all.message, part.message);
+            all.command = all.command.or(part.command);
+            all.actions.extend(part.actions);
+            all
+        })
+    }
+}
 
 #[derive(Default)]
 struct Reported {
@@ -33,12 +63,16 @@ impl Records {
         self.with(|reported| reported.rows = rows);
     }
 
-    /// Reports the problem `kind` with a message that names cause and remedy, or ends it.
-    pub(super) fn note(&self, kind: ProblemKind, message: Option<String>) {
-        self.with(|reported| match message {
-            Some(message) => reported
-                .findings
-                .insert(kind.code(), ServiceFinding::of(kind, message)),
+    /// Reports the problem `kind`, or ends it.
+    pub(super) fn note(&self, kind: ProblemKind, advice: Option<Advice>) {
+        let finding = advice.map(|advice| {
+            let mut finding = ServiceFinding::of(kind, advice.message);
+            finding.command = advice.command;
+            finding.actions = advice.actions;
+            finding
+        });
+        self.with(|reported| match finding {
+            Some(finding) => reported.findings.insert(kind.code(), finding),
             None => reported.findings.remove(kind.code()),
         });
     }

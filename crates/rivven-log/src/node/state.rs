@@ -20,7 +20,12 @@ use tokio::{
     time::Instant,
 };
 
-use super::{arrivals::Arrivals, capacity::Usage, pace::Pace, service::Records};
+use super::{
+    arrivals::Arrivals,
+    capacity::Usage,
+    pace::Pace,
+    service::{Advice, Records},
+};
 use crate::{
     Batch, LogStore,
     protocol::{Accepted, Answer, Leader, Order, Piece, Proposal, Storage, Summary, Watermark},
@@ -168,13 +173,13 @@ pub(super) struct Faults {
     /// The same for a piece of a leader.
     pub(super) refused_piece: Option<Instant>,
     /// Message of `store-nearly-full`, while the store is so.
-    pub(super) warning: Option<String>,
+    pub(super) warning: Option<Advice>,
     /// Records that cannot be read, by replica and first offset.
     pub(super) holes: BTreeMap<(Key, u64), Hole>,
     /// Replicas whose records could not be set aside: the time and the error of the last attempt.
     pub(super) not_set_aside: BTreeMap<Key, (Instant, String)>,
     /// Replicas that are not deleted, because they may have records that their leader lacks: state and remedy.
-    pub(super) kept: BTreeMap<Key, String>,
+    pub(super) kept: BTreeMap<Key, Advice>,
     /// Replicas that serve from deleted files, each with the number of checks that have found so.
     pub(super) lost_files: BTreeMap<Key, u32>,
 }

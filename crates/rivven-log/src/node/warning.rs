@@ -2,9 +2,10 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use rivven_cluster::advice::{Action, ActionKind};
 use tokio::time::Instant;
 
-use super::capacity::Capacity;
+use super::{capacity::Capacity, service::Advice};
 
 /// Time until the store is full, from which on it warns.
 const HORIZON: Duration = Duration::from_secs(3_600);
@@ -40,7 +41,7 @@ struct Sample {
 }
 
 impl Forecast {
-    /// Takes the figures of an upkeep. Returns the message if the store is nearly full, or will be full soon.
+    /// Takes the figures of an upkeep. Returns advice if the store is nearly full, or will be full soon.
     ///
     /// Growth counts only from a quarter of the capacity on, since every new store grows fast. It does not count if the
     /// largest topic already has the limit that the message would advise.
@@ -49,7 +50,7 @@ impl Forecast {
         now: Instant,
         capacity: &Capacity,
         mut topics: Vec<TopicSize>,
-    ) -> Option<String> {
+    ) -> Option<Advice> {
         if self.0.len() == MAX_SAMPLES {
             self.0.pop_front();
         }
@@ -69,12 +70,10 @@ impl Forecast {
         if time_left.is_none() && !capacity.is_nearly_full() {
             return None;
         }
-        Some(format!(
-            "{}{}. {}",
-            describe(capacity, time_left),
-            name_largest(&topics),
-            remedy(capacity, largest.zip(advised))
-        ))
+        let mut advice = remedy(capacity, largest.zip(advised));
+        let cause = describe(capacity, time_left);
+        advice.message = format!("{cause}{}. {}", name_largest(&topics), advice.message);
+        Some(advice)
     }
 
     /// Time until the store is full, by the slower of its growth over all samples and over the last ones.
@@ -133,20 +132,28 @@ fn name_largest(topics: &[TopicSize]) -> String {
     }
 }
 
-/// The health report shows the command behind "to make room:" as that of the finding.
-fn remedy(capacity: &Capacity, advice: Option<(&TopicSize, u64)>) -> String {
-    let enlarge = match capacity.bytes() < capacity.limit {
-        true => "Enlarge the volume, or remove other files from it",
-        false => "Raise that limit, which is 90 % of the volume by default",
-    };
-    match advice {
-        Some((TopicSize { name, .. }, limit)) => format!(
-            "{enlarge}. Or give up the oldest records of {name} to make room: `rivven-node topic change {name} --set \
-             retention-size={}`",
-            size(limit).replace(' ', "")
+/// `retention` is the largest topic, with the `retention-size` that makes room.
+fn remedy(capacity: &Capacity, retention: Option<(&TopicSize, u64)>) -> Advice {
+    let mut advice = match capacity.bytes() < capacity.limit {
+        true => Advice::new(
+            "Enlarge the volume, or remove other files from it".to_owned(),
+            [Action::new(ActionKind::FreeSpace)],
         ),
-        None => enlarge.to_owned(),
+        false => Advice::new(
+            "Raise that limit, which is 90 % of the volume by default".to_owned(),
+            [],
+        ),
+    };
+    if let Some((TopicSize { name, .. }, limit)) = retention {
+        let change = Action::new(ActionKind::ChangeTopic)
+            .of_topic(name)
+            .setting("retention-size", size(limit).replace(' ', ""));
+        let command = change.command().unwrap_or_default();
+        advice.message += &format!(". Or give up the oldest records of {name} to make room: `{command}`");
+        advice.command = Some(command);
+        advice.actions.push(change.as_last_resort());
     }
+    advice
 }
 
 /// Rounds down to a unit that leaves at least two digits.
@@ -181,7 +188,11 @@ mod tests {
 
     fn warning(used: u64, free: u64, max: Option<u64>) -> Option<String> {
         let (capacity, topics) = figures(used, free, max, None);
-        Forecast::default().warn(Instant::now(), &capacity, topics)
+        Some(
+            Forecast::default()
+                .warn(Instant::now(), &capacity, topics)?
+                .message,
+        )
     }
 
     /// Warning after the store had these sizes, 10 s apart.
@@ -194,7 +205,7 @@ mod tests {
             now += Duration::from_secs(10);
             warning = forecast.warn(now, &capacity, topics);
         }
-        warning
+        Some(warning?.message)
     }
 
     #[test]

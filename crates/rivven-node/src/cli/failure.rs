@@ -2,7 +2,7 @@
 
 use std::{fmt, io, path::Path, process::ExitCode};
 
-use rivven_cluster::{ClientError as ConnectError, ConfigError};
+use rivven_cluster::{ClientError as ConnectError, ConfigError, advice::Action};
 use rivven_transport::identity::{IdentityError, clock_says};
 
 use crate::client::ClientError;
@@ -30,6 +30,7 @@ pub(crate) struct Failure {
     code: String,
     cause: String,
     help: Option<String>,
+    actions: Vec<Action>,
     kind: FailureKind,
 }
 
@@ -50,6 +51,7 @@ impl Failure {
             code,
             cause,
             help,
+            actions: Vec::new(),
             kind,
         }
     }
@@ -68,6 +70,7 @@ impl Failure {
             code: "failed".into(),
             cause: format!("{error:#}"),
             help: None,
+            actions: Vec::new(),
             kind: FailureKind::Runtime,
         }
     }
@@ -78,8 +81,15 @@ impl Failure {
             code: String::new(),
             cause: String::new(),
             help: None,
+            actions: Vec::new(),
             kind: FailureKind::Command(exit_code),
         }
+    }
+
+    /// Adds the steps of the remedy, for the JSON.
+    pub(crate) fn with_actions(mut self, actions: Vec<Action>) -> Self {
+        self.actions = actions;
+        self
     }
 
     /// Puts `context` in front of the cause.
@@ -107,7 +117,10 @@ impl Failure {
 
     /// Failure in the form of the HTTP API, unless it is silent.
     pub(crate) fn body(&self) -> Option<serde_json::Value> {
-        let body = serde_json::json!({ "code": self.code, "message": self.cause, "remedy": self.help });
+        let mut body = serde_json::json!({ "code": self.code, "message": self.cause, "remedy": self.help });
+        if let Some(fields) = body.as_object_mut().filter(|_| !self.actions.is_empty()) {
+            fields.insert("actions".to_owned(), serde_json::json!(self.actions));
+        }
         (!self.is_silent()).then_some(body)
     }
 
@@ -142,6 +155,7 @@ impl From<&clap::Error> for Failure {
             code: "wrong-usage".into(),
             cause: Vec::from_iter(lines.map(str::trim)).join(" "),
             help: Some("add --help to see the arguments of the command".into()),
+            actions: Vec::new(),
             kind: FailureKind::Usage,
         }
     }
@@ -156,6 +170,7 @@ impl From<ConfigError> for Failure {
             code: code.to_owned(),
             cause,
             help: None,
+            actions: Vec::new(),
             kind: FailureKind::Usage,
         }
     }

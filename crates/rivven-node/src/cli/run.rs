@@ -297,7 +297,7 @@ impl From<StartError> for Failure {
             StartError::Config(error) => error.into(),
             StartError::Identity(error) => error.into(),
             StartError::NodeIdMismatch { .. } | StartError::GossipKey(_) => Self::usage(error.code(), &error),
-            error => Self::runtime(error.code(), &error),
+            error => Self::runtime(error.code(), &error).with_actions(error.actions()),
         }
     }
 }

@@ -151,7 +151,10 @@ async fn nodes_that_are_reset_after_a_recovery_bring_their_records_back() {
     fails(&mut offline(&shell, "reset", 2), 1, "data-dir-locked");
     shell.0.kill_all().unwrap();
     let plan = prints(&mut offline(&shell, "recover --yes-data-may-be-lost", 1));
-    assert!(plan.contains("run `rivven-node reset` on the others"), "{plan}");
+    assert!(
+        plan.contains("run `rivven-node reset --data-dir DIR` on the others"),
+        "{plan}"
+    );
     for node in [2, 3] {
         let said = prints(&mut offline(&shell, "reset -o json", node));
         let said: Value = serde_json::from_str(&said).unwrap();

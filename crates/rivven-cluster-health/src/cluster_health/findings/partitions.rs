@@ -1,15 +1,17 @@
 //! Findings about partitions.
 
-use rivven_cluster_runtime::ProblemKind;
+use rivven_cluster_runtime::{Action, ActionKind, ProblemKind};
 use rivven_types::NodeId;
 
 use crate::cluster_health::{
     HealthFinding,
-    finding::{counted, nodes},
+    finding::{command_of, counted, nodes},
     group::Group,
     partitions::{PartitionReport, ReplicaReport},
     survey::Survey,
 };
+
+const MIN_IN_SYNC: &str = "min-in-sync-replicas";
 
 pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let findings = [
@@ -40,52 +42,21 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         let voters: Vec<NodeId> = group.voters.iter().copied().collect();
         return Some(finding(&voters).message("No leader is confirmed or elected without a quorum."));
     }
-    if let Some(first) = report
-        .first_leaderless
-        .as_ref()
-        .filter(|first| first.disks_are_gone)
-    {
-        let message = format!(
-            "The data directories that had {} in sync are gone, as after a restore. If the same nodes run again and still \
-             have the partition data, elect them. Otherwise name the running replica with the most data, \
-             even an empty one: `rivven-node topic list {topic}`, then `rivven-node topic elect {topic} --node ID --reason \
-             WHY`.",
-            first.name(),
-            topic = first.topic
-        );
-        return Some(
-            finding(&[])
-                .message(message)
-                .command("rivven-node topic elect --all --plan"),
-        );
+    let first = report.first_leaderless.as_ref();
+    if let Some(first) = first.filter(|first| first.disks_are_gone) {
+        return Some(after_restore(finding(&[]), first));
     }
-    let first = report
-        .first_leaderless
-        .as_ref()
-        .filter(|first| first.complete == 0);
+    let first = first.filter(|first| first.complete == 0);
     if let Some(first) = first.filter(|first| !first.lacking.is_empty()) {
-        let plan = format!("rivven-node topic elect {} --accept-loss --plan", first.topic);
         // A failed replica may have more data, once it is salvaged.
         let failed = first
             .failed_last_copy
             .filter(|node| !first.lacking.contains(node));
         let concerned: Vec<NodeId> = first.lacking.iter().copied().chain(failed).collect();
-        return Some(finding(&concerned).message(lacked_data(first)).command(plan));
+        return Some(without_storage(finding(&concerned), first));
     }
     if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
-        // The node runs, and may hold the only copies of other partitions, so it must not be removed.
-        let remedy = match first.replicas {
-            1 => "move its files away, restart the program, and follow `rivven-node status`.".to_owned(),
-            _ => do_without(first, &[holder], "loses"),
-        };
-        let finding = finding(&[holder]).message(format!(
-            "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it, \
-             or restart its program. If `rivven-node store check DIR` finds that it cannot be opened, salvage it. If it \
-             is lost for good, {}",
-            first.name(),
-            remedy
-        ));
-        return Some(survey.with_remedy(finding, ProblemKind::ReplicaFailed, holder));
+        return Some(with_failed_holder(survey, finding(&[holder]), first, holder));
     }
     let Some((first, holder)) = first.and_then(|first| Some((first, *first.candidates.first()?))) else {
         let leaders: Vec<NodeId> = group.failed_leaders.iter().copied().collect();
@@ -93,6 +64,54 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
     };
     let finding = finding(&first.candidates);
     Some(without_holder(survey, finding, first, holder))
+}
+
+/// Completes the finding about a partition whose replicas all belong to data directories that the cluster has given up.
+fn after_restore(finding: HealthFinding, first: &ReplicaReport) -> HealthFinding {
+    let accept_loss = accept_loss(first);
+    let message = format!(
+        "The data directories that had {} in sync are gone, as after a restore. If the same nodes run again and still \
+         have the partition data, elect them. Otherwise elect the running replica with the most data, even an empty \
+         one: `{}`.",
+        first.name(),
+        command_of(&accept_loss)
+    );
+    finding
+        .message(message)
+        .command("rivven-node topic elect --all --plan")
+        .actions([Action::new(ActionKind::ElectLeaders), accept_loss])
+}
+
+/// Completes the finding about a partition whose only complete replica has failed on `holder`.
+fn with_failed_holder(
+    survey: &Survey,
+    finding: HealthFinding,
+    first: &ReplicaReport,
+    holder: NodeId,
+) -> HealthFinding {
+    // The node runs, and may hold the only copies of other partitions, so it must not be removed.
+    let (remedy, last_resort) = match first.replicas {
+        1 => (
+            "move its files away, restart the program, and follow `rivven-node status`.".to_owned(),
+            None,
+        ),
+        _ => {
+            let (remedy, action) = do_without(first, &[holder], "loses");
+            (remedy, Some(action))
+        }
+    };
+    let finding = finding.message(format!(
+        "The replica of {} on node {holder} has failed, and no other live one has all acknowledged data. Repair it, \
+         or restart its program. If `rivven-node store check DIR` finds that it cannot be opened, salvage it. If it \
+         is lost for good, {remedy}",
+        first.name(),
+    ));
+    let mut finding = survey.with_remedy(finding, ProblemKind::ReplicaFailed, holder);
+    finding
+        .actions
+        .push(Action::new(ActionKind::SalvageStore).on(holder));
+    finding.actions.extend(last_resort);
+    finding
 }
 
 /// Completes the finding about a partition that waits for `holder` or another of its candidates.
@@ -114,20 +133,26 @@ fn without_holder(
         .into_iter()
         .flat_map(|report| &report.problems);
     if problems.any(|problem| problem.kind() == Some(ProblemKind::InstanceDiffers)) {
-        return finding.message(format!(
+        let replace = Action::new(ActionKind::ReplaceMember).on(holder).as_last_resort();
+        let message = format!(
             "{cause}. Start node {holder} with its own data directory. If that is lost for good, keep the partition \
-             data of node {holder}, run `rivven-node member replace {holder} --force WHY`, and follow `rivven-node status`."
-        ));
+             data of node {holder}, run `{}`, and follow `rivven-node status`.",
+            command_of(&replace)
+        );
+        let put_back = Action::new(ActionKind::UseOwnDataDir).on(holder);
+        return finding.message(message).actions([put_back, replace]);
     }
-    let remedy = do_without(first, &first.candidates, loses);
+    let (remedy, last_resort) = do_without(first, &first.candidates, loses);
     let finding = finding.message(format!(
         "{cause}. Start it. If its disk is lost for good, {remedy}"
     ));
-    survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder)
+    let mut finding = survey.with_remedy(finding, ProblemKind::MemberUnreachable, holder);
+    finding.actions.push(last_resort);
+    finding
 }
 
-/// Message about a partition that waits because storage is missing.
-fn lacked_data(partition: &ReplicaReport) -> String {
+/// Completes the finding about a partition that waits because storage is missing.
+fn without_storage(finding: HealthFinding, partition: &ReplicaReport) -> HealthFinding {
     let lost = match partition.lacked {
         (stored, acknowledged) if stored < acknowledged => {
             format!(
@@ -141,28 +166,52 @@ fn lacked_data(partition: &ReplicaReport) -> String {
         [] => String::new(),
         down => format!("Start {}, which may have the data. ", nodes(down)),
     };
-    format!(
+    let accept_loss = accept_loss(partition);
+    let message = format!(
         "The storage of {} is missing or older than it was: {} {lost}. {start}If a volume is not mounted or a path is \
          wrong, restart the node with its storage. If `rivven-node store check DIR` finds a replica that cannot be \
-         opened, salvage it. Only if the data is gone for good, accept the loss: `rivven-node \
-         topic elect {} --accept-loss --reason WHY`.",
+         opened, salvage it. Only if the data is gone for good, accept the loss: `{}`.",
         nodes(&partition.lacking),
         partition.name(),
-        partition.topic
-    )
+        command_of(&accept_loss)
+    );
+    let mut actions = Vec::new();
+    for (kind, nodes) in [
+        (ActionKind::Start, &partition.candidates),
+        (ActionKind::UseOwnStore, &partition.lacking),
+        (ActionKind::SalvageStore, &finding.nodes),
+    ] {
+        actions.extend(nodes.iter().map(|node| Action::new(kind).on(*node)));
+    }
+    actions.push(accept_loss);
+    let plan = format!("rivven-node topic elect {} --accept-loss --plan", partition.topic);
+    finding.message(message).command(plan).actions(actions)
 }
 
-/// Advice on how a partition gets a leader without the replicas on `holders`, as the rest of a sentence.
-fn do_without(partition: &ReplicaReport, holders: &[NodeId], loses: &str) -> String {
+fn accept_loss(partition: &ReplicaReport) -> Action {
+    let elect = Action::new(ActionKind::ElectLeaders).of_topic(&partition.topic);
+    elect.as_last_resort()
+}
+
+/// Advice on how a partition gets a leader without the replicas on `holders`: the rest of a sentence, and its action.
+fn do_without(partition: &ReplicaReport, holders: &[NodeId], loses: &str) -> (String, Action) {
     match holders {
-        [holder, ..] if partition.replicas <= holders.len() as u64 => format!(
-            "no other replica can be elected: `rivven-node member remove {holder} --force WHY` gives the partition an \
-             empty one. Then follow `rivven-node status`."
-        ),
-        _ => format!(
-            "elect another replica, which {loses} data: `rivven-node topic elect {} --node ID --reason WHY`.",
-            partition.topic
-        ),
+        [holder, ..] if partition.replicas <= holders.len() as u64 => {
+            let remove = Action::new(ActionKind::RemoveMember).on(*holder).as_last_resort();
+            let remedy = format!(
+                "no other replica can be elected: `{}` gives the partition an empty one. Then follow `rivven-node \
+                 status`.",
+                command_of(&remove)
+            );
+            (remedy, remove)
+        }
+        _ => {
+            let remedy = format!(
+                "elect another replica, which {loses} data: `rivven-node topic elect {} --node ID --reason WHY`.",
+                partition.topic
+            );
+            (remedy, accept_loss(partition))
+        }
     }
 }
 
@@ -179,11 +228,10 @@ fn below_minimum(survey: &Survey, group: &Group) -> Option<HealthFinding> {
         ));
     // No number of nodes helps a topic that has fewer replicas than its minimum.
     if minimum > first.wanted {
-        let topic = &first.topic;
-        let most = first.wanted;
-        return Some(finding.command(format!(
-            "rivven-node topic change {topic} --set min-in-sync-replicas={most}"
-        )));
+        let lower = Action::new(ActionKind::ChangeTopic)
+            .of_topic(&first.topic)
+            .setting(MIN_IN_SYNC, first.wanted.to_string());
+        return Some(finding.command(command_of(&lower)).actions([lower]));
     }
     Some(with_cause(survey, group, first, finding))
 }
@@ -228,7 +276,7 @@ fn with_cause(
             ),
             survey.with_remedy(finding, ProblemKind::MemberUnreachable, node),
         ),
-        None if members < example.wanted => (too_few_nodes(example, members), finding),
+        None if members < example.wanted => too_few_nodes(finding, example, members),
         None if example.complete == 0 => ("They are filled once one of them leads.".to_owned(), finding),
         None => ("The others are being filled.".to_owned(), finding),
     };
@@ -238,18 +286,25 @@ fn with_cause(
 
 /// Advice for a topic that needs more than these `members`. After a restore or recovery the others are still to join,
 /// so the command that lowers its safety is not the remedy.
-fn too_few_nodes(example: &ReplicaReport, members: u64) -> String {
-    let mut lower = format!(
-        "rivven-node topic change {} --replication-factor {members}",
-        example.topic
-    );
+fn too_few_nodes(finding: HealthFinding, example: &ReplicaReport, members: u64) -> (String, HealthFinding) {
+    let mut lower = change_replicas(&example.topic, members);
     if example.minimum > members {
-        lower = format!("{lower} --set min-in-sync-replicas={members}");
+        lower = lower.setting(MIN_IN_SYNC, members.to_string());
     }
+    let command = command_of(&lower);
     if rivven_types::internal::is_planted("fewer-replicas") {
-        return format!("`{lower}`.");
+        return (format!("`{command}`."), finding.actions([lower]));
     }
-    format!("The cluster has too few nodes: start or add some. Only if it is to stay this small: `{lower}`.")
+    let advice = format!(
+        "The cluster has too few nodes: start or add some. Only if it is to stay this small: `{command}`."
+    );
+    (advice, finding)
+}
+
+fn change_replicas(topic: &str, count: u64) -> Action {
+    let mut change = Action::new(ActionKind::ChangeTopic).of_topic(topic);
+    change.replication_factor = count.try_into().ok();
+    change
 }
 
 /// Information about a topic that was created with one replica, if the cluster has more nodes.
@@ -262,11 +317,11 @@ fn single_replica(report: &PartitionReport) -> Option<HealthFinding> {
     let topic = &weakest.topic;
     let title = format!("topic {topic} has 1 replica");
     let finding = HealthFinding::of(ProblemKind::SingleReplica, &[]).title(title);
+    let raise = change_replicas(topic, nodes as u64);
     Some(
         finding
             .message("The failure of one node stops some of its partitions, and may lose their data.")
-            .command(format!(
-                "rivven-node topic change {topic} --replication-factor {nodes}"
-            )),
+            .command(command_of(&raise))
+            .actions([raise]),
     )
 }

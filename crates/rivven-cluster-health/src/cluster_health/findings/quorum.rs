@@ -1,12 +1,20 @@
 //! Findings about a cluster that has no leader.
 
-use rivven_cluster_runtime::ProblemKind;
+use rivven_cluster_runtime::{Action, ActionKind, ProblemKind};
 use rivven_types::NodeId;
 
-use crate::{
-    cluster_health::{HealthFinding, finding::nodes, group::Group, survey::Survey},
-    node_health::shell_quoted,
+use crate::cluster_health::{
+    HealthFinding,
+    finding::{command_of, nodes},
+    group::Group,
+    survey::Survey,
 };
+
+/// Advice for a quorum that is lost for good.
+struct LastResort {
+    sentence: String,
+    action: Option<Action>,
+}
 
 /// Finding if nothing can be written. It takes its command from the first of `causes` that keeps a voter away.
 pub(super) fn of(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> Option<HealthFinding> {
@@ -27,6 +35,11 @@ pub(super) fn of(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> Op
         && finding.kind() == Some(ProblemKind::NoQuorum)
     {
         (finding.command, finding.run_on) = (cause.command.clone(), cause.run_on.clone());
+        let of_causes = missing.iter().chain(&sick).flat_map(|cause| &cause.actions);
+        // Only this finding knows which copy is the best one.
+        finding
+            .actions
+            .extend(of_causes.filter(|action| !action.is_last_resort).cloned());
         // A cause that explains the finding puts its own title in front.
         let is_unnamed = |cause: &&&HealthFinding| {
             group.has_quorum()
@@ -60,25 +73,30 @@ fn too_few(survey: &Survey, group: &Group, causes: &[HealthFinding]) -> HealthFi
         Some(format!(" Node {node}: {cause}."))
     });
     let causes: String = causes.collect();
+    let last_resort = last_resort(survey);
     let message = format!(
         "Nothing can be written: {} of {} voters take part, and {} must agree.{causes} Start more of them, or repair the \
          network between them.{cut_off} {}",
         group.live.len(),
         group.voters.len(),
         group.needed,
-        last_resort(survey),
+        last_resort.sentence,
     );
     survey
         .finding(ProblemKind::NoQuorum, &missing)
         .title(title)
         .message(message)
+        .actions(last_resort.action)
 }
 
-/// Advice for a quorum that is lost for good. Names the best copy that answers, and never an emptied or old one.
-fn last_resort(survey: &Survey) -> String {
+/// Names the best copy that answers, and never an emptied or old one.
+fn last_resort(survey: &Survey) -> LastResort {
     let mut problems = survey.reports().flat_map(|(_, report)| &report.problems);
     if problems.any(|problem| problem.kind() == Some(ProblemKind::OtherFounding)) {
-        return "Recover no node while two histories run.".to_owned();
+        return LastResort {
+            sentence: "Recover no node while two histories run.".to_owned(),
+            action: None,
+        };
     }
     let unfit = [ProblemKind::Superseded, ProblemKind::InstanceFenced].map(Some);
     let copies = survey.reports().filter_map(|(node, report)| {
@@ -93,16 +111,20 @@ fn last_resort(survey: &Survey) -> String {
             &report.data_dir,
         ))
     });
-    match copies.max() {
-        Some((_, node, data_dir)) => format!(
-            "Only if their disks are lost for good: stop node {node}, and see there what `rivven-node recover --plan \
-             --data-dir {}` says.",
-            shell_quoted(data_dir)
+    let Some((_, node, data_dir)) = copies.max() else {
+        return LastResort {
+            sentence: "No node that answers has a current copy of the data; if all disks are lost, restore a backup."
+                .to_owned(),
+            action: Some(Action::new(ActionKind::RestoreBackup).as_last_resort()),
+        };
+    };
+    let recover = Action::new(ActionKind::Recover).on(node).at(data_dir);
+    let plan = command_of(&recover);
+    LastResort {
+        sentence: format!(
+            "Only if their disks are lost for good: stop node {node}, and see there what `{plan}` says."
         ),
-        None => {
-            "No node that answers has a current copy of the data; if all disks are lost, restore a backup."
-                .to_owned()
-        }
+        action: Some(recover.as_last_resort()),
     }
 }
 
@@ -145,12 +167,13 @@ fn no_leader(survey: &Survey, group: &Group) -> HealthFinding {
             .flat_map(|report| &report.problems);
         problems.any(|problem| problem.kind() == Some(ProblemKind::LogRefilling))
     };
-    let advice = match group.voters.iter().filter(is_refilling).count() >= group.needed {
-        true => format!(
-            "Most voters have a damaged log, which counts as a lost disk. {}",
-            last_resort(survey)
-        ),
-        false => format!("{advice}."),
+    let are_most_damaged = group.voters.iter().filter(is_refilling).count() >= group.needed;
+    let last_resort = are_most_damaged.then(|| last_resort(survey));
+    let advice = match &last_resort {
+        Some(LastResort { sentence, .. }) => {
+            format!("Most voters have a damaged log, which counts as a lost disk. {sentence}")
+        }
+        None => format!("{advice}."),
     };
     survey
         .finding(
@@ -159,4 +182,5 @@ fn no_leader(survey: &Survey, group: &Group) -> HealthFinding {
         )
         .title("no quorum: the voters elect no leader")
         .message(format!("Nothing can be written: {cause}. {advice}"))
+        .actions(last_resort.and_then(|last_resort| last_resort.action))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rivven_cluster_runtime::{HealthState, ProblemKind, founding::Sides};
+use rivven_cluster_runtime::{Action, ActionKind, HealthState, ProblemKind, founding::Sides};
 use rivven_types::NodeId;
 
 use crate::cluster_health::{HealthFinding, finding::nodes, survey::Survey};
@@ -17,7 +17,8 @@ pub(super) fn abandoned(survey: &Survey) -> Option<HealthFinding> {
             "This side serves only stale reads and backups while {recovered} can be reached. Stop its nodes, run \
              `rivven-node reset --data-dir DIR` on each, which keeps their records, and start them. To keep this side instead, do that \
              with {recovered}, wait 30 s, and run `rivven-node member replace ID`."
-        ));
+        ))
+        .actions([reset(survey.asked)]);
     Some(HealthFinding {
         state: HealthState::Unhealthy,
         ..finding
@@ -54,7 +55,8 @@ pub(super) fn name_returned(survey: &Survey, causes: &mut Vec<HealthFinding>) {
         .message(format!(
             "Old nodes accept writes if they lose contact with this cluster, or run an earlier release. Stop {old}, run \
              `rivven-node reset --data-dir DIR` there, which keeps the records, and start again."
-        ));
+        ))
+        .actions(returned.iter().copied().map(reset));
     causes.retain(|cause| !is_recovery(cause));
     causes.insert(0, finding);
 }
@@ -68,6 +70,10 @@ pub(crate) fn put_first(findings: &mut Vec<HealthFinding>) {
         let finding = findings.remove(at);
         findings.insert(0, HealthFinding { state, ..finding });
     }
+}
+
+fn reset(node: NodeId) -> Action {
+    Action::new(ActionKind::ResetDataDir).on(node)
 }
 
 fn is_recovery(finding: &HealthFinding) -> bool {

@@ -1,6 +1,6 @@
 //! Findings about members that answer, but do not keep up with the log.
 
-use rivven_cluster_runtime::ProblemKind;
+use rivven_cluster_runtime::{Action, ActionKind, ProblemKind};
 use rivven_types::NodeId;
 
 use crate::{
@@ -58,7 +58,10 @@ fn leader_stalled(
 ) -> Option<HealthFinding> {
     let Some(Stall { entries, seconds }) = seen.commit else {
         let Stall { entries, seconds } = seen.apply?;
-        let finding = survey.finding(ProblemKind::LeaderStalled, &[leader]);
+        let restart = Action::new(ActionKind::Restart).on(leader);
+        let finding = survey
+            .finding(ProblemKind::LeaderStalled, &[leader])
+            .actions([restart]);
         return Some(finding.title(format!("leader node {leader} applies nothing")).message(format!(
             "No write is answered: it has applied none of {entries} committed entries for {seconds} s. Its disk or its \
              state machine is blocked; if that lasts, restart the node."

@@ -1,6 +1,7 @@
 //! Findings from the problems that nodes report about themselves.
 
-use rivven_cluster_runtime::{HealthState, ProblemKind};
+use rivven_cluster_runtime::{Action, ActionKind, HealthState, ProblemKind, catalogue::actions_of};
+use rivven_raft::internal::KEEPS_ENTRIES;
 use rivven_types::NodeId;
 
 use crate::{
@@ -49,7 +50,10 @@ pub(super) fn of(survey: &Survey) -> Vec<HealthFinding> {
             match same.filter(|_| is(&MUTUAL)) {
                 _ if is(&SURVEYED) => {}
                 Some(same) if same.nodes.contains(&node) => {}
-                Some(same) => same.nodes.push(node),
+                Some(same) => {
+                    same.nodes.push(node);
+                    same.actions.extend(finding(survey, node, problem).actions);
+                }
                 None => findings.push(finding(survey, node, problem)),
             }
         }
@@ -69,7 +73,12 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
     let finding = match problem.kind() {
         // A node that goes on may be the intact one, and must not be replaced.
         Some(kind @ ProblemKind::ReplicasDiffer) if survey.takes_part(node) => {
-            show_node(survey.finding(kind, &[node])).title("another replica differs from it")
+            let finding = show_node(survey.finding(kind, &[node]));
+            finding.title("another replica differs from it").actions([])
+        }
+        Some(kind @ ProblemKind::RaftStopped) => {
+            let finding = survey.finding(kind, &[node]);
+            with_cause_of_stop(finding, node, &problem.message)
         }
         Some(kind @ ProblemKind::BackupFailed) if problem.message.contains("create the directory") => {
             let finding = survey.finding(kind, &[node]);
@@ -86,26 +95,40 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
         // An error, or a problem of a later release. Messages begin with the cause.
         None => {
             let cause = problem.message.split("; ").next().unwrap_or_default();
-            show_node(HealthFinding::new(
-                &problem.code,
-                HealthState::Degraded,
-                &[node],
-                cause.to_owned(),
-            ))
+            let finding = HealthFinding::new(&problem.code, HealthState::Degraded, &[node], cause.to_owned());
+            show_node(finding).actions_on(node, actions_of(&problem.code))
         }
     };
-    let finding = match command_that_makes_room(&problem.message) {
-        Some(command) => finding.command(command),
+    let finding = match of_service {
+        Some(details) => with_advice_of_service(finding, node, details),
         None => finding,
     };
     let title = format!("node {node}: {}", finding.title);
     finding.title(title).message(&problem.message)
 }
 
-/// Command that a message about a full disk names. Only the service that fills the disk knows its arguments.
-fn command_that_makes_room(message: &str) -> Option<&str> {
-    let (_, rest) = message.split_once("to make room: `")?;
-    Some(rest.split_once('`')?.0)
+/// Takes the command and the actions that a service has set. Only the service knows their arguments.
+fn with_advice_of_service(
+    mut finding: HealthFinding,
+    node: NodeId,
+    details: &HealthFinding,
+) -> HealthFinding {
+    if !details.command.is_empty() {
+        finding = finding.command(&details.command);
+    }
+    if !details.actions.is_empty() {
+        finding = finding.actions_on(node, details.actions.clone());
+    }
+    finding
+}
+
+/// Adds the recovery to a finding about a node that has stopped to keep entries which its leader lacks.
+pub(super) fn with_cause_of_stop(mut finding: HealthFinding, node: NodeId, cause: &str) -> HealthFinding {
+    if cause.contains(KEEPS_ENTRIES) {
+        let recover = Action::new(ActionKind::Recover).on(node);
+        finding.actions.push(recover.as_last_resort());
+    }
+    finding
 }
 
 /// Command that creates the backup directory of `node`, for the owner of its data.

@@ -133,6 +133,6 @@ fn show(plan: &RecoveryPlan, out: &mut Output) {
     }
     out.line(
         "if several survive: plan on each, and recover only the one whose log ends with the highest term and, within \
-         it, the highest entry; run `rivven-node reset` on the others, which keeps their records, and start them",
+         it, the highest entry; run `rivven-node reset --data-dir DIR` on the others, which keeps their records, and start them",
     );
 }

@@ -14,6 +14,9 @@ use crate::cli::{
     output::Output,
 };
 
+/// Start of the name of a directory with the history before a reset.
+const FORMER: &str = "former-";
+
 /// Files and directories that tie a data directory to its history, each with those that extend its name by a dot.
 ///
 /// A node refuses to start with a log or a founding but no identity. The identity moves first and those two last, so
@@ -54,7 +57,12 @@ pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Resul
     let refused = |error: NodeDirError| Failure::runtime(error.code(), &error);
     let failed = |error: io::Error| not_written(data_dir, &error);
     let path = data_dir.clone();
-    let names = history_among(&disk::names(data_dir).unwrap_or_default());
+    let all = match disk::names(data_dir) {
+        Ok(all) => all,
+        Err(source) if source.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(source) => return Err(refused(NodeDirError::NotReadable { path, source })),
+    };
+    let names = history_among(&all);
     if names.is_empty() {
         return Err(refused(NodeDirError::Empty { path }));
     }
@@ -66,14 +74,24 @@ pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Resul
         Err(TryLockError::WouldBlock) => return Err(refused(NodeDirError::Locked { path })),
         Err(TryLockError::Error(error)) => return Err(failed(error)),
     }
-    let former = data_dir.join(format!("former-{}", unix_ms()));
+    // The new directory needs a block. The node restores its ballast when there is room.
+    disk::Ballast::of(data_dir).release(0);
+    let former = data_dir.join(format!("{FORMER}{}", unix_ms()));
     move_all(&names, data_dir, &former).map_err(failed)?;
-    let text = format!(
+    let mut earlier = Vec::from_iter(all.iter().filter(|name| name.starts_with(FORMER)).cloned());
+    earlier.sort();
+    let mut text = format!(
         "the identity, the log and the states are in {}; the records have stayed. Start the node under the same id. Keep \
          that directory while it may have writes that the cluster lacks",
         former.display()
     );
-    out.done(&serde_json::json!({ "former": former }), text);
+    if !earlier.is_empty() {
+        text += &format!(
+            ". Earlier resets have left {}, which nothing deletes",
+            earlier.join(", ")
+        );
+    }
+    out.done(&serde_json::json!({ "former": former, "earlier": earlier }), text);
     Ok(())
 }
 

@@ -43,3 +43,31 @@ fn every_command_in_a_finding_is_accepted() {
         assert!(parsed.is_ok(), "{command}: {}", parsed.unwrap_err());
     }
 }
+
+#[test]
+fn the_command_of_every_action_is_accepted() {
+    use rivven_cluster::advice::{Action, ActionKind::*};
+
+    let kinds = [
+        ResetDataDir,
+        ReplayRecords,
+        AddMember,
+        ReplaceMember,
+        RemoveMember,
+        ElectLeaders,
+        ChangeTopic,
+        SaveBackup,
+        Recover,
+    ];
+    for kind in kinds {
+        let plain = Action::new(kind).on(1).at("/data");
+        let mut of_topic = plain.clone().of_topic("logs").setting("retention-size", "1GiB");
+        of_topic.replication_factor = Some(3);
+        assert!(of_topic.command().is_some(), "{kind:?}");
+        for action in [plain, of_topic.clone(), of_topic.as_last_resort()] {
+            let Some(command) = action.command() else { continue };
+            let parsed = Cli::try_parse_from(command.split(' '));
+            assert!(parsed.is_ok(), "{command}: {}", parsed.unwrap_err());
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Completes the actions of all findings, and withholds those that another finding forbids.
+
+use rivven_cluster_runtime::{ActionKind, ProblemKind};
+use rivven_types::NodeId;
+
+use super::{HealthFinding, survey::Survey};
+
+/// Makes the actions of `findings` fit to be followed one by one. Call it before effects are folded into their causes.
+pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
+    let all = findings.iter().flat_map(|finding| &finding.actions);
+    let kept_running = all.filter(|action| action.kind == ActionKind::KeepRunning);
+    let kept_running: Vec<NodeId> = kept_running.filter_map(|action| action.node).collect();
+    for finding in findings {
+        withhold_stops(finding, &kept_running);
+        add_data_dirs(survey, finding);
+        // Findings of several nodes have the actions of each.
+        finding.actions.sort_by_key(|action| action.is_last_resort);
+        finding.actions.dedup();
+    }
+}
+
+/// A node that has the last copy of records in open files loses them if it stops, or if it loses its quorum before
+/// another replica is filled.
+fn withhold_stops(finding: &mut HealthFinding, kept_running: &[NodeId]) {
+    if finding.kind() == Some(ProblemKind::FilesMissing) && !kept_running.is_empty() {
+        return finding
+            .actions
+            .retain(|action| action.kind == ActionKind::SaveBackup);
+    }
+    finding.actions.retain(|action| {
+        let stops = matches!(action.kind, ActionKind::Restart | ActionKind::SalvageStore);
+        let must_run = action.node.is_some_and(|node| kept_running.contains(&node));
+        action.is_last_resort || !(stops && must_run)
+    });
+}
+
+fn add_data_dirs(survey: &Survey, finding: &mut HealthFinding) {
+    for action in &mut finding.actions {
+        if matches!(action.kind, ActionKind::ResetDataDir | ActionKind::Recover) {
+            let report = action.node.and_then(|node| survey.report(node));
+            action.path = report.map(|report| report.data_dir.clone());
+        }
+    }
+}

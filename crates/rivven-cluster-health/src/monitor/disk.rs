@@ -1,0 +1,109 @@
+//! [`DiskMonitor`]: free space of the data directory, and free file descriptors of the process.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use rivven_cluster_runtime::{ProblemKind, context::Context};
+use rivven_disk::File;
+use rivven_raft::{DiskReserve, DiskUsage};
+use rivven_transport::TaskGroup;
+use rivven_transport_rpc::internal::lock;
+use tokio::time::{Instant, sleep};
+
+/// Interval of the measurements of the disk.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Interval while the disk is nearly full, so that an operator soon sees the effect of a remedy.
+const SHORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Age from which a measurement says nothing about the disk, which may have stopped answering.
+const MAX_AGE: Duration = Duration::from_secs(30);
+
+/// Free space from which no volume is nearly full. It is the size of the largest ballast, so the problem lasts while the
+/// node lives on the space of its ballast.
+const AMPLE_BYTES: u64 = 256 << 20;
+
+/// Number of files that the process must be able to open at once. With one, the problem would come and go.
+const SPARE_DESCRIPTORS: usize = 4;
+
+/// Latest measurement of the disk.
+#[derive(Debug)]
+pub struct DiskMonitor {
+    dir: PathBuf,
+    latest: Mutex<Option<(Instant, DiskUsage)>>,
+}
+
+impl DiskMonitor {
+    /// Creates the monitor of the data directory `dir`.
+    pub(crate) fn new(dir: &Path) -> Arc<Self> {
+        let dir = dir.to_path_buf();
+        let latest = Mutex::new(None);
+        Arc::new(Self { dir, latest })
+    }
+
+    /// Measures the directory periodically, and keeps its ballast. Never returns.
+    ///
+    /// A disk that does not answer blocks only this task, so the metrics of the node remain available.
+    pub async fn run(self: Arc<Self>, tasks: TaskGroup) {
+        loop {
+            let dir = self.dir.clone();
+            let measure = move || {
+                if let Err(error) = DiskReserve::of(&dir).hold_ballast() {
+                    tracing::debug!(%error, "the data directory has no ballast");
+                }
+                DiskUsage::of(&dir).ok()
+            };
+            let usage = tasks.blocking(measure).await.ok().flatten();
+            *lock(&self.latest) = usage.map(|usage| (Instant::now(), usage));
+            let is_low = usage.is_some_and(|usage| usage.free < low_bytes(usage));
+            sleep(if is_low { SHORT_INTERVAL } else { INTERVAL }).await;
+        }
+    }
+
+    pub(crate) fn latest(&self) -> Option<DiskUsage> {
+        let latest = *lock(&self.latest);
+        latest
+            .filter(|(at, _)| at.elapsed() < MAX_AGE)
+            .map(|(_, usage)| usage)
+    }
+
+    /// Raises or clears `disk-nearly-full` and `open-files-exhausted`. Never waits for the disk.
+    pub(crate) fn review(&self, context: &Context) {
+        let problems = &context.problems;
+        problems.note(ProblemKind::DiskNearlyFull, self.lack_of_space());
+        problems.note(ProblemKind::OpenFilesExhausted, self.lack_of_descriptors());
+    }
+
+    /// The message has no current figure, because each new text is logged.
+    fn lack_of_space(&self) -> Option<String> {
+        let usage = self.latest().filter(|usage| usage.free < low_bytes(*usage))?;
+        Some(format!(
+            "the volume of {} has less than {} MiB free, and the node takes no part once its log cannot grow; {}",
+            self.dir.display(),
+            low_bytes(usage) >> 20,
+            ProblemKind::DiskNearlyFull.remedy()
+        ))
+    }
+
+    fn lack_of_descriptors(&self) -> Option<String> {
+        // A file of a real disk would block while that hangs.
+        let path = match rivven_disk::is_simulated(&self.dir) {
+            true => self.dir.join("lock"),
+            false => PathBuf::from("/dev/null"),
+        };
+        let files: io::Result<Vec<File>> = (0..SPARE_DESCRIPTORS).map(|_| File::open(&path)).collect();
+        rivven_disk::is_out_of_descriptors(&files.err()?).then(|| {
+            let remedy = ProblemKind::OpenFilesExhausted.remedy();
+            format!("its process has reached a limit of open files, so snapshots, records and HTTP connections may fail; {remedy}")
+        })
+    }
+}
+
+/// Free space below which the volume is nearly full.
+fn low_bytes(usage: DiskUsage) -> u64 {
+    AMPLE_BYTES.min(usage.size / 8)
+}

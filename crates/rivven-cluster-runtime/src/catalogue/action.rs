@@ -1,0 +1,235 @@
+//! [`Action`]: a step of a remedy, as data.
+
+use std::collections::BTreeMap;
+
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// Step of a remedy, for programs that operate a cluster. The message beside it says the same to a person.
+///
+/// A finding or an error lists its actions in the order in which to try them. Take the first that is possible, and ask
+/// again. Wait a few seconds before each step, because many problems end by themselves.
+///
+/// ```
+/// use rivven_cluster::advice::{Action, ActionKind};
+///
+/// let action = Action::new(ActionKind::ChangeTopic).of_topic("logs").setting("retention-size", "2GiB");
+/// let command = "rivven-node topic change logs --set retention-size=2GiB";
+/// assert_eq!(action.command().as_deref(), Some(command));
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Action {
+    /// Step to take.
+    pub kind: ActionKind,
+    /// Node that it concerns. `None` if it concerns the cluster, and in the error of a start.
+    pub node: Option<NodeId>,
+    /// Topic that it concerns.
+    pub topic: Option<String>,
+    /// File or directory on the machine of the node.
+    pub path: Option<String>,
+    /// Settings to give the topic.
+    pub settings: BTreeMap<String, String>,
+    /// Number of replicas to give the topic.
+    pub replication_factor: Option<u16>,
+    /// Whether it may give up acknowledged data. Take it only if the missing files are lost for good, and no other
+    /// action of any finding helps.
+    pub is_last_resort: bool,
+}
+
+/// Kind of an [`Action`]. Later releases add kinds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum ActionKind {
+    /// Start the node, unless it runs.
+    Start,
+    /// Stop the node, and start it again.
+    Restart,
+    /// Do not stop the node: it has the last copy of some data only in open files.
+    KeepRunning,
+    /// Stop the second process that uses the id of the node.
+    StopDuplicate,
+    /// Stop all nodes of the unwanted one of two clusters. Start them with their earlier data directories, or with empty
+    /// ones and `raft.found: never`.
+    StopOtherCluster,
+    /// Restart the node with the newest copy of its own data directory.
+    UseOwnDataDir,
+    /// Stop the node, set its history aside with `rivven-node reset`, and start it.
+    ResetDataDir,
+    /// Restart the node with its own store of records.
+    UseOwnStore,
+    /// Move the store of records away, keep it, and restart the node with an empty one.
+    EmptyStore,
+    /// Stop the node, and salvage each replica that `rivven-node store check` cannot open. Then start it.
+    SalvageStore,
+    /// Append the records at the path again, and then remove it. Without a topic, create one that takes them.
+    ReplayRecords,
+    /// Let the id of the node join again.
+    AddMember,
+    /// Accept the present data directory of the node. As a last resort, also if partitions depend on the former one.
+    ReplaceMember,
+    /// Remove the node from the cluster, also if partitions depend on it.
+    RemoveMember,
+    /// Elect leaders for the partitions of the topic, or of all topics. As a last resort, also replicas that lack data.
+    ElectLeaders,
+    /// Change the settings or the replication factor of the topic.
+    ChangeTopic,
+    /// Save a backup from the node, a stale one if there is no quorum.
+    SaveBackup,
+    /// Restore the newest backup.
+    RestoreBackup,
+    /// Recover the cluster on the node, or without one on the node with the longest log.
+    Recover,
+    /// Correct the clock of the node's machine.
+    SetClock,
+    /// Enlarge the volume of the node, or remove files of other programs from it.
+    FreeSpace,
+    /// Give the node more memory.
+    AddMemory,
+    /// Raise the limit of open files of the node's process.
+    RaiseFileLimit,
+    /// A kind of a later release. Follow the message.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl Action {
+    /// Action without arguments.
+    #[must_use]
+    pub fn new(kind: ActionKind) -> Self {
+        Self {
+            kind,
+            ..Self::default()
+        }
+    }
+
+    /// Sets [`Self::node`].
+    #[must_use]
+    pub const fn on(mut self, node: NodeId) -> Self {
+        self.node = Some(node);
+        self
+    }
+
+    /// Sets [`Self::topic`].
+    #[must_use]
+    pub fn of_topic(mut self, topic: impl Into<String>) -> Self {
+        self.topic = Some(topic.into());
+        self
+    }
+
+    /// Sets [`Self::path`].
+    #[must_use]
+    pub fn at(mut self, path: impl Into<String>) -> Self {
+        self.path = Some(path.into());
+        self
+    }
+
+    /// Adds one of the [`Self::settings`].
+    #[must_use]
+    pub fn setting(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.settings.insert(name.into(), value.into());
+        self
+    }
+
+    /// Sets [`Self::is_last_resort`].
+    #[must_use]
+    pub const fn as_last_resort(mut self) -> Self {
+        self.is_last_resort = true;
+        self
+    }
+
+    /// Command line for a shell; `None` for a step that no single command takes. The words `DIR`, `FILE`, `ID`, `NAME` and
+    /// `WHY` stand for arguments that the action lacks. For a recovery it is the command that shows the plan.
+    #[must_use]
+    pub fn command(&self) -> Option<String> {
+        use ActionKind as Kind;
+
+        let node = self.node.map_or_else(|| "ID".to_owned(), |node| node.to_string());
+        let path = shell_quoted(self.path.as_deref().unwrap_or("DIR"));
+        let topic = self.topic.as_deref().map(shell_quoted);
+        let arguments = match self.kind {
+            Kind::ResetDataDir => format!("reset --data-dir {path}"),
+            Kind::ReplayRecords if topic.is_some() => format!("store replay {path}"),
+            Kind::ReplayRecords => format!("store replay {path} --topic NAME"),
+            Kind::AddMember => format!("member add {node}"),
+            Kind::ReplaceMember if self.is_last_resort => format!("member replace {node} --force WHY"),
+            Kind::ReplaceMember => format!("member replace {node}"),
+            Kind::RemoveMember => format!("member remove {node} --force WHY"),
+            Kind::ElectLeaders => {
+                let topics = topic.as_deref().unwrap_or("--all");
+                let loss = if self.is_last_resort { " --accept-loss" } else { "" };
+                format!("topic elect {topics}{loss} --reason WHY")
+            }
+            Kind::ChangeTopic => format!("topic change {}{}", topic?, self.change_arguments()),
+            Kind::SaveBackup => "snapshot save FILE".to_owned(),
+            Kind::Recover => format!("recover --plan --data-dir {path}"),
+            Kind::Start
+            | Kind::Restart
+            | Kind::KeepRunning
+            | Kind::StopDuplicate
+            | Kind::StopOtherCluster
+            | Kind::UseOwnDataDir
+            | Kind::UseOwnStore
+            | Kind::EmptyStore
+            | Kind::SalvageStore
+            | Kind::RestoreBackup
+            | Kind::SetClock
+            | Kind::FreeSpace
+            | Kind::AddMemory
+            | Kind::RaiseFileLimit
+            | Kind::Other => return None,
+        };
+        Some(format!("{PROGRAM} {arguments}"))
+    }
+
+    /// Number of bytes of its texts.
+    pub(crate) fn text_bytes(&self) -> usize {
+        let settings = self.settings.iter().flat_map(|(name, value)| [name, value]);
+        let texts = self.topic.iter().chain(&self.path).chain(settings);
+        texts.map(|text| text.len() + 1).sum()
+    }
+
+    fn change_arguments(&self) -> String {
+        let mut arguments = String::new();
+        if let Some(count) = self.replication_factor {
+            arguments += &format!(" --replication-factor {count}");
+        }
+        for (name, value) in &self.settings {
+            arguments += &format!(" --set {}={}", shell_quoted(name), shell_quoted(value));
+        }
+        arguments
+    }
+}
+
+const PROGRAM: &str = "rivven-node";
+
+/// Text as one word for a shell.
+pub fn shell_quoted(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-+:,@%".contains(c);
+    if text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_of_a_later_release_is_read_as_other() {
+        let action: Action = serde_json::from_str(r#"{"kind":"repaint","node":2,"colour":"red"}"#).unwrap();
+        assert_eq!(action, Action::new(ActionKind::Other).on(2));
+    }
+
+    #[test]
+    fn arguments_stay_single_words_of_a_shell() {
+        let action = Action::new(ActionKind::ResetDataDir).at("/my data/it's; rm");
+        let command = r"rivven-node reset --data-dir '/my data/it'\''s; rm'";
+        assert_eq!(action.command().unwrap(), command);
+    }
+}
