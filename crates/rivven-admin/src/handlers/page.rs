@@ -15,7 +15,7 @@ const PAGE: &str = include_str!("page/page.html");
 
 /// Allows only the script and the style of [`PAGE`], by their SHA-256. A test prints the hashes after a change.
 const POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-E6rDryPib7A9RCA99jFrPXe65en1OOy6Z8Pu1iqCgoA='; \
+    script-src 'sha256-bjzAI7jkQ4s9iAJ965SUa3p7JUeb3y/cQ1guYvC+7pE='; \
     style-src 'sha256-smPjrDpfS94KbWP+oYptSfYB/Stwtl+aicfsmKyLdvw='; \
     connect-src 'self'; img-src blob: data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
