@@ -21,7 +21,7 @@ use rivven_tests::sim::{
         append_through_short_outage, large_records_are_slowed_and_cost_no_replica,
         no_acknowledged_record_is_lost,
     },
-    operator::{Mistake, no_mistake_mixes_destroys_or_hides},
+    operator::{self, no_mistake_mixes_destroys_or_hides},
 };
 
 #[test]
@@ -44,7 +44,8 @@ fn the_log_soon_repeats_calls_that_a_short_outage_has_lost() {
 #[test]
 fn empty_or_foreign_stores_on_all_nodes_cost_no_record() {
     rivven_sim::run(0..2, |world| {
-        let mistakes = Mistake::named("store-empty-all,store-foreign-all").unwrap();
+        let mistakes =
+            operator::named("store-empty-all-stopped-late,store-other-founding-all-stopped-gone").unwrap();
         no_mistake_mixes_destroys_or_hides(world, 3, Duration::from_secs(1), mistakes)
     });
 }
@@ -52,8 +53,18 @@ fn empty_or_foreign_stores_on_all_nodes_cost_no_record() {
 #[test]
 fn files_replaced_under_running_nodes_a_second_restore_and_a_wrong_clock_cost_nothing() {
     rivven_sim::run(0..4, |world| {
-        let names = "data-live-foreign-most,store-live-swapped-one,restore-twice,clock-ahead";
-        no_mistake_mixes_destroys_or_hides(world, 3, Duration::from_secs(1), Mistake::named(names).unwrap())
+        let names = "data-other-founding-most-running,store-other-node-one-running,restore-twice,clock+13h";
+        no_mistake_mixes_destroys_or_hides(world, 3, Duration::from_secs(1), operator::named(names).unwrap())
+    });
+}
+
+/// Provokes and resolves `disk-nearly-full` and `open-files-exhausted`.
+#[test]
+fn keys_and_locks_go_on_without_free_space_and_without_descriptors() {
+    rivven_sim::run(0..3, |world| {
+        // The scenarios wait for "disk-nearly-full" and "open-files-exhausted".
+        let names = "exhaust-disk-by-records,exhaust-disk-by-program-all,exhaust-descriptors-all";
+        no_mistake_mixes_destroys_or_hides(world, 3, Duration::from_secs(1), operator::named(names).unwrap())
     });
 }
 

@@ -52,7 +52,7 @@ pub(crate) struct Args {
     /// `stuck-replicas` lets followers miss records before their leader dies or is suspended. `sick` keeps faults on a
     /// minority, and checks progress and the verdict; `sick=HungDisk,Outage` has only these kinds. `sick-at-once` puts
     /// those faults on any nodes. `operator` makes mistakes with files, backups and clocks, and follows the advice;
-    /// `operator=store-empty` has only these mistakes. `slow` is like `sick` with slow nodes under load.
+    /// `operator=store-empty` has only these mistakes. `exhaustion` lets disks, memory or descriptors run out. `slow` is like `sick` with slow nodes under load.
     /// `raft` runs consensus alone with random faults, and `all` runs each of its scripts.
     #[arg(long, value_name = "NAME", default_value = "cluster")]
     scenario: String,

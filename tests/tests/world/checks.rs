@@ -23,7 +23,7 @@ use rivven_cluster::{
     transport::{CallCtx, methods},
 };
 use rivven_sim::{Fault, Faults, Host, Node, World, run};
-use rivven_tests::sim::operator::{Mistake, no_mistake_mixes_destroys_or_hides};
+use rivven_tests::sim::operator::{self, no_mistake_mixes_destroys_or_hides};
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ async fn plain(world: &World, count: u64) -> Vec<Host<Cluster>> {
 fn an_operator_who_makes_no_mistake_fails_the_run() {
     check_fails(&["only 0 mistakes"], || {
         run(0, |world| {
-            no_mistake_mixes_destroys_or_hides(world, 3, Duration::ZERO, Mistake::survived())
+            no_mistake_mixes_destroys_or_hides(world, 3, Duration::ZERO, operator::survived())
         });
     });
 }

@@ -39,6 +39,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("nemesis-5", Plain, Some("optimised"), &[&[NEMESIS_5]])),
     (Foreground, ("nemesis-states", Plain, None, &[&[NEMESIS_STATES]])),
     (Foreground, ("nemesis-records", Plain, Some("optimised"), &[&[NEMESIS_RECORDS]])),
+    (Foreground, ("exhaustion", Plain, None, &[&[EXHAUSTION]])),
     (Foreground, ("under-load", Plain, Some("optimised"), &[UNDER_LOAD])),
     (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
@@ -51,7 +52,7 @@ const LONG: &[(Queue, Part)] = &[
     (Background, ("seeds", Plain, None, &[SEEDS])),
     (Background, ("sick-seeds", Plain, None, &[SICK_SEEDS])),
     (Background, ("sweeps-of-simulations", Sweep, None, &[SIMULATED_TESTS])),
-    (Background, ("operator-seeds", Plain, None, &[&[DEFECTS, OPERATOR_SEEDS]])),
+    (Background, ("operator-seeds", Plain, None, &[&[DEFECTS, OPERATOR_SEEDS, EXHAUSTION_SEEDS]])),
     (Background, ("macos-windows", Plain, None, &[&[MACOS_WINDOWS]])),
 ];
 
@@ -178,6 +179,10 @@ const UPGRADES: &[Row] = &[
 
 #[rustfmt::skip]
 const OPERATOR_SEEDS: Row = ("seeds-operator", "xtask sim --release --seeds 0..1150 --seconds 30 --scenario operator");
+#[rustfmt::skip]
+const EXHAUSTION_SEEDS: Row = ("seeds-exhaustion", "xtask sim --release --seeds 0..48 --scenario exhaustion");
+#[rustfmt::skip]
+const EXHAUSTION: Row = ("all-exhaustions", "xtask cluster-test --require-hosts exhaustion");
 const DEFECTS: Row = ("defects", "xtask sim --defects");
 const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts all-mistakes");
 

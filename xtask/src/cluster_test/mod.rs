@@ -50,7 +50,7 @@ pub(crate) use self::nemesis::{etcd::Etcd, node as embedding_node, states::relea
 /// Selection and settings of the scenarios.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, `records`, the mistakes, `under-load`, those with etcd,
+    /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, `records`, the mistakes, `exhaustion`, `under-load`, those with etcd,
     /// `kafka-clients` and `monitoring`, which need further programs.
     #[arg(value_name = "NAME")]
     names: Vec<Scenario>,
@@ -71,7 +71,7 @@ pub(crate) struct Args {
     /// whole run; default 60. For `monitoring`, the length of a minute in the alert rules; default 2.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
     duration: Option<u64>,
-    /// For `mistakes` and `under-load`: cause only those whose names contain this text. May be repeated.
+    /// For `mistakes`, `exhaustion` and `under-load`: cause only those whose names contain this text. May be repeated.
     #[arg(long = "mistake", visible_alias = "fault", value_name = "TEXT")]
     mistakes: Vec<String>,
     /// Write one JSON line per scenario to this file.

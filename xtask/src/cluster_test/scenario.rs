@@ -78,6 +78,9 @@ pub(super) enum Scenario {
     Mistakes,
     /// the same with every kind of wrong directory, restore and clock
     AllMistakes,
+    /// disks, memory and descriptors run out, and callers of each service are greedy: keys and locks go on, and the advice
+    /// of `status` ends it
+    Exhaustion,
     /// fixed faults, with etcd on the same hosts: prints how long each stops keys and partitions, and the verdict
     BesideEtcd,
     /// thin and flapping links, slow disks and starved processes under load: the sick node gives way and is named, and
@@ -123,6 +126,7 @@ impl Scenario {
                     | Self::Records
                     | Self::Mistakes
                     | Self::AllMistakes
+                    | Self::Exhaustion
                     | Self::BesideEtcd
                     | Self::UnderLoad
                     | Self::EtcdUnderLoad
@@ -175,6 +179,7 @@ impl Scenario {
                 | Self::Records
                 | Self::Mistakes
                 | Self::AllMistakes
+                | Self::Exhaustion
                 | Self::BesideEtcd
                 | Self::UnderLoad
                 | Self::EtcdUnderLoad
@@ -234,6 +239,7 @@ impl Scenario {
             Self::Records => nemesis::random::run(context, Extra::Records).await,
             Self::Mistakes => nemesis::mistakes::some(context).await,
             Self::AllMistakes => nemesis::mistakes::all(context).await,
+            Self::Exhaustion => nemesis::mistakes::exhaustion(context).await,
             Self::BesideEtcd => nemesis::comparison::run(context).await,
             Self::UnderLoad => nemesis::under_load::run(context).await,
             Self::EtcdUnderLoad => nemesis::under_load::run_etcd(context).await,

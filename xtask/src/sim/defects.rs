@@ -42,11 +42,11 @@ const DEFECTS: &[(&str, &str)] = &[
 /// Breaches of the rules for mistakes: defect, scenario, and the text by which its violation must name the rule.
 const BREACHES: &[(&str, &str, &str)] = &[
     // A node uses the store of another cluster.
-    ("any-store", "operator=store-foreign-all", "mixed: "),
+    ("any-store", "operator=store-other-founding-all", "mixed: "),
     // Records that an unclean election has overruled are deleted.
     ("nothing-set-aside", "operator=store-empty-all", "destroyed: "),
     // Each node expires records by its own clock.
-    ("own-clock", "operator=clock-", "are missing"),
+    ("own-clock", "operator=clock", "are missing"),
     // A missing store passes for an empty log.
     ("missing-as-empty", "operator=store-empty-all", "hidden: "),
     // `status` advises fewer replicas while nodes are still to join.

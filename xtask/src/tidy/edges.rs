@@ -12,7 +12,7 @@ use super::{Finding, crypto};
 
 const DOCUMENT: &str = "docs/architecture.md";
 /// Packages that may depend on every crate.
-const UNRESTRICTED: [&str; 3] = ["xtask", "rivven-tests", "kafka-front"];
+const UNRESTRICTED: [&str; 4] = ["xtask", "rivven-tests", "kafka-front", "operator-scenarios"];
 
 /// Packages with unsafe code: the replacement of `getrandom` in simulations, and the control of the allocator.
 const WITH_UNSAFE: [&str; 2] = ["rivven-tests", "rivven-node"];

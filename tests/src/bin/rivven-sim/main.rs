@@ -20,7 +20,7 @@ use rivven_tests::sim::{
         kills, named, no_acknowledged_record_is_lost, serves_while_a_minority_is_sick,
         stuck_replicas_lose_nothing,
     },
-    operator::{Mistake, no_mistake_mixes_destroys_or_hides},
+    operator::{self, Mistake, no_mistake_mixes_destroys_or_hides},
     run::{Plan, Report, run},
     scenario,
 };
@@ -81,7 +81,7 @@ fn main() -> ExitCode {
             None => {
                 let names: Vec<_> = scenario::SCRIPTS.iter().map(|script| script.name).collect();
                 eprintln!(
-                    "there is no scenario `{name}`; there are cluster, kills, stuck-replicas, sick, sick=FAULT,FAULT, sick-at-once, slow, operator, operator=MISTAKE, raft, {}",
+                    "there is no scenario `{name}`; there are cluster, kills, stuck-replicas, sick, sick=FAULT,FAULT, sick-at-once, slow, operator, operator=MISTAKE, exhaustion, raft, {}",
                     names.join(", ")
                 );
                 return ExitCode::from(2);
@@ -98,11 +98,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// Mistakes of the scenario `operator` or `operator=LIST`.
+/// Mistakes of the scenarios `operator`, `operator=LIST` and `exhaustion`.
 fn mistakes(scenario: &str) -> Option<Vec<Mistake>> {
-    match scenario.strip_prefix("operator")? {
-        "" => Some(Mistake::survived()),
-        list => Mistake::named(list.strip_prefix('=')?),
+    match scenario {
+        "exhaustion" => Some(operator::exhaustions()),
+        "operator" => Some(operator::survived()),
+        _ => operator::named(scenario.strip_prefix("operator=")?),
     }
 }
 

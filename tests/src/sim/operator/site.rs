@@ -1,223 +1,311 @@
-//! [`Site`]: the machines of a run, their clients, and what their operator has on the shelf.
+//! [`Simulated`]: the machines of a [`World`] as the site of a trial.
 
 use std::{
     collections::BTreeMap,
-    error::Error,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    path::PathBuf,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
-use rivven_cluster::{Cluster, Found, NodeId, Profile, TopicSpec};
-use rivven_log::{Log, LogOptions, SegmentStore};
-use rivven_sim::{Chance, Host, Image, Node, Volume, World};
-use tokio::{task::JoinSet, time::Instant};
+use anyhow::{Context as _, Result, bail};
+use operator_scenarios::{
+    Caller, Content, Entry, Loss, Refusal, Scale, Site, Standing, Volume,
+    program::{self, Options, SMALL_MEMORY},
+};
+use rivven_cluster::{Client, Cluster, ClusterHealth, Found, NodeId, Profile, advice::Action};
+use rivven_sim::{Chance, Damage, Host, Image, Node, World};
+use tokio::runtime::Handle;
 
-use super::load::{Load, TOPIC};
+use super::commands;
 
-/// Size of a segment: about five records.
-const SEGMENT_BYTES: u64 = 400;
+/// Size of the disk of a node whose resources run out, as on the hosts of the nemesis.
+const DISK_BYTES: u64 = 448 << 20;
 
 /// Node, or the reason why it refuses to start.
-type Program = Result<Cluster, String>;
+pub(super) type Program = Result<Cluster, Refusal>;
 
-/// Copies of some volumes of one machine.
-pub(super) type Files = Vec<(Volume, Image)>;
-
-/// Backup, and the number of writes that were acknowledged before it.
-#[derive(Clone, Default)]
-pub(super) struct Backup {
-    pub(super) bytes: Vec<u8>,
-    pub(super) written: usize,
-    /// Term and index of its last entry.
-    pub(super) last: (u64, u64),
+pub(super) struct Simulated {
+    world: World,
+    chance: Chance,
+    starts: Arc<Mutex<Starts>>,
 }
 
-/// First acknowledged writes of which the operator has destroyed every usable copy; `None` if there is no such write.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Doomed {
-    pub(super) keys: Option<usize>,
-    pub(super) records: Option<usize>,
+/// Facts that the scenario and the starts of the nodes share.
+#[derive(Default)]
+struct Starts {
+    never_founds: bool,
+    /// Directory of each node's records.
+    stores: BTreeMap<NodeId, PathBuf>,
 }
 
-pub(super) struct Site {
-    pub(super) world: World,
-    pub(super) chance: Chance,
-    pub(super) load: Load,
-    pub(super) writers: JoinSet<()>,
-    /// Founding that the operator wants.
-    pub(super) founding: Option<String>,
-    /// Files that were taken from a node, and still exist.
-    pub(super) shelf: BTreeMap<NodeId, Files>,
-    pub(super) backup: Backup,
-    pub(super) doomed: Doomed,
-    /// Nodes that join a restored or recovered one, and the time at which the operator gets to start each.
-    pub(super) joins_at: BTreeMap<NodeId, Instant>,
-    /// Whether the nodes start with `raft.found: never`.
-    never_founds: Arc<AtomicBool>,
-}
-
-impl Site {
-    /// Founds a cluster, and starts its load.
-    pub(super) async fn start(world: &World, nodes: u64, is_foreign: bool) -> Self {
-        let never_founds = Arc::new(AtomicBool::new(false));
-        let never = Arc::clone(&never_founds);
-        let program = move |node| {
-            let started = start(node, never.load(Ordering::Relaxed));
-            async { Ok::<Program, String>(started.await.map_err(|error| error.to_string())) }
+impl Simulated {
+    /// Founds a cluster.
+    pub(super) async fn start(world: &World, nodes: u64, is_for_exhaustion: bool) -> Self {
+        let starts = Arc::<Mutex<Starts>>::default();
+        let shared = Arc::clone(&starts);
+        let options = Options {
+            is_for_exhaustion,
+            upkeep_interval: Duration::from_secs(1),
+            scrub_interval: None,
+        };
+        let program = move |node: Node| {
+            let mut config = node.config();
+            let mut starts = shared.lock().unwrap();
+            if starts.never_founds {
+                config.founding.found = Found::Never;
+            }
+            starts.stores.insert(node.id(), node.dir());
+            async move { Ok::<Program, String>(Box::pin(program::start(config, &node.dir(), options)).await) }
         };
         world.set_profile(Profile::Lan);
-        world.cluster(nodes, program).await;
-        let mut site = Self {
+        let hosts = world.cluster(nodes, program).await;
+        for host in hosts.iter().filter(|_| is_for_exhaustion) {
+            host.resources().set_size(DISK_BYTES);
+            host.set_memory(SMALL_MEMORY);
+            host.stop().await;
+            world.settle().await;
+        }
+        Self {
             world: world.clone(),
             chance: world.chance(3),
-            load: Load::new(world, is_foreign).await,
-            writers: JoinSet::new(),
-            founding: None,
-            shelf: BTreeMap::new(),
-            joins_at: BTreeMap::new(),
-            backup: Backup::default(),
-            doomed: Doomed::default(),
-            never_founds,
-        };
-        site.begin_load().await;
-        site
-    }
-
-    /// Replaces the cluster by another one with the same certificates.
-    pub(super) async fn found_again(&mut self) {
-        self.end_load().await;
-        self.world.found_again().await;
-        self.load = Load::new(&self.world, false).await;
-        self.begin_load().await;
-    }
-
-    pub(super) async fn end_load(&mut self) {
-        self.writers.shutdown().await;
-        self.load.disconnect().await;
-    }
-
-    async fn begin_load(&mut self) {
-        let node = self.node(1).unwrap();
-        let spec = TopicSpec::new(1).replication_factor(self.ids().len().try_into().unwrap());
-        let spec = spec
-            .setting("min-in-sync-replicas", "2")
-            .setting("x-retention-ms", "3600000");
-        node.partitions().create_topic(TOPIC, spec).await.unwrap();
-        self.founding = node.status().founding_id;
-        self.writers = self.load.start();
-    }
-
-    /// Stops the nodes, all in order or all by a power cut.
-    pub(super) async fn stop(&mut self, nodes: &[NodeId]) {
-        let is_orderly = self.chance.percent(50);
-        for node in nodes {
-            match is_orderly {
-                true => self.host(*node).stop().await,
-                false => self.host(*node).kill().await,
-            }
+            starts,
         }
     }
 
-    /// Starts every machine that is off.
-    pub(super) async fn boot(&self) {
-        for node in self.ids() {
-            if self.joins_at.get(&node).is_none_or(|at| *at <= Instant::now()) {
-                self.host(node).boot().await;
-            }
-        }
+    fn host(&self, node: NodeId) -> Host<Program> {
+        let mut hosts = self.world.hosts().into_iter();
+        hosts.find(|host| host.id() == node).unwrap()
     }
 
-    pub(super) fn set_never_founds(&self, never: bool) {
-        self.never_founds.store(never, Ordering::Relaxed);
+    fn cluster(&self, node: NodeId) -> Result<Cluster> {
+        self.host(node).cluster().context("the node does not run")
+    }
+}
+
+const fn volume_of(volume: Volume) -> rivven_sim::Volume {
+    match volume {
+        Volume::Data => rivven_sim::Volume::DataDir,
+        Volume::Store => rivven_sim::Volume::Program,
+    }
+}
+
+impl Site for Simulated {
+    type Files = Image;
+    type Backup = Arc<Vec<u8>>;
+
+    const SCALE: Scale = Scale {
+        partitions: 1,
+        reading_time: Duration::from_secs(1),
+        notice_time: Duration::from_millis(4_500),
+        added_pause: Duration::from_secs(1),
+        damages_oldest_records: false,
+    };
+
+    /// Real paths, which differ between runs, lose their directories.
+    fn note(&self, event: &str) {
+        let words = event.split(' ');
+        let words = words.map(|word| word.rsplit_once("/node-").map_or(word, |(_, end)| end));
+        let words = words.map(|word| word.rsplit_once("/offline").map_or(word, |(_, end)| end));
+        self.world
+            .trace()
+            .event(format_args!("{}", Vec::from_iter(words).join(" ")));
     }
 
-    pub(super) fn copy(&self, node: NodeId, volumes: &[Volume]) -> Files {
-        volumes
-            .iter()
-            .map(|volume| (*volume, self.host(node).copy(*volume)))
-            .collect()
+    fn count(&self, name: &str) {
+        self.world.trace().count(name);
     }
 
-    pub(super) fn put(&self, node: NodeId, files: &Files) {
-        files
-            .iter()
-            .for_each(|(volume, image)| self.host(node).overwrite(*volume, image));
+    fn runtime(&self, _: Caller) -> Handle {
+        Handle::current()
     }
 
-    /// Error with which a node has refused to start, or has stopped.
-    pub(super) fn error(&self, node: NodeId) -> Option<String> {
-        match &*self.host(node).program()? {
-            Ok(cluster) => Some(cluster.liveness().into_iter().find(|check| !check.ok)?.detail),
-            Err(error) => Some(error.clone()),
-        }
+    async fn connect(&mut self, _: Caller, _: &[NodeId]) -> Result<Client> {
+        Ok(self.world.client().await)
     }
 
-    /// Running node.
-    pub(super) fn node(&self, node: NodeId) -> Option<Cluster> {
-        self.host(node).cluster().filter(|_| self.error(node).is_none())
+    fn stall_greedy_client(&self, _: Duration) -> Result<()> {
+        bail!("the simulated network delivers every answer")
     }
 
-    /// Running node of the wanted cluster that is ready.
-    pub(super) fn member(&self) -> Option<Cluster> {
-        let mut nodes = self.ids().into_iter().filter_map(|node| self.node(node));
-        nodes.find(|node| {
-            node.status().founding_id == self.founding && node.readiness().iter().all(|check| check.ok)
-        })
-    }
-
-    /// Whether a node runs that knows the topic of the wanted cluster.
-    pub(super) fn has_wanted_data(&self) -> bool {
-        let mut nodes = self.ids().into_iter().filter_map(|node| self.node(node));
-        nodes.any(|node| {
-            node.status().founding_id == self.founding
-                && node.partitions().assignments().topic(TOPIC).is_some()
-        })
-    }
-
-    /// Running nodes of other foundings.
-    pub(super) fn unwanted(&self) -> Vec<NodeId> {
-        let is_unwanted = |node: &NodeId| {
-            let founding = self.node(*node).and_then(|node| node.status().founding_id);
-            founding.is_some() && founding != self.founding
-        };
-        self.ids().into_iter().filter(is_unwanted).collect()
-    }
-
-    pub(super) fn ids(&self) -> Vec<NodeId> {
+    fn nodes(&self) -> Vec<NodeId> {
         self.world.hosts::<Program>().iter().map(Host::id).collect()
     }
 
-    pub(super) fn host(&self, node: NodeId) -> Host<Program> {
-        self.world
-            .hosts()
-            .into_iter()
-            .find(|host| host.id() == node)
-            .unwrap()
+    async fn start(&mut self, node: NodeId) -> Result<()> {
+        self.host(node).boot().await;
+        Ok(())
     }
 
-    /// Records an event. Real paths, which differ between runs, lose their directories.
-    pub(super) fn note(&self, event: &str) {
-        let words = event
-            .split(' ')
-            .map(|word| word.rsplit_once("/node-").map_or(word, |(_, end)| end));
-        self.world
-            .trace()
-            .event(format_args!("{}", words.collect::<Vec<_>>().join(" ")));
+    async fn stop(&mut self, nodes: &[NodeId], is_crash: bool) -> Result<()> {
+        for node in nodes {
+            match is_crash {
+                true => self.host(*node).kill().await,
+                false => self.host(*node).stop().await,
+            }
+        }
+        Ok(())
     }
-}
 
-async fn start(node: Node, never_founds: bool) -> Result<Cluster, Box<dyn Error + Send + Sync>> {
-    let mut config = node.config();
-    let mut options = LogOptions::default();
-    if never_founds {
-        config.founding.found = Found::Never;
+    /// No node runs while the scenario does.
+    fn suspend(&mut self, _: NodeId, _: bool) -> Result<()> {
+        Ok(())
     }
-    options.upkeep_interval = Duration::from_secs(1);
-    let store = SegmentStore::open(node.dir())?.with_segment_bytes(SEGMENT_BYTES);
-    let cluster = Cluster::start_with(config, Log::open(store, options)?).await?;
-    rivven_group::serve(&cluster)?;
-    Ok(cluster)
+
+    fn standing(&mut self, node: NodeId) -> Result<Standing> {
+        Ok(match self.host(node).program().as_deref() {
+            None => Standing::Off,
+            Some(Ok(cluster)) => program::standing(cluster),
+            Some(Err(refusal)) => Standing::Ended(refusal.clone()),
+        })
+    }
+
+    async fn health(&self, node: NodeId) -> Result<Option<ClusterHealth>> {
+        Ok(match self.host(node).cluster() {
+            Some(cluster) => Some(cluster.health().await),
+            None => None,
+        })
+    }
+
+    async fn start_clone(&mut self, _: NodeId) -> Result<()> {
+        bail!("the simulated network has one process for each node id")
+    }
+
+    fn stop_clone(&mut self) -> bool {
+        false
+    }
+
+    fn set_clock(&mut self, node: NodeId, hours: i64) -> Result<()> {
+        self.host(node).set_clock_offset_ms(hours * 3_600_000);
+        Ok(())
+    }
+
+    async fn settle(&mut self) {
+        self.world.settle().await;
+    }
+
+    fn forbid_founding(&mut self, is_forbidden: bool) -> Result<()> {
+        self.starts.lock().unwrap().never_founds = is_forbidden;
+        Ok(())
+    }
+
+    async fn new_authority(&mut self) -> Result<()> {
+        self.world.new_authority().await;
+        Ok(())
+    }
+
+    async fn found_again(&mut self) -> Result<()> {
+        self.world.found_again().await;
+        Ok(())
+    }
+
+    fn dir(&self, node: NodeId, volume: Volume) -> Result<PathBuf> {
+        let dir = match volume {
+            Volume::Data => self.host(node).config().data_dir,
+            Volume::Store => self.starts.lock().unwrap().stores.get(&node).cloned(),
+        };
+        dir.context("the node has never started")
+    }
+
+    fn copy(&mut self, node: NodeId, volume: Volume) -> Result<Image> {
+        Ok(self.host(node).copy(volume_of(volume)))
+    }
+
+    fn take(&mut self, node: NodeId, volume: Volume) -> Result<Image> {
+        let files = self.copy(node, volume)?;
+        self.put(node, volume, &Image::default())?;
+        Ok(files)
+    }
+
+    fn put(&mut self, node: NodeId, volume: Volume, files: &Image) -> Result<()> {
+        self.host(node).overwrite(volume_of(volume), files);
+        Ok(())
+    }
+
+    fn has(&self, node: NodeId, volume: Volume, files: &Image) -> Result<bool> {
+        Ok(self.host(node).copy(volume_of(volume)) == *files)
+    }
+
+    fn damage(&mut self, node: NodeId, volume: Volume, content: Content) -> Result<()> {
+        let damage = match content {
+            Content::Unreadable => Damage::UnreadablePage,
+            _ => Damage::DeletedFile,
+        };
+        let before = self.copy(node, volume)?;
+        for _ in 0..=self.chance.below(2) {
+            self.host(node)
+                .damage_volume(volume_of(volume), damage, &mut self.chance);
+        }
+        if content != Content::Unreadable && self.has(node, volume, &before)? {
+            bail!("the mistake has changed no file of node {node}");
+        }
+        Ok(())
+    }
+
+    fn fill_disk(&mut self, node: NodeId, left: u64) -> Result<()> {
+        self.host(node).resources().fill(left);
+        Ok(())
+    }
+
+    fn make_room(&mut self, node: NodeId) -> Result<()> {
+        self.host(node).resources().make_room();
+        Ok(())
+    }
+
+    fn exhaust_descriptors(&mut self, node: NodeId, is_exhausted: bool) -> Result<()> {
+        self.host(node).resources().exhaust_descriptors(is_exhausted);
+        Ok(())
+    }
+
+    async fn set_memory(&mut self, node: NodeId, bytes: u64) -> Result<()> {
+        self.host(node).set_memory(bytes);
+        self.stop(&[node], false).await
+    }
+
+    fn peak_memory(&self, _: NodeId) -> Result<Option<u64>> {
+        Ok(None)
+    }
+
+    async fn create_topic(&mut self, member: NodeId, name: &str, partitions: u32) -> Result<()> {
+        let replicas = self.nodes().len().try_into()?;
+        commands::create_topic(&self.cluster(member)?, name, partitions, replicas).await
+    }
+
+    async fn delete_topic(&mut self, member: NodeId, name: &str) -> Result<()> {
+        self.cluster(member)?.partitions().delete_topic(name).await?;
+        Ok(())
+    }
+
+    async fn run(&mut self, member: NodeId, action: &Action) -> Result<Vec<Loss>> {
+        commands::run(&self.cluster(member)?, action).await
+    }
+
+    async fn replay(&mut self, member: NodeId, action: &Action, topic: Option<&str>) -> Result<()> {
+        commands::replay(&self.cluster(member)?, action, topic).await
+    }
+
+    async fn reset(&mut self, node: NodeId) -> Result<()> {
+        self.put(node, Volume::Data, &Image::default())
+    }
+
+    async fn salvage(&mut self, node: NodeId) -> Result<Vec<Loss>> {
+        commands::salvage(&self.host(node)).await
+    }
+
+    async fn save_backup(&mut self, node: NodeId, is_stale: bool) -> Result<(Self::Backup, Entry)> {
+        commands::save_backup(&self.cluster(node)?, is_stale).await
+    }
+
+    async fn restore(&mut self, node: NodeId, backup: &Self::Backup) -> Result<()> {
+        commands::restore(&self.host(node), backup).await
+    }
+
+    async fn plan_recovery(&mut self, node: NodeId) -> Result<Entry> {
+        commands::plan_recovery(&self.host(node)).await
+    }
+
+    async fn recover(&mut self, node: NodeId) -> Result<String> {
+        let founding = commands::recover(&self.host(node)).await?;
+        self.world.end_history();
+        Ok(founding)
+    }
 }

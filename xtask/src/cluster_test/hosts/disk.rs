@@ -171,7 +171,19 @@ impl Disk {
         fill(&self.mounted.join("ballast"))
     }
 
-    /// Frees the space that [`Self::fill`] used.
+    /// Takes all but `left` of the free bytes, without writing them.
+    pub(crate) fn fill_but(&self, left: u64) -> anyhow::Result<()> {
+        let path = self.mounted.join("ballast");
+        // The file needs some blocks for its extents.
+        let bytes = self.free_bytes()?.saturating_sub(left.max(1 << 20));
+        run(command(&format!("fallocate --length {bytes}")).arg(&path))?;
+        if left == 0 {
+            fill(&path)?;
+        }
+        Ok(())
+    }
+
+    /// Frees the space that [`Self::fill`] or [`Self::fill_but`] used.
     pub(crate) fn make_room(&self) -> io::Result<()> {
         fs::remove_file(self.mounted.join("ballast"))
     }
@@ -190,9 +202,9 @@ fn mount_memory(path: &Path, size_mb: u64) -> anyhow::Result<()> {
     run(command(&format!("mount -t tmpfs -o size={size_mb}m tmpfs")).arg(path)).map(drop)
 }
 
-/// Writes a file that uses all free space.
+/// Extends a file until it uses all free space.
 fn fill(path: &Path) -> io::Result<()> {
-    let mut file = File::create(path)?;
+    let mut file = File::options().create(true).append(true).open(path)?;
     for chunk in CHUNKS {
         let chunk = vec![0x5a; chunk];
         let full = loop {

@@ -8,9 +8,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow};
+use operator_scenarios::{Standing, program};
 use rivven_admin::{AdminOptions, AdminService, AdminToken, HealthService, bind_admin};
 use rivven_cluster::{Cluster, ClusterConfig, transport::random_bytes};
-use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_node::harness::token_path;
 use tokio::{
     net::TcpListener,
@@ -23,9 +23,15 @@ use super::states::releases::Release;
 /// Name of the directory of the records, which is beside the data directory.
 pub(super) const STORE: &str = "store";
 
-/// Size of a segment: four records, so that every trial seals some.
-const SEGMENT_BYTES: u64 = 350;
-/// Interval of retention, of checkpoints and of the liveness check.
+/// Variable that makes the node one for an exhaustion.
+pub(super) const FOR_EXHAUSTION: &str = "XTASK_FOR_EXHAUSTION";
+
+/// Start of a line of the log with the node's [`Standing`], as JSON.
+pub(super) const STANDING: &str = "standing: ";
+
+/// Interval at which the node looks for a change of its standing.
+const STANDING_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval of retention and of checkpoints.
 const UPKEEP: Duration = Duration::from_secs(2);
 /// Interval at which all records are read to find damage.
 const SCRUB: Duration = Duration::from_secs(4);
@@ -89,25 +95,41 @@ async fn run(args: &NodeArgs) -> Result<()> {
 }
 
 async fn with_records(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
-    let mut options = LogOptions::default();
-    (options.upkeep_interval, options.scrub_interval) = (UPKEEP, Some(SCRUB));
-    let store = SegmentStore::open(dir.with_file_name(STORE)).context("store-unusable")?;
-    let log = Log::open(store.with_segment_bytes(SEGMENT_BYTES), options).context("store-unusable")?;
-    let started = Cluster::start_with(config, log).await;
-    let cluster = started.map_err(|error| anyhow!("{}: {error}", error.code()))?;
-    rivven_group::serve(&cluster)?;
-    Ok(cluster)
+    let options = program::Options {
+        is_for_exhaustion: std::env::var_os(FOR_EXHAUSTION).is_some(),
+        upkeep_interval: UPKEEP,
+        scrub_interval: Some(SCRUB),
+    };
+    let started = Box::pin(program::start(config, &dir.with_file_name(STORE), options)).await;
+    started.map_err(|refusal| {
+        let error = anyhow!("{}: {}", refusal.code, refusal.message);
+        print(&Standing::Ended(refusal));
+        error
+    })
 }
 
 async fn end_of_stdin() -> io::Result<u64> {
     tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await
 }
 
+/// Prints each change of the node's standing. Returns the reason once it has ended.
 async fn failure(cluster: &Cluster) -> String {
+    let mut printed = Standing::Off;
     loop {
-        tokio::time::sleep(UPKEEP).await;
-        if let Some(check) = cluster.liveness().into_iter().find(|check| !check.ok) {
-            return check.detail;
+        let standing = program::standing(cluster);
+        if standing != printed {
+            print(&standing);
         }
+        if let Standing::Ended(refusal) = standing {
+            return refusal.message;
+        }
+        printed = standing;
+        tokio::time::sleep(STANDING_INTERVAL).await;
     }
+}
+
+fn print(standing: &Standing) {
+    // One write, so that no line of the log comes between its parts.
+    let line = format!("{STANDING}{}\n", serde_json::json!(standing));
+    let _ = io::Write::write_all(&mut io::stdout(), line.as_bytes());
 }
