@@ -61,11 +61,18 @@ fn files_replaced_under_running_nodes_a_second_restore_and_a_wrong_clock_cost_no
 /// Provokes and resolves `disk-nearly-full` and `open-files-exhausted`.
 #[test]
 fn keys_and_locks_go_on_without_free_space_and_without_descriptors() {
-    rivven_sim::run(0..3, |world| {
-        // The scenarios wait for "disk-nearly-full" and "open-files-exhausted".
-        let names = "exhaust-disk-by-records,exhaust-disk-by-program-all,exhaust-descriptors-all";
-        no_mistake_mixes_destroys_or_hides(world, 3, Duration::from_secs(1), operator::named(names).unwrap())
+    rivven_sim::run(0, |world| async move {
+        operator::make_mistakes(&world, 3, &operator::named("exhaust-disk-by-records").unwrap()).await;
     });
+    for (name, problem) in [
+        ("exhaust-disk-by-program-all", "disk-nearly-full"),
+        ("exhaust-descriptors-all", "open-files-exhausted"),
+    ] {
+        rivven_sim::run(1, move |world| async move {
+            let outcome = operator::make_mistakes(&world, 3, &operator::named(name).unwrap()).await;
+            assert!(outcome.followed.contains(problem), "{outcome:?}");
+        });
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod contender;
 mod election;
 mod guards;
 mod held;
+mod listing;
 mod lock;
 mod lock_error;
 mod node;
@@ -30,7 +31,7 @@ use rivven_kv::{KeyRange, KvCommand, KvEntry, KvLease, KvOpResult, KvResponse, K
 use rivven_raft_client::{Client, ProposalId, ProposeOptions};
 use rivven_raft_proto::{Consistency, Read, SessionId, WatchFrom};
 
-use self::backend::{Backend, Local, ReadOptions, Remote};
+use self::backend::{Backend, ReadOptions, local::Local, remote::Remote};
 use crate::{ReadError, WriteError};
 
 pub use rivven_raft_client::session::Submitter;
@@ -39,6 +40,7 @@ pub use self::guards::Guards;
 pub use self::held::Held;
 pub use self::held::Holder;
 pub use self::held::validity;
+pub use self::listing::KvListing;
 pub use self::node::KvNode;
 pub use self::queue_keys::{QueueKeys, QueueKind, check_name};
 pub use self::watch::Updates;
@@ -132,18 +134,6 @@ pub struct KvCommitted {
     pub succeeded: bool,
     /// Results of the executed operations, in order.
     pub results: Vec<KvOpResult>,
-}
-
-/// Keys of a range at one revision.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct KvListing {
-    /// Revision of the listing. Watch from the next one to receive later changes.
-    pub revision: u64,
-    /// Keys and values, in key order.
-    pub entries: Vec<(String, KvEntry)>,
-    /// Whether the range has more keys than the limit.
-    pub more: bool,
 }
 
 impl Guards {

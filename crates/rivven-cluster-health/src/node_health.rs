@@ -14,7 +14,7 @@ pub(crate) use self::{
     facts::Facts,
     problems::{absolute, of as problems},
 };
-pub(crate) use rivven_cluster_runtime::catalogue::shell_quoted;
+pub(crate) use rivven_cluster_runtime::shell_quoted;
 
 /// Maximum number of committed entries that a ready node may not have applied yet.
 const MAX_LAG: u64 = 10_000;

@@ -24,7 +24,9 @@ pub use audit::{AuditEntry, AuditLog, AuditOutcome};
 pub use catalogue::{
     HealthState, ProblemKind,
     action::{Action, ActionKind},
+    actions_of,
     problem::Problem,
+    shell_quoted,
 };
 pub use context::service::{BackupPart, Service, ServiceBudget, ServiceFuture};
 pub use error::{RotateError, StartError, TransferError};

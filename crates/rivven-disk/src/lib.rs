@@ -41,7 +41,7 @@ pub use self::{
     names::{create_dir, exists, is_dir, is_writable, names, remove, remove_dir, rename, sync_dir},
     paced::{PacedSync, PacedWriter},
     pages::Pages,
-    simulated::{DiskCounts, SimulatedFiles, SimulatedVolume, is_simulated},
+    simulated::{DiskCounts, SimulatedFiles, is_simulated, volume::SimulatedVolume},
     space::{Space, space},
     unreadable::is_unreadable,
 };

@@ -2,25 +2,24 @@
 
 mod guard;
 mod state;
-mod volume;
+pub(crate) mod volume;
 
 use std::{
     fs::TryLockError,
     io::{self, ErrorKind, SeekFrom},
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 pub(crate) use self::state::Access;
+pub use self::state::DiskCounts;
 use self::{
     guard::Guard,
-    state::{PAGE, State},
+    state::{PAGE, State, Volume, lock},
 };
-pub use self::{state::DiskCounts, volume::SimulatedVolume};
-use crate::Space;
 
 /// First byte of the path of a simulated disk. Real paths cannot contain it, so code that bypasses this crate fails
 /// at its first call.
@@ -196,17 +195,23 @@ impl SimulatedFiles {
         lock(&self.state)
     }
 
-    fn volume(&self) -> Option<SimulatedVolume> {
+    fn volume(&self) -> Option<Arc<Mutex<Volume>>> {
         self.state().volume.clone()
     }
 
     fn check_descriptor(&self) -> io::Result<()> {
-        self.volume().map_or(Ok(()), |volume| volume.check_descriptor())
+        self.volume()
+            .map_or(Ok(()), |volume| lock(&volume).check_descriptor())
     }
 
-    /// Space of the disk's volume, if that has a size.
-    pub(crate) fn space(&self) -> Option<Space> {
-        self.volume()?.space()
+    /// Size of the disk's volume, if that has one.
+    pub(crate) fn volume_size(&self) -> Option<u64> {
+        lock(&*self.volume()?).size
+    }
+
+    /// Free bytes of the disk's volume, if that has a size.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        lock(&*self.volume()?).free_bytes()
     }
 
     pub(crate) fn open(self, path: &Path, access: Access) -> io::Result<OpenFile> {
@@ -256,11 +261,6 @@ impl SimulatedFiles {
         self.check_guard(dir)?;
         self.state().sync_dir(dir)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds the lock and has half of a change done.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Whether `path` is on a simulated disk, mounted or not.
@@ -321,7 +321,7 @@ impl OpenFile {
     /// Checks that the volume has room for the file to reach `len` bytes.
     fn check_growth(&self, len: u64) -> io::Result<()> {
         match self.disk.volume() {
-            Some(volume) if len > self.len()? => volume.check_growth(len - self.len()?),
+            Some(volume) if len > self.len()? => lock(&volume).check_growth(len - self.len()?),
             Some(_) | None => Ok(()),
         }
     }

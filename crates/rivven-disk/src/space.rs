@@ -2,7 +2,7 @@
 
 use std::{io, path::Path};
 
-use crate::simulated;
+use crate::simulated::{self, SimulatedFiles};
 
 /// Space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,9 +20,16 @@ pub struct Space {
 /// [volume](crate::SimulatedVolume) has no size.
 pub fn space(path: &Path) -> io::Result<Space> {
     match simulated::disk_of(path) {
-        Some(disk) => disk?.space().ok_or_else(|| io::ErrorKind::Unsupported.into()),
+        Some(disk) => simulated_space(&disk?).ok_or_else(|| io::ErrorKind::Unsupported.into()),
         None => real_space(path),
     }
+}
+
+fn simulated_space(disk: &SimulatedFiles) -> Option<Space> {
+    Some(Space {
+        free: disk.free_bytes()?,
+        size: disk.volume_size()?,
+    })
 }
 
 #[cfg(unix)]

@@ -12,7 +12,7 @@ mod site;
 use std::time::Duration;
 
 pub use operator_scenarios::Mistake;
-use operator_scenarios::Trial;
+use operator_scenarios::{Outcome, Trial};
 use rivven_sim::World;
 
 use self::site::Simulated;
@@ -69,12 +69,20 @@ pub async fn no_mistake_mixes_destroys_or_hides(
         let others = Vec::from_iter(mistakes.into_iter().filter(|mistake| !mistake.is_exhaustion()));
         planned.extend((1..rounds).filter_map(|_| chance.pick(&others).copied()));
     }
-    let site = Simulated::start(&world, nodes, first.is_exhaustion()).await;
+    make_mistakes(&world, nodes, &planned).await;
+}
+
+/// Makes the `planned` mistakes in their order, and reports what breaks a rule as a violation.
+pub async fn make_mistakes(world: &World, nodes: u64, planned: &[Mistake]) -> Outcome {
+    let has_limits = planned.iter().any(|mistake| mistake.is_exhaustion());
+    let site = Simulated::start(world, nodes, has_limits).await;
     let mut trial = Trial::new(site, world.seed());
-    if let Err(violation) = Box::pin(trial.run(&planned)).await {
+    if let Err(violation) = Box::pin(trial.run(planned)).await {
         world.violation(format_args!("{violation:#}"));
     }
-    for _ in 0..trial.outcome().acknowledged {
+    let outcome = trial.outcome();
+    for _ in 0..outcome.acknowledged {
         world.trace().count("acknowledged");
     }
+    outcome
 }

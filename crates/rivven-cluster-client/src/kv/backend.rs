@@ -1,7 +1,7 @@
 //! [`Backend`]: executes the calls of a [`Kv`](super::Kv), on the node of this process or through a remote client.
 
-mod local;
-mod remote;
+pub(super) mod local;
+pub(super) mod remote;
 
 use std::{fmt, time::Duration};
 
@@ -14,8 +14,7 @@ use rivven_kv::{
 use rivven_raft_client::{ProposeOptions, session::Submitter};
 use rivven_raft_proto::{Consistency, Read, WatchFrom};
 
-pub(super) use self::{local::Local, remote::Remote};
-use super::{KvListing, watch::Updates};
+use super::{listing::KvListing, watch::Updates};
 use crate::{ReadError, WriteError};
 
 /// Consistency and time limit of a read.

@@ -1,8 +1,7 @@
 //! Parts that all findings share: how they are made from the catalogue and folded, and names of nodes.
 
 use rivven_cluster_runtime::{
-    Action, ActionKind, HealthState, ProblemKind, ServiceFinding,
-    catalogue::{Command, actions_of},
+    Action, ActionKind, HealthState, ProblemKind, ServiceFinding, actions_of, catalogue::Command,
 };
 use rivven_types::NodeId;
 

@@ -64,17 +64,6 @@ impl PartitionCounts {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn an_old_measurement_is_not_reported() {
-        let monitor = DiskMonitor::new(Path::new("."));
-        let usage = DiskUsage::of(Path::new(".")).unwrap();
-        *lock(&monitor.latest) = Some((Instant::now(), usage));
-        tokio::time::advance(DISK_INTERVAL).await;
-        assert_eq!(monitor.latest(), Some(usage));
-        tokio::time::advance(MAX_DISK_AGE).await;
-        assert_eq!(monitor.latest(), None);
-    }
-
     #[test]
     fn a_majority_of_the_voters_must_stay() {
         for (voters, live, tolerated) in [

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use rivven_cluster_runtime::{Problem, ProblemKind, catalogue::shell_quoted};
+use rivven_cluster_runtime::{Problem, ProblemKind, shell_quoted};
 use rivven_types::NodeId;
 
 use super::{facts::Facts, limits};

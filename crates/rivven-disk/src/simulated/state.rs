@@ -5,12 +5,13 @@ use std::{
     io::{self, ErrorKind},
     ops::Range,
     path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
 use rivven_types::internal::SplitMix64;
 
-use super::{guard::Guard, volume::SimulatedVolume};
-use crate::{Pages, unreadable::UNREADABLE};
+use super::guard::Guard;
+use crate::{Pages, descriptors::PROCESS_LIMIT, unreadable::UNREADABLE};
 
 /// Size in bytes of the unit that becomes unreadable.
 pub(super) const PAGE: usize = 4096;
@@ -50,9 +51,48 @@ pub(super) struct State {
     /// Remaining writes and syncs until the power fails.
     pub(super) steps_left: Option<u64>,
     pub(super) guard: Option<Guard>,
-    pub(super) volume: Option<SimulatedVolume>,
+    pub(super) volume: Option<Arc<Mutex<Volume>>>,
     pub(super) counts: DiskCounts,
     random: SplitMix64,
+}
+
+/// Limits that several disks share. Its lock is taken before the lock of any disk.
+#[derive(Debug, Default)]
+pub(super) struct Volume {
+    pub(super) disks: Vec<Weak<Mutex<State>>>,
+    pub(super) size: Option<u64>,
+    /// Bytes that other programs have taken.
+    pub(super) taken: u64,
+    pub(super) lacks_descriptors: bool,
+}
+
+impl Volume {
+    /// `None` if the volume has no size.
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        let size = self.size?;
+        let disks = self.disks.iter().filter_map(Weak::upgrade);
+        let used: u64 = disks.map(|disk| lock(&disk).used_bytes()).sum();
+        Some(size.saturating_sub(used).saturating_sub(self.taken))
+    }
+
+    pub(super) fn check_growth(&self, bytes: u64) -> io::Result<()> {
+        match self.free_bytes() {
+            Some(free) if free < bytes => Err(ErrorKind::StorageFull.into()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub(super) fn check_descriptor(&self) -> io::Result<()> {
+        match self.lacks_descriptors {
+            true => Err(io::Error::from_raw_os_error(PROCESS_LIMIT)),
+            false => Ok(()),
+        }
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds the lock and has half of a change done.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Numbers of events on a [`SimulatedFiles`](crate::SimulatedFiles). A test that relies on faults should check that

@@ -1,13 +1,14 @@
 //! [`SimulatedVolume`]: limits that several simulated disks share.
 
 use std::{
-    io::{self, ErrorKind},
     path::Path,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Mutex},
 };
 
-use super::{State, disk_of, lock};
-use crate::{Space, descriptors::PROCESS_LIMIT};
+use super::{
+    disk_of,
+    state::{Volume, lock},
+};
 
 /// Space and file descriptors that [simulated disks](crate::SimulatedFiles) share, like the directories of one process
 /// on one file system. Both are unlimited at first. Clones are the same volume.
@@ -28,16 +29,7 @@ use crate::{Space, descriptors::PROCESS_LIMIT};
 /// # Ok::<(), std::io::Error>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct SimulatedVolume(Arc<Mutex<Limits>>);
-
-#[derive(Debug, Default)]
-struct Limits {
-    disks: Vec<Weak<Mutex<State>>>,
-    size: Option<u64>,
-    /// Bytes that other programs have taken.
-    taken: u64,
-    lacks_descriptors: bool,
-}
+pub struct SimulatedVolume(Arc<Mutex<Volume>>);
 
 impl SimulatedVolume {
     /// Puts the simulated disks that contain these paths on a new volume. Other paths are ignored.
@@ -46,7 +38,7 @@ impl SimulatedVolume {
         let volume = Self(Arc::default());
         for disk in paths.iter().filter_map(|path| disk_of(path)?.ok()) {
             lock(&volume.0).disks.push(Arc::downgrade(&disk.state));
-            disk.state().volume = Some(volume.clone());
+            disk.state().volume = Some(Arc::clone(&volume.0));
         }
         volume
     }
@@ -58,8 +50,9 @@ impl SimulatedVolume {
 
     /// Takes all but `left` of the free bytes, as another program would. Has no effect on a volume without a size.
     pub fn fill(&self, left: u64) {
-        let free = self.space().map_or(0, |space| space.free);
-        lock(&self.0).taken += free.saturating_sub(left);
+        let mut volume = lock(&self.0);
+        let free = volume.free_bytes().unwrap_or(0);
+        volume.taken += free.saturating_sub(left);
     }
 
     /// Returns all that [`Self::fill`] has taken.
@@ -71,29 +64,5 @@ impl SimulatedVolume {
     /// files stay usable.
     pub fn exhaust_descriptors(&self, is_exhausted: bool) {
         lock(&self.0).lacks_descriptors = is_exhausted;
-    }
-
-    /// Locks every disk of the volume, so the caller must hold none of their locks.
-    pub(super) fn space(&self) -> Option<Space> {
-        let limits = lock(&self.0);
-        let size = limits.size?;
-        let disks = limits.disks.iter().filter_map(Weak::upgrade);
-        let used: u64 = disks.map(|disk| lock(&disk).used_bytes()).sum();
-        let free = size.saturating_sub(used).saturating_sub(limits.taken);
-        Some(Space { free, size })
-    }
-
-    pub(super) fn check_growth(&self, bytes: u64) -> io::Result<()> {
-        match self.space() {
-            Some(space) if space.free < bytes => Err(ErrorKind::StorageFull.into()),
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    pub(super) fn check_descriptor(&self) -> io::Result<()> {
-        match lock(&self.0).lacks_descriptors {
-            true => Err(io::Error::from_raw_os_error(PROCESS_LIMIT)),
-            false => Ok(()),
-        }
     }
 }

@@ -21,12 +21,12 @@ use rivven_transport::identity::Principal;
 use super::{Backend, ReadOptions, Reading};
 use crate::{
     ReadError, WriteError,
-    kv::{KvListing, node::KvNode, watch::Updates},
+    kv::{listing::KvListing, node::KvNode, watch::Updates},
 };
 
 /// It does not keep the node running.
 #[derive(Debug)]
-pub(in crate::kv) struct Local(pub(in crate::kv) Weak<dyn KvNode>);
+pub(crate) struct Local(pub(crate) Weak<dyn KvNode>);
 
 impl Local {
     fn for_write(&self) -> Result<Arc<dyn KvNode>, WriteError> {

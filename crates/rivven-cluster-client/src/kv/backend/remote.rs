@@ -17,11 +17,11 @@ use rivven_raft_proto::{Read, WatchFrom};
 use super::{Backend, ReadOptions, Reading};
 use crate::{
     ReadError, WriteError,
-    kv::{KvListing, watch::Updates},
+    kv::{listing::KvListing, watch::Updates},
 };
 
 #[derive(Debug)]
-pub(in crate::kv) struct Remote(pub(in crate::kv) Client<ClusterState>);
+pub(crate) struct Remote(pub(crate) Client<ClusterState>);
 
 impl Remote {
     fn within(&self, timeout: Duration) -> Client<ClusterState> {

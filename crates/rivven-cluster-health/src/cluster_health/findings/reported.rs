@@ -1,6 +1,6 @@
 //! Findings from the problems that nodes report about themselves.
 
-use rivven_cluster_runtime::{Action, ActionKind, HealthState, ProblemKind, catalogue::actions_of};
+use rivven_cluster_runtime::{Action, ActionKind, HealthState, ProblemKind, actions_of};
 use rivven_raft::internal::KEEPS_ENTRIES;
 use rivven_types::NodeId;
 
