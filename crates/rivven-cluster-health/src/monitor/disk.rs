@@ -117,9 +117,9 @@ mod tests {
         let monitor = DiskMonitor::new(Path::new("."));
         let usage = DiskUsage::of(Path::new(".")).unwrap();
         *lock(&monitor.latest) = Some((Instant::now(), usage));
-        tokio::time::advance(DISK_INTERVAL).await;
+        tokio::time::advance(INTERVAL).await;
         assert_eq!(monitor.latest(), Some(usage));
-        tokio::time::advance(MAX_DISK_AGE).await;
+        tokio::time::advance(MAX_AGE).await;
         assert_eq!(monitor.latest(), None);
     }
 }

@@ -56,7 +56,7 @@ pub enum ActionKind {
     StopOtherCluster,
     /// Restart the node with the newest copy of its own data directory.
     UseOwnDataDir,
-    /// Stop the node, set its history aside with `rivven-node reset`, and start it.
+    /// Stop the node, set its history aside with `rivven-node reset --data-dir DIR`, and start it.
     ResetDataDir,
     /// Restart the node with its own store of records.
     UseOwnStore,

@@ -97,6 +97,7 @@ impl Hosts {
         }
         site.new_authority().await?;
         if mistake.steps_clocks() {
+            site.client_certificate(Caller::Modest).await?;
             laptop.set_clock(0)?;
         }
         NODES
@@ -123,6 +124,21 @@ impl Hosts {
     /// Directory of the certificates in use.
     fn authority(&self) -> PathBuf {
         self.home().join(format!("certs-{}", self.authorities))
+    }
+
+    /// Directory with the certificate of `caller`, which is issued on first use.
+    async fn client_certificate(&self, caller: Caller) -> Result<PathBuf> {
+        let name = format!("{caller:?}").to_lowercase();
+        let authority = self.authority();
+        let tls_dir = authority.join(format!("client-{name}"));
+        if !tls_dir.exists() {
+            let issue = format!(
+                "rivven-node cert issue --client {name} --ca {}",
+                authority.display()
+            );
+            self.shell.run(None, &issue).await?;
+        }
+        Ok(tls_dir)
     }
 
     async fn ask(&self, member: NodeId, line: &str) -> Result<Value> {
@@ -162,21 +178,16 @@ impl Site for Hosts {
     }
 
     async fn connect(&mut self, caller: Caller, through: &[NodeId]) -> Result<Client> {
-        let name = format!("{caller:?}").to_lowercase();
-        let authority = self.authority();
-        let issue = format!(
-            "rivven-node cert issue --client {name} --ca {}",
-            authority.display()
-        );
-        let tls_dir = authority.join(format!("client-{name}"));
-        if !tls_dir.exists() {
-            self.shell.run(None, &issue).await?;
-        }
+        let tls_dir = self.client_certificate(caller).await?;
         let nodes: Result<Vec<_>> = through.iter().map(|node| Ok(self.host(*node)?.quic())).collect();
         let connect = Box::pin(Client::connect(ClientConfig::new(tls_dir, nodes?)));
         Ok(self.runtime(caller).spawn(connect).await??)
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the stalled client must not even read its sockets"
+    )]
     fn stall_greedy_client(&self, time: Duration) -> Result<()> {
         self.greedy.handle.spawn(async move { std::thread::sleep(time) });
         Ok(())
