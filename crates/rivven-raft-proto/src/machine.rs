@@ -222,7 +222,8 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// Writes a snapshot to `out`. Runs on a thread where blocking is allowed.
     ///
     /// # Errors
-    /// Errors of `out`.
+    /// Errors of `out`. After an error of your own the node goes on with a growing log, reports the error as its
+    /// `snapshot_failure`, and tries again.
     fn encode_snapshot(snapshot: &Self::Snapshot, out: &mut dyn io::Write) -> io::Result<()>;
 
     /// Decodes a snapshot written by [`Self::encode_snapshot`]. Runs on a thread where blocking is allowed.

@@ -101,6 +101,10 @@ impl Inner {
             if state.borrow_and_update().failed_requests != failed_before {
                 return Ok(None);
             }
+            // The backup in memory then names the error of the program, and does not blame the disk.
+            if state.borrow().has_program_failed() {
+                return Ok(None);
+            }
             if let Some(cause) = self.source.no_snapshot() {
                 return Err(BackupError::NoRoom { cause });
             }

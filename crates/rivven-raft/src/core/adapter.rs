@@ -242,6 +242,22 @@ fn lacks_resource(error: &io::Error) -> bool {
     rivven_disk::is_full(error) || rivven_disk::is_out_of_descriptors(error)
 }
 
+/// Writer that remembers whether it has failed, which tells an error of the disk from one of the program.
+struct WatchedWriter<'a> {
+    out: &'a mut dyn io::Write,
+    has_failed: bool,
+}
+
+impl io::Write for WatchedWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out.write(bytes).inspect_err(|_| self.has_failed = true)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush().inspect_err(|_| self.has_failed = true)
+    }
+}
+
 /// Pause after a snapshot for a backup has failed.
 const FAILED_REQUEST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -281,15 +297,26 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotTask {
         let snapshots = self.snapshots.clone();
         let beside = self.growth.is_reclaiming();
         let write = move || {
+            let mut is_program_error = false;
             let write = |out: &mut dyn io::Write| {
                 system.encode(out)?;
-                contain(|| state.encode(out)).unwrap_or_else(|cause| Err(io::Error::other(cause)))
+                let mut out = WatchedWriter {
+                    out,
+                    has_failed: false,
+                };
+                let encoded = contain(|| state.encode(&mut out)).map_err(io::Error::other)?;
+                is_program_error = encoded.is_err() && !out.has_failed;
+                encoded
             };
-            let snapshot = snapshots.write(&meta, beside, write)?;
-            Ok(Snapshot { meta, snapshot })
+            let written = snapshots.write(&meta, beside, write);
+            (
+                written.map(|snapshot| Snapshot { meta, snapshot }),
+                is_program_error,
+            )
         };
         let written = self.scope.group().blocking(write).await;
-        match written.map_err(io::Error::other)? {
+        let (written, is_program_error) = written.map_err(io::Error::other)?;
+        match written {
             Ok(snapshot) => {
                 self.growth.kept(self.reach, snapshot.snapshot.len());
                 self.snapshot_state.send_modify(SnapshotState::was_kept);
@@ -305,12 +332,24 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotTask {
                 tokio::time::sleep(FAILED_REQUEST_PAUSE).await;
                 Ok(self.previous())
             }
+            // Every node would fail at the same entry, and the log still has all data.
+            Err(error) if is_program_error => Ok(self.not_encoded(&error)),
             Err(error) => Err(error),
         }
     }
 }
 
 impl SnapshotTask {
+    /// Keeps the log and schedules another attempt after an error of the state machine.
+    fn not_encoded(&self, error: &io::Error) -> Snapshot<SnapshotData> {
+        tracing::error!(%error, "the program cannot encode a snapshot; the log is kept and the snapshot is retried");
+        let cause =
+            format!("the program's `encode_snapshot` has failed: {error}; deploy a corrected program");
+        let failed = |state: &mut SnapshotState| state.program_failed(cause, Instant::now());
+        self.snapshot_state.send_modify(failed);
+        self.previous()
+    }
+
     /// Keeps the log and schedules another attempt if disk space or descriptors are lacking.
     fn not_written(&self, error: &io::Error) -> Snapshot<SnapshotData> {
         match rivven_disk::is_full(error) {

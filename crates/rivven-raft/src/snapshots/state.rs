@@ -27,10 +27,12 @@ pub(crate) struct SnapshotState {
     pub(crate) failed_requests: u64,
 }
 
-/// Consecutive snapshots that failed for lack of disk space.
+/// Consecutive snapshots that failed without stopping the node.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     cause: String,
+    /// Whether the state machine has failed to encode the last one.
+    is_of_program: bool,
     /// Time of the next attempt.
     pub(crate) retry_at: Instant,
     backoff: Backoff,
@@ -64,9 +66,23 @@ impl SnapshotState {
         let mut backoff = before.unwrap_or(Backoff::new(FIRST_RETRY, MAX_RETRY));
         self.failure = Some(Failure {
             cause,
+            is_of_program: false,
             retry_at: now + backoff.advance(),
             backoff,
         });
+    }
+
+    /// Like [`Self::failed`], for an error of the state machine.
+    pub(crate) fn program_failed(&mut self, cause: String, now: Instant) {
+        self.failed(cause, now);
+        if let Some(failure) = &mut self.failure {
+            failure.is_of_program = true;
+        }
+    }
+
+    /// Whether the newest snapshot has failed through an error of the state machine.
+    pub(crate) fn has_program_failed(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| failure.is_of_program)
     }
 
     /// Records a snapshot that must wait for its consumer, and delays the next one briefly.

@@ -4,7 +4,7 @@ use std::{
     io,
     sync::{
         Arc, Condvar, Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -26,6 +26,7 @@ struct Calls {
     first: Mutex<Option<u64>>,
     open: Mutex<bool>,
     opened: Condvar,
+    refuses_snapshots: AtomicBool,
 }
 
 impl Calls {
@@ -77,6 +78,9 @@ impl StateMachine for Sum {
 
     fn encode_snapshot((sum, calls): &Self::Snapshot, out: &mut dyn io::Write) -> io::Result<()> {
         calls.first.lock().unwrap().get_or_insert(*sum);
+        if calls.refuses_snapshots.load(Ordering::SeqCst) {
+            return Err(io::Error::other("key must be a string"));
+        }
         calls.wait()?;
         out.write_all(&sum.to_le_bytes())
     }
@@ -150,4 +154,37 @@ async fn a_snapshot_that_takes_long_to_write_stops_no_command() {
     // The snapshot contains the state at its start, not at the time of writing.
     assert!(*calls.first.lock().unwrap() <= Some(125_250));
     assert_eq!(node.propose(0).await.unwrap(), 500_500);
+}
+
+#[tokio::test]
+async fn an_error_of_encode_snapshot_is_reported_and_stops_nothing() {
+    let calls = Arc::new(Calls::default());
+    calls.open();
+    calls.refuses_snapshots.store(true, Ordering::SeqCst);
+    let node = alone(&calls, 5).await;
+    let failure = async {
+        loop {
+            node.propose(1).await.unwrap();
+            if let Some(failure) = node.status().snapshot_failure {
+                break failure;
+            }
+        }
+    };
+    let failure = tokio::time::timeout(WAIT, failure).await.unwrap();
+    assert!(
+        failure.contains("`encode_snapshot` has failed: key must be a string"),
+        "{failure}"
+    );
+    assert_eq!(
+        node.backup(WAIT).await.unwrap_err().code(),
+        "snapshot-not-encodable"
+    );
+
+    calls.refuses_snapshots.store(false, Ordering::SeqCst);
+    let written = async {
+        while node.status().snapshot_index.is_none() {
+            node.propose(1).await.unwrap();
+        }
+    };
+    tokio::time::timeout(WAIT, written).await.unwrap();
 }
